@@ -117,13 +117,13 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         format!("{DIR}/name{}", self.below(self.operation_mix.names))
     }
 
-    fn note(&self, what: &str, result: &Result<impl Sized, ClientError>) {
+    fn note(&self, description: &str, result: &Result<impl Sized, ClientError>) {
         let outcome = match result {
             Ok(_) => "done".to_owned(),
             Err(error) => error.to_string(),
         };
         let line = format!(
-            "{} client {}: {what}: {outcome}",
+            "{} client {}: {description}: {outcome}",
             self.machine.wall_ms(),
             self.number.0
         );
@@ -132,7 +132,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             && error.class() == Some(FaultClass::Internal)
         {
             self.ledger()
-                .broken(ViolationKind::Error, what, &error.to_string());
+                .violation(ViolationKind::Error, description, &error.to_string());
         }
     }
 
@@ -145,7 +145,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 47..70 => self.read().await,
                 70..78 => self.rename().await,
                 78..86 => self.replace().await,
-                86..91 if self.operation_mix.cuts => self.cut().await,
+                86..91 if self.operation_mix.truncates => self.truncate().await,
                 91..94 if self.operation_mix.removes => self.delete().await,
                 94..98 => self.remove_by_inode().await,
                 98 if self.operation_mix.recovers => self.recover().await,
@@ -209,16 +209,16 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         opening: impl Future<Output = Result<DfsOutputStream<R>, ClientError>>,
     ) -> Result<(DfsOutputStream<R>, SessionNumber), ClientError> {
         let before = self.inode_of(path).await;
-        let (began, began_ms) = (self.now(), self.machine.wall_ms());
+        let (started, started_ms) = (self.now(), self.machine.wall_ms());
         let call = self.ledger().opening_begins(self.number);
         let result = opening.await;
         self.ledger().opening_ended(call);
         match result {
             Ok(stream) => {
                 let (inode, start) = (stream.written_file().inode, stream.position());
-                let session = self.ledger().opened(self.number, inode, start, began);
-                let what = format!("{session} opens {path} (inode {inode}) at {start}");
-                self.note(&what, &Ok(()));
+                let session = self.ledger().opened(self.number, inode, start, started);
+                let description = format!("{session} opens {path} (inode {inode}) at {start}");
+                self.note(&description, &Ok(()));
                 Ok((stream, session))
             }
             Err(error) => {
@@ -231,8 +231,8 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                 let refusal = Refusal {
                     client: self.number,
                     path,
-                    began,
-                    began_ms,
+                    started,
+                    started_ms,
                     inode: before.filter(|_| before == after),
                     error: &error,
                 };
@@ -243,10 +243,10 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     }
 
     async fn inode_of(&self, path: &str) -> Option<InodeId> {
-        let began = self.now();
+        let started = self.now();
         let status = self.dfs.try_file_status(path).await;
         let inode = status.ok().flatten()?.inode;
-        self.ledger().saw(inode, began);
+        self.ledger().observed(inode, started);
         Some(inode)
     }
 
@@ -261,24 +261,27 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     ) -> Option<WrittenFile> {
         let inode = stream.written_file().inode;
         let written = self.write_parts(&mut stream, session).await;
-        let (closes, forgets) = (written.is_ok() && !self.chance(5), self.chance(2));
-        let began = self.now();
+        let (closes, abandons) = (written.is_ok() && !self.chance(5), self.chance(2));
+        let started = self.now();
         let ended = match written {
             Ok(()) if closes => stream.close().await,
             other => other,
         };
         let file = stream.written_file();
         drop(stream);
-        self.ledger().left(session, self.machine.wall_ms());
-        let what = if closes { "closes" } else { "leaves" };
-        self.note(&format!("{session} {what} {path} (inode {inode})"), &ended);
+        self.ledger().released(session, self.machine.wall_ms());
+        let description = if closes { "closes" } else { "leaves" };
+        self.note(
+            &format!("{session} {description} {path} (inode {inode})"),
+            &ended,
+        );
         match ended {
             Ok(()) if closes => {
-                self.ledger().acknowledged(session, began);
-                self.ledger().saw(inode, began);
+                self.ledger().acknowledged(session, started);
+                self.ledger().observed(inode, started);
                 return Some(file);
             }
-            Ok(()) if forgets => {}
+            Ok(()) if abandons => {}
             Ok(()) => self.discard_file(&file, session, is_creator).await,
             Err(error) => {
                 self.ledger().check_lost_lease(session, path, &error);
@@ -295,12 +298,12 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     ) -> Result<(), ClientError> {
         for _ in 0..self.below(PARTS_MAX) {
             let marks = 1 + self.below(self.operation_mix.block_bytes / MARK);
-            let bytes = self.ledger().hand(session, marks * MARK);
+            let bytes = self.ledger().next_bytes(session, marks * MARK);
             stream.write_all(&bytes).await?;
             if self.chance(2) {
-                let began = self.now();
+                let started = self.now();
                 stream.hflush().await?;
-                self.ledger().acknowledged(session, began);
+                self.ledger().acknowledged(session, started);
             }
             self.pause().await;
         }
@@ -313,14 +316,17 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         if !is_creator {
             return;
         }
-        self.ledger().gives_up(session);
+        self.ledger().record_discard(session);
         let result = self.dfs.discard(file).await;
         let (path, inode) = (&file.path, file.inode);
-        let what = match result {
+        let description = match result {
             Ok(false) => "gives up on, but leaves for other writers,",
             _ => "gives up on",
         };
-        self.note(&format!("{session} {what} {path} (inode {inode})"), &result);
+        self.note(
+            &format!("{session} {description} {path} (inode {inode})"),
+            &result,
+        );
     }
 
     /// Writes a file under a temporary name and renames it over the target, like `-put -f`.
@@ -385,7 +391,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         );
     }
 
-    async fn cut(&self) {
+    async fn truncate(&self) {
         let path = self.random_path();
         let Ok(Some(status)) = self.dfs.try_file_status(&path).await else {
             return;
@@ -396,7 +402,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         } else {
             path
         };
-        let cut = self.ledger().truncation_begins(length);
+        let truncate = self.ledger().truncation_begins(length);
         let result = self
             .dfs
             .truncate_and_wait(&target, length, TRUNCATE_TIMEOUT_MS)
@@ -409,7 +415,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             }
             outcome => outcome,
         };
-        self.ledger().truncation_ended(cut, outcome);
+        self.ledger().truncation_ended(truncate, outcome);
         self.note(&format!("truncates {target} to {length}"), &result);
     }
 
@@ -447,7 +453,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             match file.read_chunk().await {
                 Ok(Some(bytes)) => self.ledger().read(&mut reading, &bytes),
                 Ok(None) => {
-                    self.ledger().read_whole(&reading, length);
+                    self.ledger().read_finished(&reading, length);
                     return true;
                 }
                 Err(error) => {
@@ -474,12 +480,12 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     /// # Errors
     /// Returns a description of any check that could not be completed.
     pub async fn settle(&self) -> Result<(), String> {
-        let began = self.now();
+        let started = self.now();
         let files = self.dfs.list(DIR).await;
         let files = files.map_err(|error| format!("cannot list the directory: {error}"))?;
         let mut existing = BTreeSet::new();
         for file in &files {
-            self.ledger().saw(file.inode, began);
+            self.ledger().observed(file.inode, started);
             existing.insert(file.inode);
             let path = format!("{DIR}/{}", file.name);
             self.recover_until_closed(&path).await?;
@@ -489,7 +495,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
                     file.inode
                 );
                 self.ledger()
-                    .broken(ViolationKind::Unreadable, &path, &message);
+                    .violation(ViolationKind::Unreadable, &path, &message);
             }
         }
         self.ledger().count("files in the end", files.len() as u64);

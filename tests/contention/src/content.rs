@@ -9,11 +9,11 @@ pub const MARK: u64 = 8;
 /// Returns the bytes that `session` writes at `offset`, which must be a multiple of [`MARK`].
 #[must_use]
 pub fn bytes(session: u32, offset: u64, length: u64) -> Vec<u8> {
-    let places = offset / MARK..(offset + length) / MARK;
-    places
-        .flat_map(|place| {
-            let place = u32::try_from(place).expect("test files are small");
-            let mark = u64::from(session) << 32 | u64::from(place);
+    let indexes = offset / MARK..(offset + length) / MARK;
+    indexes
+        .flat_map(|index| {
+            let index = u32::try_from(index).expect("test files are small");
+            let mark = u64::from(session) << 32 | u64::from(index);
             mark.to_le_bytes()
         })
         .collect()
@@ -36,8 +36,8 @@ mod tests {
         let all = bytes(7, 3 * MARK, 5 * MARK);
         assert_eq!(all.len() as u64, 5 * MARK);
         let marks = all.as_chunks::<{ MARK as usize }>().0;
-        for (mark, place) in marks.iter().zip(3..) {
-            assert_eq!(parse(*mark), (7, place * MARK));
+        for (mark, index) in marks.iter().zip(3..) {
+            assert_eq!(parse(*mark), (7, index * MARK));
         }
     }
 }

@@ -15,9 +15,9 @@ const OWN_LEASE: &str = "already the current lease holder";
 pub(crate) struct Refusal<'a> {
     pub(crate) client: ClientNumber,
     pub(crate) path: &'a str,
-    pub(crate) began: Moment,
+    pub(crate) started: Moment,
     /// The wall-clock time when the call started, in ms.
-    pub(crate) began_ms: u64,
+    pub(crate) started_ms: u64,
     /// The file at this path, if it was the same before and after the call.
     pub(crate) inode: Option<InodeId>,
     pub(crate) error: &'a ClientError,
@@ -32,35 +32,37 @@ impl Ledger {
         }
         self.count("writers refused", 1);
         let message = refusal.error.to_string();
-        let lived = |left: Option<(Moment, u64)>| left.is_none_or(|(left, _)| left > refusal.began);
+        let was_open = |released: Option<(Moment, u64)>| {
+            released.is_none_or(|(released, _)| released > refusal.started)
+        };
         if message.contains(OWN_LEASE) {
-            let mut own = self.sessions().filter(|it| it.client == refusal.client);
-            let has_one = own.any(|session| lived(session.left));
-            if !has_one && !self.opened_meanwhile(Some(refusal.client), refusal.began) {
+            let mut client_sessions = self.sessions().filter(|it| it.client == refusal.client);
+            let has_open_stream = client_sessions.any(|session| was_open(session.released));
+            if !has_open_stream && !self.opened_meanwhile(Some(refusal.client), refusal.started) {
                 let message = format!(
                     "client {} has no open stream but was rejected because of its own lease: {message}",
                     refusal.client.0
                 );
-                self.broken(ViolationKind::Lease, refusal.path, &message);
+                self.violation(ViolationKind::Lease, refusal.path, &message);
             }
             return;
         }
         let Some(inode) = refusal.inode else { return };
         let timeout_ms = self.operation_mix.soft_limit_ms + MARGIN_MS;
         let renewed_ms = self.leases_renewed_ms;
-        let holds = |left: Option<(Moment, u64)>| {
-            left.is_none_or(|(_, ms)| ms.max(renewed_ms) + timeout_ms > refusal.began_ms)
+        let holds = |released: Option<(Moment, u64)>| {
+            released.is_none_or(|(_, ms)| ms.max(renewed_ms) + timeout_ms > refusal.started_ms)
         };
         let mut writers = self.sessions_of(inode).peekable();
         if writers.peek().is_some()
-            && !writers.any(|session| holds(session.left))
-            && !self.opened_meanwhile(None, refusal.began)
+            && !writers.any(|session| holds(session.released))
+            && !self.opened_meanwhile(None, refusal.started)
         {
             let message = format!(
                 "inode {inode} had no writer for {timeout_ms} ms, but client {} was rejected: {message}",
                 refusal.client.0
             );
-            self.broken(ViolationKind::Lease, refusal.path, &message);
+            self.violation(ViolationKind::Lease, refusal.path, &message);
         }
     }
 
@@ -88,7 +90,7 @@ impl Ledger {
                 "client {} is alive but lost its lease on {path} ({number}): {error}",
                 session.client.0
             );
-            self.broken(ViolationKind::Lease, path, &message);
+            self.violation(ViolationKind::Lease, path, &message);
         }
     }
 }

@@ -71,7 +71,7 @@ pub enum Outcome {
 struct Ack {
     /// The file length that the acknowledgment covers.
     upto: u64,
-    began: Moment,
+    started: Moment,
     ended: Moment,
 }
 
@@ -85,19 +85,19 @@ pub(crate) struct Session {
     /// The length of the file when it was opened.
     pub(crate) start: u64,
     /// The offset up to which bytes have been passed to the client library.
-    pub(crate) handed: u64,
+    pub(crate) written_to: u64,
     acks: Vec<Ack>,
     /// When the call that opened the file started.
     pub(crate) opened: Moment,
     /// When the program released the stream, as a moment and as wall-clock time in ms.
-    pub(crate) left: Option<(Moment, u64)>,
+    pub(crate) released: Option<(Moment, u64)>,
 }
 
 /// The interval during which a path-based call may have taken effect. The affected file is unknown,
 /// because the path may have referred to different files over time.
 #[derive(Clone, Copy, Debug)]
 struct Effect {
-    began: Moment,
+    started: Moment,
     /// The call cannot take effect after this moment. Set to the minimum moment if the call had no
     /// effect at all.
     until: Moment,
@@ -138,7 +138,7 @@ pub struct Ledger {
     removed: BTreeSet<InodeId>,
     /// Sessions that created a file and then discarded it.
     discarded: BTreeSet<SessionNumber>,
-    cuts: Vec<Truncation>,
+    truncations: Vec<Truncation>,
     /// Calls that recover a lease from a file's writer.
     recoveries: Vec<Effect>,
     /// Calls that open a file for writing, along with the clients that made them.
@@ -174,7 +174,7 @@ impl Ledger {
             removals: Vec::new(),
             removed: BTreeSet::new(),
             discarded: BTreeSet::new(),
-            cuts: Vec::new(),
+            truncations: Vec::new(),
             recoveries: Vec::new(),
             openings: Vec::new(),
             disturbed: BTreeMap::new(),
@@ -199,8 +199,8 @@ impl Ledger {
         &self.counts
     }
 
-    pub(crate) fn count(&mut self, what: &'static str, by: u64) {
-        *self.counts.entry(what).or_default() += by;
+    pub(crate) fn count(&mut self, name: &'static str, by: u64) {
+        *self.counts.entry(name).or_default() += by;
     }
 
     pub(crate) fn count_reading(&mut self, length: u64) {
@@ -217,12 +217,15 @@ impl Ledger {
         self.history.push_back(line);
     }
 
-    /// Reports a violation, along with the recorded events that mention the path `about`.
-    pub(crate) fn broken(&self, broken: ViolationKind, about: &str, message: &str) {
-        let about = self.history.iter().filter(|line| line.contains(about));
-        let related: Vec<&str> = about.map(String::as_str).collect();
+    /// Reports a violation, along with the recorded events that mention the path `subject`.
+    pub(crate) fn violation(&self, violation: ViolationKind, subject: &str, message: &str) {
+        let subject = self.history.iter().filter(|line| line.contains(subject));
+        let related: Vec<&str> = subject.map(String::as_str).collect();
         let last = related[related.len().saturating_sub(PRINTED_MAX)..].join("\n  ");
-        (self.on_violation)(broken, &format!("{message}; preceding events:\n  {last}"));
+        (self.on_violation)(
+            violation,
+            &format!("{message}; preceding events:\n  {last}"),
+        );
     }
 
     /// Registers an instance of the client library.
@@ -234,9 +237,9 @@ impl Ledger {
     /// Records that a client was killed, which ends all of its streams.
     pub fn client_ended(&mut self, client: ClientNumber, wall_ms: u64) {
         let now = self.now();
-        let living = self.sessions.iter_mut();
-        for session in living.filter(|it| it.client == client && it.left.is_none()) {
-            session.left = Some((now, wall_ms));
+        let all_sessions = self.sessions.iter_mut();
+        for session in all_sessions.filter(|it| it.client == client && it.released.is_none()) {
+            session.released = Some((now, wall_ms));
         }
         self.note(format!("client {} was killed", client.0));
     }
@@ -257,8 +260,8 @@ impl Ledger {
     }
 
     pub(crate) fn session(&self, number: SessionNumber) -> Option<&Session> {
-        let place = (number.0 as usize).checked_sub(1)?;
-        self.sessions.get(place)
+        let index = (number.0 as usize).checked_sub(1)?;
+        self.sessions.get(index)
     }
 
     fn session_mut(&mut self, number: SessionNumber) -> &mut Session {
@@ -274,26 +277,26 @@ impl Ledger {
         numbers.filter_map(|number| self.session(*number))
     }
 
-    /// Records that a file was opened for writing at offset `start`. `began` is when the open call
+    /// Records that a file was opened for writing at offset `start`. `started` is when the open call
     /// started.
     pub fn opened(
         &mut self,
         client: ClientNumber,
         inode: InodeId,
         start: u64,
-        began: Moment,
+        started: Moment,
     ) -> SessionNumber {
-        let number = self.begin(client, start, began);
+        let number = self.begin(client, start, started);
         self.bind(number, inode);
-        self.saw(inode, began);
+        self.observed(inode, started);
         number
     }
 
     /// Records that an external program has started writing a new file. The inode is identified
     /// later, when a reader sees the session's bytes.
-    pub fn opened_elsewhere(&mut self, client: ClientNumber) -> SessionNumber {
-        let began = self.now();
-        self.begin(client, 0, began)
+    pub fn opened_externally(&mut self, client: ClientNumber) -> SessionNumber {
+        let started = self.now();
+        self.begin(client, 0, started)
     }
 
     fn begin(&mut self, client: ClientNumber, start: u64, opened: Moment) -> SessionNumber {
@@ -301,10 +304,10 @@ impl Ledger {
             client,
             inode: None,
             start,
-            handed: start,
+            written_to: start,
             acks: Vec::new(),
             opened,
-            left: None,
+            released: None,
         });
         self.count("files opened for writing", 1);
         SessionNumber(u32::try_from(self.sessions.len()).expect("the session count fits in a u32"))
@@ -320,45 +323,49 @@ impl Ledger {
     }
 
     /// Returns the next `length` bytes for the session to write.
-    pub fn hand(&mut self, number: SessionNumber, length: u64) -> Vec<u8> {
+    pub fn next_bytes(&mut self, number: SessionNumber, length: u64) -> Vec<u8> {
         let session = self.session_mut(number);
-        let from = session.handed;
-        session.handed += length;
+        let from = session.written_to;
+        session.written_to += length;
         content::bytes(number.0, from, length)
     }
 
-    /// Records that a flush or close was acknowledged. `began` is when the call started. The
+    /// Records that a flush or close was acknowledged. `started` is when the call started. The
     /// acknowledgment covers all bytes written up to that point.
-    pub fn acknowledged(&mut self, number: SessionNumber, began: Moment) {
+    pub fn acknowledged(&mut self, number: SessionNumber, started: Moment) {
         let ended = self.now();
         let session = self.session_mut(number);
-        let upto = session.handed;
+        let upto = session.written_to;
         // If the same bytes are acknowledged more than once, record only the first acknowledgment.
         // The client may complete later flushes without contacting the cluster.
         if session.acks.last().map_or(session.start, |ack| ack.upto) < upto {
-            session.acks.push(Ack { upto, began, ended });
+            session.acks.push(Ack {
+                upto,
+                started,
+                ended,
+            });
         }
         self.count("flushes acknowledged", 1);
     }
 
     /// Records that the program released the stream by closing it, dropping it or hitting an error.
-    pub fn left(&mut self, number: SessionNumber, wall_ms: u64) {
+    pub fn released(&mut self, number: SessionNumber, wall_ms: u64) {
         let now = self.now();
-        self.session_mut(number).left = Some((now, wall_ms));
+        self.session_mut(number).released = Some((now, wall_ms));
     }
 
-    /// Records that a call found the file to exist. `began` is when the call started.
-    pub fn saw(&mut self, inode: InodeId, began: Moment) {
+    /// Records that a call found the file to exist. `started` is when the call started.
+    pub fn observed(&mut self, inode: InodeId, started: Moment) {
         let seen = self.seen.entry(inode).or_default();
-        *seen = began.max(*seen);
+        *seen = started.max(*seen);
     }
 
     /// Records the start of a call that removes whichever file is at a path. The call may take
     /// effect at any time until [`Ledger::removal_ended`].
     pub fn removal_begins(&mut self) -> usize {
-        let began = self.now();
+        let started = self.now();
         let until = Moment::NEVER;
-        self.removals.push(Effect { began, until });
+        self.removals.push(Effect { started, until });
         self.removals.len() - 1
     }
 
@@ -374,15 +381,15 @@ impl Ledger {
     }
 
     /// Records that a file's creator is discarding the file instead of completing it.
-    pub fn gives_up(&mut self, number: SessionNumber) {
+    pub fn record_discard(&mut self, number: SessionNumber) {
         self.discarded.insert(number);
     }
 
     /// Records the start of a lease recovery call.
     pub fn recovery_begins(&mut self) -> usize {
-        let began = self.now();
+        let started = self.now();
         let until = Moment::NEVER;
-        self.recoveries.push(Effect { began, until });
+        self.recoveries.push(Effect { started, until });
         self.recoveries.len() - 1
     }
 
@@ -400,9 +407,9 @@ impl Ledger {
 
     /// Records that a client has started opening a file for writing.
     pub fn opening_begins(&mut self, client: ClientNumber) -> usize {
-        let began = self.now();
+        let started = self.now();
         let until = Moment::NEVER;
-        self.openings.push((client, Effect { began, until }));
+        self.openings.push((client, Effect { started, until }));
         self.openings.len() - 1
     }
 
@@ -424,48 +431,49 @@ impl Ledger {
 
     /// Records the start of a call that truncates whichever file is at a path to `length` bytes.
     pub fn truncation_begins(&mut self, length: u64) -> usize {
-        let began = self.now();
+        let started = self.now();
         let until = Moment::NEVER;
-        let effect = Effect { began, until };
-        self.cuts.push(Truncation { effect, length });
-        self.cuts.len() - 1
+        let effect = Effect { started, until };
+        self.truncations.push(Truncation { effect, length });
+        self.truncations.len() - 1
     }
 
     /// Records the outcome of a truncation.
-    pub fn truncation_ended(&mut self, cut: usize, outcome: Outcome) {
+    pub fn truncation_ended(&mut self, truncation: usize, outcome: Outcome) {
         let now = self.now();
-        self.cuts[cut].effect.end(outcome, now);
+        self.truncations[truncation].effect.end(outcome, now);
     }
 
     /// Returns whether a truncation can explain why a reader saw only part of a session's data.
     ///
     /// * `start` is the offset at which the session began writing.
-    /// * `kept` is the offset up to which the reader saw the session's data.
+    /// * `visible_end` is the offset up to which the reader saw the session's data.
     /// * `since` is a cutoff. Truncations that finished before it are ignored.
     /// * `read` is the moment at which the read started.
     ///
     /// While DataNodes are still truncating a block, a reader can see data beyond the new length.
-    fn was_truncated(&self, start: u64, kept: u64, since: Moment, read: Moment) -> bool {
-        let fits = |cut: &Truncation| {
-            let is_over = cut.effect.until < read;
-            if is_over && kept > start {
-                cut.length == kept
+    fn was_truncated(&self, start: u64, visible_end: u64, since: Moment, read: Moment) -> bool {
+        let explains = |truncation: &Truncation| {
+            let is_finished = truncation.effect.until < read;
+            if is_finished && visible_end > start {
+                truncation.length == visible_end
             } else {
-                cut.length <= kept
+                truncation.length <= visible_end
             }
         };
-        let mut cuts = self.cuts.iter();
-        cuts.any(|cut| cut.effect.until > since && fits(cut))
+        let mut truncations = self.truncations.iter();
+        truncations.any(|truncation| truncation.effect.until > since && explains(truncation))
     }
 
     /// Returns whether any truncation was in progress between these moments.
     fn was_truncated_between(&self, from: Moment, to: Moment) -> bool {
-        let mut cuts = self.cuts.iter();
-        cuts.any(|cut| cut.effect.until > from && cut.effect.began < to)
+        let mut truncations = self.truncations.iter();
+        truncations
+            .any(|truncation| truncation.effect.until > from && truncation.effect.started < to)
     }
 
     /// Checks that the reader saw everything that was acknowledged before it opened the file.
-    pub(crate) fn check_kept(&mut self, inode: InodeId, reading: &Reading) {
+    pub(crate) fn check_acked_bytes(&mut self, inode: InodeId, reading: &Reading) {
         let mut checked = 0;
         for number in self.sessions_by_inode.get(&inode).into_iter().flatten() {
             let Some(session) = self.session(*number) else {
@@ -473,27 +481,27 @@ impl Ledger {
             };
             let run = reading.runs.iter().find(|run| run.session == *number);
             if let Some(run) = run.filter(|run| run.from != session.start)
-                && !self.was_truncated_between(reading.began, Moment::NEVER)
+                && !self.was_truncated_between(reading.started, Moment::NEVER)
             {
                 let message = format!(
                     "{} (inode {inode}): the bytes from {number} start at offset {}, but were written starting at offset {}",
                     reading.path, run.from, session.start
                 );
-                return self.broken(ViolationKind::LostBytes, &reading.path, &message);
+                return self.violation(ViolationKind::LostBytes, &reading.path, &message);
             }
-            let kept = run.map_or(session.start, |run| run.to);
+            let visible_end = run.map_or(session.start, |run| run.to);
             let lost = session
                 .acks
                 .iter()
-                .find(|ack| ack.upto > kept && ack.ended < reading.began);
+                .find(|ack| ack.upto > visible_end && ack.ended < reading.started);
             if let Some(ack) = lost
-                && !self.was_truncated(session.start, kept, ack.began, reading.began)
+                && !self.was_truncated(session.start, visible_end, ack.started, reading.started)
             {
                 let message = format!(
-                    "{} (inode {inode}) lost acknowledged bytes {kept}..{} from {number}, client {}; the file contains {:?}",
+                    "{} (inode {inode}) lost acknowledged bytes {visible_end}..{} from {number}, client {}; the file contains {:?}",
                     reading.path, ack.upto, session.client.0, reading.runs
                 );
-                return self.broken(ViolationKind::LostBytes, &reading.path, &message);
+                return self.violation(ViolationKind::LostBytes, &reading.path, &message);
             }
             checked += 1;
         }
@@ -525,14 +533,14 @@ impl Ledger {
         removals.sort_unstable_by(|one, other| other.cmp(one));
         // Each removal accounts for at most one file. So if n files have vanished since some
         // moment, at least n removals must have ended after that moment.
-        for (place, (seen, inode)) in vanished.iter().enumerate() {
-            if removals.get(place).is_none_or(|until| until < seen) {
+        for (index, (seen, inode)) in vanished.iter().enumerate() {
+            if removals.get(index).is_none_or(|until| until < seen) {
                 let writers: Vec<_> = self.sessions_of(*inode).collect();
                 let message = format!(
-                    "inode {inode} vanished without being removed: {} files have vanished since it was last seen, but only {place} calls could have removed a file; its writers were {writers:?}",
-                    place + 1,
+                    "inode {inode} vanished without being removed: {} files have vanished since it was last seen, but only {index} calls could have removed a file; its writers were {writers:?}",
+                    index + 1,
                 );
-                return self.broken(
+                return self.violation(
                     ViolationKind::LostBytes,
                     &format!("inode {inode}"),
                     &message,
@@ -554,8 +562,8 @@ impl Ledger {
             let exists = existing.contains(inode);
             // The error is expected if the read overlapped with a truncation or a NameNode restart.
             // A restarted NameNode does not know the replica locations yet.
-            if self.was_truncated_between(failed.began, failed.until)
-                || self.namenode_started > failed.began
+            if self.was_truncated_between(failed.started, failed.until)
+                || self.namenode_started > failed.started
             {
                 continue;
             }
@@ -563,13 +571,13 @@ impl Ledger {
                 let message = format!(
                     "a read of {path} (inode {inode}) failed even though the file still exists: {message}"
                 );
-                return self.broken(ViolationKind::Unreadable, path, &message);
+                return self.violation(ViolationKind::Unreadable, path, &message);
             }
             if !exists && !failed.is_removed {
                 let message = format!(
                     "a reader of {path} (inode {inode}) got an error that does not say the file was removed: {message}"
                 );
-                return self.broken(ViolationKind::Error, path, &message);
+                return self.violation(ViolationKind::Error, path, &message);
             }
         }
         self.count(

@@ -10,7 +10,7 @@ pub struct OperationMix {
     /// Whether clients delete and replace files by name.
     pub removes: bool,
     /// Whether clients truncate files.
-    pub cuts: bool,
+    pub truncates: bool,
     /// Whether clients recover leases from writers that may still be active (`recoverLease`).
     pub recovers: bool,
     /// The maximum pause between operations, and between the parts of a write or read, in ms.
@@ -29,7 +29,7 @@ impl OperationMix {
         Self {
             names: 2 + random % 3,
             removes: is_set(8),
-            cuts: is_set(9),
+            truncates: is_set(9),
             recovers: is_set(10) && is_set(11),
             pause_ms: if is_set(12) { 100 } else { 1_000 },
             block_bytes,

@@ -16,7 +16,7 @@ pub(crate) struct Run {
 #[derive(Clone, Debug)]
 pub struct Reading {
     pub(crate) path: String,
-    pub(crate) began: Moment,
+    pub(crate) started: Moment,
     /// The file being read, as identified by its content.
     pub(crate) inode: Option<InodeId>,
     pub(crate) runs: Vec<Run>,
@@ -31,7 +31,7 @@ impl Ledger {
     pub fn reading(&mut self, path: &str, inode: Option<InodeId>) -> Reading {
         Reading {
             path: path.to_owned(),
-            began: self.now(),
+            started: self.now(),
             inode,
             runs: Vec::new(),
             position: 0,
@@ -60,13 +60,13 @@ impl Ledger {
         let path = &reading.path;
         let session = self
             .session(number)
-            .filter(|session| offset == at && session.start <= at && at < session.handed);
+            .filter(|session| offset == at && session.start <= at && at < session.written_to);
         let Some(session) = session else {
             let message = format!(
                 "a reader of {path} saw a mark from {number} for byte {offset} at byte {at}, which that writer never wrote there; the preceding runs were {:?}",
                 reading.runs
             );
-            self.broken(ViolationKind::WrongBytes, path, &message);
+            self.violation(ViolationKind::WrongBytes, path, &message);
             return false;
         };
         if let Some(run) = reading.runs.last_mut().filter(|run| run.session == number) {
@@ -80,7 +80,7 @@ impl Ledger {
             let message = format!(
                 "a reader of {path} opened inode {opened} but saw bytes from inode {inode} starting at byte {at}"
             );
-            self.broken(ViolationKind::WrongBytes, path, &message);
+            self.violation(ViolationKind::WrongBytes, path, &message);
             return false;
         }
         reading.inode = reading.inode.or(inode);
@@ -107,18 +107,18 @@ impl Ledger {
 
     /// Records that the reader reached the end of the file, and checks that it received the full
     /// reported length.
-    pub fn read_whole(&mut self, reading: &Reading, length: u64) {
+    pub fn read_finished(&mut self, reading: &Reading, length: u64) {
         let end = reading.position + reading.rest.len() as u64;
         if end != length {
             let message = format!(
                 "a reader of {} expected {length} bytes but read {end}",
                 reading.path
             );
-            return self.broken(ViolationKind::LostBytes, &reading.path, &message);
+            return self.violation(ViolationKind::LostBytes, &reading.path, &message);
         }
         self.count_reading(length);
         let Some(inode) = reading.inode else { return };
-        self.check_kept(inode, reading);
+        self.check_acked_bytes(inode, reading);
     }
 
     /// Records a read error. The error is checked at the end of the run, once it is known whether
@@ -129,7 +129,7 @@ impl Ledger {
             self.failed_readings.push(FailedReading {
                 path: reading.path,
                 inode,
-                began: reading.began,
+                started: reading.started,
                 until,
                 is_removed,
                 message,
@@ -143,7 +143,7 @@ impl Ledger {
 pub(crate) struct FailedReading {
     pub(crate) path: String,
     pub(crate) inode: InodeId,
-    pub(crate) began: Moment,
+    pub(crate) started: Moment,
     pub(crate) until: Moment,
     /// Whether the error said that the file was replaced or deleted.
     pub(crate) is_removed: bool,

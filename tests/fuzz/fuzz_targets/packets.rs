@@ -23,19 +23,19 @@ fuzz_target!(|bytes: &[u8]| {
         ChecksumTypeProto::ChecksumCrc32,
         ChecksumTypeProto::ChecksumCrc32c,
     ];
-    let wanted = ChecksumProto {
+    let requested = ChecksumProto {
         r#type: kinds[usize::from(first) % kinds.len()].into(),
         bytes_per_checksum: CHUNKS[usize::from(first) / kinds.len() % CHUNKS.len()],
     };
-    let client = DataChecksum::parse(&wanted).expect("the checksum type is supported");
+    let client = DataChecksum::parse(&requested).expect("the checksum type is supported");
     let chunk = CHUNKS[usize::from(second) % CHUNKS.len()];
-    let known = u64::from(second);
-    let tail = Bytes::from(vec![0; (known % u64::from(chunk)) as usize]);
-    let mut chunker = chunker::Chunker::new(client, chunk, known, tail);
+    let initial_len = u64::from(second);
+    let tail = Bytes::from(vec![0; (initial_len % u64::from(chunk)) as usize]);
+    let mut chunker = chunker::Chunker::new(client, chunk, initial_len, tail);
     let mut buffer = BytesMut::from(bytes);
-    let mut length = known;
+    let mut length = initial_len;
     while let Ok(Some(packet)) = take_packet(&mut buffer) {
-        let Ok(pieces) = chunker.cut(&packet) else {
+        let Ok(pieces) = chunker.split_packet(&packet) else {
             return;
         };
         for piece in pieces {

@@ -53,8 +53,8 @@ fuzz_target!(|bytes: &[u8]| {
         Ok(_) => {}
         Err(error) => drop(error.final_response()),
     }
-    let mut whole = BytesMut::from(bytes);
-    let (found, left) = frames(&mut whole);
+    let mut unsplit = BytesMut::from(bytes);
+    let (found, leftover) = frames(&mut unsplit);
     for frame in &found {
         if let Frame::Call(call) = frame {
             REQUESTS.iter().for_each(|request| request(call));
@@ -66,10 +66,10 @@ fuzz_target!(|bytes: &[u8]| {
     let (mut reparsed, mut rest) = frames(&mut parts);
     if rest != usize::MAX {
         parts.extend_from_slice(second);
-        let (more, end) = frames(&mut parts);
-        reparsed.extend(more);
+        let (later_frames, end) = frames(&mut parts);
+        reparsed.extend(later_frames);
         rest = end;
     }
     assert_eq!(reparsed.len(), found.len());
-    assert_eq!(rest, left);
+    assert_eq!(rest, leftover);
 });

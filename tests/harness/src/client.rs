@@ -34,7 +34,7 @@ impl TestClient {
     /// Panics if the cluster's client configuration cannot be read.
     #[must_use]
     pub fn new(cluster: &TestCluster) -> Self {
-        Self::of_config(&cluster.root().join("client.toml"))
+        Self::from_config(&cluster.root().join("client.toml"))
     }
 
     /// Creates a test client with a certificate for the unprivileged user `name`.
@@ -43,7 +43,7 @@ impl TestClient {
     ///
     /// Panics if the certificate cannot be issued.
     #[must_use]
-    pub fn of_user(cluster: &TestCluster, name: &str) -> Self {
+    pub fn for_user(cluster: &TestCluster, name: &str) -> Self {
         let tls = cluster.root().join("tls");
         let authority = ClusterCa::load(&tls).expect("cannot load the cluster's CA");
         let issued = authority.issue_to(&tls, Role::Client, name, &[], Validity::days(1));
@@ -53,7 +53,7 @@ impl TestClient {
         let line = line.expect("the configuration names a certificate");
         let file = format!("{name}.toml");
         cluster.write_local(&file, config.replace(line, &format!("name = \"{name}\"")));
-        Self::of_config(&cluster.local(&file))
+        Self::from_config(&cluster.local(&file))
     }
 
     /// Creates a test client from a client configuration file.
@@ -62,7 +62,7 @@ impl TestClient {
     ///
     /// Panics if the file cannot be read.
     #[must_use]
-    pub fn of_config(path: &Path) -> Self {
+    pub fn from_config(path: &Path) -> Self {
         let loaded = hadal_config::load(Some(path), std::iter::empty::<(String, String)>(), &[]);
         Self {
             config: loaded.expect("cannot load the client configuration").config,
@@ -125,7 +125,7 @@ impl TestClient {
     /// Creates a file system client that knows only this NameNode and stops retrying a call after
     /// `window`.
     #[must_use]
-    pub fn dfs_of(&self, id: &str, window: Duration) -> Dfs {
+    pub fn dfs_for_namenode(&self, id: &str, window: Duration) -> Dfs {
         let window_ms = u64::try_from(window.as_millis()).expect("the window fits in a u64");
         self.dfs_with(
             |name| name == id,
@@ -133,7 +133,7 @@ impl TestClient {
         )
     }
 
-    /// Creates a file system client for the NameNodes selected by `known`, with options adjusted by
+    /// Creates a file system client for the NameNodes selected by `included`, with options adjusted by
     /// `set`.
     ///
     /// # Panics
@@ -141,20 +141,20 @@ impl TestClient {
     /// Panics if the client cannot be created.
     pub fn dfs_with(
         &self,
-        known: impl Fn(&str) -> bool,
+        included: impl Fn(&str) -> bool,
         set: impl FnOnce(&mut ClientOptions),
     ) -> Dfs {
         let members = self.config.cluster.namenodes.iter();
-        let known = members.filter(|member| known(&member.id));
+        let included = members.filter(|member| included(&member.id));
         let mut options =
-            ClientOptions::new(known.map(|member| (member.id.clone(), member.address)));
+            ClientOptions::new(included.map(|member| (member.id.clone(), member.address)));
         options.failover.window_ms =
             u64::try_from(RETRY_WINDOW.as_millis()).expect("the retry window fits in a u64");
         // Use best-effort DataNode replacement if the shell would. In a cluster this small, there
         // may be no spare DataNode to replace a dead one.
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;
         set(&mut options);
-        let _inside = self.runtime.enter();
+        let _guard = self.runtime.enter();
         hadal_client::connect(options, &self.identity()).expect("cannot create a client")
     }
 
@@ -168,7 +168,7 @@ impl TestClient {
     pub fn endpoint(&self) -> QuicNet {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("cannot bind a UDP socket");
         let (runtime, options) = (Arc::new(quinn::TokioRuntime), TransportOptions::default());
-        let _inside = self.runtime.enter();
+        let _guard = self.runtime.enter();
         QuicNet::new(socket, runtime, &self.identity(), &options, false)
             .expect("cannot create an endpoint")
     }
@@ -188,8 +188,8 @@ impl TestClient {
         let queries = self.config.cluster.namenodes.iter().map(async |member| {
             let expect = Expect::node(Role::Namenode, member.id.clone());
             let call = dfs.admin(member.address, &expect, &Request::GetStatus);
-            let answer = tokio::time::timeout(Duration::from_millis(STATE_WAIT_MS), call).await;
-            let state = match answer {
+            let response = tokio::time::timeout(Duration::from_millis(STATE_WAIT_MS), call).await;
+            let state = match response {
                 Ok(Ok(Response::Status { status })) => Some(status.state),
                 _ => None,
             };

@@ -2,7 +2,7 @@
 
 use crate::binary::without_settings;
 use crate::output::{Output, run};
-use crate::{Ports, Reaper, SOON, eventually, processes};
+use crate::{Ports, Reaper, WAIT_LIMIT, eventually, processes};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -173,7 +173,7 @@ impl TestCluster {
     pub fn start_datanode(&self, id: &str) {
         let before = self.log(id).len();
         self.start_node(id);
-        eventually("the DataNode has registered", SOON, || {
+        eventually("the DataNode has registered", WAIT_LIMIT, || {
             let log = self.log(id);
             let is_registered = log[before..].contains("registered with NameNode");
             is_registered.then_some(()).ok_or(log)
@@ -232,16 +232,16 @@ impl TestCluster {
     }
 
     /// Waits until `fsck` reports that everything under `path` is fully replicated and its output
-    /// contains every string in `more`.
-    pub fn await_fsck(&self, path: &str, more: &[&str], limit: Duration) -> Output {
+    /// contains every string in `extra`.
+    pub fn await_fsck(&self, path: &str, extra: &[&str], limit: Duration) -> Output {
         eventually("fsck reports full replication", limit, || {
             let output = self.run(&["fsck", path]);
-            let whole = [
+            let healthy_markers = [
                 "Under-replicated blocks:\t0 ",
                 "Corrupt blocks:\t\t0",
                 "is HEALTHY",
             ];
-            let mut texts = whole.iter().chain(more);
+            let mut texts = healthy_markers.iter().chain(extra);
             if output.code == 0 && texts.all(|text| output.stdout.contains(text)) {
                 Ok(output)
             } else {

@@ -15,7 +15,7 @@ impl SmallDisk {
     ///
     /// Panics if the file system cannot be mounted.
     #[must_use]
-    pub fn instead_of(dir: &Path, mebibytes: u32) -> Self {
+    pub fn replacing(dir: &Path, mebibytes: u32) -> Self {
         let before = dir.with_extension("before");
         std::fs::rename(dir, &before).expect("cannot move the directory");
         let disk = Self::at(dir, mebibytes);

@@ -26,7 +26,7 @@ pub use cluster::TestCluster;
 pub use daemon::daemon;
 pub use disk::{ReadOnly, SmallDisk};
 pub use frozen_thread::FrozenThread;
-pub use load::{BUSY, CALLERS, Load};
+pub use load::{CALLERS, Load, WARMUP_CHANGES};
 pub use output::{Output, run};
 pub use pattern::Pattern;
 pub use ports::Ports;
@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 
 /// The timeout for anything a test waits for. A healthy cluster only needs seconds, but this allows
 /// for a busy machine with slow disks.
-pub const SOON: Duration = Duration::from_secs(120);
+pub const WAIT_LIMIT: Duration = Duration::from_secs(120);
 /// The polling interval while waiting.
 const POLL: Duration = Duration::from_millis(20);
 
@@ -51,17 +51,17 @@ const POLL: Duration = Duration::from_millis(20);
 ///
 /// Panics with the most recent error if `probe` does not succeed within `limit`.
 pub fn eventually<T>(
-    what: &str,
+    description: &str,
     limit: Duration,
     mut probe: impl FnMut() -> Result<T, String>,
 ) -> T {
     let deadline = Instant::now() + limit;
     loop {
         match probe() {
-            Ok(answer) => return answer,
+            Ok(value) => return value,
             Err(reason) if Instant::now() > deadline => {
                 panic!(
-                    "{what}: still not true after {} s: {reason}",
+                    "{description}: still not true after {} s: {reason}",
                     limit.as_secs()
                 )
             }

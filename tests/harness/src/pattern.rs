@@ -33,8 +33,8 @@ impl Pattern {
     ///
     /// Returns a message with the offset of the first mismatch.
     pub fn check(self, position: u64, found: &[u8]) -> Result<(), String> {
-        let wanted = self.bytes(position, found.len());
-        match wanted
+        let expected = self.bytes(position, found.len());
+        match expected
             .iter()
             .zip(found)
             .position(|(one, other)| one != other)

@@ -8,8 +8,8 @@ use std::ops::Range;
 const RANGE: u16 = 100;
 /// The port ranges to choose from. If the usual range overlaps the ephemeral ports, the wider range
 /// is used instead.
-const USUAL: Range<u16> = 21_000..29_000;
-const ANY: Range<u16> = 10_000..65_000;
+const PREFERRED_PORTS: Range<u16> = 21_000..29_000;
+const FALLBACK_PORTS: Range<u16> = 10_000..65_000;
 /// Linux's default ephemeral port range.
 const EPHEMERAL: (u16, u16) = (32_768, 60_999);
 
@@ -71,16 +71,16 @@ fn parse(text: &str) -> Option<(u16, u16)> {
 /// port is unsafe for a node, because the OS could assign it to a client while the node is down.
 /// Falls back to the usual ranges if every range overlaps.
 fn bases((low, high): (u16, u16)) -> Vec<u16> {
-    let clear = |ranges: Range<u16>| -> Vec<u16> {
+    let non_ephemeral = |ranges: Range<u16>| -> Vec<u16> {
         let all = ranges.step_by(usize::from(RANGE));
         all.filter(|base| base + RANGE <= low || *base > high)
             .collect()
     };
-    let found = [USUAL, ANY]
-        .map(clear)
+    let found = [PREFERRED_PORTS, FALLBACK_PORTS]
+        .map(non_ephemeral)
         .into_iter()
         .find(|it| !it.is_empty());
-    found.unwrap_or_else(|| USUAL.step_by(usize::from(RANGE)).collect())
+    found.unwrap_or_else(|| PREFERRED_PORTS.step_by(usize::from(RANGE)).collect())
 }
 
 #[cfg(test)]

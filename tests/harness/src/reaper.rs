@@ -84,7 +84,7 @@ mod tests {
     const DIR: &str = "REAPER_TEST_DIR";
 
     /// Spawns a process that refers to `dir` and never exits on its own.
-    fn endless(dir: &Path) -> Child {
+    fn spawn_tail(dir: &Path) -> Child {
         let file = dir.join("file");
         std::fs::write(&file, "").expect("cannot create the file");
         let mut command = Command::new("tail");
@@ -97,15 +97,15 @@ mod tests {
 
     #[test]
     fn dropping_the_reaper_kills_only_matching_processes() {
-        let (own, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let reaper = Reaper::over(own.path());
-        let (mut killed, mut left) = (endless(own.path()), endless(other.path()));
+        let (watched, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let reaper = Reaper::over(watched.path());
+        let (mut killed, mut remaining) = (spawn_tail(watched.path()), spawn_tail(other.path()));
         drop(reaper);
-        assert_eq!(processes(own.path()), [""; 0]);
+        assert_eq!(processes(watched.path()), [""; 0]);
         assert_eq!(killed.wait().unwrap().signal(), Some(9));
-        assert_eq!(left.try_wait().unwrap(), None);
-        left.kill().unwrap();
-        left.wait().unwrap();
+        assert_eq!(remaining.try_wait().unwrap(), None);
+        remaining.kill().unwrap();
+        remaining.wait().unwrap();
     }
 
     /// The test reruns itself in a subprocess that aborts, so that no destructors run.
@@ -113,7 +113,7 @@ mod tests {
     fn processes_are_killed_when_the_test_aborts() {
         if let Some(dir) = std::env::var_os(DIR) {
             let _reaper = Reaper::over(Path::new(&dir));
-            endless(Path::new(&dir));
+            spawn_tail(Path::new(&dir));
             std::process::abort();
         }
         let dir = tempfile::tempdir().unwrap();
@@ -127,8 +127,11 @@ mod tests {
             "the subprocess should have aborted"
         );
         crate::eventually("tail has exited", Duration::from_secs(20), || {
-            let left = processes(dir.path());
-            left.is_empty().then_some(()).ok_or(left.join("\n"))
+            let remaining = processes(dir.path());
+            remaining
+                .is_empty()
+                .then_some(())
+                .ok_or(remaining.join("\n"))
         });
     }
 }

@@ -1,6 +1,6 @@
 //! Queries NameNode roles and sends signals to a cluster's processes.
 
-use crate::{SOON, TestClient, TestCluster, eventually};
+use crate::{TestClient, TestCluster, WAIT_LIMIT, eventually};
 use hadal_client::Dfs;
 use hadal_types::HaState;
 use nix::sys::signal::{Signal, kill};
@@ -32,7 +32,7 @@ impl<'a> Roles<'a> {
 
     /// Waits until a NameNode that is not listed in `excluded` is active, and returns its ID.
     pub fn active_except(&self, excluded: &[&str]) -> String {
-        eventually("a NameNode is active", SOON, || {
+        eventually("a NameNode is active", WAIT_LIMIT, || {
             let states = self.states();
             let is_new =
                 |id: &str, state| state == Some(HaState::Active) && !excluded.contains(&id);
@@ -48,14 +48,17 @@ impl<'a> Roles<'a> {
     pub fn settled(&self) -> (String, Vec<String>) {
         eventually(
             "one NameNode is active and the rest are standbys",
-            SOON,
+            WAIT_LIMIT,
             || {
                 let states = self.states();
-                let with = |wanted: HaState| -> Vec<String> {
-                    let found = states.iter().filter(|(_, state)| *state == Some(wanted));
+                let ids_in_state = |expected: HaState| -> Vec<String> {
+                    let found = states.iter().filter(|(_, state)| *state == Some(expected));
                     found.map(|(id, _)| id.clone()).collect()
                 };
-                let (active, standby) = (with(HaState::Active), with(HaState::Standby));
+                let (active, standby) = (
+                    ids_in_state(HaState::Active),
+                    ids_in_state(HaState::Standby),
+                );
                 match &active[..] {
                     [one] if standby.len() + 1 == states.len() => Ok((one.clone(), standby)),
                     _ => Err(format!("{states:?}")),
@@ -67,8 +70,8 @@ impl<'a> Roles<'a> {
     /// Performs a graceful failover with `haadmin -failover`, passing `options` before the command.
     /// Retries while the command is rejected because the target NameNode is lagging or is still
     /// waiting for DataNode reports.
-    pub fn hand_over(&self, options: &[&str], from: &str, to: &str) {
-        eventually("the failover succeeds", SOON, || {
+    pub fn fail_over(&self, options: &[&str], from: &str, to: &str) {
+        eventually("the failover succeeds", WAIT_LIMIT, || {
             let command = ["haadmin", "-failover", from, to];
             let output = self.cluster.run(&[options, &command].concat());
             // A command that timed out may still have taken effect.
@@ -81,7 +84,7 @@ impl<'a> Roles<'a> {
     /// Waits until all of these NameNodes have the same tree at the same txid. There must be no
     /// concurrent writes.
     pub fn await_equal_digests(&self, ids: &[&str]) {
-        eventually("the digests match", SOON, || {
+        eventually("the digests match", WAIT_LIMIT, || {
             let digest = |id: &&str| self.cluster.debug(&["namespace-digest", "--id", id]);
             let digests: Result<Vec<_>, _> = ids.iter().map(digest).collect();
             let digests = digests?;

@@ -72,7 +72,7 @@ fn ids(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn links_lead_to_files_and_tests_that_exist() {
+fn link_targets_exist() {
     let mut broken = Vec::new();
     for (page, text) in files(&["md"]) {
         for (label, target) in links(&text) {
@@ -126,9 +126,9 @@ fn every_page_is_within_two_links_of_the_readme() {
         reached.extend(next);
     }
     // The handbook's table of contents is only used by mdbook.
-    let far = pages.keys().filter(|page| !page.ends_with("SUMMARY.md"));
-    let far: Vec<&PathBuf> = far.filter(|page| !reached.contains(*page)).collect();
-    assert!(far.is_empty(), "{far:#?}");
+    let unreached = pages.keys().filter(|page| !page.ends_with("SUMMARY.md"));
+    let unreached: Vec<&PathBuf> = unreached.filter(|page| !reached.contains(*page)).collect();
+    assert!(unreached.is_empty(), "{unreached:#?}");
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn guarantee_ids_are_unique_and_cited_ids_exist() {
 }
 
 #[test]
-fn comments_and_pages_name_files_that_exist() {
+fn files_mentioned_in_comments_and_pages_exist() {
     let known = files(&["md", "rs", "toml", "html", "js", "css", "json", "sh"]);
     let known: Vec<String> = known
         .iter()
@@ -219,13 +219,13 @@ fn examples_in_comments_are_run() {
 
 /// Returns the top-level modules that `code` names in `crate::` paths.
 fn imported_modules(code: &str) -> Vec<&str> {
-    let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let is_ident_char = |letter: char| letter.is_alphanumeric() || letter == '_';
     let paths = code.split("crate::").skip(1).flat_map(|rest| {
         let group = rest.strip_prefix('{').and_then(|it| it.split(';').next());
         group.map_or(vec![rest], |group| group.split(',').collect())
     });
     paths
-        .filter_map(|path| path.trim_start().split(|it| !is_in_name(it)).next())
+        .filter_map(|path| path.trim_start().split(|it| !is_ident_char(it)).next())
         .collect()
 }
 

@@ -283,7 +283,7 @@ impl Handle {
             .clock
             .wall_offset_ms = offset_ms;
         // Changing the wall clock can change which certificates are valid.
-        crate::network::end_refused(&self.shared);
+        crate::network::close_untrusted_connections(&self.shared);
     }
 
     pub(crate) fn add_disk_counters(&self, counters: &mut Counters) {

@@ -185,9 +185,9 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
 }
 
 /// Runs the JournalNode of a cluster that has only one.
-pub async fn only_journalnode<E: Env>(env: E) {
-    let ended = hadal_journalnode::run(env.clone(), journalnode_config(0, 1)).await;
-    env.stop(1, &format!("{ended:?}"));
+pub async fn run_single_journalnode<E: Env>(env: E) {
+    let result = hadal_journalnode::run(env.clone(), journalnode_config(0, 1)).await;
+    env.stop(1, &format!("{result:?}"));
 }
 
 /// Runs a NameNode with one, two or three shards, chosen at random on each start. In the simulator,
@@ -236,7 +236,7 @@ pub(crate) async fn run_namenode_with<E: Env>(
         }
     });
     match select(serving, receiving).await {
-        Either::Left((ended, _)) => ended,
+        Either::Left((result, _)) => result,
         Either::Right(((), serving)) => serving.await,
     }
 }
@@ -253,7 +253,7 @@ pub async fn only_namenode<E: Env>(env: E, block_size: u64) {
 
 /// Runs the cluster's only NameNode, formatting the namespace first if necessary.
 pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
-    format_until_it_runs(&env, &config, async || {
+    run_or_format(&env, &config, async || {
         run_namenode(env.clone(), config.clone()).await
     })
     .await;
@@ -261,7 +261,7 @@ pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
 
 /// Calls `run` to start the cluster's only NameNode. If the namespace is not formatted, formats it
 /// and tries again.
-pub async fn format_until_it_runs<E: Env>(
+pub async fn run_or_format<E: Env>(
     env: &E,
     config: &NamenodeConfig,
     run: impl AsyncFn() -> Result<(), RunError>,
@@ -269,7 +269,7 @@ pub async fn format_until_it_runs<E: Env>(
     loop {
         match run().await {
             Err(RunError::NotFormatted { .. }) => {}
-            ended => return env.stop(1, &format!("{ended:?}")),
+            result => return env.stop(1, &format!("{result:?}")),
         }
         let options = FormatOptions {
             cluster_id: "CID-sim".into(),
@@ -284,12 +284,12 @@ pub async fn format_until_it_runs<E: Env>(
 
 /// Runs a DataNode for a cluster with one NameNode. The DataNode reports itself as slow when its
 /// disk is slow.
-pub async fn datanode_of_one<E: Env>(env: E, index: usize) {
+pub async fn run_datanode_with_single_namenode<E: Env>(env: E, index: usize) {
     let mut config = datanode_config(index, 1);
     config.store.small_bytes = 16 << 10;
     config.slow_write_ms = 20;
-    let ended = hadal_datanode::run(env.clone(), config).await;
-    env.stop(1, &format!("{ended:?}"));
+    let result = hadal_datanode::run(env.clone(), config).await;
+    env.stop(1, &format!("{result:?}"));
 }
 
 /// Waits until `count` DataNodes are available, by trying to create a file with that many replicas.

@@ -193,7 +193,7 @@ impl SimDisk {
                 op,
             },
         );
-        Wait {
+        OpFuture {
             cell: Rc::clone(&self.cell),
             op: Some(op),
         }
@@ -206,12 +206,12 @@ impl SimDisk {
 }
 
 /// A future that waits for an operation. Dropping it does not cancel the operation.
-struct Wait {
+struct OpFuture {
     cell: Rc<DiskCell>,
     op: Option<OpKey>,
 }
 
-impl Future for Wait {
+impl Future for OpFuture {
     type Output = Outcome;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Outcome> {
@@ -229,7 +229,7 @@ impl Future for Wait {
     }
 }
 
-impl Drop for Wait {
+impl Drop for OpFuture {
     fn drop(&mut self) {
         if let Some(op) = self.op.take() {
             let buf = self.cell.state.borrow_mut().abandon(op);
@@ -377,7 +377,7 @@ impl Disk for SimDisk {
             Reply::Locked(path) => Ok(SimLock {
                 cell: Rc::clone(&self.cell),
                 path,
-                by: (self.node, self.incarnation),
+                owner: (self.node, self.incarnation),
             }),
             other => mismatch(&other),
         }
@@ -388,12 +388,12 @@ impl Disk for SimDisk {
 pub struct SimLock {
     cell: Rc<DiskCell>,
     path: PathBuf,
-    by: (NodeId, u32),
+    owner: (NodeId, u32),
 }
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        self.cell.state.borrow_mut().unlock(&self.path, self.by);
+        self.cell.state.borrow_mut().unlock(&self.path, self.owner);
     }
 }
 
@@ -406,18 +406,18 @@ pub struct SimFile {
 }
 
 impl SimFile {
-    fn check(&self, what: &str, buf: &SimBuf, range: &Range<usize>, offset: u64) {
+    fn check(&self, operation: &str, buf: &SimBuf, range: &Range<usize>, offset: u64) {
         let size = buf.as_ref().len();
         assert!(
             range.start <= range.end && range.end <= size,
-            "{what} of {}: range {range:?} is outside the buffer of {size} bytes",
+            "{operation} of {}: range {range:?} is outside the buffer of {size} bytes",
             self.path.display()
         );
         let aligned = |value: u64| value.is_multiple_of(ALIGN as u64);
         assert!(
             !self.options.direct
                 || (aligned(offset) && aligned(range.start as u64) && aligned(range.len() as u64)),
-            "direct {what} of {}: offset {offset}, range {range:?} must be multiples of {ALIGN}",
+            "direct {operation} of {}: offset {offset}, range {range:?} must be multiples of {ALIGN}",
             self.path.display()
         );
         let (bytes, direct) = (offset..offset + range.len() as u64, self.options.direct);
@@ -426,14 +426,14 @@ impl SimFile {
             return;
         };
         let is_mixed = inode.is_mixed(&bytes, direct);
-        if what == "write" && !self.options.dsync {
+        if operation == "write" && !self.options.dsync {
             inode.begin_write(&bytes, direct);
         }
         drop(state);
         let path = self.path.display();
         assert!(
             !is_mixed,
-            "{what} of {bytes:?} of {path} mixes direct and cached I/O without a sync"
+            "{operation} of {bytes:?} of {path} mixes direct and cached I/O without a sync"
         );
     }
 }
@@ -445,7 +445,7 @@ impl Drop for SimFile {
 }
 
 /// Takes back the buffer that was lent to an operation.
-fn returned(buf: Option<SimBuf>) -> SimBuf {
+fn reclaim_buf(buf: Option<SimBuf>) -> SimBuf {
     buf.expect("an operation returns the buffer it was lent")
 }
 
@@ -469,7 +469,7 @@ impl File for SimFile {
             Reply::Read(count) => count,
             other => mismatch(&other),
         });
-        (outcome, returned(buf))
+        (outcome, reclaim_buf(buf))
     }
 
     async fn write_at(
@@ -493,7 +493,7 @@ impl File for SimFile {
             dsync,
         };
         let (outcome, buf) = self.disk.perform_op(&self.path, request, Some(buf)).await;
-        (outcome.map(|_| ()), returned(buf))
+        (outcome.map(|_| ()), reclaim_buf(buf))
     }
 
     async fn sync_data(&self) -> Result<(), DiskError> {

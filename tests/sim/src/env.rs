@@ -117,8 +117,8 @@ impl Runtime for SimEnv {
         &self.net
     }
 
-    fn count_event(&self, what: &'static str) {
-        self.world().count(what, 1);
+    fn count_event(&self, event: &'static str) {
+        self.world().count(event, 1);
     }
 }
 
@@ -147,12 +147,12 @@ impl Env for SimEnv {
         }
     }
 
-    fn queue_length(&self, queue: &'static str, length: usize, most: usize) {
+    fn queue_length(&self, queue: &'static str, length: usize, limit: usize) {
         let world = self.world();
         world.count("queue lengths told", 1);
-        if length > most {
+        if length > limit {
             let name = world.name(self.node);
-            let detail = format!("{length} {queue} are queued at {name}, but the limit is {most}");
+            let detail = format!("{length} {queue} are queued at {name}, but the limit is {limit}");
             world.violate(Invariant::P9, detail);
         }
     }

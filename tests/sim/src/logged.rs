@@ -11,7 +11,8 @@ use tracing::{Dispatch, Level};
 /// first thread that reaches it, and caches the result for all threads. If that thread belongs to a
 /// test that does not capture logs, the statement stays disabled. With two subscribers, `tracing`
 /// checks both instead.
-static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
+static DUMMY_SUBSCRIBER: LazyLock<Dispatch> =
+    LazyLock::new(|| Dispatch::new(NoSubscriber::default()));
 
 /// A shared buffer of captured log lines.
 #[derive(Clone, Default)]
@@ -28,10 +29,10 @@ impl Write for Lines {
     }
 }
 
-/// Runs `act` and returns its result along with the log output of the simulated nodes on this
+/// Runs `action` and returns its result along with the log output of the simulated nodes on this
 /// thread. Captures `info` and above, which is what operators see by default.
-pub fn logged<T>(act: impl FnOnce() -> T) -> (T, String) {
-    LazyLock::force(&SECOND);
+pub fn logged<T>(action: impl FnOnce() -> T) -> (T, String) {
+    LazyLock::force(&DUMMY_SUBSCRIBER);
     let lines = Lines::default();
     let writer = lines.clone();
     let log = tracing_subscriber::fmt()
@@ -39,7 +40,7 @@ pub fn logged<T>(act: impl FnOnce() -> T) -> (T, String) {
         .with_max_level(Level::INFO)
         .with_writer(move || writer.clone())
         .finish();
-    let value = with_default(log, act);
+    let value = with_default(log, action);
     let lines = lines.0.lock().unwrap_or_else(PoisonError::into_inner);
     (value, String::from_utf8_lossy(&lines).into_owned())
 }
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_captured_even_if_another_thread_reached_it_first() {
+    fn log_statement_is_captured_even_if_another_thread_ran_it_first() {
         let log_line = || tracing::info!("the disk is full");
         let ((), log) = logged(|| {
             std::thread::spawn(log_line)

@@ -80,8 +80,8 @@ const NIGHTLY_TIME: Duration = Duration::from_secs(2 * 3600);
 
 impl Options {
     fn seeds(&self) -> Range<u64> {
-        let usual = if self.nightly { 0..50_000 } else { 0..100 };
-        self.seeds.clone().unwrap_or(usual)
+        let default_seeds = if self.nightly { 0..50_000 } else { 0..100 };
+        self.seeds.clone().unwrap_or(default_seeds)
     }
 
     fn threads(&self) -> usize {
@@ -115,20 +115,20 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if options.nightly {
-        let night = Nightly {
+        let nightly_run = Nightly {
             seeds: options.seeds(),
             minutes: options.minutes,
             threads: options.threads(),
             budget: NIGHTLY_TIME,
             percent: options.percent,
         };
-        return if night.run() {
+        return if nightly_run.run() {
             ExitCode::SUCCESS
         } else {
             ExitCode::FAILURE
         };
     }
-    let Some(scenario) = choose(&options) else {
+    let Some(scenario) = choose_scenario(&options) else {
         return ExitCode::from(USAGE);
     };
     if let Some(seed) = options.trace {
@@ -141,7 +141,7 @@ fn main() -> ExitCode {
 }
 
 /// A hint for users who are looking for a planted fault that is not compiled into this build.
-const MORE_FAULTS: &str = "To list the faults that can be planted in Hadal's own code, run: .ci/planted cargo run --release -p sim -- --list (see tests/sim/README.md)";
+const PLANTED_FAULTS_HINT: &str = "To list the faults that can be planted in Hadal's own code, run: .ci/planted cargo run --release -p sim -- --list (see tests/sim/README.md)";
 
 fn list() {
     for scenario in registry() {
@@ -154,7 +154,7 @@ fn list() {
         }
     }
     if !cfg!(planted_faults) {
-        println!("{MORE_FAULTS}");
+        println!("{PLANTED_FAULTS_HINT}");
     }
 }
 
@@ -164,7 +164,7 @@ fn planted_in(scenario: &dyn Scenario) -> Vec<&'static str> {
 
 /// Returns the requested scenario. If a bug is planted but no scenario is named, returns the first
 /// scenario that supports the bug.
-fn choose(options: &Options) -> Option<&'static dyn Scenario> {
+fn choose_scenario(options: &Options) -> Option<&'static dyn Scenario> {
     let has_bug = |scenario: &dyn Scenario| {
         options.planted.as_deref().is_none_or(|name| {
             planted_in(scenario).contains(&name) || scenario.unproven().contains(&name)
@@ -182,7 +182,7 @@ fn choose(options: &Options) -> Option<&'static dyn Scenario> {
         let planted = options.planted.as_deref().unwrap_or("none");
         eprintln!("no scenario `{scenario}` with planted bug `{planted}`; see --list");
         if options.planted.is_some() && !cfg!(planted_faults) {
-            eprintln!("{MORE_FAULTS}");
+            eprintln!("{PLANTED_FAULTS_HINT}");
         }
     }
     found

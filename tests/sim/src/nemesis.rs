@@ -184,7 +184,7 @@ impl Nemesis {
             .count()
     }
 
-    fn later(&mut self, low_ms: u64, high_ms: u64, action: impl FnOnce(&Handle) + 'static) {
+    fn schedule(&mut self, low_ms: u64, high_ms: u64, action: impl FnOnce(&Handle) + 'static) {
         let wait = Duration::from_millis(self.rng.range(low_ms, high_ms));
         self.handle.at(wait, action);
     }
@@ -216,8 +216,8 @@ impl Nemesis {
         let Some(other) = all.iter().copied().find(|other| *other != node) else {
             return;
         };
-        let ends_node = matches!(fault, Fault::Kill | Fault::PowerFailure | Fault::Pause);
-        if ends_node && (!self.handle.is_up(node) || self.down() >= self.down_max) {
+        let stops_node = matches!(fault, Fault::Kill | Fault::PowerFailure | Fault::Pause);
+        if stops_node && (!self.handle.is_up(node) || self.down() >= self.down_max) {
             return;
         }
         self.handle.count(fault.counter(), 1);
@@ -225,37 +225,37 @@ impl Nemesis {
         match fault {
             Fault::Kill => {
                 self.end(node, Crash::Process);
-                self.later(1, 5000, move |handle| handle.restart(node));
+                self.schedule(1, 5000, move |handle| handle.restart(node));
             }
             Fault::PowerFailure => {
                 self.end(node, Crash::Power);
-                self.later(100, 10_000, move |handle| handle.restart(node));
+                self.schedule(100, 10_000, move |handle| handle.restart(node));
             }
             Fault::Pause => {
                 handle.pause(node);
-                self.later(10, 20_000, move |handle| handle.resume(node));
+                self.schedule(10, 20_000, move |handle| handle.resume(node));
             }
             Fault::Isolate => {
                 handle.isolate(node);
-                self.later(100, 15_000, |handle| handle.heal());
+                self.schedule(100, 15_000, |handle| handle.heal());
             }
             Fault::Split => {
                 let size = self.rng.range(1, all.len() as u64 - 1) as usize;
                 handle.split(&all[..size]);
-                self.later(100, 15_000, |handle| handle.heal());
+                self.schedule(100, 15_000, |handle| handle.heal());
             }
             Fault::OneWay => {
                 handle.cut_one_way(node, other);
-                self.later(100, 15_000, move |handle| handle.heal_between(node, other));
+                self.schedule(100, 15_000, move |handle| handle.heal_between(node, other));
             }
             Fault::Partial => {
                 handle.cut(node, other);
-                self.later(100, 15_000, move |handle| handle.heal_between(node, other));
+                self.schedule(100, 15_000, move |handle| handle.heal_between(node, other));
             }
             Fault::Clog => {
                 let extra = Duration::from_millis(self.rng.range(10, 3000));
                 handle.clog(node, other, extra);
-                self.later(100, 10_000, move |handle| {
+                self.schedule(100, 10_000, move |handle| {
                     handle.clog(node, other, Duration::ZERO)
                 });
             }
@@ -263,7 +263,7 @@ impl Nemesis {
                 let loss = self.rng.range(10_000, 300_000) as u32;
                 handle.set_loss(node, other, loss);
                 handle.set_loss(other, node, loss);
-                self.later(1000, 20_000, move |handle| {
+                self.schedule(1000, 20_000, move |handle| {
                     handle.set_loss(node, other, 0);
                     handle.set_loss(other, node, 0);
                 });
@@ -274,7 +274,7 @@ impl Nemesis {
             Fault::FailDials => handle.fail_dials(node, self.rng.range(1, 5) as u32),
             Fault::SlowDisk => {
                 handle.disk_of(node).set_slow(self.rng.range(10, 100));
-                self.later(500, 20_000, move |handle| handle.disk_of(node).set_slow(1));
+                self.schedule(500, 20_000, move |handle| handle.disk_of(node).set_slow(1));
             }
             Fault::DiskErrors => {
                 let rate = self.rng.range(1000, 100_000) as u32;
@@ -285,14 +285,14 @@ impl Nemesis {
                     ..FaultRates::default()
                 };
                 handle.disk_of(node).set_rates(rates);
-                self.later(500, 10_000, move |handle| {
+                self.schedule(500, 10_000, move |handle| {
                     handle.disk_of(node).set_rates(FaultRates::default())
                 });
             }
             Fault::DiskFull => {
                 let disk = handle.disk_of(node);
                 disk.set_capacity(disk.used() + self.rng.below(32 << 10));
-                self.later(500, 10_000, move |handle| {
+                self.schedule(500, 10_000, move |handle| {
                     handle.disk_of(node).set_capacity(u64::MAX / 2)
                 });
             }

@@ -40,7 +40,8 @@ mod tests;
 
 pub use conn::SimConn;
 pub(crate) use events::{
-    REFUSED_WITHIN, end_refused, handle_event, node_ended, node_started, update_all_idle_timers,
+    MAX_EXPIRY_CLOSE_DELAY, close_untrusted_connections, handle_event, node_ended, node_started,
+    update_all_idle_timers,
 };
 pub(crate) use state::{NetEvent, NetState};
 pub use stream::{SimRecv, SimSend};
@@ -49,7 +50,7 @@ pub use tcp::{SimListener, SimStream};
 use crate::node::{NodeId, Status};
 use crate::trace::Tag;
 use crate::world::{Handle, WorldState};
-use events::{wait_in, wake_all};
+use events::{register_waker, wake_all};
 use hadal_env::{Expect, Net, NetError, NetErrorKind};
 use hadal_types::{FormatRange, Principal};
 use state::{ConnKey, Side};
@@ -145,7 +146,7 @@ impl SimNet {
             return Attempt::Silence;
         };
         let peer = net.endpoints[endpoint].node;
-        let (principal, incarnation, status, mine) = {
+        let (principal, incarnation, status, local_principal) = {
             let nodes = shared.nodes.borrow();
             let node = &nodes[peer.index()];
             (
@@ -158,8 +159,12 @@ impl SimNet {
         if status != Status::Up || net.is_cut(self.node, peer) || net.is_cut(peer, self.node) {
             return Attempt::Silence;
         }
-        if let Some(left) = net.refusals.get_mut(&peer).filter(|left| **left > 0) {
-            *left -= 1;
+        if let Some(remaining) = net
+            .refusals
+            .get_mut(&peer)
+            .filter(|remaining| **remaining > 0)
+        {
+            *remaining -= 1;
             net.counters.refused += 1;
             return Attempt::Refused(NetError::new(
                 NetErrorKind::Unreachable,
@@ -193,7 +198,13 @@ impl SimNet {
             return Attempt::Silence;
         }
         let (our_expiry, peer_expiry) = (net.valid_until(self.node), net.valid_until(peer));
-        let dialer = Side::new(self.node, self.incarnation, self.endpoint, mine, our_expiry);
+        let dialer = Side::new(
+            self.node,
+            self.incarnation,
+            self.endpoint,
+            local_principal,
+            our_expiry,
+        );
         let listener = Side::new(peer, incarnation, endpoint, principal, peer_expiry);
         let key = net.add_conn(dialer, listener, version);
         let entry = &mut net.endpoints[endpoint];
@@ -280,7 +291,7 @@ impl Net for SimNet {
                     let endpoint = &mut net.endpoints[self.endpoint];
                     let next = endpoint.accept.pop_front();
                     if next.is_none() {
-                        wait_in(&mut endpoint.waiting, cx.waker());
+                        register_waker(&mut endpoint.waiting, cx.waker());
                     }
                     next
                 };

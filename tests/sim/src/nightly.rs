@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 /// Number of seeds for the determinism check. Each seed's trace is computed twice in this process
 /// and once in another.
-const DETERMINISM: u64 = 1000;
+const DETERMINISM_SEEDS: u64 = 1000;
 /// Every planted bug must be found within this range of seeds.
-const PLANTED: Range<u64> = 0..300;
+const PLANTED_SEEDS: Range<u64> = 0..300;
 const PLANTED_MINUTES: u64 = 2;
 /// The scenarios that run in addition to the full cluster, with the number of seeds for each. Each
 /// seed runs for one virtual minute.
@@ -24,7 +24,7 @@ const OTHER_SCENARIOS: [(&str, u64); 4] = [
     ("year", 500),
 ];
 /// Number of seeds to run and record as one batch. The time budget is checked between batches.
-const CHUNK: u64 = 200;
+const BATCH_SEEDS: u64 = 200;
 
 /// The parameters of a nightly run.
 pub(crate) struct Nightly {
@@ -41,7 +41,7 @@ pub(crate) struct Nightly {
 }
 
 impl Nightly {
-    fn share(&self, seeds: u64) -> Range<u64> {
+    fn scaled_seeds(&self, seeds: u64) -> Range<u64> {
         0..(seeds * self.percent).div_ceil(100)
     }
 
@@ -51,15 +51,15 @@ impl Nightly {
         let Some(cluster) = registry().first().copied() else {
             return false;
         };
-        let mut all_passed = is_deterministic(cluster, self.share(DETERMINISM));
+        let mut all_passed = is_deterministic(cluster, self.scaled_seeds(DETERMINISM_SEEDS));
         all_passed &= finds_planted(self.threads);
         for (name, seeds) in OTHER_SCENARIOS {
             let scenario = find(Some(name)).expect("the scenario is registered");
-            all_passed &= sweep_and_record(scenario, self.share(seeds), 1, self.threads);
+            all_passed &= sweep_and_record(scenario, self.scaled_seeds(seeds), 1, self.threads);
         }
         let mut from = self.seeds.start;
         while from < self.seeds.end && started.elapsed() < self.budget {
-            let range = from..self.seeds.end.min(from + CHUNK);
+            let range = from..self.seeds.end.min(from + BATCH_SEEDS);
             from = range.end;
             all_passed &= sweep_and_record(cluster, range, self.minutes, self.threads);
         }
@@ -133,7 +133,7 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
         }
     };
     let mut lines = subprocess.lines();
-    let differing: Vec<u64> = local_hashes
+    let mismatches: Vec<u64> = local_hashes
         .into_iter()
         .filter(|(seed, first_hash, second_hash)| {
             let expected = format!("seed {seed} trace hash {first_hash:#018x} ");
@@ -142,8 +142,8 @@ fn is_deterministic(scenario: &dyn Scenario, seeds: Range<u64>) -> bool {
         })
         .map(|(seed, _, _)| seed)
         .collect();
-    println!("determinism: ran seeds {range} three times, mismatches: {differing:?}");
-    differing.is_empty()
+    println!("determinism: ran seeds {range} three times, mismatches: {mismatches:?}");
+    mismatches.is_empty()
 }
 
 fn finds_planted(threads: usize) -> bool {
@@ -153,7 +153,7 @@ fn finds_planted(threads: usize) -> bool {
         for bug in [scenario.planted(), scenario.finds_disk_bugs()].concat() {
             let summary = sweep(
                 *scenario,
-                PLANTED,
+                PLANTED_SEEDS,
                 PLANTED_MINUTES,
                 Some(bug),
                 true,

@@ -147,10 +147,10 @@ impl Datagrams {
         self.0.state.borrow_mut().cuts.clear();
     }
 
-    /// Makes the socket bound to `bound` appear to its peers at the address `seen`, simulating a
+    /// Makes the socket bound to `bound` appear to its peers at the address `external_addr`, simulating a
     /// NAT rebinding or an interface change. Datagrams sent to the old address are dropped.
-    pub fn move_to(&self, bound: SocketAddr, seen: SocketAddr) {
-        self.0.state.borrow_mut().moves.insert(bound, seen);
+    pub fn move_to(&self, bound: SocketAddr, external_addr: SocketAddr) {
+        self.0.state.borrow_mut().moves.insert(bound, external_addr);
     }
 
     /// Returns the network's datagram statistics.
@@ -203,8 +203,8 @@ impl Runtime for QuicEnv {
         &self.net
     }
 
-    fn count_event(&self, what: &'static str) {
-        self.env.count_event(what);
+    fn count_event(&self, event: &'static str) {
+        self.env.count_event(event);
     }
 }
 
@@ -225,7 +225,7 @@ impl Env for QuicEnv {
         self.env.stop(exit_code, reason);
     }
 
-    fn queue_length(&self, queue: &'static str, length: usize, most: usize) {
-        self.env.queue_length(queue, length, most);
+    fn queue_length(&self, queue: &'static str, length: usize, limit: usize) {
+        self.env.queue_length(queue, length, limit);
     }
 }

@@ -61,8 +61,8 @@ pub struct Counters {
 impl Counters {
     /// Increases a counter, which starts at zero. Add zero to make the counter appear in the
     /// output.
-    pub fn add(&mut self, name: &'static str, by: u64) {
-        *self.counts.entry(name).or_default() += by;
+    pub fn add(&mut self, name: &'static str, amount: u64) {
+        *self.counts.entry(name).or_default() += amount;
     }
 
     /// Returns the value of a counter, or zero if it does not exist.
@@ -86,23 +86,23 @@ impl Counters {
 
 impl fmt::Display for Counters {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, (name, count)) in self.iter().enumerate() {
-            write!(f, "{}{name} {count}", if place == 0 { "" } else { ", " })?;
+        for (index, (name, count)) in self.iter().enumerate() {
+            write!(f, "{}{name} {count}", if index == 0 { "" } else { ", " })?;
         }
         Ok(())
     }
 }
 
 thread_local! {
-    static CAUGHT: Cell<bool> = const { Cell::new(false) };
+    static CATCHING: Cell<bool> = const { Cell::new(false) };
     static PANIC_MESSAGES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Reports that a task panicked. The message includes the seed and the command that reproduces the
 /// run.
 pub(crate) fn panicked(message: &str) {
-    if CAUGHT.get() {
-        PANIC_MESSAGES.with_borrow_mut(|all| all.push(message.to_owned()));
+    if CATCHING.get() {
+        PANIC_MESSAGES.with_borrow_mut(|messages| messages.push(message.to_owned()));
     } else {
         eprintln!("{message}");
     }
@@ -111,11 +111,12 @@ pub(crate) fn panicked(message: &str) {
 /// Runs `work`. If it panics, returns the panic message instead of printing it.
 pub(crate) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     install_hook();
-    CAUGHT.set(true);
+    CATCHING.set(true);
     PANIC_MESSAGES.with_borrow_mut(Vec::clear);
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-    CAUGHT.set(false);
-    result.map_err(|_| PANIC_MESSAGES.with_borrow_mut(|all| std::mem::take(all).join("; ")))
+    CATCHING.set(false);
+    result
+        .map_err(|_| PANIC_MESSAGES.with_borrow_mut(|messages| std::mem::take(messages).join("; ")))
 }
 
 /// Installs a hook that records panics inside [`catch`] and prints all other panics as usual.
@@ -124,8 +125,8 @@ fn install_hook() {
     ONCE.call_once(|| {
         let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info| {
-            if CAUGHT.get() {
-                PANIC_MESSAGES.with_borrow_mut(|all| all.push(info.to_string()));
+            if CATCHING.get() {
+                PANIC_MESSAGES.with_borrow_mut(|messages| messages.push(info.to_string()));
             } else {
                 previous_hook(info);
             }

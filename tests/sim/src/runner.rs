@@ -97,14 +97,14 @@ fn cpu_seconds() -> f64 {
     )
 }
 
-/// Runs every seed in `seeds`, and calls `report` for each failure as it occurs. If `until_first`
+/// Runs every seed in `seeds`, and calls `report` for each failure as it occurs. If `stop_on_failure`
 /// is set, the sweep stops at the first failing seed, but all lower seeds still run to completion.
 pub fn sweep(
     scenario: &dyn Scenario,
     seeds: Range<u64>,
     minutes: u64,
     planted: Option<&str>,
-    until_first: bool,
+    stop_on_failure: bool,
     threads: usize,
     report: &(dyn Fn(&Failure) + Sync),
 ) -> Summary {
@@ -117,7 +117,7 @@ pub fn sweep(
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end
-                        || (until_first && seed > first_failure.load(Ordering::Relaxed))
+                        || (stop_on_failure && seed > first_failure.load(Ordering::Relaxed))
                     {
                         return;
                     }
@@ -149,7 +149,7 @@ pub fn sweep(
     });
     let mut summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
     summary.failures.sort_by_key(|failure| failure.seed);
-    if until_first && let Some(first) = summary.failures.first() {
+    if stop_on_failure && let Some(first) = summary.failures.first() {
         // Ignore seeds past the first failure. Other threads may have run some of them, and how
         // many depends on timing.
         summary.passed = first.seed - seeds.start;

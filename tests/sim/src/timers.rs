@@ -22,7 +22,7 @@ pub(crate) struct Timers<T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
     sequence: u64,
-    dead: usize,
+    canceled: usize,
 }
 
 impl<T> Timers<T> {
@@ -32,7 +32,7 @@ impl<T> Timers<T> {
             slots: Vec::new(),
             free: Vec::new(),
             sequence: 0,
-            dead: 0,
+            canceled: 0,
         }
     }
 
@@ -67,13 +67,13 @@ impl<T> Timers<T> {
             return None;
         }
         let fire = self.release(key.slot);
-        self.dead += 1;
-        if self.dead > 1024 && self.dead * 2 > self.heap.len() {
+        self.canceled += 1;
+        if self.canceled > 1024 && self.canceled * 2 > self.heap.len() {
             let slots = &self.slots;
             self.heap.retain(|Reverse((_, _, slot, generation))| {
                 slots[*slot as usize].generation == *generation
             });
-            self.dead = 0;
+            self.canceled = 0;
         }
         fire
     }
@@ -96,7 +96,7 @@ impl<T> Timers<T> {
                 return Some(*at);
             }
             self.heap.pop();
-            self.dead = self.dead.saturating_sub(1);
+            self.canceled = self.canceled.saturating_sub(1);
         }
         None
     }
@@ -113,7 +113,7 @@ impl<T> Timers<T> {
     /// Removes all timers and returns their values.
     pub(crate) fn drain(&mut self) -> Vec<T> {
         self.heap.clear();
-        self.dead = 0;
+        self.canceled = 0;
         self.free.clear();
         std::mem::take(&mut self.slots)
             .into_iter()

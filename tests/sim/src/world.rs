@@ -125,11 +125,11 @@ impl WorldState {
 
     fn drop_killed_now(&self) {
         loop {
-            let dead = std::mem::take(&mut *self.killed.borrow_mut());
-            if dead.is_empty() {
+            let futures = std::mem::take(&mut *self.killed.borrow_mut());
+            if futures.is_empty() {
                 return;
             }
-            drop(dead);
+            drop(futures);
         }
     }
 }
@@ -279,8 +279,8 @@ impl Handle {
     }
 
     /// Increases one of the run's counters.
-    pub fn count(&self, name: &'static str, by: u64) {
-        self.shared.counters.borrow_mut().add(name, by);
+    pub fn count(&self, name: &'static str, amount: u64) {
+        self.shared.counters.borrow_mut().add(name, amount);
     }
 
     /// Returns the run's counters, including both the test's counters and the world's own fault

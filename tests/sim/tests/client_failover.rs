@@ -25,7 +25,7 @@ enum Behavior {
     /// Active, but every call fails with this fault.
     Failing(FaultClass),
     /// Accepts calls but never responds.
-    Mute,
+    Silent,
     /// Active, but never finishes a call.
     Overloaded,
     /// Active, but loses and then regains the active role during every call.
@@ -36,7 +36,7 @@ enum Behavior {
 
 /// A scripted NameNode.
 #[derive(Clone)]
-struct Fake {
+struct FakeNamenode {
     behavior: Rc<RefCell<Behavior>>,
     /// The calls received, excluding service state queries.
     calls: Rc<RefCell<Vec<CallId>>>,
@@ -45,7 +45,7 @@ struct Fake {
     txid: Rc<Cell<TxId>>,
 }
 
-impl Fake {
+impl FakeNamenode {
     fn new(behavior: Behavior) -> Self {
         Self {
             behavior: Rc::new(RefCell::new(behavior)),
@@ -64,7 +64,7 @@ impl Fake {
         env: &SimEnv,
         call: &ClientCall,
         responder: Responder<ClientProtocol>,
-        kept: &mut Vec<Responder<ClientProtocol>>,
+        pending: &mut Vec<Responder<ClientProtocol>>,
     ) {
         let is_state_query = matches!(call.request, Request::GetServiceState);
         if !is_state_query {
@@ -82,13 +82,13 @@ impl Fake {
             active: active.into(),
         };
         let answer = match behavior {
-            Behavior::Mute => return kept.push(responder),
+            Behavior::Silent => return pending.push(responder),
             Behavior::Standby(active) if is_state_query => reply(state(HaState::Standby, active)),
             Behavior::Standby(active) => {
                 Err(Fault::new(FaultClass::Standby, "not active").with_hint(active))
             }
             _ if is_state_query => reply(state(HaState::Active, "")),
-            Behavior::Overloaded => return kept.push(responder),
+            Behavior::Overloaded => return pending.push(responder),
             Behavior::LosesActiveRole => Err(Fault::interrupted("lost the active role")),
             Behavior::Failing(class) => Err(Fault::new(class, "jn2 and jn3 do not answer")),
             Behavior::Active => reply(Response::Flag { value: true }),
@@ -107,17 +107,17 @@ impl Fake {
     async fn serve(self, env: SimEnv) {
         while let Some(conn) = env.net().accept().await {
             let (fake, env) = (self.clone(), env.clone());
-            let serving = env.clone();
+            let conn_env = env.clone();
             hadal_env::Env::spawn(&env, "connection", async move {
                 fake.connections.set(fake.connections.get() + 1);
                 while let Ok(Incoming::Call(_, stream)) = accept(&conn).await {
-                    let (mut requests, answers) = stream.split::<ClientProtocol>();
-                    hadal_env::Env::spawn(&serving, "answers", answers);
-                    let (fake, env) = (fake.clone(), serving.clone());
-                    hadal_env::Env::spawn(&serving, "calls", async move {
-                        let mut kept = Vec::new();
+                    let (mut requests, response_driver) = stream.split::<ClientProtocol>();
+                    hadal_env::Env::spawn(&conn_env, "answers", response_driver);
+                    let (fake, env) = (fake.clone(), conn_env.clone());
+                    hadal_env::Env::spawn(&conn_env, "calls", async move {
+                        let mut pending = Vec::new();
                         while let Some((call, responder)) = requests.next().await {
-                            fake.answer(&env, &call, responder, &mut kept);
+                            fake.answer(&env, &call, responder, &mut pending);
                         }
                     });
                 }
@@ -130,14 +130,14 @@ impl Fake {
 struct Scene {
     world: World,
     nodes: Vec<NodeId>,
-    fakes: Vec<Fake>,
+    fakes: Vec<FakeNamenode>,
     client: NodeId,
     dfs: Dfs,
 }
 
 fn scene(behaviors: &[Behavior]) -> Scene {
     let world = World::new(7);
-    let fakes: Vec<Fake> = behaviors.iter().cloned().map(Fake::new).collect();
+    let fakes: Vec<FakeNamenode> = behaviors.iter().cloned().map(FakeNamenode::new).collect();
     let address = |index: usize| SocketAddr::from(([10, 0, 1, index as u8 + 1], 8020));
     let name = |index: usize| format!("nn{}", index + 1);
     let nodes = fakes
@@ -169,16 +169,16 @@ impl Scene {
     fn mkdirs(&self) -> (Result<bool, ClientError>, u64) {
         let (dfs, env) = (self.dfs.clone(), self.world.env_of(self.client));
         self.world.block_on(self.client, async move {
-            let began = env.now();
+            let started = env.now();
             let outcome = dfs.mkdirs("/a", 0o755, true).await;
-            (outcome, env.now().ms_since(began))
+            (outcome, env.now().ms_since(started))
         })
     }
 
     fn succeeds_within(&self, ms: u64) {
-        let (outcome, took) = self.mkdirs();
+        let (outcome, elapsed_ms) = self.mkdirs();
         assert!(outcome.expect("the call should succeed on the active NameNode"));
-        assert!(took <= ms, "the call took too long: {took} ms");
+        assert!(elapsed_ms <= ms, "the call took too long: {elapsed_ms} ms");
     }
 }
 
@@ -198,7 +198,7 @@ fn client_follows_and_remembers_standby_hint() {
 
 #[test]
 fn connection_is_not_reused_after_call_timeout() {
-    let scene = scene(&[Behavior::Mute]);
+    let scene = scene(&[Behavior::Silent]);
     assert!(scene.mkdirs().0.is_err());
     scene.world.run_for(Duration::from_secs(1));
     assert_eq!(scene.fakes[0].connections.get(), 0);
@@ -219,7 +219,7 @@ fn call_is_retried_after_namenode_startup_fails() {
             let shard = Box::pin(hadal_namenode::receive(env.clone(), 1, sender, None));
             select(shard, pin!(env.sleep_until(env.now().after_ms(100)))).await;
             drop(arrivals);
-            Fake::new(Behavior::Active).serve(env).await;
+            FakeNamenode::new(Behavior::Active).serve(env).await;
         })
     });
     let client = world.add_client("alice");
@@ -256,7 +256,7 @@ fn client_fails_over_from_paused_namenode_once_peer_is_active() {
 
 #[test]
 fn unanswered_call_fails_over_with_same_call_id() {
-    let scene = scene(&[Behavior::Mute, Behavior::Active]);
+    let scene = scene(&[Behavior::Silent, Behavior::Active]);
     scene.succeeds_within(600);
     assert_eq!(
         *scene.fakes[0].calls.borrow(),
@@ -274,11 +274,11 @@ fn content_summary_is_retried_only_once() {
         Behavior::Overloaded,
     ]);
     let dfs = scene.dfs.clone();
-    let counted = scene.world.block_on(
+    let summary = scene.world.block_on(
         scene.client,
         async move { dfs.content_summary("/large").await },
     );
-    let error = counted.expect_err("no NameNode should respond");
+    let error = summary.expect_err("no NameNode should respond");
     assert!(error.to_string().contains("/large"), "{error}");
     let calls = scene.fakes.iter().map(|fake| fake.calls.borrow().len());
     assert_eq!(calls.sum::<usize>(), 2);
@@ -309,7 +309,7 @@ fn client_stops_retrying_calls_that_bring_down_namenodes() {
 #[test]
 fn recursive_delete_skips_namenodes_that_were_not_active() {
     let standby = Behavior::Standby("");
-    let scene = scene(&[Behavior::Mute, Behavior::Mute, standby]);
+    let scene = scene(&[Behavior::Silent, Behavior::Silent, standby]);
     for ms in [100, 200, 300, 400] {
         let (world, client, nodes) = (scene.world.handle(), scene.client, scene.nodes.clone());
         scene.world.at(Duration::from_millis(ms), move |_| {
@@ -338,9 +338,9 @@ fn client_waits_for_slow_namenode_while_no_peer_is_active() {
     scene
         .world
         .at(Duration::from_millis(3_000), move |_| world.resume(node));
-    let (outcome, took) = scene.mkdirs();
+    let (outcome, elapsed_ms) = scene.mkdirs();
     assert!(outcome.expect("the slow NameNode should respond"));
-    assert!((2_900..3_300).contains(&took), "took {took} ms");
+    assert!((2_900..3_300).contains(&elapsed_ms), "took {elapsed_ms} ms");
     assert!(
         scene.fakes[1].calls.borrow().is_empty(),
         "the standby should only be queried for its state"
@@ -360,14 +360,17 @@ fn lost_connection_fails_over_immediately() {
 #[test]
 fn standby_error_is_returned_when_failover_window_ends() {
     let scene = scene(&[Behavior::Standby(""), Behavior::Standby("")]);
-    let (outcome, took) = scene.mkdirs();
+    let (outcome, elapsed_ms) = scene.mkdirs();
     assert_eq!(
         outcome
             .expect_err("the call should fail without an active NameNode")
             .class(),
         Some(FaultClass::Standby)
     );
-    assert!((14_000..=15_100).contains(&took), "gave up after {took} ms");
+    assert!(
+        (14_000..=15_100).contains(&elapsed_ms),
+        "gave up after {elapsed_ms} ms"
+    );
     let attempts: usize = scene
         .fakes
         .iter()
@@ -384,16 +387,19 @@ fn last_fault_is_returned_when_namenode_goes_silent() {
             Behavior::Standby("nn1"),
         ];
         let scene = scene(&behaviors[..namenodes]);
-        let mute = scene.fakes[0].clone();
-        scene
-            .world
-            .at(Duration::from_secs(5), move |_| mute.set(Behavior::Mute));
-        let (outcome, took) = scene.mkdirs();
+        let silent = scene.fakes[0].clone();
+        scene.world.at(Duration::from_secs(5), move |_| {
+            silent.set(Behavior::Silent)
+        });
+        let (outcome, elapsed_ms) = scene.mkdirs();
         let error = outcome.expect_err("the call should fail without a JournalNode quorum");
         assert_eq!(error.class(), Some(FaultClass::JournalUnavailable));
         assert_eq!(error.to_string(), "jn2 and jn3 do not answer");
         // The silent NameNode gets one more second to show that it is still alive.
-        assert!((14_900..=16_100).contains(&took), "gave up after {took} ms");
+        assert!(
+            (14_900..=16_100).contains(&elapsed_ms),
+            "gave up after {elapsed_ms} ms"
+        );
     }
 }
 
@@ -401,7 +407,7 @@ fn last_fault_is_returned_when_namenode_goes_silent() {
 /// NameNode is responsive, and gives up once it is not.
 #[test]
 fn client_waits_for_long_call_while_namenode_is_active() {
-    for other in [None, Some(Behavior::Standby("nn1")), Some(Behavior::Mute)] {
+    for other in [None, Some(Behavior::Standby("nn1")), Some(Behavior::Silent)] {
         let behaviors = [Some(Behavior::Slow(400_000)), other];
         let scene = scene(&behaviors.into_iter().flatten().collect::<Vec<_>>());
         scene.succeeds_within(400_100);
@@ -411,11 +417,11 @@ fn client_waits_for_long_call_while_namenode_is_active() {
         scene
             .world
             .at(Duration::from_secs(100), move |_| world.pause(node));
-        let (outcome, took) = scene.mkdirs();
+        let (outcome, elapsed_ms) = scene.mkdirs();
         outcome.expect_err("the call should fail once the NameNode is paused");
         assert!(
-            (100_000..=103_000).contains(&took),
-            "gave up after {took} ms"
+            (100_000..=103_000).contains(&elapsed_ms),
+            "gave up after {elapsed_ms} ms"
         );
     }
 }
@@ -448,12 +454,12 @@ fn disconnect_closes_all_connections() {
     assert_eq!(scene.fakes[1].connections.get(), 1);
     scene.dfs.disconnect();
     scene.world.run_for(Duration::from_millis(50));
-    let left: Vec<usize> = scene
+    let remaining: Vec<usize> = scene
         .fakes
         .iter()
         .map(|fake| fake.connections.get())
         .collect();
-    assert_eq!(left, [0, 0]);
+    assert_eq!(remaining, [0, 0]);
     // The client is still usable.
     scene.succeeds_within(20);
 }
@@ -467,8 +473,11 @@ fn dropping_client_closes_all_connections() {
         client,
         ..
     } = scene(&[Behavior::Active]);
-    let using = dfs.clone();
-    let created = world.block_on(client, async move { using.mkdirs("/a", 0o755, true).await });
+    let dfs_clone = dfs.clone();
+    let created = world.block_on(
+        client,
+        async move { dfs_clone.mkdirs("/a", 0o755, true).await },
+    );
     assert!(created.expect("the call should succeed on the active NameNode"));
     assert_eq!(fakes[0].connections.get(), 1);
     drop(dfs);

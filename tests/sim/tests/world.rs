@@ -192,7 +192,7 @@ const FENCED: &str = "fenced writes";
 /// Overlapping claims on the journal and the active role leave exactly one writer and lose no
 /// acknowledged edit. Takes about 15 CPU seconds.
 #[test]
-fn duels_leave_one_writer_and_lose_no_edits() {
+fn competing_namenodes_leave_one_writer_and_lose_no_edits() {
     let duel = find(Some("duel")).expect("the duel scenario exists");
     let summary = sweep(duel, 1000..1004, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
@@ -375,7 +375,7 @@ fn counter_below_its_floor_is_reported() {
 }
 
 #[test]
-fn every_disk_bug_skips_a_step() {
+fn every_planted_disk_bug_enables_an_omission() {
     for bug in DISK_BUGS {
         assert_ne!(omissions(Some(bug)), sim::Omissions::default(), "{bug}");
     }
@@ -570,19 +570,19 @@ fn shards_have_endpoints_and_share_the_machine() {
     assert_eq!(env.net().local_addr(), addr(1));
     assert_eq!(env.shard(1).net().local_addr(), addr(2));
     assert_eq!(env.now(), env.shard(1).now());
-    let mut tenant = NodeSpec::new("jn1", Role::Journalnode, addr(3));
-    tenant.machine_of = Some(node);
-    let tenant = world.add_node_with(&tenant, |_| Box::pin(std::future::pending()));
-    assert_eq!(world.env_of(tenant).now(), env.now());
-    world.crash(tenant, Crash::Process);
+    let mut colocated = NodeSpec::new("jn1", Role::Journalnode, addr(3));
+    colocated.machine_of = Some(node);
+    let colocated = world.add_node_with(&colocated, |_| Box::pin(std::future::pending()));
+    assert_eq!(world.env_of(colocated).now(), env.now());
+    world.crash(colocated, Crash::Process);
     assert!(
         world.is_up(node),
         "a process crash should not affect other processes on the machine"
     );
-    world.restart(tenant);
+    world.restart(colocated);
     world.crash(node, Crash::Power);
     assert!(
-        !world.is_up(tenant),
+        !world.is_up(colocated),
         "a power failure should take down the entire machine"
     );
 }
@@ -618,20 +618,22 @@ fn logging_does_not_change_the_run() {
 fn dropping_world_leaks_nothing() {
     let token = Rc::new(());
     let world = World::new(12);
-    let (kept, handle) = (Rc::clone(&token), world.handle());
+    let (token_clone, handle) = (Rc::clone(&token), world.handle());
     let node = world.add_node("dn1", Role::Datanode, addr(1), move |env| {
-        let (kept, handle) = (Rc::clone(&kept), handle.clone());
+        let (token_clone, handle) = (Rc::clone(&token_clone), handle.clone());
         Box::pin(async move {
             let conn = env
                 .net()
                 .connect(addr(1), &hadal_env::Expect::role(Role::Datanode))
                 .await;
             env.sleep_until(Tick::NEVER).await;
-            drop((kept, handle, conn));
+            drop((token_clone, handle, conn));
         })
     });
-    let (kept, handle) = (Rc::clone(&token), world.handle());
-    world.at(Duration::from_secs(99), move |_| drop((kept, handle)));
+    let (token_clone, handle) = (Rc::clone(&token), world.handle());
+    world.at(Duration::from_secs(99), move |_| {
+        drop((token_clone, handle))
+    });
     world.run_for(Duration::from_secs(1));
     assert!(world.is_up(node));
     assert!(Rc::strong_count(&token) >= 4);

@@ -14,17 +14,17 @@ use std::path::Path;
 const PIECE: usize = 1 << 20;
 
 fn main() {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let (config, path, seed) = match &words[..] {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let (config, path, seed) = match &args[..] {
         [config, path, seed, ..] => (config, path, seed.parse().expect("SEED must be a number")),
         _ => panic!("usage: harness-writer CLIENT_TOML PATH SEED [append]"),
     };
     let pattern = Pattern(seed);
-    let client = TestClient::of_config(Path::new(config));
+    let client = TestClient::from_config(Path::new(config));
     let dfs = client.dfs_quick(|_| {});
     // No timeout is needed here, because the test enforces one for each command.
     client.runtime().block_on(async {
-        let opened = match words.get(3).map(String::as_str) {
+        let opened = match args.get(3).map(String::as_str) {
             Some("append") => dfs.append(path, &AppendOptions::default()).await,
             _ => dfs.create(path, &CreateOptions::default()).await,
         };
@@ -37,12 +37,13 @@ fn main() {
             let line = line.expect("cannot read from stdin");
             let outcome = match line.split_once(' ') {
                 Some(("write", length)) => {
-                    let mut left: usize = length.parse().expect("`write` takes a number of bytes");
+                    let mut remaining: usize =
+                        length.parse().expect("`write` takes a number of bytes");
                     loop {
-                        let piece = left.min(PIECE);
+                        let piece = remaining.min(PIECE);
                         let bytes = pattern.bytes(out.position(), piece);
                         match out.write_bytes(bytes.into()).await {
-                            Ok(()) if left > piece => left -= piece,
+                            Ok(()) if remaining > piece => remaining -= piece,
                             outcome => break outcome,
                         }
                     }

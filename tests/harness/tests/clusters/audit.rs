@@ -1,7 +1,7 @@
 //! Tests the audit log of a real NameNode.
 
 use crate::console::http_request;
-use harness::{SOON, TestClient, TestCluster, eventually, take_turn};
+use harness::{TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 
 #[test]
 fn audit_log_records_user_operation_address_and_outcome() {
@@ -11,37 +11,37 @@ fn audit_log_records_user_operation_address_and_outcome() {
     let superuser = admin.config().cluster.superuser.as_str();
     cluster.dfs(&["-mkdir", "/private"]).ok();
     cluster.dfs(&["-chmod", "700", "/private"]).ok();
-    let ann = TestClient::of_user(&cluster, "ann");
+    let ann = TestClient::for_user(&cluster, "ann");
     let dfs = ann.dfs();
     let created = ann.block_on(dfs.mkdirs("/private/a", 0o755, true));
     assert!(created.is_err(), "only the superuser may write to /private");
     for (user, status) in [("bob", 403), (superuser, 200)] {
         let head = format!("GET /webhdfs/v1/private?op=LISTSTATUS&user.name={user}");
-        let answer =
+        let response =
             http_request(&cluster, "nn1", &head, "").expect("the NameNode responds over HTTP");
-        assert_eq!(answer.0, status, "{}", answer.1);
+        assert_eq!(response.0, status, "{}", response.1);
     }
 
     let owner = format!("{superuser}:supergroup");
-    let line = |allowed: bool, user: &str, auth: &str, done: &str, proto: &str| {
+    let line = |allowed: bool, user: &str, auth: &str, action: &str, proto: &str| {
         format!(
-            "INFO FSNamesystem.audit: allowed={allowed}\tugi={user} (auth:{auth})\tip=/127.0.0.1\t{done}\tproto={proto}\n"
+            "INFO FSNamesystem.audit: allowed={allowed}\tugi={user} (auth:{auth})\tip=/127.0.0.1\t{action}\tproto={proto}\n"
         )
     };
     let (certificate, simple) = ("CERTIFICATE", "SIMPLE");
     let created = format!("cmd=mkdirs\tsrc=/private\tdst=null\tperm={owner}:rwxr-xr-x");
     let closed = format!("cmd=setPermission\tsrc=/private\tdst=null\tperm={owner}:rwx------");
-    let refused = "cmd=mkdirs\tsrc=/private/a\tdst=null\tperm=null";
+    let denied = "cmd=mkdirs\tsrc=/private/a\tdst=null\tperm=null";
     let listed = "cmd=listStatus\tsrc=/private\tdst=null\tperm=null";
     let expected = [
         line(true, superuser, certificate, &created, "hadal"),
         line(true, superuser, certificate, &closed, "hadal"),
-        line(false, "ann", certificate, refused, "hadal"),
+        line(false, "ann", certificate, denied, "hadal"),
         line(false, "bob", simple, listed, "webhdfs"),
         line(true, superuser, simple, listed, "webhdfs"),
     ];
     let path = cluster.root().join("logs/nn1-audit.log");
-    eventually("the lines are in the audit log", SOON, || {
+    eventually("the lines are in the audit log", WAIT_LIMIT, || {
         let log = std::fs::read_to_string(&path).map_err(|error| error.to_string())?;
         match expected.iter().find(|line| !log.contains(*line)) {
             Some(line) => Err(format!("{line:?} not found in\n{log}")),

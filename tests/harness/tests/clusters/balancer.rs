@@ -1,7 +1,9 @@
 //! Balancer tests: a new DataNode gets its share of the blocks, and no data is lost in the process.
 
 use hadal_client::CreateOptions;
-use harness::{Pattern, SOON, TestClient, TestCluster, eventually, take_turn, without_settings};
+use harness::{
+    Pattern, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn, without_settings,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -11,7 +13,7 @@ const FILES: u64 = 24;
 const BYTES: usize = 1 << 20;
 
 /// Returns a DataNode's entry in `dfsadmin -report`.
-fn reported(cluster: &TestCluster, id: &str) -> Value {
+fn report_entry(cluster: &TestCluster, id: &str) -> Value {
     let report = cluster.run(&["dfsadmin", "-report", "--json"]).ok().stdout;
     let report: Value = serde_json::from_str(&report).expect("JSON");
     let nodes = report["datanodes"]
@@ -23,17 +25,19 @@ fn reported(cluster: &TestCluster, id: &str) -> Value {
 
 /// Waits until a DataNode has registered on this rack.
 fn await_rack(cluster: &TestCluster, id: &str, rack: &str) {
-    eventually("the DataNode is on the expected rack", SOON, || {
-        let reported = reported(cluster, id);
-        let is_on_rack = reported["rack"] == rack;
-        is_on_rack.then_some(()).ok_or_else(|| reported.to_string())
+    eventually("the DataNode is on the expected rack", WAIT_LIMIT, || {
+        let report_entry = report_entry(cluster, id);
+        let is_on_rack = report_entry["rack"] == rack;
+        is_on_rack
+            .then_some(())
+            .ok_or_else(|| report_entry.to_string())
     });
 }
 
 /// Returns the number of bytes used on a DataNode.
 fn used(cluster: &TestCluster, id: &str) -> u64 {
-    let reported = reported(cluster, id);
-    let storages = reported["storages"].as_array();
+    let report_entry = report_entry(cluster, id);
+    let storages = report_entry["storages"].as_array();
     let used = storages.expect("the DataNode lists its storages").iter();
     used.map(|storage| {
         storage["used"]
@@ -49,7 +53,7 @@ fn used(cluster: &TestCluster, id: &str) -> u64 {
 /// replicas on two racks, no data is lost, only one balancer runs at a time, and the bandwidth
 /// limit reaches every DataNode.
 #[test]
-fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
+fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
     let _turn = take_turn();
     let mut cluster = TestCluster::start(2);
     cluster.grow(3);
@@ -59,7 +63,7 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     cluster.reconfigure("dn1", &settings("\"/a\""));
     cluster.reconfigure("dn2", &settings("\"/b\""));
     cluster.kill_node("dn3");
-    cluster.await_live(2, SOON);
+    cluster.await_live(2, WAIT_LIMIT);
     await_rack(&cluster, "dn1", "/a");
     await_rack(&cluster, "dn2", "/b");
     let client = TestClient::new(&cluster);
@@ -82,39 +86,43 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
     }
     cluster.configure("dn3", &settings("\"/b\""));
     cluster.start_node("dn3");
-    cluster.await_live(3, SOON);
+    cluster.await_live(3, WAIT_LIMIT);
     await_rack(&cluster, "dn3", "/b");
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     // The balancer relies on usage statistics from heartbeats.
     let await_usage = |id: &str| {
-        eventually("the NameNode has up-to-date usage statistics", SOON, || {
-            let used = used(&cluster, id);
-            let all = FILES * BYTES as u64;
-            (used >= all).then_some(used).ok_or(format!("{id}: {used}"))
-        })
+        eventually(
+            "the NameNode has up-to-date usage statistics",
+            WAIT_LIMIT,
+            || {
+                let used = used(&cluster, id);
+                let all = FILES * BYTES as u64;
+                (used >= all).then_some(used).ok_or(format!("{id}: {used}"))
+            },
+        )
     };
     let before = await_usage("dn1");
     await_usage("dn2");
 
-    let balancer = |words: &[&str]| {
-        let all = [&["balancer", "-D", "balancer.min_block_size=1"], words].concat();
+    let balancer = |args: &[&str]| {
+        let all = [&["balancer", "-D", "balancer.min_block_size=1"], args].concat();
         cluster.run(&all)
     };
     // Only one balancer may run at a time.
     let lock = "/system/balancer.id";
-    let held = client.block_on(dfs.create(lock, &CreateOptions::default()));
-    let held = held.expect("no balancer is running");
+    let lock_file = client.block_on(dfs.create(lock, &CreateOptions::default()));
+    let lock_file = lock_file.expect("no balancer is running");
     let refused = balancer(&["-threshold", "15"]);
     assert_eq!(refused.code, 255, "{refused:?}");
     assert!(refused.stderr.contains("Another Balancer is running"));
     client
         .block_on(dfs.delete(lock, false))
         .expect("delete the lock file");
-    drop(held);
+    drop(lock_file);
 
-    let done = balancer(&["-threshold", "15", "--json"]);
-    assert_eq!(done.code, 0, "{done:?}");
-    let output: Value = serde_json::from_str(&done.stdout).expect("JSON");
+    let result = balancer(&["-threshold", "15", "--json"]);
+    assert_eq!(result.code, 0, "{result:?}");
+    let output: Value = serde_json::from_str(&result.stdout).expect("JSON");
     assert_eq!(output["result"], "balanced", "{output}");
     assert!(output["moves"].as_u64() >= Some(4), "{output}");
     assert!(output["bytes_moved"].as_u64() >= Some(4 << 20), "{output}");
@@ -129,11 +137,11 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
             .contains("The cluster is balanced. Exiting...")
     );
 
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     let mut moved = 0;
     for seed in 0..FILES {
         let path = format!("/balance/f{seed}");
-        let replicas = cluster.await_equal_replicas(&client, &dfs, &path, 2, SOON);
+        let replicas = cluster.await_equal_replicas(&client, &dfs, &path, 2, WAIT_LIMIT);
         let nodes: BTreeSet<&str> = replicas.iter().map(|it| &*it.datanode).collect();
         assert!(
             nodes.contains("dn1"),
@@ -163,14 +171,18 @@ fn a_new_datanode_gets_its_share_and_no_block_loses_a_replica_or_a_rack() {
         .ok();
     assert_eq!(set.stdout, "Balancer bandwidth is set to 5242880\n");
     for id in cluster.datanode_ids() {
-        eventually("the DataNode has the new bandwidth limit", SOON, || {
-            let output = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
-            if output.stdout == "Balancer bandwidth is 5242880 bytes per second.\n" {
-                Ok(())
-            } else {
-                Err(format!("{output:?}"))
-            }
-        });
+        eventually(
+            "the DataNode has the new bandwidth limit",
+            WAIT_LIMIT,
+            || {
+                let output = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
+                if output.stdout == "Balancer bandwidth is 5242880 bytes per second.\n" {
+                    Ok(())
+                } else {
+                    Err(format!("{output:?}"))
+                }
+            },
+        );
     }
     let zero = cluster.run(&["dfsadmin", "-setBalancerBandwidth", "0"]);
     assert!(
@@ -190,10 +202,10 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     let _turn = take_turn();
     let mut cluster = TestCluster::start(1);
     cluster.reconfigure("dn1", &[("volume_capacity", "\"256MiB\"")]);
-    cluster.await_live(1, SOON);
+    cluster.await_live(1, WAIT_LIMIT);
     for number in 0..5 {
         cluster.write_local("block", Pattern(number).bytes(0, 16 * MIB));
-        eventually("the put succeeds", SOON, || {
+        eventually("the put succeeds", WAIT_LIMIT, || {
             let put = cluster.dfs(&["-put", "-f", "block", &format!("/{number}")]);
             (put.code == 0).then_some(()).ok_or(put.stderr)
         });
@@ -202,15 +214,16 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     for id in ["dn2", "dn3"] {
         cluster.reconfigure(id, &[("volume_capacity", "\"256MiB\"")]);
     }
-    eventually("the new capacities are reported", SOON, || {
+    eventually("the new capacities are reported", WAIT_LIMIT, || {
         let ids = ["dn1", "dn2", "dn3"];
-        let capacities = ids.map(|id| reported(&cluster, id)["storages"][0]["capacity"].as_u64());
+        let capacities =
+            ids.map(|id| report_entry(&cluster, id)["storages"][0]["capacity"].as_u64());
         let known = capacities.iter().all(|it| *it == Some(256 << 20));
         known.then_some(()).ok_or(format!("{capacities:?}"))
     });
     let balance = |min_block_size: &str| {
         let min_block_size = format!("balancer.min_block_size={min_block_size}");
-        let words = [
+        let args = [
             "balancer",
             "-D",
             &min_block_size,
@@ -218,9 +231,9 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
             "1",
             "--json",
         ];
-        let done = cluster.run(&words);
-        assert_eq!(done.code, 254, "{done:?}");
-        let output: Value = serde_json::from_str(&done.stdout).expect("JSON");
+        let result = cluster.run(&args);
+        assert_eq!(result.code, 254, "{result:?}");
+        let output: Value = serde_json::from_str(&result.stdout).expect("JSON");
         let moves = output["moves"]
             .as_u64()
             .expect("the output has a move count");
@@ -252,7 +265,7 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
         .args(["balancer", "-threshold", "1"])
         .spawn()
         .expect("the balancer starts");
-    eventually("the balancer holds the lock", SOON, || {
+    eventually("the balancer holds the lock", WAIT_LIMIT, || {
         let lock_check = cluster.dfs(&["-test", "-e", "/system/balancer.id"]);
         (lock_check.code == 0)
             .then_some(())
@@ -260,7 +273,7 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     });
     let pid = i32::try_from(slow.id()).expect("the process ID fits in an i32");
     kill(Pid::from_raw(pid), Signal::SIGTERM).expect("the balancer is running");
-    let ended = slow.wait().expect("the balancer exits");
-    assert_eq!(ended.code(), Some(250));
+    let exit_status = slow.wait().expect("the balancer exits");
+    assert_eq!(exit_status.code(), Some(250));
     cluster.run(&["balancer", "-threshold", "100"]).ok();
 }

@@ -1,12 +1,12 @@
 //! Tests for background maintenance: replacing corrupt or missing replicas that no client has read,
 //! and taking DataNodes out of service.
 
-use harness::{SOON, TestClient, TestCluster, eventually, take_turn};
+use harness::{TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 /// Settings that make the scanners run every second.
-const EAGER: [(&str, &str); 4] = [
+const FAST_SCAN_SETTINGS: [(&str, &str); 4] = [
     ("scan_period", "\"1s\""),
     ("scan_rate", "\"64MiB\""),
     ("scan_cursor_interval", "\"1s\""),
@@ -15,7 +15,7 @@ const EAGER: [(&str, &str); 4] = [
 
 /// Waits until `dfsadmin -report` contains these texts.
 fn await_report(cluster: &TestCluster, texts: &[&str]) {
-    eventually("the report contains the expected text", SOON, || {
+    eventually("the report contains the expected text", WAIT_LIMIT, || {
         let report = cluster.run(&["dfsadmin", "-report"]);
         if report.code == 0 && texts.iter().all(|text| report.stdout.contains(text)) {
             Ok(())
@@ -30,12 +30,14 @@ fn await_report(cluster: &TestCluster, texts: &[&str]) {
 
 /// Returns the file and starting offset of each replica on a DataNode.
 fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
-    let answer = cluster
+    let response = cluster
         .debug(&["dn-replicas", "--id", id])
         .expect("the DataNode lists its replicas");
-    let list = answer["replicas"].as_array().or_else(|| answer.as_array());
+    let list = response["replicas"]
+        .as_array()
+        .or_else(|| response.as_array());
     let list = list.expect("the response is a list of replicas");
-    let one = |replica: &serde_json::Value| {
+    let parse_replica = |replica: &serde_json::Value| {
         let file = replica["file"]
             .as_str()
             .expect("the replica has a file path");
@@ -46,7 +48,7 @@ fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
                 .expect("the replica has a file offset"),
         )
     };
-    list.iter().map(one).collect()
+    list.iter().map(parse_replica).collect()
 }
 
 /// Stores files with replication 2 on three DataNodes, then corrupts one replica and deletes the
@@ -63,14 +65,14 @@ fn scanners_replace_corrupt_and_missing_replicas() {
         cluster.dfs(&["-setrep", "-w", "2", &to]).ok();
     }
     for id in cluster.datanode_ids() {
-        cluster.reconfigure(&id, &EAGER);
+        cluster.reconfigure(&id, &FAST_SCAN_SETTINGS);
     }
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     // Reducing the replication factor leaves excess replicas, so wait for them to be deleted.
     // Otherwise the test might corrupt a replica that is about to be removed anyway.
     let client = TestClient::new(&cluster);
     for path in ["/small", "/large"] {
-        cluster.await_equal_replicas(&client, &client.dfs(), path, 2, SOON);
+        cluster.await_equal_replicas(&client, &client.dfs(), path, 2, WAIT_LIMIT);
     }
     let all: Vec<(PathBuf, u64)> = cluster
         .datanode_ids()
@@ -82,7 +84,7 @@ fn scanners_replace_corrupt_and_missing_replicas() {
         .iter()
         .find(|replica| !is_large(replica))
         .expect("a replica is stored in a slot");
-    let (gone, _) = all
+    let (removed_path, _) = all
         .iter()
         .find(is_large)
         .expect("a replica is stored in its own file");
@@ -92,8 +94,8 @@ fn scanners_replace_corrupt_and_missing_replicas() {
         .expect("open the replica's file");
     file.write_all_at(&[0; 512], offset + 1024)
         .expect("corrupt the replica");
-    std::fs::remove_file(gone).expect("remove the replica's file");
-    eventually("the scanners report both replicas", SOON, || {
+    std::fs::remove_file(removed_path).expect("remove the replica's file");
+    eventually("the scanners report both replicas", WAIT_LIMIT, || {
         let logged = |needle: &str| {
             let ids = cluster.datanode_ids();
             ids.iter().any(|id| cluster.log(id).contains(needle))
@@ -105,10 +107,13 @@ fn scanners_replace_corrupt_and_missing_replicas() {
             Err("the scanners have not reported both replicas yet".into())
         }
     });
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     for file in ["small", "large"] {
-        let got = cluster.dfs(&["-cat", &format!("/{file}")]).ok().stdout;
-        assert_eq!(got.as_bytes(), std::fs::read(cluster.local(file)).unwrap());
+        let content = cluster.dfs(&["-cat", &format!("/{file}")]).ok().stdout;
+        assert_eq!(
+            content.as_bytes(),
+            std::fs::read(cluster.local(file)).unwrap()
+        );
     }
 }
 
@@ -130,7 +135,7 @@ fn maintenance_copies_nothing_and_a_stuck_decommission_names_the_file() {
     cluster.dfs(&["-mkdir", "/care"]).ok();
     cluster.write_local("three", "three copies\n");
     cluster.dfs(&["-put", "three", "/care/three"]).ok();
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     let refresh = || {
         cluster.run(&["dfsadmin", "-refreshNodes"]).ok();
     };
@@ -158,12 +163,12 @@ fn maintenance_copies_nothing_and_a_stuck_decommission_names_the_file() {
     // Two DataNodes cannot hold three replicas.
     cluster.write_local("exclude", "dn2\n");
     refresh();
-    let held = "Held up by: /care/three (blk_";
+    let blocker_line = "Held up by: /care/three (blk_";
     await_report(
         &cluster,
         &[
             "Decommission in progress",
-            held,
+            blocker_line,
             ": 2 of 3 replicas on remaining DataNodes)",
         ],
     );

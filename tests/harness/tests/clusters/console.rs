@@ -1,6 +1,6 @@
 //! Tests the web UI, metrics and health checks of real nodes.
 
-use harness::{Roles, SOON, TestClient, TestCluster, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -22,19 +22,19 @@ pub(crate) fn http_request(
         .find(|node| node["id"] == id)
         .expect("the node is listed");
     let address = node["http"].as_str().expect("the node has an HTTP address");
-    let talk = || -> std::io::Result<String> {
+    let exchange = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
         let length = body.len();
         write!(
             stream,
             "{head} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
         )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     };
-    let answer = talk().map_err(|error| format!("{id} at {address}: {error}"))?;
-    let (head, body) = answer
+    let response = exchange().map_err(|error| format!("{id} at {address}: {error}"))?;
+    let (head, body) = response
         .split_once("\r\n\r\n")
         .ok_or("the response has no header section")?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
@@ -46,10 +46,10 @@ pub(crate) fn http_request(
 
 /// Polls `path` until the response has this status and its body contains `text`.
 fn expect(cluster: &TestCluster, id: &str, path: &str, status: u16, text: &str) -> String {
-    eventually(&format!("{path} on {id}"), SOON, || {
+    eventually(&format!("{path} on {id}"), WAIT_LIMIT, || {
         let (code, body) = http_request(cluster, id, &format!("GET {path}"), "")?;
-        let is_right = code == status && body.contains(text);
-        is_right
+        let is_expected = code == status && body.contains(text);
+        is_expected
             .then(|| body.clone())
             .ok_or_else(|| format!("{code} {body}"))
     })
@@ -94,16 +94,20 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
 
     cluster.kill_node(&active);
     expect(&cluster, standby, "/isActive", 200, "");
-    let failover = eventually("the failover and its phases are reported", SOON, || {
-        let (_, state) = http_request(&cluster, standby, "GET /api/overview", "")?;
-        let state: Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
-        let changes = state["changes"].as_array().ok_or("no changes")?;
-        let last = changes
-            .last()
-            .filter(|change| change["active"] == standby.as_str());
-        let with_phases = last.filter(|change| change["phases"]["claimMs"].is_u64());
-        with_phases.cloned().ok_or_else(|| format!("{changes:?}"))
-    });
+    let failover = eventually(
+        "the failover and its phases are reported",
+        WAIT_LIMIT,
+        || {
+            let (_, state) = http_request(&cluster, standby, "GET /api/overview", "")?;
+            let state: Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
+            let changes = state["changes"].as_array().ok_or("no changes")?;
+            let last = changes
+                .last()
+                .filter(|change| change["active"] == standby.as_str());
+            let with_phases = last.filter(|change| change["phases"]["claimMs"].is_u64());
+            with_phases.cloned().ok_or_else(|| format!("{changes:?}"))
+        },
+    );
     assert_eq!(failover["before"], active.as_str());
 }
 
@@ -112,9 +116,10 @@ fn web_ui_works_with_hadoop_protocols_disabled() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let config = cluster.config("nn1");
-    let without = config.replace("[hadoop]\nenabled = true", "[hadoop]\nenabled = false");
-    assert_ne!(config, without);
-    std::fs::write(cluster.config_file("nn1"), without).expect("the configuration is writable");
+    let hadoop_disabled = config.replace("[hadoop]\nenabled = true", "[hadoop]\nenabled = false");
+    assert_ne!(config, hadoop_disabled);
+    std::fs::write(cluster.config_file("nn1"), hadoop_disabled)
+        .expect("the configuration is writable");
     cluster.dev(&["stop", "nn1"]).ok();
     cluster.start_node("nn1");
     expect(&cluster, "nn1", "/", 200, "<title>Hadal");

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
 
 /// How long the clients run.
-const WORK: Duration = Duration::from_secs(20);
+const RUN_DURATION: Duration = Duration::from_secs(20);
 const BLOCK_BYTES: u64 = 64 << 10;
 /// How long a process can be paused before other clients may take over its file.
 const SOFT_LIMIT: Duration = Duration::from_secs(2);
@@ -58,14 +58,14 @@ impl Random for Machine {
 }
 
 /// Runs `hadal dfs -put` repeatedly, and randomly kills or pauses it.
-struct Putter<'a> {
+struct PutRunner<'a> {
     cluster: &'a TestCluster,
     ledger: &'a SharedLedger,
     names: u64,
     machine: Machine,
 }
 
-impl Putter<'_> {
+impl PutRunner<'_> {
     fn below(&self, bound: u64) -> u64 {
         self.machine.random.borrow_mut().below(bound)
     }
@@ -79,8 +79,8 @@ impl Putter<'_> {
     async fn put(&self) {
         let path = format!("{DIR}/name{}", self.below(self.names));
         let client = self.ledger.borrow_mut().client();
-        let session = self.ledger.borrow_mut().opened_elsewhere(client);
-        let began = self.ledger.borrow_mut().now();
+        let session = self.ledger.borrow_mut().opened_externally(client);
+        let started = self.ledger.borrow_mut().now();
         let mut command = self.cluster.command();
         command.args(["dfs", "-put"]);
         if self.below(2) == 0 {
@@ -96,7 +96,7 @@ impl Putter<'_> {
         let mut input = process.stdin.take().expect("stdin is piped");
         for part in 0..2 {
             let marks = 1 + self.below(MARKS_MAX);
-            let bytes = self.ledger.borrow_mut().hand(session, marks * MARK);
+            let bytes = self.ledger.borrow_mut().next_bytes(session, marks * MARK);
             // The command may already have been rejected and exited.
             drop(input.write_all(&bytes));
             sleep(Duration::from_millis(self.below(1_000))).await;
@@ -108,11 +108,11 @@ impl Putter<'_> {
         let succeeded = wait_for_exit(&mut process).await;
         let mut ledger = self.ledger.borrow_mut();
         ledger.note(format!("{session} (hadal dfs -put) of {path}: {succeeded}"));
-        ledger.left(session, self.machine.wall_ms());
+        ledger.released(session, self.machine.wall_ms());
         if succeeded {
-            ledger.acknowledged(session, began)
+            ledger.acknowledged(session, started)
         } else {
-            ledger.gives_up(session)
+            ledger.record_discard(session)
         }
     }
 
@@ -157,10 +157,13 @@ fn contending_clients_never_lose_or_mix_up_data() {
         u64::try_from(SOFT_LIMIT.as_millis()).expect("the soft limit fits in a u64");
     let operation_mix = OperationMix::of(machine.random_u64(), BLOCK_BYTES, soft_limit_ms);
     println!("{operation_mix:?}");
-    let ledger = Ledger::shared(operation_mix, |broken, words| {
+    let ledger = Ledger::shared(operation_mix, |violation, message| {
         // Ignore lease violations, because a client on a busy machine can be as slow as a paused
         // one. The simulator checks leases instead.
-        assert!(broken == ViolationKind::Lease, "{broken:?}: {words}");
+        assert!(
+            violation == ViolationKind::Lease,
+            "{violation:?}: {message}"
+        );
     });
     let admin = client.dfs();
     let created = client.block_on(admin.mkdirs(DIR, 0o777, true));
@@ -173,15 +176,15 @@ fn contending_clients_never_lose_or_mix_up_data() {
             Client::new(dfs, machine.clone(), &ledger, &stop)
         })
         .collect();
-    let putters: Vec<_> = (0..PROCESSES)
-        .map(|_| Putter {
+    let put_runners: Vec<_> = (0..PROCESSES)
+        .map(|_| PutRunner {
             cluster: &cluster,
             ledger: &ledger,
             names: operation_mix.names,
             machine: machine.clone(),
         })
         .collect();
-    let until = Instant::now() + WORK;
+    let until = Instant::now() + RUN_DURATION;
     client.block_on(async {
         let clock = async {
             sleep(until.saturating_duration_since(Instant::now())).await;
@@ -189,7 +192,7 @@ fn contending_clients_never_lose_or_mix_up_data() {
         };
         // Each client runs two operations at a time.
         let working = clients.iter().chain(&clients).map(Client::work);
-        let putting = putters.iter().map(|putter| putter.work(&stop));
+        let putting = put_runners.iter().map(|runner| runner.work(&stop));
         futures_util::join!(clock, join_all(working), join_all(putting));
         let settled = clients[0].settle().await;
         settled.expect("the final checks can run");

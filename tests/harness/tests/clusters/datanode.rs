@@ -1,6 +1,6 @@
 //! Tests for DataNode crashes and replica corruption.
 
-use harness::{Random, SOON, TestClient, TestCluster, eventually, take_turn};
+use harness::{Random, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
@@ -37,11 +37,11 @@ fn blocks_survive_datanode_crashes() {
             assert!(bytes == *content, "/f{n} differs {when}");
         }
     };
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     cluster.kill_node("dn2");
     assert_intact("with a DataNode down");
-    cluster.await_live(3, SOON);
-    cluster.await_fsck("/", &["Average block replication:\t3.0"], SOON);
+    cluster.await_live(3, WAIT_LIMIT);
+    cluster.await_fsck("/", &["Average block replication:\t3.0"], WAIT_LIMIT);
     assert_intact("after replication");
     for id in ["dn1", "dn3", "dn4"] {
         cluster.kill_node(id);
@@ -49,7 +49,7 @@ fn blocks_survive_datanode_crashes() {
     for id in cluster.datanode_ids() {
         cluster.start_datanode(&id);
     }
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     assert_intact("after all DataNodes died");
 }
 
@@ -78,7 +78,7 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
     let dfs = client.dfs();
     for ((name, length, corrupted), content) in plan.iter().zip(&contents) {
         let path = format!("/{name}");
-        let replicas = cluster.await_equal_replicas(&client, &dfs, &path, 3, SOON);
+        let replicas = cluster.await_equal_replicas(&client, &dfs, &path, 3, WAIT_LIMIT);
         let block = replicas[0].block;
         let pattern = &content[length / 2..][..64];
         let holders = || -> Vec<_> {
@@ -95,13 +95,13 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
             file.write_all_at(&flipped, *at as u64).unwrap();
             file.sync_all().unwrap();
         }
-        let left = holders();
-        let is_left = |place| left.contains(place);
+        let intact = holders();
+        let is_intact = |location| intact.contains(location);
         assert!(
-            !before[..*corrupted].iter().any(is_left),
-            "{name}: {left:?}"
+            !before[..*corrupted].iter().any(is_intact),
+            "{name}: {intact:?}"
         );
-        eventually("there are three good replicas again", SOON, || {
+        eventually("there are three good replicas again", WAIT_LIMIT, || {
             let read = cluster.dfs(&["-cat", &path]).ok();
             assert!(read.bytes == *content, "read incorrect data from {path}");
             let good = holders().len();
@@ -111,11 +111,11 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
             })
         });
     }
-    cluster.await_fsck("/", &["Average block replication:\t3.0"], SOON);
-    eventually("the corrupt replicas are deleted", SOON, || {
+    cluster.await_fsck("/", &["Average block replication:\t3.0"], WAIT_LIMIT);
+    eventually("the corrupt replicas are deleted", WAIT_LIMIT, || {
         let stats = cluster.debug(&["nn-stats"])?;
-        let none = |key: &str| stats[key] == 0;
-        let done = none("corrupt") && none("missing") && none("pending_deletion");
+        let is_zero = |key: &str| stats[key] == 0;
+        let done = is_zero("corrupt") && is_zero("missing") && is_zero("pending_deletion");
         done.then_some(()).ok_or_else(|| stats.to_string())
     });
     let corrupted: usize = plan.iter().map(|(_, _, corrupted)| corrupted).sum();

@@ -2,7 +2,7 @@
 //! configuration.
 
 use harness::{
-    Output, Ports, Reaper, SOON, TestCluster, eventually, processes, run, take_turn,
+    Output, Ports, Reaper, TestCluster, WAIT_LIMIT, eventually, processes, run, take_turn,
     without_settings,
 };
 use std::path::Path;
@@ -16,17 +16,17 @@ fn hadal_in(dir: &Path, args: &[&str]) -> Output {
 }
 
 #[test]
-fn another_shell_in_the_same_directory_needs_no_configuration() {
+fn commands_find_the_cluster_in_the_current_directory() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().canonicalize().unwrap();
     let ports = Ports::take();
-    let refused = hadal_in(&dir, &["dev", "kill", "dn1"]);
-    assert_eq!(refused.code, 1);
+    let rejected = hadal_in(&dir, &["dev", "kill", "dn1"]);
+    assert_eq!(rejected.code, 1);
     assert!(
-        refused.stderr.contains("no development cluster in"),
+        rejected.stderr.contains("no development cluster in"),
         "{}",
-        refused.stderr
+        rejected.stderr
     );
     let _reaper = Reaper::over(&dir);
     let base = ports.base().to_string();
@@ -54,7 +54,7 @@ fn another_shell_in_the_same_directory_needs_no_configuration() {
     for id in ["nn1", "jn1", "jn2", "jn3", "dn1", "dn2"] {
         hadal_in(&dir, &["dev", "kill", id]).ok();
         hadal_in(&dir, &["dev", "start", id]).ok();
-        eventually("the file can be read", SOON, || {
+        eventually("the file can be read", WAIT_LIMIT, || {
             let output = hadal_in(&dir, &["dfs", "-cat", "/hello"]);
             (output.stdout == "hello\n")
                 .then_some(())
@@ -90,8 +90,8 @@ fn restarted_cluster_keeps_its_nodes_and_configuration() {
         (&["--namenodes", "1"], "has 2 NameNodes"),
     ];
     for (arguments, message) in conflicting_options {
-        let refused = cluster.dev(&[&["--detach"], arguments].concat());
-        refused.fails(1, &[arguments[0], message, "--fresh"]);
+        let rejected = cluster.dev(&[&["--detach"], arguments].concat());
+        rejected.fails(1, &[arguments[0], message, "--fresh"]);
     }
     assert_eq!(
         cluster.processes(),
@@ -119,7 +119,7 @@ fn failed_startup_names_the_node_and_leaves_the_others_running() {
             "still running: jn1, jn2, jn3, nn1, dn1;",
         ],
     );
-    eventually("the other nodes are serving", SOON, || {
+    eventually("the other nodes are serving", WAIT_LIMIT, || {
         let listed = cluster.dfs(&["-ls", "-C", "/"]);
         (listed.stdout == "/kept\n")
             .then_some(())
@@ -128,11 +128,11 @@ fn failed_startup_names_the_node_and_leaves_the_others_running() {
 }
 
 #[test]
-fn fresh_only_deletes_cluster_directories() {
+fn fresh_flag_only_deletes_cluster_directories() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("thesis"), "").unwrap();
-    let named = dir.path().to_str().unwrap();
-    let refused = hadal_in(dir.path(), &["dev", "--fresh", "--dir", named]);
-    refused.fails(1, &[named, "is not a development cluster"]);
+    let dir_arg = dir.path().to_str().unwrap();
+    let rejected = hadal_in(dir.path(), &["dev", "--fresh", "--dir", dir_arg]);
+    rejected.fails(1, &[dir_arg, "is not a development cluster"]);
     assert!(dir.path().join("thesis").exists());
 }

@@ -2,7 +2,7 @@
 //! version, or are not writable. The error must name the directory, and the directory must be left
 //! unchanged.
 
-use harness::{ReadOnly, SOON, TestCluster, daemon, eventually, take_turn};
+use harness::{ReadOnly, TestCluster, WAIT_LIMIT, daemon, eventually, take_turn};
 use std::path::Path;
 use std::process::Command;
 
@@ -23,11 +23,11 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 /// Starts a DataNode, waits until the NameNode rejects it and shows the rejection in its report,
 /// and then kills it. One line in the DataNode's log must contain all of `words`.
-fn start_refused(cluster: &TestCluster, id: &str, words: &[&str]) {
+fn start_and_expect_rejection(cluster: &TestCluster, id: &str, words: &[&str]) {
     cluster.start_node(id);
     eventually(
         "both the DataNode and the NameNode report the mismatch",
-        SOON,
+        WAIT_LIMIT,
         || {
             let log = cluster.log(id);
             let report = cluster.run(&["dfsadmin", "-report"]).stdout;
@@ -72,7 +72,7 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
         if key == "format" {
             daemon("datanode", "dn1", &config).fails(76, &[message, value, &dir]);
         } else {
-            start_refused(&cluster, "dn1", &[message, value, &dir]);
+            start_and_expect_rejection(&cluster, "dn1", &[message, value, &dir]);
         }
         assert_eq!(std::fs::read_to_string(&version).unwrap(), text);
     }
@@ -95,7 +95,7 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
     for (_, id) in NODES {
         cluster.start_node(id);
     }
-    eventually("the file is readable again", SOON, || {
+    eventually("the file is readable again", WAIT_LIMIT, || {
         let output = cluster.dfs(&["-cat", "/hello"]);
         (output.stdout == "hello\n")
             .then_some(())
@@ -153,9 +153,9 @@ fn directory_from_a_newer_version_is_rejected() {
 }
 
 /// Replaces a directory with a copy of another one, and restores the original on drop.
-struct Swapped<'a>(&'a Path);
+struct SwappedDir<'a>(&'a Path);
 
-impl<'a> Swapped<'a> {
+impl<'a> SwappedDir<'a> {
     fn with(dir: &'a Path, other: &Path) -> Self {
         std::fs::rename(dir, dir.with_extension("own")).unwrap();
         let mut copy = Command::new("cp");
@@ -165,7 +165,7 @@ impl<'a> Swapped<'a> {
     }
 }
 
-impl Drop for Swapped<'_> {
+impl Drop for SwappedDir<'_> {
     fn drop(&mut self) {
         std::fs::remove_dir_all(self.0).expect("the copy can be removed");
         std::fs::rename(self.0.with_extension("own"), self.0)
@@ -188,7 +188,7 @@ fn directory_from_another_cluster_is_rejected() {
     cluster.kill_node("nn1");
     cluster.kill_node("dn1");
     {
-        let _swapped = Swapped::with(&nn1, &other.data("nn1"));
+        let _swapped = SwappedDir::with(&nn1, &other.data("nn1"));
         let dir = nn1.display().to_string();
         daemon("namenode", "nn1", &config).fails(
             76,
@@ -202,21 +202,21 @@ fn directory_from_another_cluster_is_rejected() {
     }
     cluster.start_node("nn1");
     {
-        let _swapped = Swapped::with(&dn1, &other.data("dn1"));
+        let _swapped = SwappedDir::with(&dn1, &other.data("dn1"));
         let dir = dn1.display().to_string();
         let words = [
             &dir,
             "mismatch: previously connected to",
             "empty data directories",
         ];
-        start_refused(&cluster, "dn1", &words);
+        start_and_expect_rejection(&cluster, "dn1", &words);
     }
     cluster.start_node("dn1");
     for id in ["jn1", "jn2"] {
         cluster.kill_node(id);
     }
     {
-        let _first = Swapped::with(&jn1, &other.data("jn1"));
+        let _first = SwappedDir::with(&jn1, &other.data("jn1"));
         for id in ["jn1", "jn2"] {
             cluster.start_node(id);
         }
@@ -228,7 +228,7 @@ fn directory_from_another_cluster_is_rejected() {
                 &format!("{dir} belongs to a different cluster than JournalNode"),
             ),
         ] {
-            eventually("the mismatch is logged", SOON, || {
+            eventually("the mismatch is logged", WAIT_LIMIT, || {
                 let log = cluster.log(id);
                 log.contains(text).then_some(()).ok_or(log)
             });
@@ -242,8 +242,8 @@ fn directory_from_another_cluster_is_rejected() {
         cluster.kill_node(id);
     }
     {
-        let _first = Swapped::with(&jn1, &other.data("jn1"));
-        let _second = Swapped::with(&jn2, &other.data("jn2"));
+        let _first = SwappedDir::with(&jn1, &other.data("jn1"));
+        let _second = SwappedDir::with(&jn2, &other.data("jn2"));
         for id in ["jn1", "jn2"] {
             cluster.start_node(id);
         }
@@ -271,11 +271,15 @@ fn read_only_directory_is_named_in_the_error() {
         let dir = cluster.data(id);
         let read_only = ReadOnly::make(&dir);
         let config = cluster.root().join(format!("conf/{id}.toml"));
-        let named = dir.display().to_string();
-        daemon(role, id, &config).fails(1, &[&named, "Read-only file system"]);
-        let doctor = cluster.run(&["doctor", "--dir", &named]);
+        let dir_text = dir.display().to_string();
+        daemon(role, id, &config).fails(1, &[&dir_text, "Read-only file system"]);
+        let doctor = cluster.run(&["doctor", "--dir", &dir_text]);
         assert_eq!(doctor.code, 1, "{}", doctor.stdout);
-        for text in [&*named, "Read-only file system", "be writable by this user"] {
+        for text in [
+            &*dir_text,
+            "Read-only file system",
+            "be writable by this user",
+        ] {
             assert!(doctor.stdout.contains(text), "{text}: {}", doctor.stdout);
         }
         drop(read_only);

@@ -1,7 +1,7 @@
 //! Tests two nameservices that share the same DataNodes.
 
 use crate::console::http_request;
-use harness::{Output, SOON, TestCluster, eventually, take_turn};
+use harness::{Output, TestCluster, WAIT_LIMIT, eventually, take_turn};
 
 /// The URI of the second nameservice.
 const POND: &str = "hdfs://hadal-dev-2";
@@ -18,8 +18,8 @@ fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Resul
 
 /// Returns the IDs of all blocks that a DataNode stores for one nameservice.
 fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
-    let words = ["--fs", fs, "debug", "dn-replicas", "--id", datanode];
-    let text = cluster.run(&words).ok().stdout;
+    let args = ["--fs", fs, "debug", "dn-replicas", "--id", datanode];
+    let text = cluster.run(&args).ok().stdout;
     let text: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let replicas = text["replicas"]
         .as_array()
@@ -36,8 +36,8 @@ fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
     ids
 }
 
-fn await_content(what: &str, content: &str, read: impl Fn() -> Output) {
-    eventually(what, SOON, || {
+fn await_content(description: &str, content: &str, read: impl Fn() -> Output) {
+    eventually(description, WAIT_LIMIT, || {
         let found = read();
         let text = || found.stdout.clone() + &found.stderr;
         (found.stdout == content).then_some(()).ok_or_else(text)
@@ -58,7 +58,7 @@ fn nameservices_share_datanodes_and_nothing_else() {
     let to_pond = format!("{POND}/water");
     cluster.dfs(&["-put", "pond", &to_pond]).ok();
     for fs in [lake, POND] {
-        eventually("every DataNode has the block", SOON, || {
+        eventually("every DataNode has the block", WAIT_LIMIT, || {
             let count = |id: &String| blocks(&cluster, fs, id).len();
             let counts: Vec<usize> = cluster.datanode_ids().iter().map(count).collect();
             let text = format!("{counts:?}");
@@ -75,12 +75,12 @@ fn nameservices_share_datanodes_and_nothing_else() {
     // In WebHDFS, the NameNode's redirect tells the DataNode which nameservice to use.
     for (nameservice, content) in [("hadal-dev", "lake"), ("hadal-dev-2", "pond")] {
         let path = "GET /webhdfs/v1/water?op=OPEN&user.name=ann&namenoderpcaddress=";
-        let answer = http_request(&cluster, "dn1", &format!("{path}{nameservice}"), "");
-        assert_eq!(answer, Ok((200, format!("water of the {content}\n"))));
+        let response = http_request(&cluster, "dn1", &format!("{path}{nameservice}"), "");
+        assert_eq!(response, Ok((200, format!("water of the {content}\n"))));
         let (_, page) = http_request(&cluster, "dn1", "GET /api/datanode", "")
             .expect("the DataNode responds over HTTP");
-        let shown = format!("\"nameservice\":\"{nameservice}\"");
-        assert!(page.contains(&shown), "{page}");
+        let expected = format!("\"nameservice\":\"{nameservice}\"");
+        assert!(page.contains(&expected), "{page}");
     }
 
     let (in_pond, back) = (format!("{POND}/from-the-lake"), "/back");
@@ -96,7 +96,7 @@ fn nameservices_share_datanodes_and_nothing_else() {
     }
     cluster.kill_node("dn1");
     cluster.start_node("dn1");
-    cluster.await_live(3, SOON);
+    cluster.await_live(3, WAIT_LIMIT);
     for id in ["dn2", "dn3"] {
         cluster.kill_node(id);
     }
@@ -114,13 +114,17 @@ fn nameservices_share_datanodes_and_nothing_else() {
         "water of the pond\n",
         pond,
     );
-    eventually("the second nameservice is healthy again", SOON, || {
-        let checked = cluster.run(&["fsck", &format!("{POND}/")]);
-        let is_healthy = checked.code == 0 && checked.stdout.contains("is HEALTHY");
-        is_healthy
-            .then_some(())
-            .ok_or_else(|| checked.stdout + &checked.stderr)
-    });
+    eventually(
+        "the second nameservice is healthy again",
+        WAIT_LIMIT,
+        || {
+            let checked = cluster.run(&["fsck", &format!("{POND}/")]);
+            let is_healthy = checked.code == 0 && checked.stdout.contains("is HEALTHY");
+            is_healthy
+                .then_some(())
+                .ok_or_else(|| checked.stdout + &checked.stderr)
+        },
+    );
 
     // A plain path always refers to the default nameservice, even if the command also mentions
     // another one.
@@ -136,14 +140,14 @@ fn nameservices_share_datanodes_and_nothing_else() {
     }
     eventually(
         "the second nameservice is decommissioning dn3",
-        SOON,
+        WAIT_LIMIT,
         || {
             let status = decommission_status(&cluster, POND, "dn3")?;
-            let is_leaving = status.starts_with("Decommission");
-            is_leaving.then_some(()).ok_or(status)
+            let is_decommissioning = status.starts_with("Decommission");
+            is_decommissioning.then_some(()).ok_or(status)
         },
     );
     let in_the_lake = decommission_status(&cluster, lake, "dn3");
     assert_eq!(in_the_lake.as_deref(), Ok("Normal"));
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
 }

@@ -1,7 +1,7 @@
 //! Tests how nodes handle a full disk, by putting their directories on small in-memory file
 //! systems. Mounting these requires root, so for other users the tests fail with an explanation.
 
-use harness::{Random, SOON, SmallDisk, TestClient, TestCluster, eventually, take_turn};
+use harness::{Random, SmallDisk, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::collections::HashSet;
 
 /// Enough edits to overflow the space that the journal has already preallocated.
@@ -37,13 +37,13 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let mut random = Random::default();
-    let (kept, more) = (random.bytes(1_000_000), random.bytes(4_000_000));
-    cluster.write_local("kept", &kept);
-    cluster.write_local("more", &more);
+    let (existing, additional) = (random.bytes(1_000_000), random.bytes(4_000_000));
+    cluster.write_local("kept", &existing);
+    cluster.write_local("more", &additional);
     cluster.kill_node("dn1");
-    let disk = SmallDisk::instead_of(&cluster.data("dn1"), 256);
+    let disk = SmallDisk::replacing(&cluster.data("dn1"), 256);
     cluster.start_node("dn1");
-    eventually("a put succeeds", SOON, || {
+    eventually("a put succeeds", WAIT_LIMIT, || {
         let output = cluster.dfs(&["-put", "-f", "kept", "/kept"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });
@@ -58,17 +58,17 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     ]);
     assert_eq!((output.code, &*output.stdout), (1, ""));
     assert!(output.stderr.starts_with("put: "), "{}", output.stderr);
-    assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == kept);
+    assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == existing);
     std::fs::remove_file(filler).unwrap();
-    eventually("a put succeeds after space is freed", SOON, || {
+    eventually("a put succeeds after space is freed", WAIT_LIMIT, || {
         // Restart the DataNode in case it exited.
         cluster.start_node("dn1");
         let put = ["dfs", "-put", "-f", "more", "/more"];
         let output = cluster.run(&[&["-D", "client.retry_window=5s"], &put[..]].concat());
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });
-    assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == kept);
-    assert!(cluster.dfs(&["-cat", "/more"]).ok().bytes == more);
+    assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == existing);
+    assert!(cluster.dfs(&["-cat", "/more"]).ok().bytes == additional);
     cluster.dev(&["down"]).ok();
 }
 
@@ -81,7 +81,7 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
     cluster.dfs(&["-mkdir", "/before"]).ok();
     let ids = ["jn1", "jn2"];
     cluster.dev(&["down"]).ok();
-    let disks = ids.map(|id| SmallDisk::instead_of(&cluster.data(id), 64));
+    let disks = ids.map(|id| SmallDisk::replacing(&cluster.data(id), 64));
     cluster.up().ok();
     let mut acknowledged = vec!["/before".to_owned()];
     let fillers = disks.each_ref().map(SmallDisk::fill);
@@ -101,12 +101,12 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
         }
         acknowledged.push(path);
     }
-    let refused = cluster.run(&["-D", "client.retry_window=5s", "dfs", "-mkdir", "/refused"]);
-    refused.fails(1, &["mkdir: ", "no majority of JournalNodes"]);
+    let rejected = cluster.run(&["-D", "client.retry_window=5s", "dfs", "-mkdir", "/refused"]);
+    rejected.fails(1, &["mkdir: ", "no majority of JournalNodes"]);
     for filler in fillers {
         std::fs::remove_file(filler).unwrap();
     }
-    eventually("writes resume after space is freed", SOON, || {
+    eventually("writes resume after space is freed", WAIT_LIMIT, || {
         // Restart any nodes that exited.
         for id in cluster.ids() {
             cluster.start_node(&id);
@@ -132,15 +132,15 @@ fn full_namenode_keeps_serving_and_saves_once_space_is_freed() {
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/before"]).ok();
     cluster.kill_node("nn1");
-    let disk = SmallDisk::instead_of(&cluster.data("nn1"), 64);
+    let disk = SmallDisk::replacing(&cluster.data("nn1"), 64);
     cluster.start_node("nn1");
     cluster.dfs(&["-mkdir", "/while"]).ok();
     let filler = disk.fill();
-    let safe_mode = |verb| cluster.run(&["dfsadmin", "-safemode", verb]).ok();
+    let safe_mode = |action| cluster.run(&["dfsadmin", "-safemode", action]).ok();
     let save = || cluster.run(&["dfsadmin", "-saveNamespace"]);
     safe_mode("enter");
-    let refused = save();
-    refused.fails(255, &["cannot write", "No space left on device"]);
+    let rejected = save();
+    rejected.fails(255, &["cannot write", "No space left on device"]);
     safe_mode("leave");
     cluster.dfs(&["-mkdir", "/full"]).ok();
     let expected = "/before\n/full\n/while\n";

@@ -1,7 +1,7 @@
 //! Tests that an unresponsive directory service only delays the users whose groups are being looked
 //! up.
 
-use harness::{SOON, TestClient, TestCluster, eventually, run, take_turn};
+use harness::{TestClient, TestCluster, WAIT_LIMIT, eventually, run, take_turn};
 use std::process::Command;
 
 /// A fake directory service that has no users. A lookup for bob creates the file `ASKED` and then
@@ -42,14 +42,14 @@ fn others_are_served_while_bob_waits(shards: &str) {
     let mut compiler = Command::new("cc");
     let compiler = compiler.args(["-shared", "-fPIC", "-o"]);
     run(compiler.arg(&library).arg(&source)).ok();
-    let (asked, answers) = (cluster.local("asked"), cluster.local("answers"));
+    let (lookup_started, lookup_released) = (cluster.local("asked"), cluster.local("answers"));
     cluster.kill_node("nn1");
     let mut start = cluster.command();
     start
         .envs([
             ("LD_PRELOAD", &library),
-            ("ASKED", &asked),
-            ("ANSWERS", &answers),
+            ("ASKED", &lookup_started),
+            ("ANSWERS", &lookup_released),
         ])
         .env("HADAL_NAMENODE__SHARDS", shards)
         .args(["dev", "--dir"])
@@ -57,11 +57,14 @@ fn others_are_served_while_bob_waits(shards: &str) {
         .args(["start", "nn1"]);
     run(&mut start).ok();
 
-    let bob = TestClient::of_user(&cluster, "bob");
+    let bob = TestClient::for_user(&cluster, "bob");
     let bob_dfs = bob.dfs();
     let waiting = bob.runtime().spawn(async move { bob_dfs.list("/").await });
-    eventually("the lookup for bob has started", SOON, || {
-        asked.exists().then_some(()).ok_or_else(String::new)
+    eventually("the lookup for bob has started", WAIT_LIMIT, || {
+        lookup_started
+            .exists()
+            .then_some(())
+            .ok_or_else(String::new)
     });
     let admin = TestClient::new(&cluster);
     let dfs = admin.dfs();
@@ -74,7 +77,7 @@ fn others_are_served_while_bob_waits(shards: &str) {
         !waiting.is_finished(),
         "bob's call should still be waiting for the lookup"
     );
-    std::fs::write(&answers, "").expect("the file is created");
+    std::fs::write(&lookup_released, "").expect("the file is created");
     let listed = bob.block_on(waiting).expect("the task does not panic");
     assert_eq!(listed.expect("bob can list the directory").len(), 100);
 }

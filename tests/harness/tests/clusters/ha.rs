@@ -3,7 +3,10 @@
 
 use hadal_client::{ClientError, FaultClass};
 use hadal_types::HaState;
-use harness::{BUSY, Load, Roles, SOON, TestClient, TestCluster, eventually, refusal, take_turn};
+use harness::{
+    Load, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, eventually, refusal,
+    take_turn,
+};
 use nix::sys::signal::Signal;
 use std::time::{Duration, Instant};
 
@@ -11,17 +14,17 @@ use std::time::{Duration, Instant};
 const KILLS: usize = 5;
 
 fn kills() -> usize {
-    let asked = std::env::var("HARNESS_KILLS").ok();
-    asked.map_or(KILLS, |text| {
+    let request = std::env::var("HARNESS_KILLS").ok();
+    request.map_or(KILLS, |text| {
         text.parse().expect("HARNESS_KILLS must be a number")
     })
 }
 
 /// Prints the longest call latency and the time from the fault to the first acknowledged change.
 /// The values are informational, and the tests do not assert on them.
-fn print_timings(what: &str, changes: usize, longest: Duration, first: Duration) {
+fn print_timings(description: &str, changes: usize, longest: Duration, first: Duration) {
     println!(
-        "{what}: first change after {} ms, longest wait {} ms, {changes} changes",
+        "{description}: first change after {} ms, longest wait {} ms, {changes} changes",
         first.as_millis(),
         longest.as_millis()
     );
@@ -39,19 +42,19 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
     for round in 0..kills() {
         let (active, _) = roles.settled();
         let load = Load::start(&client, &format!("/kill{round}"));
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let at = Instant::now();
         cluster.signal(&active, Signal::SIGKILL);
         let first = load.await_change_after(at) - at;
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let (changes, longest) = load.end(at);
         print_timings(&format!("kill {round}, {active}"), changes, longest, first);
         let new = roles.active_except(&[&active]);
         let log = cluster.log(&new);
-        let split = log.lines().rev().find(|line| line.contains("claim "));
+        let timing_line = log.lines().rev().find(|line| line.contains("claim "));
         println!(
             "  {}",
-            split.expect("the log has the failover's timing breakdown")
+            timing_line.expect("the log has the failover's timing breakdown")
         );
         cluster.start_node(&active);
     }
@@ -73,11 +76,11 @@ fn manual_failover_causes_no_errors_and_no_fencing() {
     let second = standby[0].clone();
     for (from, to) in [(&first, &second), (&second, &first)] {
         let load = Load::start(&client, &format!("/from-{from}"));
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let at = Instant::now();
-        roles.hand_over(&["-D", &command], from, to);
+        roles.fail_over(&["-D", &command], from, to);
         let change = load.await_change_after(at) - at;
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let (changes, longest) = load.end(at);
         print_timings(
             &format!("manual failover from {from} to {to}"),
@@ -97,8 +100,8 @@ fn manual_failover_causes_no_errors_and_no_fencing() {
 /// Returns the highest epoch that a majority of the JournalNodes have promised.
 fn promised_epoch(cluster: &TestCluster) -> u64 {
     let mut epochs = ["jn1", "jn2", "jn3"].map(|id| {
-        let asked = || cluster.debug(&["jn-stats", "--id", id]);
-        let stats = eventually("the JournalNode reports its state", SOON, asked);
+        let request = || cluster.debug(&["jn-stats", "--id", id]);
+        let stats = eventually("the JournalNode reports its state", WAIT_LIMIT, request);
         stats["promised_epoch"]
             .as_u64()
             .expect("the statistics include the promised epoch")
@@ -119,11 +122,11 @@ fn namenode_deposed_while_paused_serves_nothing() {
     let (old, _) = roles.settled();
     let load = Load::start(&client, "/paused");
     // Connect in advance, so that requests queue up in the NameNode's socket while it is paused.
-    let old_client = client.dfs_of(&old, Duration::from_secs(10));
+    let old_client = client.dfs_for_namenode(&old, Duration::from_secs(10));
     client
         .block_on(old_client.mkdirs("/seen", 0o755, true))
         .expect("the call succeeds while the NameNode is active");
-    load.await_changes(BUSY);
+    load.await_changes(WARMUP_CHANGES);
     let epoch = promised_epoch(&cluster);
     let at = Instant::now();
     cluster.signal(&old, Signal::SIGSTOP);
@@ -134,8 +137,8 @@ fn namenode_deposed_while_paused_serves_nothing() {
         promised_epoch(&cluster) > epoch,
         "{new} should have a later epoch"
     );
-    load.await_changes(BUSY);
-    let asked = |number: usize| {
+    load.await_changes(WARMUP_CHANGES);
+    let request = |number: usize| {
         let old_client = old_client.clone();
         client.runtime().spawn(async move {
             match number % 2 {
@@ -147,7 +150,7 @@ fn namenode_deposed_while_paused_serves_nothing() {
             }
         })
     };
-    let mut calls: Vec<_> = (0..20).map(asked).collect();
+    let mut calls: Vec<_> = (0..20).map(request).collect();
     // Make sure that the calls above have been sent, by waiting for a later change that runs on the
     // same threads.
     load.await_change_after(Instant::now());
@@ -155,31 +158,31 @@ fn namenode_deposed_while_paused_serves_nothing() {
     // Send more calls while the old NameNode resumes.
     calls.extend((20..60).map(|number| {
         load.await_changes(1);
-        asked(number)
+        request(number)
     }));
     // On a busy machine, some calls time out instead of being rejected, either because no response
     // arrives or because the deposed NameNode is still reloading its namespace. That is acceptable
     // too, since those calls were not served.
-    let refused = |error: &ClientError| error.class() == Some(FaultClass::Standby);
+    let is_rejection = |error: &ClientError| error.class() == Some(FaultClass::Standby);
     let is_timeout = |error: &ClientError| match error.class() {
         Some(class) => matches!(class, FaultClass::Retry | FaultClass::JournalUnavailable),
         None => matches!(error, ClientError::Unreachable { .. }),
     };
-    let mut refusals = 0;
+    let mut rejections = 0;
     for call in calls {
         match client.block_on(call).expect("the task does not panic") {
             Ok(()) => panic!("{old} served a call after {new} had become active"),
-            Err(error) if refused(&error) => refusals += 1,
+            Err(error) if is_rejection(&error) => rejections += 1,
             Err(error) => assert!(is_timeout(&error), "{}: {error}", refusal(&error)),
         }
     }
-    assert!(refusals > 0, "{old} did not reject any calls");
-    eventually("the old NameNode is a standby", SOON, || {
+    assert!(rejections > 0, "{old} did not reject any calls");
+    eventually("the old NameNode is a standby", WAIT_LIMIT, || {
         let states = roles.states();
         let standby = states.contains(&(old.clone(), Some(HaState::Standby)));
         standby.then_some(()).ok_or_else(|| format!("{states:?}"))
     });
-    load.await_changes(BUSY);
+    load.await_changes(WARMUP_CHANGES);
     let (changes, longest) = load.end(at);
     print_timings(&format!("pause of {old}"), changes, longest, first);
     assert_eq!(roles.settled(), (new, vec![old]));
@@ -188,5 +191,5 @@ fn namenode_deposed_while_paused_serves_nothing() {
     assert!(!all.contains("of-the-old"), "{all}");
     // Every DataNode must follow the new active NameNode's commands, so all blocks become fully
     // replicated.
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
 }

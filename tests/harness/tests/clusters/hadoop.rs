@@ -85,7 +85,7 @@ fn shell(cluster: &TestCluster, commands: &[(&str, i32)]) -> Vec<String> {
 
 #[test]
 #[ignore = "requires Java and Maven"]
-fn java_and_hadal_read_what_the_other_wrote() {
+fn java_and_hadal_clients_read_each_others_files() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let content: Vec<u8> = (0..5_000_000u32).map(|at| (at ^ (at >> 9)) as u8).collect();
@@ -129,7 +129,7 @@ fn java_and_hadal_read_what_the_other_wrote() {
 
 #[test]
 #[ignore = "requires Java and Maven"]
-fn a_java_writer_does_not_notice_a_failover() {
+fn failover_is_transparent_to_a_java_writer() {
     const FILES: usize = 300;
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);

@@ -21,11 +21,11 @@ fn handbook_commands_succeed() {
     for page in links.filter_map(|rest| rest.split(')').next()) {
         for block in read(page).split("```sh run\n").skip(1) {
             let script = block.split("```").next().unwrap_or_default();
-            let done = cluster.script(script);
+            let output = cluster.script(script);
             assert_eq!(
-                done.code, 0,
+                output.code, 0,
                 "{page}:\n{script}\n{}{}",
-                done.stdout, done.stderr
+                output.stdout, output.stderr
             );
             scripts += 1;
         }

@@ -3,14 +3,14 @@
 
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
-use harness::{Output, SOON, TestCluster, daemon, eventually, take_turn};
+use harness::{Output, TestCluster, WAIT_LIMIT, daemon, eventually, take_turn};
 use nix::sys::signal::Signal;
 use std::time::{Duration, SystemTime};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 #[track_caller]
-fn refuses(output: &Output, texts: &[&str]) {
+fn assert_rejected(output: &Output, texts: &[&str]) {
     output.fails(1, texts);
 }
 
@@ -35,7 +35,7 @@ fn expired_or_foreign_certificate_fails_at_startup() {
         .lines()
         .find_map(|line| line.strip_prefix("superuser = \"")?.strip_suffix('"'))
         .expect("the configuration names a superuser");
-    let own = ClusterCa::load(&tls).unwrap();
+    let cluster_ca = ClusterCa::load(&tls).unwrap();
     let (other_dir, now) = (cluster.local("other-ca"), SystemTime::now());
     std::fs::create_dir_all(&other_dir).unwrap();
     let other = ClusterCa::init(&other_dir, "other").unwrap();
@@ -44,7 +44,12 @@ fn expired_or_foreign_certificate_fails_at_startup() {
         not_after: now - DAY,
     };
     for (name, ca, validity, texts) in [
-        ("expired", &own, expired, ["expired", "hadal tls renew"]),
+        (
+            "expired",
+            &cluster_ca,
+            expired,
+            ["expired", "hadal tls renew"],
+        ),
         ("foreign", &other, Validity::days(1), ["ca.pem", "CA"]),
     ] {
         let dir = cluster.local(name);
@@ -57,13 +62,13 @@ fn expired_or_foreign_certificate_fails_at_startup() {
             std::fs::write(&file, cluster.config(id).replace(&*from, &to)).unwrap();
             let pem = dir.join(format!("{id}.pem")).display().to_string();
             let output = daemon(role, id, &file);
-            refuses(&output, &texts);
-            refuses(&output, &[&pem]);
+            assert_rejected(&output, &texts);
+            assert_rejected(&output, &[&pem]);
         }
         ca.issue_to(&dir, Role::Admin, user, &[], validity).unwrap();
         cluster.write_local("client.toml", client.replace(&*from, &to));
         let output = cluster.run(&["--config", "client.toml", "dfs", "-mkdir", "/x"]);
-        refuses(&output, &texts);
+        assert_rejected(&output, &texts);
     }
     assert_eq!(cluster.dfs(&["-ls", "/"]).ok().stdout, "");
 }
@@ -76,7 +81,7 @@ fn daemon_rejects_another_nodes_certificate() {
     let cluster = TestCluster::start(1);
     let tls = cluster.root().join("tls");
     for (holder, role) in [("jn2", Role::Journalnode), ("dn1", Role::Datanode)] {
-        for (kind, id, wanted) in roles() {
+        for (kind, id, expected_role) in roles() {
             if holder == id {
                 continue;
             }
@@ -95,7 +100,7 @@ fn daemon_rejects_another_nodes_certificate() {
                 &[
                     &format!("{id}.pem"),
                     &format!("the certificate for {role}/{holder}"),
-                    &format!("hadal tls issue --role {wanted} --name {id}"),
+                    &format!("hadal tls issue --role {expected_role} --name {id}"),
                 ],
             );
         }
@@ -105,7 +110,7 @@ fn daemon_rejects_another_nodes_certificate() {
 /// A DataNode starts with a valid set of certificates from another cluster. It logs the problem,
 /// and joins without a restart once it is given the correct certificates.
 #[test]
-fn a_datanode_joins_once_its_certificates_are_right() {
+fn datanode_joins_after_its_certificates_are_fixed() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let (tls, foreign) = (cluster.root().join("tls"), cluster.local("foreign"));
@@ -119,7 +124,7 @@ fn a_datanode_joins_once_its_certificates_are_right() {
     cluster.kill_node("dn1");
     std::fs::write(cluster.config_file("dn1"), config).unwrap();
     cluster.start_node("dn1");
-    eventually("the DataNode logs the problem", SOON, || {
+    eventually("the DataNode logs the problem", WAIT_LIMIT, || {
         let log = cluster.log("dn1");
         log.contains("foreign CA").then_some(()).ok_or(log)
     });
@@ -128,7 +133,7 @@ fn a_datanode_joins_once_its_certificates_are_right() {
     }
     cluster.signal("dn1", Signal::SIGHUP);
     cluster.write_local("file", "text");
-    eventually("the DataNode accepts a write", SOON, || {
+    eventually("the DataNode accepts a write", WAIT_LIMIT, || {
         let output = cluster.dfs(&["-put", "-f", "file", "/file"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });

@@ -1,6 +1,6 @@
 //! Tests the JournalNode quorum with one and with two of the three nodes down.
 
-use harness::{SOON, TestCluster, eventually, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
 
 /// Everything works with one JournalNode down. With two down, no edits are acknowledged and the
 /// health check names the problem. Writes resume once a majority is back. Querying the state of an
@@ -20,10 +20,14 @@ fn writes_require_a_majority_of_journalnodes() {
         cluster.dfs(&["-mkdir", name]).ok();
     }
     cluster.kill_node("jn3");
-    let refused = cluster.run(&["-D", "client.retry_window=3s", "dfs", "-mkdir", "/two"]);
-    assert_eq!((refused.code, &*refused.stdout), (1, ""));
-    assert!(refused.stderr.starts_with("mkdir: "), "{}", refused.stderr);
-    eventually("the health check fails", SOON, || {
+    let rejected = cluster.run(&["-D", "client.retry_window=3s", "dfs", "-mkdir", "/two"]);
+    assert_eq!((rejected.code, &*rejected.stdout), (1, ""));
+    assert!(
+        rejected.stderr.starts_with("mkdir: "),
+        "{}",
+        rejected.stderr
+    );
+    eventually("the health check fails", WAIT_LIMIT, || {
         let output = cluster.run(&["haadmin", "-checkHealth", "nn1"]);
         let texts = ["Health check failed: ", "jn1", "jn3"];
         let all = texts.iter().all(|text| output.stderr.contains(text));
@@ -33,7 +37,7 @@ fn writes_require_a_majority_of_journalnodes() {
         }
     });
     cluster.start_node("jn1");
-    eventually("mkdir succeeds with two JournalNodes", SOON, || {
+    eventually("mkdir succeeds with two JournalNodes", WAIT_LIMIT, || {
         let output = cluster.dfs(&["-mkdir", "-p", "/three"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });
@@ -59,7 +63,7 @@ fn journaled_edits_survive_restarts_and_lag_is_reported() {
     let restart = || {
         cluster.dev(&["stop", "nn1"]).ok();
         cluster.start_node("nn1");
-        eventually("the NameNode leaves safe mode", SOON, || {
+        eventually("the NameNode leaves safe mode", WAIT_LIMIT, || {
             let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
             (output.stdout.contains("OFF"))
                 .then_some(())
@@ -71,8 +75,8 @@ fn journaled_edits_survive_restarts_and_lag_is_reported() {
     cluster.dfs(&["-mkdir", "/two"]).ok();
     restart();
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/one\n/two\n");
-    let lag_of_jn3 = |wanted: &dyn Fn(&serde_json::Value) -> bool| {
-        eventually("jn3 has the expected lag", SOON, || {
+    let await_jn3_lag = |is_expected: &dyn Fn(&serde_json::Value) -> bool| {
+        eventually("jn3 has the expected lag", WAIT_LIMIT, || {
             let stats = cluster.debug(&["nn-stats"])?;
             let lags = stats["journal_lag"]
                 .as_array()
@@ -80,17 +84,17 @@ fn journaled_edits_survive_restarts_and_lag_is_reported() {
                 .clone();
             let known = lags.iter().find(|lag| lag["name"] == "jn3");
             let behind = known.ok_or(stats.to_string())?["behind"].clone();
-            wanted(&behind)
+            is_expected(&behind)
                 .then_some(())
                 .ok_or_else(|| stats.to_string())
         });
     };
-    lag_of_jn3(&|behind| *behind == 0);
+    await_jn3_lag(&|behind| *behind == 0);
     cluster.kill_node("jn3");
     cluster.dfs(&["-mkdir", "/three"]).ok();
-    lag_of_jn3(&|behind| *behind == 1);
+    await_jn3_lag(&|behind| *behind == 1);
     restart();
-    lag_of_jn3(&serde_json::Value::is_null);
+    await_jn3_lag(&serde_json::Value::is_null);
     let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
     assert_eq!(names, "/one\n/three\n/two\n");
 }

@@ -2,7 +2,7 @@
 //! to others.
 
 use hadal_client::{ClientError, Dfs, FaultClass};
-use harness::{Roles, SOON, TestClient, TestCluster, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 
 /// The number of nested directories that each call creates, and the number of calls.
 const CHAIN: usize = 500;
@@ -12,7 +12,7 @@ const CHAINS: usize = 2_000;
 const SUMMARIES: usize = 32;
 
 fn epoch(cluster: &TestCluster) -> u64 {
-    let stats = eventually("statistics", SOON, || cluster.debug(&["nn-stats"]));
+    let stats = eventually("statistics", WAIT_LIMIT, || cluster.debug(&["nn-stats"]));
     stats["epoch"]
         .as_u64()
         .expect("the statistics include the epoch")
@@ -27,7 +27,7 @@ fn counting_and_deleting_large_trees_causes_no_failover() {
     let cluster = TestCluster::start_with(2, 1);
     let admin = TestClient::new(&cluster);
     let roles = Roles::new(&cluster, &admin);
-    let user = |name| TestClient::of_user(&cluster, name);
+    let user = |name| TestClient::for_user(&cluster, name);
     let (ann, bob) = (user("ann"), user("bob"));
     let superuser = admin.dfs();
     admin.block_on(async {
@@ -54,19 +54,19 @@ fn counting_and_deleting_large_trees_causes_no_failover() {
         let summaries = (0..SUMMARIES).map(|_| reader.content_summary("/big"));
         futures_util::future::join_all(summaries).await
     });
-    let mut answered = 0;
+    let mut succeeded = 0;
     for summary in counted {
         match summary {
             Ok(summary) => {
                 assert_eq!(summary.directories as usize, 1 + CHAIN * CHAINS);
-                answered += 1;
+                succeeded += 1;
             }
             // Calls beyond the per-user queue limit are rejected as busy. Calls that were queued
             // always complete, however long they take.
             Err(error) => assert_eq!(error.class(), Some(FaultClass::Busy), "{error}"),
         }
     }
-    assert!(answered > 0);
+    assert!(succeeded > 0);
     let denied = bob.block_on(reader.delete("/big", true));
     denied.expect_err("bob does not own the directories");
     assert!(

@@ -52,9 +52,9 @@ fn files_implement_tokio_io_traits() {
         assert!(closed.is_err());
 
         let mut file = dfs.open("/text").await.unwrap();
-        let mut back = String::new();
-        file.read_to_string(&mut back).await.unwrap();
-        assert!(back == text.clone() + "the end");
+        let mut read_back = String::new();
+        file.read_to_string(&mut read_back).await.unwrap();
+        assert!(read_back == text.clone() + "the end");
         let end = AsyncSeekExt::seek(&mut file, SeekFrom::End(-3)).await;
         assert_eq!(end.unwrap(), text.len() as u64 + 4);
         let mut lines = file.lines();

@@ -18,10 +18,10 @@ fn local_readers_read_replica_files_directly() {
         cluster.dfs(&["-put", name, "/"]).ok();
     }
     let client = TestClient::new(&cluster);
-    let near = client.dfs();
-    let far = client.dfs_with(|_| true, |options| options.local_reads = false);
+    let short_circuit_dfs = client.dfs();
+    let network_dfs = client.dfs_with(|_| true, |options| options.local_reads = false);
     client.block_on(async {
-        let mut file = near.open("/large").await.unwrap();
+        let mut file = short_circuit_dfs.open("/large").await.unwrap();
         assert!(file.read_to_end().await.unwrap() == content);
         assert_eq!(file.short_circuit_bytes(), content.len() as u64);
         for at in [0, 1, 4_095, 1_032_192, 3_000_000, 4_999_999, 5_000_320, 17] {
@@ -41,12 +41,12 @@ fn local_readers_read_replica_files_directly() {
         // The first read bypassed the page cache. The second read populates it, and the third is
         // served from it.
         for _ in 0..2 {
-            let mut file = near.open("/large").await.unwrap();
+            let mut file = short_circuit_dfs.open("/large").await.unwrap();
             assert!(file.read_to_end().await.unwrap() == content);
             assert_eq!(file.short_circuit_bytes(), content.len() as u64);
         }
 
-        let mut file = near.open("/small").await.unwrap();
+        let mut file = short_circuit_dfs.open("/small").await.unwrap();
         assert!(file.read_to_end().await.unwrap() == content[..50_000]);
         assert_eq!(
             file.short_circuit_bytes(),
@@ -54,7 +54,7 @@ fn local_readers_read_replica_files_directly() {
             "a small file is stored in a shared extent"
         );
 
-        let mut file = far.open("/large").await.unwrap();
+        let mut file = network_dfs.open("/large").await.unwrap();
         assert!(file.read_to_end().await.unwrap() == content);
         assert_eq!(file.short_circuit_bytes(), 0);
     });

@@ -1,7 +1,7 @@
 //! Tests recovery when all metadata is lost except for one JournalNode or a backup. Each test
 //! follows the procedure in the handbook (`troubleshooting.md`).
 
-use harness::{SOON, TestCluster, eventually, run, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, eventually, run, take_turn};
 
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
@@ -18,7 +18,7 @@ fn start_with_one_journalnode(cluster: &TestCluster, id: &str) {
 /// Waits until a JournalNode has all edits. A write only needs two of the three JournalNodes, so
 /// the third may be lagging.
 fn await_all_edits_at(cluster: &TestCluster, id: &str) {
-    eventually("the JournalNode has all edits", SOON, || {
+    eventually("the JournalNode has all edits", WAIT_LIMIT, || {
         let stats = cluster.debug(&["nn-stats"])?;
         let lags = stats["journal_lag"]
             .as_array()
@@ -30,7 +30,7 @@ fn await_all_edits_at(cluster: &TestCluster, id: &str) {
 }
 
 /// Kills the nodes and deletes their data directories.
-fn lose(cluster: &TestCluster, ids: &[&str]) {
+fn wipe(cluster: &TestCluster, ids: &[&str]) {
     for id in ids {
         cluster.kill_node(id);
         std::fs::remove_dir_all(cluster.data(id)).expect("the data directory is removed");
@@ -52,7 +52,7 @@ fn begin_new_journal(cluster: &TestCluster) {
 /// Saves an image, retrying because a NameNode that is starting up rejects the command until it has
 /// read the whole journal.
 fn save(cluster: &TestCluster) {
-    eventually("an image is saved", SOON, || {
+    eventually("an image is saved", WAIT_LIMIT, || {
         cluster.run(&["dfsadmin", "-safemode", "enter"]);
         let saved = cluster.run(&["dfsadmin", "-saveNamespace"]);
         (saved.code == 0).then_some(()).ok_or(saved.stderr)
@@ -60,15 +60,15 @@ fn save(cluster: &TestCluster) {
 }
 
 fn put(cluster: &TestCluster, path: &str) {
-    eventually("a file is written", SOON, || {
+    eventually("a file is written", WAIT_LIMIT, || {
         let quick = ["-D", "client.retry_window=5s", "dfs", "-put", "-f"];
-        let done = cluster.run(&[&quick[..], &["content", path]].concat());
-        (done.code == 0).then_some(()).ok_or(done.stderr)
+        let output = cluster.run(&[&quick[..], &["content", path]].concat());
+        (output.code == 0).then_some(()).ok_or(output.stderr)
     });
 }
 
 fn await_content(cluster: &TestCluster, path: &str) {
-    eventually("a file is read", SOON, || {
+    eventually("a file is read", WAIT_LIMIT, || {
         let read = cluster.dfs(&["-cat", path]);
         (read.stdout == "content\n")
             .then_some(())
@@ -77,7 +77,7 @@ fn await_content(cluster: &TestCluster, path: &str) {
 }
 
 #[test]
-fn one_of_three_journalnodes_is_enough_to_begin_a_new_journal() {
+fn namespace_is_recovered_from_one_surviving_journalnode() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.write_local("content", "content\n");
@@ -85,12 +85,12 @@ fn one_of_three_journalnodes_is_enough_to_begin_a_new_journal() {
     await_all_edits_at(&cluster, "jn3");
     cluster.kill_node("nn1");
     cluster.kill_node("jn3");
-    lose(&cluster, &["jn1", "jn2"]);
+    wipe(&cluster, &["jn1", "jn2"]);
     start_with_one_journalnode(&cluster, "jn3");
     start_with_one_journalnode(&cluster, "nn1");
     save(&cluster);
     cluster.kill_node("nn1");
-    lose(&cluster, &["jn3"]);
+    wipe(&cluster, &["jn3"]);
     begin_new_journal(&cluster);
     await_content(&cluster, "/kept");
     put(&cluster, "/new");
@@ -111,14 +111,15 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     save(&cluster);
     cluster.run(&["dfsadmin", "-fetchImage", "backup"]).ok();
     cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
-    let (own, version) = (cluster.data("nn1"), cluster.local("VERSION"));
-    std::fs::copy(own.join("VERSION"), &version).expect("VERSION is backed up");
+    let (namenode_dir, version) = (cluster.data("nn1"), cluster.local("VERSION"));
+    std::fs::copy(namenode_dir.join("VERSION"), &version).expect("VERSION is backed up");
     put(&cluster, "/newer");
-    lose(&cluster, &["nn1", "jn1", "jn2", "jn3"]);
+    wipe(&cluster, &["nn1", "jn1", "jn2", "jn3"]);
 
-    std::fs::create_dir_all(&own).expect("the directory is created");
-    std::fs::copy(version, own.join("VERSION")).expect("VERSION is restored");
-    std::fs::rename(cluster.local("backup"), own.join("images")).expect("the image is restored");
+    std::fs::create_dir_all(&namenode_dir).expect("the directory is created");
+    std::fs::copy(version, namenode_dir.join("VERSION")).expect("VERSION is restored");
+    std::fs::rename(cluster.local("backup"), namenode_dir.join("images"))
+        .expect("the image is restored");
     begin_new_journal(&cluster);
     await_content(&cluster, "/kept");
     put(&cluster, "/new");

@@ -5,7 +5,7 @@ use harness::{Random, TestCluster, take_turn};
 /// With three DataNodes, the pipelines also share the connections between DataNodes, in every
 /// direction.
 #[test]
-fn many_uploads_and_downloads_at_once_all_succeed() {
+fn many_concurrent_uploads_and_downloads_succeed() {
     let _turn = take_turn();
     let content = Random::default().bytes(2 << 20);
     for datanodes in [1, 3] {

@@ -1,7 +1,7 @@
 //! Tests that a DataNode does not mistake the empty mount point of an unmounted data disk for a new
 //! volume.
 
-use harness::{SOON, TestCluster, daemon, eventually, hadal, run, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, daemon, eventually, hadal, run, take_turn};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -50,7 +50,7 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     cluster.start_node("dn1");
     for file in ["/1", "/2", "/3", "/4"] {
         cluster.write_local("file", file);
-        eventually("the put succeeds", SOON, || {
+        eventually("the put succeeds", WAIT_LIMIT, || {
             let put = cluster.dfs(&["-put", "-f", "file", file]);
             (put.code == 0).then_some(()).ok_or(put.stderr)
         });
@@ -62,20 +62,20 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
         texts.extend(["is its disk mounted?", "-acceptVolume"]);
         daemon("datanode", "dn1", &config).fails(1, &texts);
     };
-    let away = Unmounted::at(&second);
+    let second_unmounted = Unmounted::at(&second);
     assert_reported_missing(&[&second]);
     // With both disks unmounted, no volume is left to record which volumes the DataNode should
     // have.
-    let all_away = Unmounted::at(&first);
+    let first_unmounted = Unmounted::at(&first);
     assert_reported_missing(&[&first, &second]);
     assert!(
-        away.is_empty() && all_away.is_empty(),
+        second_unmounted.is_empty() && first_unmounted.is_empty(),
         "nothing should be created in the mount points"
     );
-    all_away.mount();
-    away.mount();
+    first_unmounted.mount();
+    second_unmounted.mount();
     cluster.start_node("dn1");
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     cluster.kill_node("dn1");
 
     let _replaced = Unmounted::at(&second);
@@ -88,11 +88,11 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     accept(&cluster.local("")).fails(1, &["is not listed in datanode.dirs"]);
     accept(&second).ok();
     cluster.start_node("dn1");
-    eventually("the new disk has a volume", SOON, || {
+    eventually("the new disk has a volume", WAIT_LIMIT, || {
         let has_volume = second.join("current/VERSION").exists();
         has_volume.then_some(()).ok_or_else(|| cluster.log("dn1"))
     });
     cluster.kill_node("dn1");
-    let _away_again = Unmounted::at(&second);
+    let _unmounted_again = Unmounted::at(&second);
     assert_reported_missing(&[&second]);
 }

@@ -2,7 +2,7 @@
 //! fail with an explanation and exit code 1, and change nothing.
 
 use hadal_client::AppendOptions;
-use harness::{SOON, TestClient, TestCluster, Writer, eventually, take_turn};
+use harness::{TestClient, TestCluster, WAIT_LIMIT, Writer, eventually, take_turn};
 
 const WRITER: &str = env!("CARGO_BIN_EXE_harness-writer");
 
@@ -17,7 +17,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
     let mut writer = Writer::create(WRITER, &cluster, "/open", 1);
     writer.write(1_000, "hflush");
     let recover = |path: &str| cluster.run(&["debug", "recoverLease", "-path", path]);
-    let refused = [
+    let cases = [
         // Append to a directory, to a file that another client is writing, and to a path whose
         // parent is a file.
         (cluster.dfs(&["-appendToFile", "five", "/d"]), "directory"),
@@ -37,7 +37,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
         (cluster.dfs(&["-setrep", "513", "/f"]), "512"),
         (cluster.dfs(&["-setrep", "0", "/f"]), ">= 1"),
     ];
-    for (number, (output, word)) in refused.iter().enumerate() {
+    for (number, (output, word)) in cases.iter().enumerate() {
         assert_ne!(output.code, 0, "misuse {number}");
         assert!(
             output.stderr.contains(word),
@@ -54,7 +54,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
     assert_eq!(writer.command("close"), Ok(2_000));
     // After a lease recovery, the previous writer is rejected.
     let mut writer = Writer::append(WRITER, &cluster, "/open", 1).expect("the file is closed");
-    let kept = writer.write(1_000, "hflush");
+    let flushed = writer.write(1_000, "hflush");
     cluster
         .run(&["debug", "recoverLease", "-path", "/open", "-retries", "100"])
         .ok();
@@ -64,7 +64,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
     let late = late.and_then(|_| writer.command("close"));
     assert!(late.is_err(), "the old writer closed at {late:?}");
     let length = cluster.dfs(&["-stat", "%b", "/open"]).ok().stdout;
-    assert_eq!(length.trim(), kept.to_string());
+    assert_eq!(length.trim(), flushed.to_string());
 }
 
 /// Decommissioning cannot finish because no other DataNode is available for the third replicas.
@@ -83,7 +83,7 @@ fn stuck_decommission_lists_the_blocking_files() {
     std::fs::write(&exclude, "").expect("the exclude file is written");
     let path = format!("{exclude:?}");
     cluster.reconfigure("nn1", &[("hosts_exclude", &path)]);
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     // One open file has a complete first block that needs three replicas. The other open file has a
     // single block that is still under construction.
     let (client, mut writer) = (
@@ -96,10 +96,10 @@ fn stuck_decommission_lists_the_blocking_files() {
     let new_block = AppendOptions { new_block: true };
     let held = client.block_on(dfs.append("/held", &new_block));
     let mut held = held.expect("the append succeeds");
-    let blocking = |more: &[&str]| {
+    let blocking = |extra_args: &[&str]| {
         let all = [
             &["dfsadmin", "-listOpenFiles", "-blockingDecommission"],
-            more,
+            extra_args,
         ]
         .concat();
         let output_text = cluster.run(&all).ok().stdout;
@@ -115,17 +115,17 @@ fn stuck_decommission_lists_the_blocking_files() {
     );
     std::fs::write(&exclude, "dn2\n").expect("the exclude file is written");
     cluster.run(&["dfsadmin", "-refreshNodes"]).ok();
-    let status = |wanted: &str| {
-        eventually(wanted, SOON, || {
+    let status = |expected: &str| {
+        eventually(expected, WAIT_LIMIT, || {
             let output_text = cluster.run(&["dfsadmin", "-report"]).stdout;
-            let line = format!("Decommission Status : {wanted}");
+            let line = format!("Decommission Status : {expected}");
             output_text.contains(&line).then_some(()).ok_or(output_text)
         });
     };
     status("Decommission in progress");
     // One of the two replicas of `/two` may have been on dn2. If so, `/two` is also listed until
     // that replica has been copied to another DataNode.
-    eventually("fsck lists only /three", SOON, || {
+    eventually("fsck lists only /three", WAIT_LIMIT, || {
         let output_text = cluster.run(&["fsck", "/"]).stdout;
         let held = output_text
             .lines()
@@ -134,7 +134,7 @@ fn stuck_decommission_lists_the_blocking_files() {
             .then_some(())
             .ok_or(output_text)
     });
-    eventually("only /held is listed", SOON, || {
+    eventually("only /held is listed", WAIT_LIMIT, || {
         let listed = blocking(&[]);
         (listed == ["/held"]).then_some(()).ok_or(listed.join(" "))
     });

@@ -1,6 +1,6 @@
 //! Repeatedly kills the NameNode with SIGKILL while clients are writing.
 
-use harness::{Random, SOON, TestCluster, eventually, take_turn};
+use harness::{Random, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -108,8 +108,8 @@ fn acknowledged_operations_survive_sigkill() {
         cluster.dfs(&["-mkdir", home]).ok();
     }
     // The writers must stop even if a check fails.
-    struct StopAtEnd<'a>(&'a AtomicBool);
-    impl Drop for StopAtEnd<'_> {
+    struct StopOnDrop<'a>(&'a AtomicBool);
+    impl Drop for StopOnDrop<'_> {
         fn drop(&mut self) {
             self.0.store(true, Ordering::Relaxed);
         }
@@ -119,15 +119,15 @@ fn acknowledged_operations_survive_sigkill() {
             let (cluster, acknowledged, stop) = (&cluster, &acknowledged, &stop);
             scope.spawn(move || write(cluster, home, acknowledged, stop))
         });
-        let stopper = StopAtEnd(&stop);
+        let stopper = StopOnDrop(&stop);
         for _ in 0..kills {
             let done = || acknowledged.operations.load(Ordering::Relaxed);
-            let wanted = done() + 1 + random.below(MAX_OPERATIONS_BETWEEN_KILLS);
-            eventually("more operations are acknowledged", SOON, || {
+            let target = done() + 1 + random.below(MAX_OPERATIONS_BETWEEN_KILLS);
+            eventually("more operations are acknowledged", WAIT_LIMIT, || {
                 let now = done();
-                (now >= wanted)
+                (now >= target)
                     .then_some(())
-                    .ok_or(format!("{now} of {wanted}"))
+                    .ok_or(format!("{now} of {target}"))
             });
             // The writers keep running, so the NameNode can die at any point in an operation.
             cluster.kill_node("nn1");
@@ -150,12 +150,16 @@ fn acknowledged_operations_survive_sigkill() {
     cat.extend(files.iter().map(|(path, _)| path.as_str()));
     let expected: String = files.iter().map(|(_, content)| content.as_str()).collect();
     // The DataNodes may not have registered with the restarted NameNode yet.
-    eventually("every acknowledged file has its content", SOON, || {
-        let output = cluster.dfs(&cat);
-        (output.stdout == expected)
-            .then_some(())
-            .ok_or(output.stderr)
-    });
+    eventually(
+        "every acknowledged file has its content",
+        WAIT_LIMIT,
+        || {
+            let output = cluster.dfs(&cat);
+            (output.stdout == expected)
+                .then_some(())
+                .ok_or(output.stderr)
+        },
+    );
     println!(
         "{kills} kills, {} paths known, {} files",
         known.len(),
@@ -185,7 +189,7 @@ fn write_error_names_the_missing_journalnodes() {
     for id in ["jn1", "jn2"] {
         cluster.start_node(id);
     }
-    eventually("writes resume automatically", SOON, || {
+    eventually("writes resume automatically", WAIT_LIMIT, || {
         let output = cluster.dfs(&["-mkdir", "-p", "/after"]);
         (output.code == 0).then_some(()).ok_or(output.stderr)
     });

@@ -56,8 +56,8 @@ fn multipart_uploads_are_atomic() {
         let read = store.get(&path).await.unwrap().bytes().await.unwrap();
         assert!(read == parts.concat());
     });
-    let left = cluster.dfs(&["-ls", "-R", "/uploads"]).ok().stdout;
-    assert!(!left.contains("_COPYING_"), "{left}");
+    let listing = cluster.dfs(&["-ls", "-R", "/uploads"]).ok().stdout;
+    assert!(!listing.contains("_COPYING_"), "{listing}");
 }
 
 #[test]
@@ -79,10 +79,10 @@ fn exactly_one_concurrent_create_succeeds() {
                 }
             }
         });
-        let won: Vec<String> = join_all(writers).await.into_iter().flatten().collect();
+        let winners: Vec<String> = join_all(writers).await.into_iter().flatten().collect();
         let store = HadalStore::new(client.dfs(), "/table/");
         let read = store.get(&path).await.unwrap().bytes().await.unwrap();
-        assert_eq!(won, [String::from_utf8(read.into()).unwrap()]);
+        assert_eq!(winners, [String::from_utf8(read.into()).unwrap()]);
         let listed: Vec<_> = store.list(None).try_collect().await.unwrap();
         assert_eq!(listed.len(), 1, "{listed:?}");
     });

@@ -3,7 +3,7 @@
 
 use hadal_client::{ClientError, CreateOptions, Dfs, FaultClass, ReadFrom};
 use hadal_types::HaState;
-use harness::{Roles, SOON, TestClient, TestCluster, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use nix::sys::signal::Signal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,7 +27,7 @@ async fn content(dfs: &Dfs, path: &str) -> Result<Vec<u8>, ClientError> {
 /// be slow to respond or may not know about the DataNode yet, but it must never report that the
 /// file does not exist.
 fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
-    eventually("the file is read", SOON, || {
+    eventually("the file is read", WAIT_LIMIT, || {
         client.block_on(content(dfs, path)).map_err(|error| {
             if error.is_not_found() {
                 panic!("{path} is not visible: {error}")
@@ -39,11 +39,11 @@ fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
 }
 
 /// Retries a call until it is rejected with this fault class. The call must never succeed.
-fn await_refusal<T>(
+fn await_rejection<T>(
     class: FaultClass,
     mut call: impl FnMut() -> Result<T, ClientError>,
 ) -> ClientError {
-    eventually("the call is rejected", SOON, || match call() {
+    eventually("the call is rejected", WAIT_LIMIT, || match call() {
         Ok(_) => panic!("the call succeeded, but should have been rejected with {class:?}"),
         Err(error) if error.class() == Some(class) => Ok(error),
         Err(error) => Err(error.to_string()),
@@ -62,9 +62,9 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     let (active, standby) = roles.settled();
     let (other, observer) = (&standby[0], &standby[1]);
 
-    let refused = cluster.run(&["haadmin", "-transitionToObserver", &active]);
+    let rejected = cluster.run(&["haadmin", "-transitionToObserver", &active]);
     assert_ne!(
-        refused.code, 0,
+        rejected.code, 0,
         "an active NameNode cannot become an observer"
     );
     for _ in 0..2 {
@@ -74,10 +74,10 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     }
     let state = cluster.run(&["haadmin", "-getServiceState", observer]).ok();
     assert_eq!(state.stdout.trim(), "observer");
-    let refused = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", observer]);
-    assert_ne!(refused.code, 0, "an observer cannot become active");
-    let refused = cluster.run(&["haadmin", "-failover", &active, observer]);
-    assert_ne!(refused.code, 0, "failover to an observer must fail");
+    let rejected = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", observer]);
+    assert_ne!(rejected.code, 0, "an observer cannot become active");
+    let rejected = cluster.run(&["haadmin", "-failover", &active, observer]);
+    assert_ne!(rejected.code, 0, "failover to an observer must fail");
 
     let writer = client.dfs();
     client.block_on(write_file(&writer, "/seen", b"before"));
@@ -92,7 +92,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     // wrote.
     assert_eq!(await_content(&client, &reader, "/seen"), b"before");
     client.block_on(write_file(&writer, "/synced", b"after"));
-    eventually("the active NameNode responds", SOON, || {
+    eventually("the active NameNode responds", WAIT_LIMIT, || {
         client.block_on(reader.msync()).map_err(|it| it.to_string())
     });
 
@@ -100,7 +100,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     roles.await_equal_digests(&[&active, observer]);
     cluster.signal(&active, Signal::SIGKILL);
     cluster.signal(other, Signal::SIGKILL);
-    eventually("only the observer responds", SOON, || {
+    eventually("only the observer responds", WAIT_LIMIT, || {
         let states = roles.states();
         let up: Vec<_> = states.iter().filter_map(|(_, state)| *state).collect();
         match up[..] {
@@ -111,15 +111,15 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     for (path, expected) in [("/seen", &b"before"[..]), ("/synced", b"after")] {
         assert_eq!(await_content(&client, &reader, path), expected);
     }
-    await_refusal(FaultClass::NotFound, || {
+    await_rejection(FaultClass::NotFound, || {
         client.block_on(content(&reader, "/nowhere"))
     });
     client
         .block_on(reader.msync())
         .expect_err("msync requires an active NameNode");
-    let observer_only = client.dfs_of(observer, Duration::from_millis(WINDOW_MS));
+    let observer_only = client.dfs_for_namenode(observer, Duration::from_millis(WINDOW_MS));
     // This client has not opted in to observer reads.
-    await_refusal(FaultClass::Standby, || {
+    await_rejection(FaultClass::Standby, || {
         client.block_on(observer_only.file_status("/seen"))
     });
 
@@ -133,19 +133,19 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     roles.settled();
     // The newly active NameNode serves this read.
     assert_eq!(await_content(&client, &reader, "/later"), b"on");
-    fetches_images(&cluster, &roles);
+    check_fetch_image(&cluster, &roles);
 }
 
 /// Checks that `dfsadmin -fetchImage` downloads an exact copy of the active NameNode's latest
 /// image.
-fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
+fn check_fetch_image(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, _) = roles.settled();
-    let without = cluster.run(&["dfsadmin", "-fetchImage", "fetched"]);
-    assert_ne!(without.code, 0, "there is no image yet");
+    let no_image = cluster.run(&["dfsadmin", "-fetchImage", "fetched"]);
+    assert_ne!(no_image.code, 0, "there is no image yet");
     assert!(
-        without.stderr.contains("-saveNamespace"),
+        no_image.stderr.contains("-saveNamespace"),
         "{}",
-        without.stderr
+        no_image.stderr
     );
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
     cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
@@ -159,20 +159,21 @@ fn fetches_images(cluster: &TestCluster, roles: &Roles<'_>) {
         .expect("the output has the image's path");
     let fetched = std::fs::read(cluster.local(name)).expect("the fetched image is readable");
     let name = name.rsplit('/').next().expect("the path has a file name");
-    let original = walk(&cluster.data(&active), name).expect("the NameNode has the same image");
+    let original =
+        find_file(&cluster.data(&active), name).expect("the NameNode has the same image");
     assert_eq!(
         fetched,
         std::fs::read(original).expect("the NameNode's image is readable")
     );
 }
 
-fn walk(dir: &Path, name: &str) -> Option<PathBuf> {
+fn find_file(dir: &Path, name: &str) -> Option<PathBuf> {
     let entries = std::fs::read_dir(dir)
         .expect("the directory is readable")
         .flatten();
     entries.map(|entry| entry.path()).find_map(|path| {
         if path.is_dir() {
-            walk(&path, name)
+            find_file(&path, name)
         } else {
             path.ends_with(name).then_some(path)
         }

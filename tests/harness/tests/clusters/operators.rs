@@ -1,7 +1,7 @@
 //! Tests operator commands against a single cluster, including salvaging a file whose middle block
 //! is corrupt.
 
-use harness::{Random, SOON, TestCluster, eventually, take_turn};
+use harness::{Random, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -50,14 +50,14 @@ fn corrupt_file_is_detected_and_salvaged() {
 
     // Passing a NameNode's address restricts the command to that NameNode.
     let namenodes = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
-    let one = format!(
+    let namenode_uri = format!(
         "hdfs://{}",
         namenodes
             .split_whitespace()
             .next()
             .expect("at least one NameNode is listed")
     );
-    let safe_mode = |action| cluster.run(&["dfsadmin", "-fs", &one, "-safemode", action]);
+    let safe_mode = |action| cluster.run(&["dfsadmin", "-fs", &namenode_uri, "-safemode", action]);
     assert_eq!(safe_mode("ENTER").ok().stdout, "Safe mode is ON\n");
     let both = cluster.run(&["dfsadmin", "-safemode", "get"]).ok().stdout;
     assert!(
@@ -97,10 +97,14 @@ fn corrupt_file_is_detected_and_salvaged() {
         0,
         "the read should detect the corruption"
     );
-    eventually("the NameNode knows about the corruption", SOON, || {
-        let (code, text) = try_run(&cluster, &["fsck", "/"]);
-        (code == 1).then_some(()).ok_or(text)
-    });
+    eventually(
+        "the NameNode knows about the corruption",
+        WAIT_LIMIT,
+        || {
+            let (code, text) = try_run(&cluster, &["fsck", "/"]);
+            (code == 1).then_some(()).ok_or(text)
+        },
+    );
     let block = format!("blk_{}", middle["block"]);
     let (code, text) = try_run(&cluster, &["fsck", "-blockId", &block]);
     assert!(

@@ -5,7 +5,7 @@ use hadal_client::{FaultClass, ProxiedUser};
 use harness::{TestClient, TestCluster, take_turn};
 
 #[test]
-fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
+fn only_nodes_can_proxy_and_superuser_requires_a_flag() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let config = cluster.config("client");
@@ -17,7 +17,7 @@ fn node_may_act_for_users_but_for_the_superuser_only_if_allowed() {
     let superuser = superuser.expect("the name is quoted").to_owned();
     let name = format!("name = \"{superuser}\"");
     cluster.write_local("dn1.toml", config.replace(&name, "name = \"dn1\""));
-    let node = TestClient::of_config(&cluster.local("dn1.toml"));
+    let node = TestClient::from_config(&cluster.local("dn1.toml"));
     let admin = TestClient::new(&cluster);
     let outcome = |client: &TestClient, name: &str, may_be_superuser| {
         let proxied = ProxiedUser {

@@ -1,7 +1,7 @@
 //! Tests `namenode -recover`. If the same segment is missing from every JournalNode, the command
 //! reads the journal up to the gap and starts a new journal from there.
 
-use harness::{Output, SOON, TestCluster, eventually, hadal, run, take_turn};
+use harness::{Output, TestCluster, WAIT_LIMIT, eventually, hadal, run, take_turn};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
@@ -23,9 +23,9 @@ fn find(dir: &PathBuf, start: &str, found: &mut Vec<PathBuf>) {
     }
 }
 
-fn recover(cluster: &TestCluster, more: &[&str]) -> Output {
+fn recover(cluster: &TestCluster, extra_args: &[&str]) -> Output {
     let mut command = Command::new(hadal());
-    command.args(["namenode", "-recover"]).args(more);
+    command.args(["namenode", "-recover"]).args(extra_args);
     command.args(["--id", "nn1", "--config"]);
     run(command.arg(cluster.config_file("nn1")))
 }
@@ -48,11 +48,11 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
     assert_ne!(in_use.code, 0);
     assert!(in_use.stderr.contains("in use"), "{}", in_use.stderr);
     cluster.kill_node("nn1");
-    let whole = recover(&cluster, &["-force"]).ok();
+    let intact = recover(&cluster, &["-force"]).ok();
     assert!(
-        whole.stdout.contains("nothing was changed"),
+        intact.stdout.contains("nothing was changed"),
         "{}",
-        whole.stdout
+        intact.stdout
     );
     cluster.start_node("nn1");
     let all = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
@@ -68,11 +68,15 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
         names.sort();
         names
     };
-    eventually("all JournalNodes have the same segments", SOON, || {
-        let all = JOURNALNODES.map(finalized_segments);
-        let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
-        equal.then_some(()).ok_or_else(|| format!("{all:?}"))
-    });
+    eventually(
+        "all JournalNodes have the same segments",
+        WAIT_LIMIT,
+        || {
+            let all = JOURNALNODES.map(finalized_segments);
+            let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
+            equal.then_some(()).ok_or_else(|| format!("{all:?}"))
+        },
+    );
     // Remove the middle segment, which holds two edits, from every JournalNode.
     for id in JOURNALNODES {
         cluster.kill_node(id);
@@ -102,8 +106,12 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
             declined.stderr
         );
     }
-    let done = recover(&cluster, &["-force"]).ok();
-    assert!(done.stdout.contains("were dropped"), "{}", done.stdout);
+    let recovered = recover(&cluster, &["-force"]).ok();
+    assert!(
+        recovered.stdout.contains("were dropped"),
+        "{}",
+        recovered.stdout
+    );
     cluster.start_node("nn1");
     let kept = "/kept-0\n/kept-1\n/kept-2\n/kept-3\n/kept-4\n";
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, kept);
@@ -114,8 +122,12 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
         cluster.dfs(&["-ls", "-C", "/"]).ok().stdout,
         format!("{kept}/new\n")
     );
-    let again = recover(&cluster, &[]);
-    assert!(again.stderr.contains("in use"), "{}", again.stderr);
+    let while_running = recover(&cluster, &[]);
+    assert!(
+        while_running.stderr.contains("in use"),
+        "{}",
+        while_running.stderr
+    );
     check_image_viewer(&cluster);
 }
 
@@ -156,11 +168,11 @@ fn check_image_viewer(cluster: &TestCluster) {
     let middle = corrupt.len() / 2;
     corrupt[middle] ^= 1;
     cluster.write_local("rotten-image", corrupt);
-    let refused = cluster.run(&["oiv", "-i", "rotten-image"]);
-    refused.fails(1, &["rotten-image", "is unreadable: invalid"]);
-    assert_eq!(refused.stdout, "");
-    let refused = cluster.run(&["oiv", "-i", "table"]);
-    refused.fails(1, &["table", "invalid header"]);
+    let rejected = cluster.run(&["oiv", "-i", "rotten-image"]);
+    rejected.fails(1, &["rotten-image", "is unreadable: invalid"]);
+    assert_eq!(rejected.stdout, "");
+    let rejected = cluster.run(&["oiv", "-i", "table"]);
+    rejected.fails(1, &["table", "invalid header"]);
 }
 
 /// Checks that `oev` displays every edit in a segment and reports where the first corruption is.

@@ -2,7 +2,7 @@
 //! can follow growing files.
 
 use hadal_client::{CreateOptions, Dfs, DfsOutputStream, TokioRuntime};
-use harness::{Pattern, Roles, SOON, TestClient, TestCluster, Writer, take_turn};
+use harness::{Pattern, Roles, TestClient, TestCluster, WAIT_LIMIT, Writer, take_turn};
 use nix::sys::signal::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -75,7 +75,7 @@ fn long_write_survives_failure_of_each_pipeline_node() {
     let mut out = client
         .block_on(dfs.create(path, &CreateOptions::default()))
         .expect("create the file");
-    let mut raised = 0;
+    let mut stamp_bumps = 0;
     for fault in 0..FAULTS {
         client.block_on(write(&mut out, pattern, part - 1));
         let (block, stamp, pipeline) = last_block(&client, &dfs, path);
@@ -94,32 +94,32 @@ fn long_write_survives_failure_of_each_pipeline_node() {
             "fault {fault}: sent {signal} to {victim} in {pipeline:?}, flushed after {} ms",
             at.elapsed().as_millis()
         );
-        let (same, newer, members) = last_block(&client, &dfs, path);
+        let (same, new_stamp, members) = last_block(&client, &dfs, path);
         if same == block {
             assert!(
-                newer > stamp,
-                "generation stamp {newer} should be greater than {stamp}"
+                new_stamp > stamp,
+                "generation stamp {new_stamp} should be greater than {stamp}"
             );
             assert_eq!(members.len(), 3, "{members:?}");
             assert!(!members.contains(&victim), "{members:?}");
-            raised += 1;
+            stamp_bumps += 1;
         }
         if killed {
             cluster.start_node(&victim);
         } else {
             cluster.signal(&victim, Signal::SIGCONT);
         }
-        cluster.await_live(5, SOON);
+        cluster.await_live(5, WAIT_LIMIT);
     }
     assert!(
-        raised >= FAULTS - 1,
-        "only {raised} recoveries kept the same block"
+        stamp_bumps >= FAULTS - 1,
+        "only {stamp_bumps} recoveries kept the same block"
     );
     client.block_on(write(&mut out, pattern, part));
     client.block_on(out.close()).expect("close the file");
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, ((FAULTS + 1) * part * MIB) as u64);
-    cluster.await_healthy(path, SOON);
+    cluster.await_healthy(path, WAIT_LIMIT);
     // The DataNodes that were paused still have stale open replicas. The NameNode deletes those
     // replicas after the next full block reports.
     for id in cluster.datanode_ids() {
@@ -127,13 +127,13 @@ fn long_write_survives_failure_of_each_pipeline_node() {
             .debug(&["block-report", "--id", &id])
             .expect("request a block report");
     }
-    cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
+    cluster.await_equal_replicas(&client, &dfs, path, 3, WAIT_LIMIT);
 }
 
 /// A DataNode evicts its writers, and the pipeline continues without it. Then the only remaining
 /// DataNode restarts for an upgrade, and the write resumes on that node.
 #[test]
-fn a_write_survives_an_eviction_and_an_announced_restart() {
+fn write_survives_eviction_and_upgrade_restart() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     let client = TestClient::new(&cluster);
@@ -143,23 +143,23 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     writer.write(1_500_001, "hflush");
     let (_, first, nodes) = last_block(&client, &dfs, path);
     assert_eq!(nodes.len(), 2, "{nodes:?}");
-    let (evicting, left) = (&nodes[1], &nodes[0]);
+    let (evicting, remaining) = (&nodes[1], &nodes[0]);
     let output = cluster.run(&["dfsadmin", "-evictWriters", evicting]).ok();
-    let words = format!("Requested writer eviction to datanode {evicting}\n");
-    assert_eq!(output.stdout, words);
+    let expected = format!("Requested writer eviction to datanode {evicting}\n");
+    assert_eq!(output.stdout, expected);
     writer.write(1_000_001, "hflush");
     let (_, second, nodes) = last_block(&client, &dfs, path);
     assert!(
         second > first,
         "generation stamp {second} should be greater than {first}"
     );
-    assert_eq!(&nodes, std::slice::from_ref(left));
-    let command = ["dfsadmin", "-shutdownDatanode", left, "upgrade"];
+    assert_eq!(&nodes, std::slice::from_ref(remaining));
+    let command = ["dfsadmin", "-shutdownDatanode", remaining, "upgrade"];
     let output = cluster.run(&command).ok();
-    let words = format!("Submitted a shutdown request to datanode {left}\n");
-    assert_eq!(output.stdout, words);
+    let expected = format!("Submitted a shutdown request to datanode {remaining}\n");
+    assert_eq!(output.stdout, expected);
     // The command waits for the DataNode to exit, so an operator can restart it right away.
-    cluster.start_node(left);
+    cluster.start_node(remaining);
     let flushed = writer.write(1_000_001, "hsync");
     let (_, third, same) = last_block(&client, &dfs, path);
     assert!(
@@ -170,8 +170,8 @@ fn a_write_survives_an_eviction_and_an_announced_restart() {
     assert_eq!(writer.command("close"), Ok(flushed));
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert_eq!(length, flushed);
-    cluster.await_equal_replicas(&client, &dfs, path, 2, SOON);
-    let invalid_argument = cluster.run(&["dfsadmin", "-shutdownDatanode", left, "soon"]);
+    cluster.await_equal_replicas(&client, &dfs, path, 2, WAIT_LIMIT);
+    let invalid_argument = cluster.run(&["dfsadmin", "-shutdownDatanode", remaining, "soon"]);
     assert_eq!(invalid_argument.code, 255, "{invalid_argument:?}");
 }
 
@@ -193,7 +193,7 @@ fn flushed_bytes_survive_a_killed_writer() {
     let roles = Roles::new(&cluster, &client);
     roles.settled();
     let dfs = client.dfs_quick(|_| {});
-    let started = |path: &str, seed, flush: &str| {
+    let start_writer = |path: &str, seed, flush: &str| {
         let mut writer = Writer::create(WRITER, &cluster, path, seed);
         let flushed = writer.write(3_000_001, flush);
         let written = writer.command("write 2500000").expect("the write succeeds");
@@ -205,11 +205,11 @@ fn flushed_bytes_survive_a_killed_writer() {
             (flushed..=written).contains(&length),
             "{path}: length is {length}, but {flushed} bytes were flushed and {written} written"
         );
-        cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
+        cluster.await_equal_replicas(&client, &dfs, path, 3, WAIT_LIMIT);
         length
     };
     for (path, seed, flush) in [("/flushed", 11, "hflush"), ("/synced", 12, "hsync")] {
-        let (writer, flushed, written) = started(path, seed, flush);
+        let (writer, flushed, written) = start_writer(path, seed, flush);
         writer.kill();
         recover_lease(&cluster, path);
         checked(path, seed, flushed, written);
@@ -225,7 +225,7 @@ fn flushed_bytes_survive_a_killed_writer() {
     recover_lease(&cluster, "/synced");
     let synced = checked("/synced", 12, appended, appended);
     // Add a failover by also killing the NameNode that the writer was using.
-    let (writer, flushed, written) = started("/failover", 13, "hflush");
+    let (writer, flushed, written) = start_writer("/failover", 13, "hflush");
     let (active, _) = roles.settled();
     writer.kill();
     cluster.signal(&active, Signal::SIGKILL);
@@ -236,7 +236,7 @@ fn flushed_bytes_survive_a_killed_writer() {
     roles.settled();
     // Kill all DataNodes along with the writer. After the restart, their replicas are waiting for
     // recovery, and each must still contain all of the synced bytes.
-    let (writer, flushed, written) = started("/open", 14, "hsync");
+    let (writer, flushed, written) = start_writer("/open", 14, "hsync");
     writer.kill();
     for id in cluster.datanode_ids() {
         cluster.signal(&id, Signal::SIGKILL);
@@ -244,12 +244,12 @@ fn flushed_bytes_survive_a_killed_writer() {
     for id in cluster.datanode_ids() {
         cluster.start_node(&id);
     }
-    cluster.await_live(4, SOON);
+    cluster.await_live(4, WAIT_LIMIT);
     recover_lease(&cluster, "/open");
     checked("/open", 14, flushed, written);
     let length = client.block_on(check(&dfs, "/synced", Pattern(12), 0));
     assert_eq!(length, synced);
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
 }
 
 /// A reader tails a growing file. Every byte must be visible by the first poll after its hflush is
@@ -270,11 +270,13 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
     let seen = std::thread::scope(|scope| {
         let poller = scope.spawn(|| {
             let dfs = client.dfs_quick(|_| {});
-            let mut most = 0;
+            let mut max_length = 0;
             while !stop.load(Ordering::Relaxed) {
-                most = client.block_on(check(&dfs, path, pattern, most)).max(most);
+                max_length = client
+                    .block_on(check(&dfs, path, pattern, max_length))
+                    .max(max_length);
             }
-            most
+            max_length
         });
         // The reader must stop even if a check fails.
         struct StopOnDrop<'a>(&'a AtomicBool);
@@ -310,11 +312,11 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
     });
     recover_lease(&cluster, path);
     cluster.up().ok();
-    cluster.await_live(4, SOON);
+    cluster.await_live(4, WAIT_LIMIT);
     let length = client.block_on(check(&dfs, path, pattern, 0));
     assert!(
         length >= seen,
         "only {length} bytes remain, but readers saw {seen}"
     );
-    cluster.await_equal_replicas(&client, &dfs, path, 3, SOON);
+    cluster.await_equal_replicas(&client, &dfs, path, 3, WAIT_LIMIT);
 }

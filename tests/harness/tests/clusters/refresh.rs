@@ -1,7 +1,7 @@
 //! Tests that NameNodes pick up changes to files referenced by their configuration without a
 //! restart.
 
-use harness::{SOON, TestCluster, eventually, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
 
 #[test]
 fn groups_and_hosts_files_are_reloaded_when_they_change() {
@@ -54,12 +54,12 @@ fn groups_and_hosts_files_are_reloaded_when_they_change() {
 
     // Changes are also picked up without a refresh command.
     cluster.write_local("groups", "staff: ada, bob, eve\n");
-    eventually("eve is in the group", SOON, || {
+    eventually("eve is in the group", WAIT_LIMIT, || {
         let listed = list("eve");
         (listed.code == 0).then_some(()).ok_or(listed.stderr)
     });
     cluster.write_local("exclude", "dn2\n");
-    eventually("dn2 is decommissioned", SOON, || {
+    eventually("dn2 is decommissioned", WAIT_LIMIT, || {
         let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
         report
             .contains("Decommission Status : Decommission")

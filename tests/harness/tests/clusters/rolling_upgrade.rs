@@ -2,8 +2,8 @@
 //! working. An upgrade can be undone with either a downgrade or a rollback.
 
 use harness::{
-    BUSY, CALLERS, Load, Output, Roles, SOON, TestClient, TestCluster, daemon, eventually, hadal,
-    run, take_turn,
+    CALLERS, Load, Output, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, daemon,
+    eventually, hadal, run, take_turn,
 };
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
@@ -25,7 +25,7 @@ const ORDERS: [[u8; 3]; 6] = [
 fn prepare(cluster: &TestCluster) {
     let order = |action| cluster.run(&["dfsadmin", "-rollingUpgrade", action]);
     order("prepare").ok();
-    eventually("the rollback image exists", SOON, || {
+    eventually("the rollback image exists", WAIT_LIMIT, || {
         let output = order("query");
         let is_ready = output.stdout.contains("Proceed with rolling upgrade");
         is_ready.then_some(()).ok_or(output.stdout + &output.stderr)
@@ -55,7 +55,7 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
     let _ = std::fs::remove_file(&socket);
     let systemd = UnixDatagram::bind(&socket).expect("the socket is bound");
     systemd
-        .set_read_timeout(Some(SOON))
+        .set_read_timeout(Some(WAIT_LIMIT))
         .expect("the timeout is set");
     run(start.args(["start", id]).env("NOTIFY_SOCKET", &socket)).ok();
     let mut message = [0; 4096];
@@ -75,7 +75,7 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, next: bool) {
     if is_datanode {
         eventually(
             "the DataNode has re-registered with both NameNodes",
-            SOON,
+            WAIT_LIMIT,
             || {
                 let log = cluster.log(id);
                 let count = log[before..].matches("registered with NameNode").count();
@@ -102,7 +102,7 @@ fn replace_all(
     }
     let (active, standbys) = roles.settled();
     replace(&standbys[0]);
-    roles.hand_over(&[], &active, &standbys[0]);
+    roles.fail_over(&[], &active, &standbys[0]);
     replace(&active);
     for number in datanodes {
         replace(&format!("dn{number}"));
@@ -111,20 +111,20 @@ fn replace_all(
 
 #[test]
 fn cluster_under_load_is_upgraded_node_by_node() {
-    upgrade_in(&ORDERS[1..2], &[true]);
+    run_upgrades(&ORDERS[1..2], &[true]);
 }
 
 /// Upgrades and downgrades with every ordering of the JournalNodes and of the DataNodes.
 #[test]
 #[ignore = "takes ten minutes"]
 fn nodes_can_be_upgraded_in_any_order() {
-    upgrade_in(&ORDERS, &[true, false]);
+    run_upgrades(&ORDERS, &[true, false]);
 }
 
 /// Replaces the software on a cluster under load, once for each combination of `orders` and
 /// `versions`. In `versions`, `true` means the next version and `false` the current one. No call
 /// may fail, and no data may be lost.
-fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
+fn run_upgrades(orders: &[[u8; 3]], versions: &[bool]) {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
     let client = TestClient::new(&cluster);
@@ -146,9 +146,9 @@ fn upgrade_in(orders: &[[u8; 3]], versions: &[bool]) {
     let finalize = ["dfsadmin", "-rollingUpgrade", "finalize"];
     let output = cluster.run(&finalize).ok().stdout;
     assert!(output.contains("Rolling upgrade is finalized."), "{output}");
-    load.await_changes(BUSY);
+    load.await_changes(WARMUP_CHANGES);
     load.end(Instant::now());
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
 }
 
 /// Returns whether any file under `dir` has a name that begins with `start`.
@@ -183,7 +183,7 @@ fn rollback_restores_deleted_and_truncated_files() {
         let local = if file == "/small" { "small" } else { "large" };
         cluster.dfs(&["-put", local, file]).ok();
     }
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
     prepare(&cluster);
     cluster.dfs(&["-rm", "/small", "/large"]).ok();
     cluster.dfs(&["-truncate", "-w", "1000", "/cut"]).ok();
@@ -192,17 +192,21 @@ fn rollback_restores_deleted_and_truncated_files() {
     let longer = cluster.dfs(&["-cat", "/longer"]).ok().stdout;
     assert_eq!(longer, format!("{large}{small}"));
     let datanodes = ["dn1", "dn2"];
-    eventually("the DataNodes have deleted the replicas", SOON, || {
-        let has_trash = |id: &&str| has_file(&cluster.data(id), "trash_");
-        let all = datanodes.iter().all(has_trash);
-        all.then_some(()).ok_or_else(|| "not yet".into())
-    });
+    eventually(
+        "the DataNodes have deleted the replicas",
+        WAIT_LIMIT,
+        || {
+            let has_trash = |id: &&str| has_file(&cluster.data(id), "trash_");
+            let all = datanodes.iter().all(has_trash);
+            all.then_some(()).ok_or_else(|| "not yet".into())
+        },
+    );
 
     let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]).ok();
     cluster.kill_node("nn2");
     eventually(
         "the re-bootstrapped NameNode has the rollback image",
-        SOON,
+        WAIT_LIMIT,
         || {
             join("nn2");
             let has_image = has_file(&cluster.data("nn2"), "fsimage_rollback_");
@@ -215,16 +219,19 @@ fn rollback_restores_deleted_and_truncated_files() {
     namenode(&cluster, "nn2", &["-rollingUpgrade", "rollback"]).ok();
     let outdated = daemon("namenode", "nn1", &cluster.config_file("nn1"));
     outdated.fails(76, &["hadal namenode -bootstrapStandby -force"]);
-    let again = namenode(&cluster, "nn1", &["-rollingUpgrade", "rollback"]);
-    assert_ne!(again.code, 0, "{}", again.stdout);
-    assert!(again.stderr.contains("already rolled back"), "{again:?}");
+    let second_rollback = namenode(&cluster, "nn1", &["-rollingUpgrade", "rollback"]);
+    assert_ne!(second_rollback.code, 0, "{}", second_rollback.stdout);
+    assert!(
+        second_rollback.stderr.contains("already rolled back"),
+        "{second_rollback:?}"
+    );
     cluster.start_node("nn2");
     join("nn1");
     for id in ["nn1", "jn3", "dn1", "dn2"] {
         cluster.start_node(id);
     }
     let await_file = |file, content: &str| {
-        eventually("the file has its original content", SOON, || {
+        eventually("the file has its original content", WAIT_LIMIT, || {
             let read = cluster.dfs(&["-cat", file]);
             let is_restored = read.code == 0 && read.stdout == content;
             is_restored.then_some(()).ok_or(read.stderr)
@@ -236,10 +243,11 @@ fn rollback_restores_deleted_and_truncated_files() {
     cluster.dfs(&["-put", "small", "/after"]).ok();
 
     let stats = |id| cluster.debug(&["jn-stats", "--id", id]);
-    eventually("jn3 has the new journal and votes", SOON, || {
-        let (back, other) = (stats("jn3")?, stats("jn2")?);
-        let votes = back["learner"] == false && back["promised_epoch"] == other["promised_epoch"];
-        votes.then_some(()).ok_or_else(|| back.to_string())
+    eventually("jn3 has the new journal and votes", WAIT_LIMIT, || {
+        let (rejoined, other) = (stats("jn3")?, stats("jn2")?);
+        let votes =
+            rejoined["learner"] == false && rejoined["promised_epoch"] == other["promised_epoch"];
+        votes.then_some(()).ok_or_else(|| rejoined.to_string())
     });
     // With jn1 down, the next active NameNode can only reach a quorum through jn3.
     for id in ["jn1", "nn1", "nn2"] {
@@ -250,5 +258,5 @@ fn rollback_restores_deleted_and_truncated_files() {
     }
     await_file("/after", &small);
     assert_ne!(cluster.dfs(&["-ls", "/new"]).code, 0);
-    cluster.await_healthy("/", SOON);
+    cluster.await_healthy("/", WAIT_LIMIT);
 }

@@ -3,7 +3,8 @@
 use hadal_env::{Conn, Expect, Net};
 use hadal_types::Role;
 use harness::{
-    BUSY, FrozenThread, Load, Random, Roles, SOON, TestClient, TestCluster, eventually, take_turn,
+    FrozenThread, Load, Random, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES,
+    eventually, take_turn,
 };
 use nix::sys::signal::{Signal, kill};
 use std::time::Instant;
@@ -31,8 +32,8 @@ fn datanode_can_restart_with_a_different_shard_count() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     let client = TestClient::new(&cluster);
-    let near = client.dfs();
-    let far = client.dfs_with(|_| true, |options| options.local_reads = false);
+    let short_circuit_dfs = client.dfs();
+    let network_dfs = client.dfs_with(|_| true, |options| options.local_reads = false);
     let mut random = Random::default();
     let mut files: Vec<(String, Vec<u8>)> = Vec::new();
     for (round, shards) in [3, 1, 4, 2].into_iter().enumerate() {
@@ -47,14 +48,14 @@ fn datanode_can_restart_with_a_different_shard_count() {
             cluster.write_local(name, content);
         }
         cluster.dfs(&["-put", &format!("round{round}"), "/"]).ok();
-        cluster.await_healthy("/", SOON);
+        cluster.await_healthy("/", WAIT_LIMIT);
         cluster.kill_node("dn1");
         set_shards(&cluster, "dn1", "datanode", shards);
         cluster.start_datanode("dn1");
-        cluster.await_live(2, SOON);
-        cluster.await_healthy("/", SOON);
+        cluster.await_live(2, WAIT_LIMIT);
+        cluster.await_healthy("/", WAIT_LIMIT);
         cluster.kill_node("dn2");
-        for dfs in [&near, &far] {
+        for dfs in [&short_circuit_dfs, &network_dfs] {
             client.block_on(async {
                 for (name, content) in &files {
                     let mut file = dfs.open(&format!("/{name}")).await.unwrap();
@@ -64,7 +65,7 @@ fn datanode_can_restart_with_a_different_shard_count() {
             });
         }
         cluster.start_datanode("dn2");
-        cluster.await_live(2, SOON);
+        cluster.await_live(2, WAIT_LIMIT);
     }
     // The log has one line per shard and start. The DataNode ran with 1, 3, 1, 4 and finally 2
     // shards.
@@ -94,16 +95,16 @@ fn sharded_namenodes_fail_over_without_errors() {
     for graceful in [true, false] {
         let (active, standby) = roles.settled();
         let load = Load::start(&client, &format!("/from-{active}"));
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let at = Instant::now();
         if graceful {
             let to = &standby[0];
-            roles.hand_over(&[], &active, to);
+            roles.fail_over(&[], &active, to);
         } else {
             cluster.kill_node(&active);
         }
         load.await_change_after(at);
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         load.end(at);
         if !graceful {
             cluster.start_node(&active);
@@ -132,7 +133,7 @@ fn stuck_shard_is_logged_and_triggers_a_failover() {
     // Freezes a thread and waits until the log reports its shard as stuck.
     let freeze = |id: &str, thread: &str, shard: &str| {
         let frozen = FrozenThread::new(cluster.pid(id), thread)?;
-        eventually("the log reports the stuck shard", SOON, || {
+        eventually("the log reports the stuck shard", WAIT_LIMIT, || {
             let log = cluster.log(id);
             let is_named = log.contains(&format!("shard {shard} is stuck"));
             is_named.then_some(()).ok_or(log)
@@ -171,10 +172,10 @@ fn stopping_node_closes_connections_on_all_shards() {
         let connections: Vec<_> = (0..6).map(connect).collect();
         kill(cluster.pid("nn1"), Signal::SIGTERM).expect("the NameNode is running");
         for connection in connections {
-            let ended = client.block_on(connection.closed());
+            let close_reason = client.block_on(connection.closed());
             assert!(
-                ended.detail.contains("stopping"),
-                "{shards} shards: {ended}"
+                close_reason.detail.contains("stopping"),
+                "{shards} shards: {close_reason}"
             );
         }
     }

@@ -1,7 +1,7 @@
 //! Tests two NameNodes that store their edits in a shared directory. Roles only change through
 //! `haadmin`, which activates a NameNode only after the other one has stepped down or been fenced.
 
-use harness::{Output, Ports, SOON, eventually, run, take_turn, without_settings};
+use harness::{Output, Ports, WAIT_LIMIT, eventually, run, take_turn, without_settings};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
@@ -125,7 +125,7 @@ name = "{USER}"
     }
 
     fn await_state(&self, id: &str, state: &str) {
-        eventually(&format!("{id} is {state}"), SOON, || {
+        eventually(&format!("{id} is {state}"), WAIT_LIMIT, || {
             let output = self.run(&["haadmin", "-getServiceState", id]);
             if output.stdout.trim() == state {
                 Ok(())
@@ -138,7 +138,7 @@ name = "{USER}"
     /// Waits until both NameNodes have the same tree, without rolling the edit log.
     fn await_equal(&self) {
         let digest = |id: &str| self.run(&["debug", "namespace-digest", "--id", id]).stdout;
-        eventually("the standby has caught up", SOON, || {
+        eventually("the standby has caught up", WAIT_LIMIT, || {
             let (one, two) = (digest("nn1"), digest("nn2"));
             if one == two && !one.is_empty() {
                 Ok(())
@@ -171,7 +171,7 @@ impl Drop for Cluster {
     }
 }
 
-fn refuses(output: &Output, text: &str) {
+fn assert_rejected(output: &Output, text: &str) {
     assert_ne!(output.code, 0, "{}", output.stdout);
     assert!(output.stderr.contains(text), "{}", output.stderr);
 }
@@ -198,10 +198,10 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     let mut cluster = Cluster::new();
     // If the fencing command is missing or automatic failover is enabled, the NameNode refuses to
     // start and creates nothing.
-    let without = cluster.namenode("nn1", &["-D", "fence.command=", "-format"]);
-    refuses(&without, "fence.command");
+    let no_fencing = cluster.namenode("nn1", &["-D", "fence.command=", "-format"]);
+    assert_rejected(&no_fencing, "fence.command");
     let automatic = cluster.namenode("nn1", &["-D", "ha.automatic=true", "-format"]);
-    refuses(&automatic, "ha.automatic");
+    assert_rejected(&automatic, "ha.automatic");
     assert!(!cluster.path("filer").exists());
 
     cluster
@@ -243,16 +243,16 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     // The active NameNode is hung and could resume writing at any moment, so it must not be
     // replaced without fencing.
     cluster.signal("nn2", nix::sys::signal::Signal::SIGSTOP);
-    let refused = cluster.failover("exit 1", "nn2", "nn1");
-    refuses(&refused, "could not be fenced");
+    let rejected = cluster.failover("exit 1", "nn2", "nn1");
+    assert_rejected(&rejected, "could not be fenced");
     cluster.await_state("nn1", "standby");
-    let refused = cluster.run(&["haadmin", "-transitionToActive", "nn1"]);
-    refuses(&refused, "-failover nn2 nn1");
+    let rejected = cluster.run(&["haadmin", "-transitionToActive", "nn1"]);
+    assert_rejected(&rejected, "-failover nn2 nn1");
     cluster.await_state("nn1", "standby");
     // This fencing command succeeds without doing anything, so the hung NameNode still holds the
     // directory lock.
-    let refused = cluster.failover("true", "nn2", "nn1");
-    refuses(&refused, "locked by another NameNode");
+    let rejected = cluster.failover("true", "nn2", "nn1");
+    assert_rejected(&rejected, "locked by another NameNode");
     cluster.await_state("nn1", "standby");
 
     let kill = format!(
@@ -277,22 +277,22 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     cluster.run(&["haadmin", "-transitionToActive", "nn1"]).ok();
     cluster.run(&["dfs", "-test", "-d", "/three"]).ok();
     cluster.await_equal();
-    moves_to_another_directory(&mut cluster);
+    check_move_to_another_directory(&mut cluster);
 }
 
 /// Checks that `-initializeSharedEdits` continues the journal in a new directory, starting after
 /// the latest image.
-fn moves_to_another_directory(cluster: &mut Cluster) {
+fn check_move_to_another_directory(cluster: &mut Cluster) {
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
     cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
-    let refused = cluster.namenode("nn1", &["-initializeSharedEdits"]);
-    refuses(&refused, "in use");
+    let rejected = cluster.namenode("nn1", &["-initializeSharedEdits"]);
+    assert_rejected(&rejected, "in use");
     for (_, mut child) in cluster.running.drain(..) {
         child.kill().expect("the NameNode is running");
         child.wait().expect("the NameNode exits");
     }
-    let refused = cluster.namenode("nn1", &["-initializeSharedEdits"]);
-    refuses(&refused, "holds edits");
+    let rejected = cluster.namenode("nn1", &["-initializeSharedEdits"]);
+    assert_rejected(&rejected, "holds edits");
     for id in ["nn1", "nn2", "client"] {
         let moved = cluster
             .configuration(id)
@@ -303,8 +303,8 @@ fn moves_to_another_directory(cluster: &mut Cluster) {
     // has run.
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
-    let refused = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", "nn1"]);
-    refuses(&refused, "not formatted");
+    let rejected = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", "nn1"]);
+    assert_rejected(&rejected, "not formatted");
     cluster.signal("nn1", nix::sys::signal::Signal::SIGKILL);
     let (_, mut child) = cluster.running.pop().expect("nn1 was started");
     child.wait().expect("the NameNode exits");

@@ -239,14 +239,14 @@ fn error_messages_match_fsshell() {
         assert_eq!(output.code, 1, "{args:?}");
         assert!(!output.stderr.is_empty(), "{args:?}");
     }
-    let refused = cluster.run(&["dfsadmin", "-saveNamespace"]);
+    let rejected = cluster.run(&["dfsadmin", "-saveNamespace"]);
     let error = "saveNamespace: Safe mode should be turned ON in order to create namespace image.";
-    fails(&refused, 255, error);
+    fails(&rejected, 255, error);
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
     let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
     assert!(report.starts_with("Safe mode is ON\n"), "{report}");
-    let refused = cluster.dfs(&["-chmod", "777", "/a/f"]);
-    refused.fails(
+    let rejected = cluster.dfs(&["-chmod", "777", "/a/f"]);
+    rejected.fails(
         1,
         &[
             "chmod: changing permissions of '/a/f': ",

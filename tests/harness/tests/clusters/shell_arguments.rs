@@ -123,8 +123,8 @@ fn hadoop_settings_are_accepted(cluster: &TestCluster) {
     for key in ["mapreduce.job.queuename", "dfs.client.socket-timeout"] {
         assert!(text.contains(key), "{text}");
     }
-    let copies = cluster.dfs(&["-stat", "%r", "/settings"]).ok().stdout;
-    assert_eq!(copies, "1\n");
+    let replication = cluster.dfs(&["-stat", "%r", "/settings"]).ok().stdout;
+    assert_eq!(replication, "1\n");
     for (setting, word) in [
         ("dfs.replication=0", "at least 1"),
         ("client.replicaton=1", "did you mean `client.replication'"),
@@ -177,8 +177,8 @@ fn escaped_globs_match_one_file_in_every_command(cluster: &TestCluster) {
         assert_eq!(cluster.dfs(args).ok().stdout, text, "{args:?}");
     }
     cluster.dfs(&["-touchz", "/w/ayb"]).ok();
-    let several = cluster.dfs(&["-appendToFile", "one", "/w/a?b"]);
-    assert_fails_with(&several, &["`/w/a?b': Too many matches"]);
+    let ambiguous = cluster.dfs(&["-appendToFile", "one", "/w/a?b"]);
+    assert_fails_with(&ambiguous, &["`/w/a?b': Too many matches"]);
 }
 
 fn reserved_names_cannot_be_created(cluster: &TestCluster) {
@@ -258,7 +258,7 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
         <[String; 3]>::try_from(words).expect("`-stat` prints three fields")
     };
     let source = stat("/source");
-    for (option, kept) in [
+    for (option, preserved) in [
         ("-pt", [true, false, false]),
         ("-po", [false, true, false]),
         ("-pp", [false, false, true]),
@@ -268,7 +268,7 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
         cluster.dfs(&["-cp", "-f", option, "/source", "/copy"]).ok();
         let copy = stat("/copy");
         let same = [0, 1, 2].map(|at| copy[at] == source[at]);
-        assert_eq!(same, kept, "{option}: {copy:?}");
+        assert_eq!(same, preserved, "{option}: {copy:?}");
     }
     for option in ["-pa", "-ptopx"] {
         let copied = cluster.dfs(&["-cp", option, "/source", "/never"]);

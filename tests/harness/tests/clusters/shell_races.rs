@@ -1,7 +1,7 @@
 //! Tests `hadal dfs` commands that race on the same paths or are interrupted by signals. Files must
 //! never be mixed up, lost or left behind.
 
-use harness::{Random, SOON, TestCluster, eventually, take_turn};
+use harness::{Random, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::{Read, Write};
@@ -13,13 +13,13 @@ fn racing_commands_leave_only_complete_files() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     only_one_of_two_puts_succeeds(&cluster);
-    with_force_the_last_put_wins(&cluster);
+    last_forced_put_wins(&cluster);
     concurrent_copies_do_not_interleave(&cluster);
     concurrent_gets_do_not_interleave(&cluster);
     maximum_length_names_round_trip(&cluster);
     errors_do_not_mention_temporary_names(&cluster);
-    a_signal_leaves_nothing_in_the_cluster(&cluster);
-    a_signal_leaves_nothing_on_the_local_disk(&cluster);
+    interrupted_put_removes_its_temporary_file(&cluster);
+    interrupted_get_removes_its_temporary_file(&cluster);
 }
 
 /// A running command that reads from standard input.
@@ -73,7 +73,7 @@ fn names(cluster: &TestCluster, directory: &str) -> Vec<String> {
 
 /// Waits until `directory` contains exactly `count` correctly named temporary files for `name`.
 fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: usize) {
-    eventually("the copies are in progress", SOON, || {
+    eventually("the copies are in progress", WAIT_LIMIT, || {
         let all = names(cluster, directory);
         let start = format!("{directory}/.{name}.");
         let is_temporary =
@@ -104,13 +104,13 @@ fn two_puts(cluster: &TestCluster, directory: &str, options: &[&str]) -> [Runnin
 fn only_one_of_two_puts_succeeds(cluster: &TestCluster) {
     let [one, other] = two_puts(cluster, "/race", &[]);
     assert_eq!(one.end(), (0, String::new()));
-    let refused = "put: `/race/same': File exists\n".to_owned();
-    assert_eq!(other.end(), (1, refused));
+    let rejection = "put: `/race/same': File exists\n".to_owned();
+    assert_eq!(other.end(), (1, rejection));
     assert!(cluster.dfs(&["-cat", "/race/same"]).ok().bytes == b"a".repeat(2 << 20));
     assert_eq!(names(cluster, "/race"), ["/race/same"]);
 }
 
-fn with_force_the_last_put_wins(cluster: &TestCluster) {
+fn last_forced_put_wins(cluster: &TestCluster) {
     let [one, other] = two_puts(cluster, "/force", &["-f"]);
     assert_eq!(other.end(), (0, String::new()));
     assert_eq!(one.end(), (0, String::new()));
@@ -144,8 +144,8 @@ fn concurrent_copies_do_not_interleave(cluster: &TestCluster) {
         let copied = cluster.dfs(&["-cat", "/copies/same"]).ok().bytes;
         assert!(contents.contains(&copied), "{} bytes", copied.len());
     }
-    let left = names(cluster, "/copies");
-    assert_eq!(left, ["/copies/a", "/copies/b", "/copies/same"]);
+    let remaining = names(cluster, "/copies");
+    assert_eq!(remaining, ["/copies/a", "/copies/b", "/copies/same"]);
 }
 
 fn concurrent_gets_do_not_interleave(cluster: &TestCluster) {
@@ -204,10 +204,14 @@ fn errors_do_not_mention_temporary_names(cluster: &TestCluster) {
         (&["-cp", "/copies/a", "/long/x:y"], "/long/x:y"),
         (&["-put", "a", "/copies/a/b"], "/copies/a "),
     ] {
-        let refused = cluster.dfs(args);
-        assert_eq!(refused.code, 1, "{args:?}");
-        assert!(!refused.stderr.contains("_COPYING_"), "{}", refused.stderr);
-        assert!(refused.stderr.contains(word), "{}", refused.stderr);
+        let rejection = cluster.dfs(args);
+        assert_eq!(rejection.code, 1, "{args:?}");
+        assert!(
+            !rejection.stderr.contains("_COPYING_"),
+            "{}",
+            rejection.stderr
+        );
+        assert!(rejection.stderr.contains(word), "{}", rejection.stderr);
     }
 }
 
@@ -222,7 +226,7 @@ fn is_ignored(signal: Signal) -> bool {
     ignored >> (signal as i32 - 1) & 1 == 1
 }
 
-fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
+fn interrupted_put_removes_its_temporary_file(cluster: &TestCluster) {
     cluster.dfs(&["-mkdir", "/signal"]).ok();
     for (signal, code) in [
         (Signal::SIGINT, 130),
@@ -247,7 +251,7 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
     let mut append = RunningCommand::start(cluster, &["-appendToFile", "-", "/signal/log"]);
     append.write(&[7; 2 << 20]);
     let open = || cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
-    eventually("the file is open for appending", SOON, || {
+    eventually("the file is open for appending", WAIT_LIMIT, || {
         let text = open();
         text.contains("/signal/log").then_some(()).ok_or(text)
     });
@@ -259,7 +263,7 @@ fn a_signal_leaves_nothing_in_the_cluster(cluster: &TestCluster) {
     assert!(!open().contains("/signal"), "{}", open());
 }
 
-fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
+fn interrupted_get_removes_its_temporary_file(cluster: &TestCluster) {
     let signal_datanodes = |signal| {
         for id in cluster.datanode_ids() {
             let file = cluster.root().join("run").join(format!("{id}.pid"));
@@ -279,7 +283,7 @@ fn a_signal_leaves_nothing_on_the_local_disk(cluster: &TestCluster) {
         // Pause the DataNodes so that the command cannot complete before the signal arrives.
         signal_datanodes(Signal::SIGSTOP);
         let get = RunningCommand::start(cluster, &[subcommand, "/copies/a", "stopped"]);
-        eventually("the download is in progress", SOON, || {
+        eventually("the download is in progress", WAIT_LIMIT, || {
             let hidden = hidden(cluster);
             match &hidden[..] {
                 [one] if one.starts_with(".stopped.") && one.ends_with("._COPYING_") => Ok(()),

@@ -21,7 +21,7 @@ use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// The value that a client writes to a slot before it requests a replica.
 const VALID: [u8; 8] = (1_u64 << 63).to_ne_bytes();
 
@@ -29,7 +29,7 @@ struct Socket(UnixStream);
 
 impl Socket {
     fn to(cluster: &TestCluster) -> Self {
-        let config = TestClient::of_config(&cluster.config_file("dn1"))
+        let config = TestClient::from_config(&cluster.config_file("dn1"))
             .config()
             .clone();
         let path = config
@@ -39,7 +39,7 @@ impl Socket {
             path.expect("the cluster's directory is short enough for a socket path"),
         )
         .unwrap();
-        stream.set_read_timeout(Some(SOON)).unwrap();
+        stream.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
         Self(stream)
     }
 
@@ -127,13 +127,13 @@ fn content_of(file: &File) -> Vec<u8> {
 }
 
 #[test]
-fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
+fn token_grants_read_only_access_to_one_block() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let (mut socket, mut random) = (Socket::to(&cluster), Random::default());
-    let mut holder = Socket::to(&cluster);
-    let slot = Some((holder.segment().0, 0));
-    let mut kept = Vec::new();
+    let mut segment_socket = Socket::to(&cluster);
+    let slot = Some((segment_socket.segment().0, 0));
+    let mut open_files = Vec::new();
     let other = put(&cluster, "other", &random.bytes(50_000));
     // The small replica shares an extent with other replicas, and the large one has its own files.
     for length in [50_001, 3_000_321] {
@@ -159,24 +159,28 @@ fn a_reader_with_a_token_gets_exactly_its_block_and_cannot_write() {
         );
         for file in [data, checksums] {
             assert!(file.write_at(b"x", 0).is_err() && file.set_len(0).is_err());
-            kept.push(file);
+            open_files.push(file);
         }
     }
     // Opening the second replica reused the slot, which must have freed the in-memory copy of the
     // first replica.
-    assert!(kept[..2].iter().all(|file| content_of(file).is_empty()));
+    assert!(
+        open_files[..2]
+            .iter()
+            .all(|file| content_of(file).is_empty())
+    );
 }
 
 #[test]
 fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let (mut socket, mut holder, mut random) = (
+    let (mut socket, mut segment_socket, mut random) = (
         Socket::to(&cluster),
         Socket::to(&cluster),
         Random::default(),
     );
-    let (segment, slots) = holder.segment();
+    let (segment, slots) = segment_socket.segment();
     cluster.write_local("more", "more");
     let mut slot = 0;
     for length in [50_001, 3_000_321] {
@@ -192,7 +196,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
             let [data, checksums] = socket.open(&block, Some((segment, slot))).unwrap();
             assert_eq!(content_of(&slots)[at as usize..][..8], VALID);
             cluster.dfs(&[change, &[&format!("/{name}")]].concat()).ok();
-            eventually("the slot is invalidated", SOON, || {
+            eventually("the slot is invalidated", WAIT_LIMIT, || {
                 let is_invalid = content_of(&slots)[at as usize..][..8] == [0; 8];
                 is_invalid.then_some(()).ok_or(format!("{change:?}"))
             });
@@ -211,7 +215,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
 }
 
 #[test]
-fn a_reader_without_shared_memory_never_reads_an_outdated_copy() {
+fn reader_without_shared_memory_never_sees_stale_data() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let (mut socket, content) = (Socket::to(&cluster), Random::default().bytes(50_001));
@@ -219,7 +223,7 @@ fn a_reader_without_shared_memory_never_reads_an_outdated_copy() {
     let [data, checksums] = socket.open(&block, None).unwrap();
     let [closed_data, closed_checksums] = socket.open(&block, None).unwrap();
     drop(closed_checksums);
-    eventually("the closed replica's memory is freed", SOON, || {
+    eventually("the closed replica's memory is freed", WAIT_LIMIT, || {
         let length = closed_data.metadata().unwrap().len();
         (length == 0).then_some(()).ok_or(format!("{length} bytes"))
     });

@@ -1,7 +1,7 @@
 //! Tests restoring the metadata from an old backup. The cluster must not delete any data. It
 //! reports the problem and lets the operator decide how to proceed.
 
-use harness::{SOON, TestCluster, eventually, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::path::Path;
 use std::process::Command;
 
@@ -44,7 +44,7 @@ fn put(cluster: &TestCluster, path: &str) {
 
 /// Waits until a file has its original content.
 fn await_content(cluster: &TestCluster, path: &str) {
-    eventually("the file is readable", SOON, || {
+    eventually("the file is readable", WAIT_LIMIT, || {
         let read = cluster.dfs(&["-cat", path]);
         if read.stdout == format!("{}\n", path.trim_start_matches('/')) {
             Ok(())
@@ -57,15 +57,19 @@ fn await_content(cluster: &TestCluster, path: &str) {
 /// Waits until a NameNode detects that its metadata is stale, and returns the output of
 /// `-safemode get`.
 fn await_stale_metadata_warning(cluster: &TestCluster) -> String {
-    eventually("the NameNodes detect the stale metadata", SOON, || {
-        let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
-        let all = format!("{}{}", output.stdout, output.stderr);
-        if all.contains("The metadata is stale") {
-            Ok(all)
-        } else {
-            Err(all)
-        }
-    })
+    eventually(
+        "the NameNodes detect the stale metadata",
+        WAIT_LIMIT,
+        || {
+            let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
+            let all = format!("{}{}", output.stdout, output.stderr);
+            if all.contains("The metadata is stale") {
+                Ok(all)
+            } else {
+                Err(all)
+            }
+        },
+    )
 }
 
 #[test]
@@ -86,13 +90,16 @@ fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
         "{output}"
     );
     await_content(&cluster, "/old");
-    let refused = cluster.dfs(&["-mkdir", "/x"]);
-    assert!(refused.stderr.contains("metadata is stale"), "{refused:?}");
+    let rejected = cluster.dfs(&["-mkdir", "/x"]);
+    assert!(
+        rejected.stderr.contains("metadata is stale"),
+        "{rejected:?}"
+    );
     let checked = cluster.run(&["fsck", "/"]);
     assert!(checked.stderr.contains("metadata is stale"), "{checked:?}");
     assert_eq!(checked.code, 1, "{checked:?}");
-    let left = cluster.run(&["dfsadmin", "-safemode", "leave"]);
-    assert_eq!(left.code, 1, "{left:?}");
+    let leave_output = cluster.run(&["dfsadmin", "-safemode", "leave"]);
+    assert_eq!(leave_output.code, 1, "{leave_output:?}");
 
     // The operator believes that no newer metadata exists.
     cluster.run(&["dfsadmin", "-safemode", "forceExit"]).ok();

@@ -1,17 +1,17 @@
 //! Tests for node startup and shutdown, and for the errors that daemons and clients report at
 //! startup.
 
-use harness::{Output, SOON, TestCluster, daemon, eventually, hadal, run, take_turn};
+use harness::{Output, TestCluster, WAIT_LIMIT, daemon, eventually, hadal, run, take_turn};
 use std::process::Command;
 
 #[track_caller]
-fn refuses(output: &Output, texts: &[&str]) {
+fn assert_rejected(output: &Output, texts: &[&str]) {
     output.fails(1, texts);
 }
 
 /// Returns a node's configuration with its TCP listeners disabled.
 fn without_tcp(config: &str) -> String {
-    let without = |config: String, section| {
+    let disable = |config: String, section| {
         let (on, off) = (
             format!("[{section}]\nenabled = true"),
             format!("[{section}]\nenabled = false"),
@@ -21,7 +21,7 @@ fn without_tcp(config: &str) -> String {
     };
     ["hadoop", "console"]
         .into_iter()
-        .fold(config.to_owned(), without)
+        .fold(config.to_owned(), disable)
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         // Try the same port as the running node.
         let address = format!("127.0.0.1:{}", port_of(id));
         cluster.write_local("same.toml", &config);
-        refuses(
+        assert_rejected(
             &daemon(role, id, &cluster.local("same.toml")),
             &[
                 "cannot listen on",
@@ -55,7 +55,7 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         // Try a different port with the same directory.
         let moved = without_tcp(&config).replace(&address, &format!("127.0.0.1:{spare}"));
         cluster.write_local("second.toml", moved);
-        refuses(
+        assert_rejected(
             &daemon(role, id, &cluster.local("second.toml")),
             &[
                 &cluster.data(id).display().to_string(),
@@ -68,7 +68,7 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         "key.toml",
         config.replace("stale_interval", "stale_intervall"),
     );
-    refuses(
+    assert_rejected(
         &daemon("namenode", "nn1", &cluster.local("key.toml")),
         &[
             "unknown key `namenode.stale_intervall'",
@@ -76,12 +76,12 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         ],
     );
     cluster.write_local("size.toml", config.replace("\"128MiB\"", "\"12Q\""));
-    refuses(
+    assert_rejected(
         &daemon("namenode", "nn1", &cluster.local("size.toml")),
         &["bad value for `namenode.block_size'", "\"12Q\""],
     );
     let missing = cluster.local("missing.toml");
-    refuses(
+    assert_rejected(
         &daemon("namenode", "nn1", &missing),
         &[
             "cannot read configuration",
@@ -96,7 +96,7 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         .replace(&*data.to_string_lossy(), &empty.to_string_lossy())
         .replace(&address, &format!("127.0.0.1:{spare}"));
     cluster.write_local("empty.toml", config);
-    refuses(
+    assert_rejected(
         &daemon("namenode", "nn1", &cluster.local("empty.toml")),
         &[
             &empty.display().to_string(),
@@ -109,7 +109,7 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
 }
 
 #[test]
-fn a_running_or_formatted_namenode_is_not_formatted_again() {
+fn format_fails_on_a_running_or_formatted_namenode() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();
@@ -127,15 +127,15 @@ fn a_running_or_formatted_namenode_is_not_formatted_again() {
         run(command.arg(&config))
     };
     let data = cluster.data("nn1").display().to_string();
-    refuses(&format(), &[&data, "is in use by another process"]);
+    assert_rejected(&format(), &[&data, "is in use by another process"]);
     cluster.kill_node("nn1");
-    refuses(&format(), &[&data]);
+    assert_rejected(&format(), &[&data]);
     cluster.start_node("nn1");
     assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
 }
 
 #[test]
-fn clients_with_the_wrong_certificate_are_refused() {
+fn clients_with_the_wrong_certificate_are_rejected() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     let config = cluster.config("client");
@@ -159,8 +159,8 @@ fn clients_with_the_wrong_certificate_are_refused() {
             foreign_dir,
         ])
         .ok();
-    let as_foreigner = config.replace(&*tls.to_string_lossy(), foreign_dir);
-    cluster.write_local("foreign.toml", as_foreigner);
+    let with_foreign_ca = config.replace(&*tls.to_string_lossy(), foreign_dir);
+    cluster.write_local("foreign.toml", with_foreign_ca);
     // A DataNode's certificate instead of a user's.
     let as_datanode = config.replace(&format!("name = \"{user}\""), "name = \"dn1\"");
     cluster.write_local("datanode.toml", as_datanode);
@@ -178,7 +178,7 @@ fn clients_with_the_wrong_certificate_are_refused() {
                 scope.spawn(move || {
                     let mut args = vec!["--config", file, "-D", "client.retry_window=8s", "dfs"];
                     args.extend(subcommand);
-                    refuses(&cluster.run(&args), &texts);
+                    assert_rejected(&cluster.run(&args), &texts);
                 });
             }
         }
@@ -187,23 +187,23 @@ fn clients_with_the_wrong_certificate_are_refused() {
 }
 
 #[test]
-fn every_node_can_be_restarted_and_down_stops_all_processes() {
+fn nodes_restart_and_dev_down_stops_all_processes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(2);
     cluster.write_local("hello", "hello\n");
     cluster.dfs(&["-put", "hello", "/hello"]).ok();
     for id in cluster.ids() {
         cluster.kill_node(&id);
-        refuses(&cluster.dev(&["kill", &id]), &[&id, "is not running"]);
+        assert_rejected(&cluster.dev(&["kill", &id]), &[&id, "is not running"]);
         cluster.start_node(&id);
-        eventually("the file can be read", SOON, || {
+        eventually("the file can be read", WAIT_LIMIT, || {
             let output = cluster.dfs(&["-cat", "/hello"]);
             (output.stdout == "hello\n")
                 .then_some(())
                 .ok_or(output.stderr)
         });
     }
-    refuses(
+    assert_rejected(
         &cluster.dev(&["kill", "dn9"]),
         &["no node `dn9'", "dn1, dn2"],
     );

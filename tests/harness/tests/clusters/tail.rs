@@ -1,6 +1,6 @@
 //! Tests `hadal dfs -tail -f` on a log file that gets rotated.
 
-use harness::{SOON, TestCluster, eventually, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::fs::{File, read_to_string};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -38,10 +38,10 @@ impl Tail {
         Self::await_text(&self.errors, |text| text.contains(expected), expected);
     }
 
-    fn await_text(file: &PathBuf, fits: impl Fn(&str) -> bool, expected: &str) {
-        eventually(expected, SOON, || {
+    fn await_text(file: &PathBuf, predicate: impl Fn(&str) -> bool, expected: &str) {
+        eventually(expected, WAIT_LIMIT, || {
             let text = read_to_string(file).expect("the output is readable");
-            fits(&text).then_some(()).ok_or(text)
+            predicate(&text).then_some(()).ok_or(text)
         });
     }
 }

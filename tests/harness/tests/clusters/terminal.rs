@@ -27,11 +27,17 @@ fn names_with_control_characters_are_masked_on_a_terminal_only() {
         "dfs -count '/*'",
         "dfs -du /",
     ] {
-        let shown = on_terminal(&cluster, command);
-        assert!(shown.contains("/a?]0;owned?b?c?d"), "{command}: {shown:?}");
+        let output = on_terminal(&cluster, command);
+        assert!(
+            output.contains("/a?]0;owned?b?c?d"),
+            "{command}: {output:?}"
+        );
     }
-    let shown = on_terminal(&cluster, "--quiet fsck / -files");
-    assert!(!shown.contains(['\u{1b}', '\u{7}', '\u{9b}']), "{shown:?}");
+    let output = on_terminal(&cluster, "--quiet fsck / -files");
+    assert!(
+        !output.contains(['\u{1b}', '\u{7}', '\u{9b}']),
+        "{output:?}"
+    );
     // Names are left unchanged when the output is not a terminal.
     let listed = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
     assert_eq!(listed, format!("{name}\n"));

@@ -3,8 +3,8 @@
 //! NameNodes. All cases share one cluster.
 
 use harness::{
-    BUSY, Load, Roles, SOON, TestClient, TestCluster, daemon, eventually, hadal, processes, run,
-    take_turn,
+    Load, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, daemon, eventually, hadal,
+    processes, run, take_turn,
 };
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
@@ -59,15 +59,15 @@ fn three_namenodes_survive_crashes_and_corruption() {
     for round in 0..3 {
         let (active, _) = roles.settled();
         let load = Load::start(&client, &format!("/kill{round}"));
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let at = Instant::now();
         cluster.signal(&active, Signal::SIGKILL);
         load.await_change_after(at);
         cluster.start_node(&active);
         if round == 2 {
-            a_wiped_journalnode_votes_again(&cluster, &load);
+            wiped_journalnode_rejoins_the_quorum(&cluster, &load);
         }
-        load.await_changes(BUSY);
+        load.await_changes(WARMUP_CHANGES);
         let (changes, longest) = load.end(at);
         let longest = longest.as_millis();
         println!("killed {active}: longest wait {longest} ms, {changes} changes");
@@ -78,11 +78,11 @@ fn three_namenodes_survive_crashes_and_corruption() {
     roles.await_equal_digests(&NAMENODES);
     corrupt_images_are_not_installed(&cluster, &roles);
     foreign_namenode_is_rejected(&cluster, &roles);
-    a_panic_leaves_no_process(cluster);
+    panic_kills_all_processes(cluster);
 }
 
 /// Checks that a failing test kills every process it started.
-fn a_panic_leaves_no_process(cluster: TestCluster) {
+fn panic_kills_all_processes(cluster: TestCluster) {
     let root = cluster.root();
     assert_only_configured_daemons_run(&cluster);
     let panicked = std::panic::catch_unwind(AssertUnwindSafe(move || {
@@ -124,12 +124,12 @@ fn assert_only_configured_daemons_run(cluster: &TestCluster) {
 
 /// Wipes a JournalNode's directory while clients are writing. The node recovers all edits from its
 /// peers and votes again, after which another JournalNode can fail.
-fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
+fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) {
     cluster.kill_node("jn3");
     std::fs::rename(cluster.data("jn3"), cluster.local("lost")).expect("the directory is moved");
     cluster.start_node("jn3");
     let stats = |id: &str| cluster.debug(&["jn-stats", "--id", id]);
-    eventually("the wiped JournalNode votes again", SOON, || {
+    eventually("the wiped JournalNode votes again", WAIT_LIMIT, || {
         let (wiped, other) = (stats("jn3")?, stats("jn2")?);
         let votes = wiped["learner"] == false && wiped["promised_epoch"] == other["promised_epoch"];
         let known = wiped["promised_epoch"].as_u64().unwrap_or_default() > 0;
@@ -138,12 +138,16 @@ fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
             .ok_or_else(|| wiped.to_string())
     });
     let first = |stats: serde_json::Value| stats["segments"][0]["first"].clone();
-    eventually("the wiped JournalNode has the whole journal", SOON, || {
-        let (wiped, other) = (first(stats("jn3")?), first(stats("jn2")?));
-        (wiped == other)
-            .then_some(())
-            .ok_or_else(|| format!("{wiped} {other}"))
-    });
+    eventually(
+        "the wiped JournalNode has the whole journal",
+        WAIT_LIMIT,
+        || {
+            let (wiped, other) = (first(stats("jn3")?), first(stats("jn2")?));
+            (wiped == other)
+                .then_some(())
+                .ok_or_else(|| format!("{wiped} {other}"))
+        },
+    );
     cluster.kill_node("jn1");
     load.await_change_after(Instant::now());
     cluster.start_node("jn1");
@@ -152,26 +156,30 @@ fn a_wiped_journalnode_votes_again(cluster: &TestCluster, load: &Load<'_>) {
 /// Checks that every NameNode has images. The active NameNode does not create any, so its images
 /// must be exact copies of a standby's.
 fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
-    eventually("the active NameNode has a standby's image", SOON, || {
-        // The load has stopped, so generate an edit to trigger the next checkpoint.
-        cluster.dfs(&["-touchz", "/touched"]).ok();
-        let all = NAMENODES.map(|id| (id, images(cluster, id)));
-        let at_active = images(cluster, active);
-        let everywhere = all.iter().all(|(_, images)| !images.is_empty());
-        let shared = at_active.iter().find_map(|(name, path)| {
-            let others = all.iter().filter(|(id, _)| *id != active);
-            let twin = others.filter_map(|(_, images)| images.get(name)).next()?;
-            // Either file may have just been replaced by a newer image.
-            Some(std::fs::read(path).ok()? == std::fs::read(twin).ok()?)
-        });
-        match (everywhere, shared) {
-            (true, Some(equal)) => {
-                assert!(equal, "the image differs from the standby's original");
-                Ok(())
+    eventually(
+        "the active NameNode has a standby's image",
+        WAIT_LIMIT,
+        || {
+            // The load has stopped, so generate an edit to trigger the next checkpoint.
+            cluster.dfs(&["-touchz", "/touched"]).ok();
+            let all = NAMENODES.map(|id| (id, images(cluster, id)));
+            let at_active = images(cluster, active);
+            let all_have_images = all.iter().all(|(_, images)| !images.is_empty());
+            let shared = at_active.iter().find_map(|(name, path)| {
+                let others = all.iter().filter(|(id, _)| *id != active);
+                let standby_copy = others.filter_map(|(_, images)| images.get(name)).next()?;
+                // Either file may have just been replaced by a newer image.
+                Some(std::fs::read(path).ok()? == std::fs::read(standby_copy).ok()?)
+            });
+            match (all_have_images, shared) {
+                (true, Some(equal)) => {
+                    assert!(equal, "the image differs from the standby's original");
+                    Ok(())
+                }
+                _ => Err(format!("{all:?}")),
             }
-            _ => Err(format!("{all:?}")),
-        }
-    });
+        },
+    );
 }
 
 /// Flips a bit in the middle of a file.
@@ -225,24 +233,24 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     );
     // If no intact image is left, nothing is installed and the error explains why.
     flip_bit(&active_images[older]);
-    let refused = fetch();
-    assert_ne!(refused.code, 0, "{}", refused.stdout);
-    assert!(refused.stderr.contains("image"), "{}", refused.stderr);
-    let left = std::fs::read_dir(&fetched).expect("the directory is readable");
-    assert_eq!(left.count(), 0, "the failed fetch left files behind");
+    let rejected = fetch();
+    assert_ne!(rejected.code, 0, "{}", rejected.stdout);
+    assert!(rejected.stderr.contains("image"), "{}", rejected.stderr);
+    let leftovers = std::fs::read_dir(&fetched).expect("the directory is readable");
+    assert_eq!(leftovers.count(), 0, "the failed fetch left files behind");
     for path in active_images.values() {
         flip_bit(path);
     }
 
     // A standby whose latest image is corrupt logs the problem and starts from the previous image.
-    let own = images(cluster, &standby[0]);
-    let (name, path) = own.last_key_value().expect("the standby has an image");
+    let original = images(cluster, &standby[0]);
+    let (name, path) = original.last_key_value().expect("the standby has an image");
     cluster.kill_node(&standby[0]);
     flip_bit(path);
     cluster.start_node(&standby[0]);
     roles.settled();
     roles.await_equal_digests(&NAMENODES);
-    if own.len() > 1 {
+    if original.len() > 1 {
         let txid = name.trim_start_matches("fsimage_").trim_start_matches('0');
         let logged = format!("skipping image {txid}:");
         assert!(cluster.log(&standby[0]).contains(&logged), "{logged}");
@@ -253,14 +261,14 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
 /// an error that explains the mismatch, and the cluster keeps working.
 fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
-    let stranger = &standby[1];
-    cluster.kill_node(stranger);
+    let foreign_id = &standby[1];
+    cluster.kill_node(foreign_id);
     // The foreign NameNode has its own namespace, directory and journal.
     let dir = cluster.local("stranger");
-    let own = cluster.data(stranger).display().to_string();
-    let config = cluster.config(stranger);
+    let original = cluster.data(foreign_id).display().to_string();
+    let config = cluster.config(foreign_id);
     let config = config
-        .replace(&own, &dir.display().to_string())
+        .replace(&original, &dir.display().to_string())
         .replace("automatic = true", "automatic = false")
         .replace("command = \"\"", "command = \"true\"")
         .replace(
@@ -289,11 +297,11 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     ];
     run(Command::new(hadal())
         .args(format)
-        .args(["--id", stranger, "--config"])
+        .args(["--id", foreign_id, "--config"])
         .arg(&file))
     .ok();
     let mut foreign_process = Command::new(hadal())
-        .args(["namenode", "--id", stranger, "--config"])
+        .args(["namenode", "--id", foreign_id, "--config"])
         .arg(&file)
         .stdin(std::process::Stdio::null())
         .stdout(std::process::Stdio::null())
@@ -301,15 +309,19 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
         .spawn()
         .expect("the foreign NameNode starts");
     let texts = ["CID-other", "two clusters"];
-    eventually("the active NameNode logs the foreign cluster", SOON, || {
-        let log = cluster.log(&active);
-        let all = texts.iter().all(|text| log.contains(text));
-        all.then_some(())
-            .ok_or_else(|| log[log.len().saturating_sub(500)..].to_owned())
-    });
-    let refused = cluster.run(&["haadmin", "-failover", &active, stranger]);
-    refused.fails(255, &texts);
-    eventually("the DataNode logs the mismatch", SOON, || {
+    eventually(
+        "the active NameNode logs the foreign cluster",
+        WAIT_LIMIT,
+        || {
+            let log = cluster.log(&active);
+            let all = texts.iter().all(|text| log.contains(text));
+            all.then_some(())
+                .ok_or_else(|| log[log.len().saturating_sub(500)..].to_owned())
+        },
+    );
+    let rejected = cluster.run(&["haadmin", "-failover", &active, foreign_id]);
+    rejected.fails(255, &texts);
+    eventually("the DataNode logs the mismatch", WAIT_LIMIT, || {
         let log = cluster.log("dn1");
         let logged = log.contains("mismatch: previously connected to");
         logged
@@ -324,12 +336,12 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     // The foreign NameNode's directory is also rejected when used with this cluster's
     // configuration.
     let mixed = cluster
-        .config(stranger)
-        .replace(&own, &dir.display().to_string());
+        .config(foreign_id)
+        .replace(&original, &dir.display().to_string());
     cluster.write_local("mixed.toml", mixed);
-    let ended = daemon("namenode", stranger, &cluster.local("mixed.toml"));
-    ended.fails(76, &["holds namespace"]);
-    cluster.start_node(stranger);
+    let output = daemon("namenode", foreign_id, &cluster.local("mixed.toml"));
+    output.fails(76, &["holds namespace"]);
+    cluster.start_node(foreign_id);
     roles.settled();
     roles.await_equal_digests(&NAMENODES);
 }

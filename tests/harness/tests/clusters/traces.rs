@@ -64,7 +64,7 @@ fn outline(span: &Span, all: &[Span]) -> String {
 }
 
 #[test]
-fn one_trace_shows_a_write_on_namenode_journalnodes_and_datanodes() {
+fn trace_of_a_write_covers_all_node_types() {
     let _turn = take_turn();
     let (url, spans) = collector();
     let exporting = [

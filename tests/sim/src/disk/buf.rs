@@ -45,7 +45,7 @@ impl Pool {
         SimBuf::new(size, Arc::clone(self))
     }
 
-    fn give_back(&self, size: usize) {
+    fn release(&self, size: usize) {
         self.used.fetch_sub(size, Ordering::Relaxed);
         let waiting =
             std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
@@ -76,14 +76,14 @@ pub struct SimBuf {
 
 impl SimBuf {
     fn new(size: usize, pool: Arc<Pool>) -> Self {
-        let need = size + ALIGN;
+        let required = size + ALIGN;
         let spare = SPARE.with_borrow_mut(|spare| {
             let index = spare
                 .iter()
-                .position(|memory| memory.len() >= need && memory.len() <= need * 2)?;
+                .position(|memory| memory.len() >= required && memory.len() <= required * 2)?;
             Some(spare.swap_remove(index))
         });
-        let memory = spare.unwrap_or_else(|| vec![PATTERN; need]);
+        let memory = spare.unwrap_or_else(|| vec![PATTERN; required]);
         let start = memory.as_ptr().align_offset(ALIGN);
         Self {
             memory,
@@ -104,11 +104,11 @@ impl SimBuf {
         let (start, size) = (self.start, self.size);
         let from = range.start;
         let count = read(&mut self.memory[start..start + size][range])?;
-        self.taint(from..from + count);
+        self.mark_dirty(from..from + count);
         Ok(count)
     }
 
-    fn taint(&mut self, range: Range<usize>) {
+    fn mark_dirty(&mut self, range: Range<usize>) {
         self.dirty = if self.dirty.is_empty() {
             range
         } else {
@@ -135,7 +135,7 @@ impl Drop for SimBuf {
                 spare.push(memory);
             }
         });
-        self.pool.give_back(self.size);
+        self.pool.release(self.size);
     }
 }
 
@@ -153,7 +153,7 @@ impl AsRef<[u8]> for SimBuf {
 
 impl AsMut<[u8]> for SimBuf {
     fn as_mut(&mut self) -> &mut [u8] {
-        self.taint(0..self.size);
+        self.mark_dirty(0..self.size);
         &mut self.memory[self.start..self.start + self.size]
     }
 }

@@ -40,14 +40,14 @@ impl WriteOp {
         let (mut at, mut rest) = (offset, data);
         while !rest.is_empty() {
             let from = (at % PAGE as u64) as usize;
-            let (now, later) = rest.split_at(rest.len().min(PAGE - from));
+            let (head, remainder) = rest.split_at(rest.len().min(PAGE - from));
             pieces.push(Piece {
                 page: at / PAGE as u64,
                 from,
-                data: shared(now),
+                data: shared(head),
             });
-            at += now.len() as u64;
-            rest = later;
+            at += head.len() as u64;
+            rest = remainder;
         }
         Self {
             offset,
@@ -190,13 +190,13 @@ impl Content {
         while !rest.is_empty() {
             let from = (at % PAGE as u64) as usize;
             let length = rest.len().min(PAGE - from);
-            let (now, later) = rest.split_at_mut(length);
+            let (head, remainder) = rest.split_at_mut(length);
             match self.pages.get(&(at / PAGE as u64)) {
-                Some(page) => now.copy_from_slice(&page[from..from + length]),
-                None => now.fill(0),
+                Some(page) => head.copy_from_slice(&page[from..from + length]),
+                None => head.fill(0),
             }
             at += length as u64;
-            rest = later;
+            rest = remainder;
         }
         count
     }

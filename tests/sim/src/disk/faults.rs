@@ -136,7 +136,7 @@ pub struct DiskCounters {
 }
 
 /// Returns the faults that apply to this kind of operation, along with their rates.
-pub(super) fn rolls(rates: &FaultRates, op: DiskOp) -> [(u32, DiskFault); 5] {
+pub(super) fn applicable_faults(rates: &FaultRates, op: DiskOp) -> [(u32, DiskFault); 5] {
     match op {
         DiskOp::Read => [
             (rates.read_eio, DiskFault::Eio),

@@ -185,14 +185,14 @@ impl Inode {
     }
 
     /// Applies a write that landed at the wrong position on the medium.
-    pub(crate) fn write_misdirected(&mut self, meant: &WriteOp, landed: &WriteOp, cached: bool) {
+    pub(crate) fn write_misdirected(&mut self, intended: &WriteOp, actual: &WriteOp, cached: bool) {
         self.diverged = true;
         if cached {
-            self.live.apply(meant);
+            self.live.apply(intended);
         } else {
-            self.live.apply(landed);
+            self.live.apply(actual);
         }
-        self.durable.apply(landed);
+        self.durable.apply(actual);
     }
 
     pub(crate) fn set_length(&mut self, length: u64) {

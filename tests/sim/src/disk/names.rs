@@ -21,7 +21,7 @@ type Tree = BTreeMap<String, Entry>;
 /// A directory change that is not yet durable. A crash either keeps or loses the whole change.
 #[derive(Clone, Debug)]
 struct Change {
-    sets: Vec<(String, Option<Entry>)>,
+    updates: Vec<(String, Option<Entry>)>,
 }
 
 /// Converts a path to a tree key.
@@ -40,13 +40,13 @@ fn parent(name: &str) -> Option<&str> {
 
 impl Change {
     fn touches(&self, directory: &str) -> bool {
-        self.sets
+        self.updates
             .iter()
             .any(|(name, _)| parent(name) == Some(directory))
     }
 
     fn apply(&self, tree: &mut Tree) {
-        for (name, entry) in &self.sets {
+        for (name, entry) in &self.updates {
             match entry {
                 Some(entry) => tree.insert(name.clone(), *entry),
                 None => tree.remove(name),
@@ -129,12 +129,12 @@ impl Names {
     }
 
     /// Changes several names atomically. The change is only durable after [`Names::sync_dir`].
-    pub(crate) fn change(&mut self, sets: Vec<(PathBuf, Option<Entry>)>) {
+    pub(crate) fn change(&mut self, updates: Vec<(PathBuf, Option<Entry>)>) {
         self.version += 1;
-        let sets = sets.into_iter();
-        let sets = sets.map(|(path, entry)| (text(&path).to_owned(), entry));
+        let updates = updates.into_iter();
+        let updates = updates.map(|(path, entry)| (text(&path).to_owned(), entry));
         let change = Change {
-            sets: sets.collect(),
+            updates: updates.collect(),
         };
         change.apply(&mut self.live);
         self.unsynced.push(change);
@@ -166,12 +166,12 @@ impl Names {
         let mut names = BTreeSet::new();
         let mut flush = vec![false; self.unsynced.len()];
         for (index, change) in self.unsynced.iter().enumerate().rev() {
-            let mut built_upon = change.sets.iter();
+            let mut changed_names = change.updates.iter();
             if change.touches(directory)
-                || built_upon.any(|(name, _)| names.contains(name.as_str()))
+                || changed_names.any(|(name, _)| names.contains(name.as_str()))
             {
                 flush[index] = true;
-                names.extend(change.sets.iter().map(|(name, _)| name.as_str()));
+                names.extend(change.updates.iter().map(|(name, _)| name.as_str()));
             }
         }
         let mut index = 0;
@@ -219,12 +219,12 @@ impl Names {
         // lost. Recreate such directories, so that every file still has a parent.
         let mut missing = BTreeSet::new();
         for name in self.durable.keys() {
-            let mut above = parent(name);
-            while let Some(directory) = above.filter(|directory| *directory != "/") {
+            let mut ancestor = parent(name);
+            while let Some(directory) = ancestor.filter(|directory| *directory != "/") {
                 if !self.durable.contains_key(directory) {
                     missing.insert(directory.to_owned());
                 }
-                above = parent(directory);
+                ancestor = parent(directory);
             }
         }
         self.durable
@@ -239,7 +239,7 @@ impl Names {
         let unsynced = self
             .unsynced
             .iter()
-            .flat_map(|change| change.sets.iter().filter_map(|(_, entry)| *entry));
+            .flat_map(|change| change.updates.iter().filter_map(|(_, entry)| *entry));
         entries
             .chain(unsynced)
             .filter_map(|entry| match entry {

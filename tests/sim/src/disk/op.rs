@@ -3,7 +3,7 @@
 
 use super::buf::SimBuf;
 use super::content::{PAGE, WriteOp};
-use super::faults::{DiskFault, rolls};
+use super::faults::{DiskFault, applicable_faults};
 use super::state::DiskState;
 use crate::node::NodeId;
 use hadal_env::{DirEntry, DiskError, DiskOp, OpenOptions, Space};
@@ -229,7 +229,7 @@ impl DiskState {
         if self.dead {
             return Some(DiskFault::Eio);
         }
-        for (rate, fault) in rolls(&self.rates, op) {
+        for (rate, fault) in applicable_faults(&self.rates, op) {
             if rate > 0 && self.rng.chance(u64::from(rate), 1_000_000) {
                 return Some(fault);
             }
@@ -286,18 +286,21 @@ impl DiskState {
             op.abandoned = true;
             return None;
         }
-        let by = (op.node, op.incarnation);
+        let owner = (op.node, op.incarnation);
         let op = self.ops.release(key.slot)?;
-        self.release_uncollected(op.reply.as_ref().and_then(|reply| reply.as_ref().ok()), by);
+        self.release_uncollected(
+            op.reply.as_ref().and_then(|reply| reply.as_ref().ok()),
+            owner,
+        );
         op.buf
     }
 
     /// Releases the lock or closes the file that an abandoned operation acquired.
-    fn release_uncollected(&mut self, reply: Option<&Reply>, by: (NodeId, u32)) {
+    fn release_uncollected(&mut self, reply: Option<&Reply>, owner: (NodeId, u32)) {
         match reply {
             Some(Reply::Locked(path)) => {
                 let path = path.clone();
-                self.unlock(&path, by);
+                self.unlock(&path, owner);
             }
             Some(Reply::Opened(inode)) => self.close(*inode),
             _ => {}

@@ -99,7 +99,7 @@ impl DiskState {
         request: Request,
         buf: Option<&mut SimBuf>,
         fault: Option<DiskFault>,
-        by: (NodeId, u32),
+        owner: (NodeId, u32),
     ) -> io::Result<Reply> {
         match request {
             Request::Read {
@@ -141,7 +141,7 @@ impl DiskState {
                     available: capacity.saturating_sub(self.used),
                 }))
             }
-            Request::Lock { path } => self.lock(&clean(&path), by),
+            Request::Lock { path } => self.lock(&clean(&path), owner),
             Request::Length { inode } => Ok(Reply::Length(self.inode(inode)?.live.length())),
             other => {
                 match fault {
@@ -225,12 +225,12 @@ impl DiskState {
                 self.counters.lies += 1;
                 let entry = self.inode(inode)?;
                 let count = entry.live.read(offset, out);
-                let elsewhere = if offset >= PAGE as u64 {
+                let wrong_offset = if offset >= PAGE as u64 {
                     offset - PAGE as u64
                 } else {
                     offset + PAGE as u64
                 };
-                entry.live.read(elsewhere, &mut out[..count]);
+                entry.live.read(wrong_offset, &mut out[..count]);
                 return Ok(count);
             }
             _ => {}
@@ -285,10 +285,10 @@ impl DiskState {
             Some(DiskFault::Misdirected) => {
                 self.counters.lies += 1;
                 let pages = self.rng.range(1, 8);
-                let landed = write.moved_by_pages(pages);
-                self.charge_write(inode, &landed)?;
+                let actual = write.moved_by_pages(pages);
+                self.charge_write(inode, &actual)?;
                 self.inode(inode)?
-                    .write_misdirected(&write, &landed, !direct);
+                    .write_misdirected(&write, &actual, !direct);
                 return Ok(());
             }
             _ => {}

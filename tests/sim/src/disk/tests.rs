@@ -57,7 +57,7 @@ fn after_power_failure(world: &World, node: NodeId) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
+fn only_synced_bytes_are_guaranteed_to_survive_power_failure() {
     let mut seen = BTreeSet::new();
     for seed in 0..120 {
         let (world, node) = world(seed);
@@ -108,7 +108,7 @@ fn synced_bytes_survive_and_unsynced_ones_are_lost_kept_or_torn() {
 }
 
 #[test]
-fn writes_are_reordered_but_older_never_overwrites_newer() {
+fn reordered_writes_never_overwrite_newer_data() {
     let mut outcomes = BTreeSet::new();
     for seed in 0..200 {
         let (world, node) = world(seed);
@@ -183,7 +183,7 @@ fn direct_writes_are_durable_only_with_dsync() {
 }
 
 #[test]
-fn names_are_durable_only_after_sync_dir() {
+fn directory_entries_are_durable_only_after_sync_dir() {
     let (mut lost, mut undone) = (0, 0);
     for seed in 0..60 {
         let (world, node) = world(seed);
@@ -264,7 +264,7 @@ fn page_cache_survives_a_process_crash() {
 /// A planned fault hits exactly the k-th operation. After a sync fails, a later successful sync
 /// does not recover the lost bytes.
 #[test]
-fn planned_faults_hit_the_chosen_operation_and_a_failed_sync_is_final() {
+fn planned_faults_hit_the_chosen_operation_and_failed_sync_can_lose_data() {
     let mut lost = false;
     for seed in 0..40 {
         let (world, node) = world(seed);
@@ -365,11 +365,11 @@ fn allocate_grows_the_file_if_reservations_are_unsupported() {
         write(env.disk(), &file, &[1; 100], 0)
             .await
             .expect("the write should fit on the disk");
-        let refused = file
+        let error = file
             .reserve(0, 8000)
             .await
             .expect_err("the disk should reject the reservation");
-        assert!(refused.is_unsupported(), "{refused}");
+        assert!(error.is_unsupported(), "{error}");
         for end in [8000, 50] {
             file.allocate(0, end)
                 .await
@@ -423,13 +423,13 @@ fn locks_are_exclusive_and_released_on_process_exit() {
             .lock(path)
             .await
             .expect("the lock should be free");
-        let again = env
+        let lock_error = env
             .disk()
             .lock(path)
             .await
             .err()
             .expect("the lock should already be held");
-        assert!(again.is_locked(), "{again}");
+        assert!(lock_error.is_locked(), "{lock_error}");
         std::future::pending::<()>().await;
     });
     world.run_for(std::time::Duration::from_secs(1));
@@ -452,7 +452,7 @@ fn locks_are_exclusive_and_released_on_process_exit() {
 }
 
 #[test]
-fn bit_rot_lost_writes_wipes_and_restores_work() {
+fn disk_simulates_silent_corruption_and_wipe_and_restore() {
     let (world, node) = world(7);
     let disk = world.disk_of(node);
     let image = on(&world, node, {
@@ -562,8 +562,8 @@ fn test_can_choose_which_changes_survive_a_power_failure() {
         let (world, node) = world(9);
         on(&world, node, |env| async move {
             let file = create(&env, OpenOptions::create()).await;
-            for place in 0..3 {
-                write(env.disk(), &file, &[1; 1], place)
+            for offset in 0..3 {
+                write(env.disk(), &file, &[1; 1], offset)
                     .await
                     .expect("write the file");
             }
@@ -585,7 +585,7 @@ fn test_can_choose_which_changes_survive_a_power_failure() {
 /// A node loses power in the middle of a write. With or without `O_DSYNC`, the write can be
 /// complete, torn or missing.
 #[test]
-fn a_crash_during_a_write_tears_it() {
+fn crash_during_a_write_can_tear_it() {
     let mut seen = BTreeSet::new();
     for seed in 0..100 {
         let (world, node) = world(seed);

@@ -48,9 +48,9 @@ impl DiskState {
     }
 
     pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<Reply> {
-        let mut above: Vec<_> = path.ancestors().collect();
-        above.reverse();
-        for directory in above {
+        let mut ancestors: Vec<_> = path.ancestors().collect();
+        ancestors.reverse();
+        for directory in ancestors {
             match self.names.get(directory) {
                 Some(Entry::Dir) => {}
                 Some(Entry::File(_)) => {
@@ -98,7 +98,7 @@ impl DiskState {
         if self.names.is_dir(to) {
             return Err(fail(io::ErrorKind::IsADirectory, "is a directory"));
         }
-        let mut sets = vec![(from.to_path_buf(), None), (to.to_path_buf(), Some(entry))];
+        let mut changes = vec![(from.to_path_buf(), None), (to.to_path_buf(), Some(entry))];
         if entry == Entry::Dir {
             if to.starts_with(from) {
                 return Err(fail(
@@ -110,14 +110,14 @@ impl DiskState {
                 let Ok(rest) = path.strip_prefix(from) else {
                     continue;
                 };
-                sets.push((to.join(rest), Some(entry)));
-                sets.push((path, None));
+                changes.push((to.join(rest), Some(entry)));
+                changes.push((path, None));
             }
         }
         if let Some(Entry::File(replaced)) = self.names.get(to) {
             self.unlink(replaced);
         }
-        self.names.change(sets);
+        self.names.change(changes);
         Ok(Reply::Done)
     }
 
@@ -152,14 +152,14 @@ impl DiskState {
         if let Some(entry) = self.inodes.get_mut(&inode) {
             entry.linked = false;
         }
-        self.discharge(inode);
+        self.release_space(inode);
         self.removals += 1;
         if self.removals >= 256 {
             self.sweep();
         }
     }
 
-    pub(super) fn discharge(&mut self, inode: u64) {
+    pub(super) fn release_space(&mut self, inode: u64) {
         if let Some(entry) = self.inodes.get_mut(&inode)
             && entry.charged
             && !entry.is_open_or_linked()
@@ -173,7 +173,7 @@ impl DiskState {
         if let Some(entry) = self.inodes.get_mut(&inode) {
             entry.opens = entry.opens.saturating_sub(1);
         }
-        self.discharge(inode);
+        self.release_space(inode);
     }
 
     /// Drops files that are no longer referenced.
@@ -184,7 +184,7 @@ impl DiskState {
             .retain(|inode, entry| entry.is_open_or_linked() || referenced.contains(inode));
     }
 
-    pub(super) fn lock(&mut self, path: &Path, by: (NodeId, u32)) -> io::Result<Reply> {
+    pub(super) fn lock(&mut self, path: &Path, owner: (NodeId, u32)) -> io::Result<Reply> {
         if self.dead {
             return Err(eio("the disk is dead"));
         }
@@ -197,12 +197,12 @@ impl DiskState {
                 "another process holds the lock",
             ));
         }
-        self.locks.insert(path.to_path_buf(), by);
+        self.locks.insert(path.to_path_buf(), owner);
         Ok(Reply::Locked(path.to_path_buf()))
     }
 
-    pub(super) fn unlock(&mut self, path: &Path, by: (NodeId, u32)) {
-        if self.locks.get(path) == Some(&by) {
+    pub(super) fn unlock(&mut self, path: &Path, owner: (NodeId, u32)) {
+        if self.locks.get(path) == Some(&owner) {
             self.locks.remove(path);
         }
     }

@@ -25,7 +25,7 @@ pub const JAVA_CHECKSUM: DataChecksum = DataChecksum::crc32c(512);
 /// How long to wait for an unresponsive server (`dfs.client.socket-timeout`).
 const TIMEOUT_MS: u64 = 60_000;
 /// The call ID used for the connection context.
-const CONTEXT: i32 = -3;
+const CONTEXT_CALL_ID: i32 = -3;
 
 /// An error from a Hadoop client operation.
 #[derive(Debug, thiserror::Error)]
@@ -143,8 +143,12 @@ impl Connection {
             user_info,
             protocol: None,
         };
-        self.send_frame(0, CONTEXT, &context.encode_length_delimited_to_vec())
-            .await
+        self.send_frame(
+            0,
+            CONTEXT_CALL_ID,
+            &context.encode_length_delimited_to_vec(),
+        )
+        .await
     }
 
     async fn send_frame(&self, process: u128, call_id: i32, body: &[u8]) -> io::Result<()> {

@@ -47,7 +47,7 @@ struct Pipeline {
 
 /// What a packet asks the DataNode to do after storing its data.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ending {
+enum PacketAction {
     Flush,
     Sync,
     LastInBlock,
@@ -117,8 +117,12 @@ impl Writer<'_> {
         if self.data.is_empty() {
             return Ok(());
         }
-        self.push(if sync { Ending::Sync } else { Ending::Flush })
-            .await
+        self.push(if sync {
+            PacketAction::Sync
+        } else {
+            PacketAction::Flush
+        })
+        .await
     }
 
     /// Closes the file.
@@ -165,8 +169,8 @@ impl Writer<'_> {
 
     async fn end_block(&mut self) -> Result<(), Error> {
         // The Java client only sends the last packet after all the others have been acknowledged.
-        self.push(Ending::Flush).await?;
-        self.push(Ending::LastInBlock).await?;
+        self.push(PacketAction::Flush).await?;
+        self.push(PacketAction::LastInBlock).await?;
         let mut block = self
             .pipeline
             .take()
@@ -179,16 +183,16 @@ impl Writer<'_> {
     }
 
     /// Sends all unacknowledged data, retrying until it is acknowledged.
-    async fn push(&mut self, ending: Ending) -> Result<(), Error> {
+    async fn push(&mut self, action: PacketAction) -> Result<(), Error> {
         let mut pipeline = match self.pipeline.take() {
             Some(pipeline) => pipeline,
             None => self.new_pipeline().await?,
         };
         // Vary the packet size, since real clients use different sizes.
         let packet_bytes = [PACKET_BYTES, 16 * CHUNK][self.client.env.random_u64() as usize % 2];
-        while let Err(bad) = pipeline.send(&self.data, packet_bytes, ending).await {
-            self.recover(&mut pipeline, bad, ending).await?;
-            if ending == Ending::LastInBlock {
+        while let Err(bad_index) = pipeline.send(&self.data, packet_bytes, action).await {
+            self.recover(&mut pipeline, bad_index, action).await?;
+            if action == PacketAction::LastInBlock {
                 break;
             }
         }
@@ -212,7 +216,7 @@ impl Writer<'_> {
                         seqno: 0,
                     });
                 }
-                Err(bad) => exclude.push(block.locs[bad].clone()),
+                Err(bad_index) => exclude.push(block.locs[bad_index].clone()),
             }
             let request = AbandonBlockRequestProto {
                 b: block.b,
@@ -255,22 +259,22 @@ impl Writer<'_> {
         }
     }
 
-    /// Rebuilds the pipeline without the node at index `bad`, using a new generation stamp.
+    /// Rebuilds the pipeline without the node at index `bad_index`, using a new generation stamp.
     async fn recover(
         &mut self,
         pipeline: &mut Pipeline,
-        mut bad: usize,
-        ending: Ending,
+        mut bad_index: usize,
+        action: PacketAction,
     ) -> Result<(), Error> {
         let (block, client_name) = (&mut pipeline.block, self.client.name.clone());
         block.b.num_bytes = Some(pipeline.acked as u64);
-        let stage = match ending {
-            Ending::LastInBlock => BlockConstructionStage::PipelineCloseRecovery,
+        let stage = match action {
+            PacketAction::LastInBlock => BlockConstructionStage::PipelineCloseRecovery,
             _ => BlockConstructionStage::PipelineSetupStreamingRecovery,
         };
         let stamp = loop {
-            block.locs.remove(bad);
-            block.storage_ids.remove(bad);
+            block.locs.remove(bad_index);
+            block.storage_ids.remove(bad_index);
             if block.locs.is_empty() {
                 return Err(io::Error::other("all DataNodes are bad").into());
             }
@@ -293,7 +297,7 @@ impl Writer<'_> {
                     pipeline.connection = connection;
                     break updated.block.b.generation_stamp;
                 }
-                Err(other) => bad = other,
+                Err(other) => bad_index = other,
             }
         };
         let old_block = block.b.clone();
@@ -320,7 +324,7 @@ impl Pipeline {
         &mut self,
         data: &[u8],
         packet_bytes: usize,
-        ending: Ending,
+        action: PacketAction,
     ) -> Result<(), usize> {
         // If the acknowledged data ends in a partial chunk, resend that chunk along with the new
         // bytes.
@@ -335,8 +339,8 @@ impl Pipeline {
             let header = PacketHeaderProto {
                 offset_in_block: start as i64,
                 seqno: self.seqno,
-                last_packet_in_block: ending == Ending::LastInBlock,
-                sync_block: Some(ending == Ending::Sync && end == data.len()),
+                last_packet_in_block: action == PacketAction::LastInBlock,
+                sync_block: Some(action == PacketAction::Sync && end == data.len()),
                 ..PacketHeaderProto::default()
             };
             let part = &data[start..end];
@@ -351,12 +355,12 @@ impl Pipeline {
         }
         for (seqno, end) in sent {
             let ack: PipelineAckProto = self.connection.message().await.map_err(|_| 0_usize)?;
-            if let Some(bad) = ack
+            if let Some(bad_index) = ack
                 .reply
                 .iter()
                 .position(|reply| *reply != i32::from(Status::Success))
             {
-                return Err(bad);
+                return Err(bad_index);
             }
             assert_eq!(ack, PipelineAckProto::new(seqno, self.block.locs.len()));
             self.acked = end;

@@ -1,6 +1,6 @@
 //! Connections on the simulated network.
 
-use super::events::{close, wait_in, wake_all};
+use super::events::{close, register_waker, wake_all};
 use super::state::{ConnKey, StreamKey};
 use super::stream::{SimRecv, SimSend};
 use crate::node::NodeId;
@@ -40,9 +40,9 @@ impl Drop for ConnHandle {
         let mut net = self.shared.net.borrow_mut();
         close(&self.shared, &mut net, self.key, self.side, "dropped");
         if let Some(conn) = net.conn(self.key) {
-            conn.sides[self.side].gone = true;
+            conn.sides[self.side].released = true;
         }
-        net.forget_if_gone(self.key);
+        net.remove_if_released(self.key);
     }
 }
 
@@ -144,7 +144,7 @@ impl Conn for SimConn {
                 return Poll::Ready(Err(error.clone()));
             }
             if side.open_streams >= limit {
-                wait_in(&mut side.waiting, cx.waker());
+                register_waker(&mut side.waiting, cx.waker());
                 return Poll::Pending;
             }
             Poll::Ready(Ok(conn.add_stream(handle.side)))
@@ -173,7 +173,7 @@ impl Conn for SimConn {
             if let Some(error) = &side.ended {
                 return Poll::Ready(Err(error.clone()));
             }
-            wait_in(&mut side.waiting, cx.waker());
+            register_waker(&mut side.waiting, cx.waker());
             Poll::Pending
         })
         .await?;
@@ -203,7 +203,7 @@ impl Conn for SimConn {
             }
             let mut net = self.handle.shared.net.borrow_mut();
             if let Some(conn) = net.conn(self.handle.key) {
-                wait_in(&mut conn.sides[self.handle.side].waiting, cx.waker());
+                register_waker(&mut conn.sides[self.handle.side].waiting, cx.waker());
             }
             Poll::Pending
         })

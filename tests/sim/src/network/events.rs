@@ -17,7 +17,7 @@ pub(super) fn wake_all(wakers: &mut Vec<Waker>) {
 }
 
 /// Adds a waker to the list unless its task is already there.
-pub(super) fn wait_in(list: &mut Vec<Waker>, waker: &Waker) {
+pub(super) fn register_waker(list: &mut Vec<Waker>, waker: &Waker) {
     if !list.iter().any(|other| other.will_wake(waker)) {
         list.push(waker.clone());
     }
@@ -93,27 +93,27 @@ pub(crate) fn handle_event(shared: &WorldState, event: NetEvent) {
         NetEvent::Idle { conn, side, since } => {
             let Some(state) = net.conn(conn) else { return };
             if state.sides[side].silent_since == Some(since) {
-                lose(shared, &mut net, conn, side, "idle timeout");
+                mark_lost(shared, &mut net, conn, side, "idle timeout");
             }
         }
         NetEvent::Unknown { conn, side } => {
             let Some(state) = net.conn(conn) else { return };
             let (from, to) = (state.sides[1 - side].node, state.sides[side].node);
             if !net.is_cut(from, to) {
-                lose(shared, &mut net, conn, side, "reset by the peer's host");
+                mark_lost(shared, &mut net, conn, side, "reset by the peer's host");
             }
         }
         NetEvent::Refused { conn, side } => {
             let message = "the certificate was revoked or has expired";
             let refused = NetError::new(NetErrorKind::Untrusted, message);
             end_side(shared, &mut net, conn, side, refused);
-            let refuses = NetError::new(NetErrorKind::Closed, message);
-            end_side(shared, &mut net, conn, 1 - side, refuses);
+            let verifier_error = NetError::new(NetErrorKind::Closed, message);
+            end_side(shared, &mut net, conn, 1 - side, verifier_error);
         }
     }
 }
 
-fn lose(shared: &WorldState, net: &mut NetState, conn: ConnKey, side: usize, reason: &str) {
+fn mark_lost(shared: &WorldState, net: &mut NetState, conn: ConnKey, side: usize, reason: &str) {
     let Some(state) = net.conn(conn) else { return };
     if state.sides[side].ended.is_none() {
         let detail = format!("{}: {reason}", state.sides[1 - side].principal);
@@ -170,9 +170,9 @@ fn deliver(shared: &WorldState, net: &mut NetState, conn: ConnKey, stream: Strea
         .is_some_and(|stream| stream.opener == side)
         && state.sides[side].unannounced.contains(&stream)
     {
-        while let Some(seen) = state.sides[side].unannounced.pop_front() {
-            state.sides[1 - side].accept.push_back(seen);
-            if seen == stream {
+        while let Some(announced) = state.sides[side].unannounced.pop_front() {
+            state.sides[1 - side].accept.push_back(announced);
+            if announced == stream {
                 break;
             }
         }
@@ -205,11 +205,11 @@ pub(super) fn end_side(
 
 /// The maximum delay before a connection with an expired certificate is closed. Nodes close such
 /// connections at staggered times, so that no peer loses all of its connections at once.
-pub(crate) const REFUSED_WITHIN: Duration = Duration::from_secs(3);
+pub(crate) const MAX_EXPIRY_CLOSE_DELAY: Duration = Duration::from_secs(3);
 
 /// Closes every connection where one side no longer accepts the other's certificate. The rejected
 /// node can reconnect once it has a new certificate.
-pub(crate) fn end_refused(shared: &WorldState) {
+pub(crate) fn close_untrusted_connections(shared: &WorldState) {
     let mut net = shared.net.borrow_mut();
     if net.revoked.is_empty() && net.certificates.is_empty() {
         return;
@@ -224,7 +224,7 @@ pub(crate) fn end_refused(shared: &WorldState) {
             let delay = if net.revoked.contains(&node) {
                 0
             } else if valid_until <= shared.wall_ms(verifier) {
-                net.rng.below(nanos(REFUSED_WITHIN))
+                net.rng.below(nanos(MAX_EXPIRY_CLOSE_DELAY))
             } else {
                 continue;
             };
@@ -338,16 +338,16 @@ pub(super) fn links_healed(shared: &WorldState) {
             for side in 0..2 {
                 let Some(conn) = net.conn(key) else { continue };
                 let (from, to) = (conn.sides[side].node, conn.sides[1 - side].node);
-                let (cut, back_cut) = (net.is_cut(from, to), net.is_cut(to, from));
+                let (cut, reverse_cut) = (net.is_cut(from, to), net.is_cut(to, from));
                 let Some(conn) = net.conn(key) else { continue };
                 for (index, slot) in conn.streams.iter_mut().enumerate() {
                     let Some(stream) = &mut slot.stream else {
                         continue;
                     };
                     let pipe = &mut stream.pipes[side];
-                    if !back_cut && pipe.held_credit > 0 {
-                        let held = std::mem::take(&mut pipe.held_credit);
-                        pipe.credit(held);
+                    if !reverse_cut && pipe.held_credit > 0 {
+                        let held_bytes = std::mem::take(&mut pipe.held_credit);
+                        pipe.credit(held_bytes);
                     }
                     if pipe.stalled && !cut {
                         pipe.stalled = false;
@@ -390,19 +390,19 @@ pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
                 endpoint.waiting.clear();
             }
         }
-        let at_once = net.rng.chance(1, 2);
+        let reset_immediately = net.rng.chance(1, 2);
         for key in net.keys() {
             for side in 0..2 {
                 let Some(conn) = net.conn(key) else { continue };
-                if conn.sides[side].node != node || conn.sides[side].gone {
+                if conn.sides[side].node != node || conn.sides[side].released {
                     continue;
                 }
-                conn.sides[side].gone = true;
+                conn.sides[side].released = true;
                 conn.sides[side].ended.get_or_insert_with(|| {
                     NetError::new(NetErrorKind::Closed, "the process exited")
                 });
                 conn.sides[side].waiting.clear();
-                if at_once {
+                if reset_immediately {
                     let delay = net.rng.range(100_000, 5_000_000);
                     shared.arm_in(
                         delay,
@@ -413,7 +413,7 @@ pub(crate) fn node_ended(shared: &WorldState, node: NodeId) {
                     );
                 }
             }
-            net.forget_if_gone(key);
+            net.remove_if_released(key);
         }
     }
     update_all_idle_timers(shared);
@@ -426,7 +426,7 @@ pub(crate) fn node_started(shared: &WorldState, node: NodeId) {
         for side in 0..2 {
             let Some(conn) = net.conn(key) else { continue };
             if conn.sides[1 - side].node == node
-                && conn.sides[1 - side].gone
+                && conn.sides[1 - side].released
                 && conn.sides[side].ended.is_none()
             {
                 let delay = net.rng.range(1_000_000, 1_000_000_000);

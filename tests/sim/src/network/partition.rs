@@ -1,6 +1,6 @@
 //! Controls for network faults.
 
-use super::events::{end_refused, end_side, links_healed, update_all_idle_timers};
+use super::events::{close_untrusted_connections, end_side, links_healed, update_all_idle_timers};
 use crate::node::NodeId;
 use crate::report::Counters;
 use crate::trace::Tag;
@@ -128,17 +128,17 @@ impl Handle {
     /// Revokes a node's certificate. All peers reject the node until it gets a new one.
     pub fn revoke(&self, node: NodeId) {
         self.shared.net.borrow_mut().revoked.push(node);
-        end_refused(&self.shared);
+        close_untrusted_connections(&self.shared);
     }
 
     /// Issues a new certificate that the node uses for new connections. The certificate expires
     /// after `validity`, measured on the node's own clock. A node's initial certificate never
     /// expires.
     pub fn certify(&self, node: NodeId, validity: Duration) {
-        let ends = self.shared.wall_ms(node) + validity.as_millis() as u64;
+        let expires_at = self.shared.wall_ms(node) + validity.as_millis() as u64;
         let mut net = self.shared.net.borrow_mut();
         net.revoked.retain(|other| *other != node);
-        net.certificates.insert(node, ends);
+        net.certificates.insert(node, expires_at);
     }
 
     /// Immediately resets both sides of every connection between two nodes. Returns the number of

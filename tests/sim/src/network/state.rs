@@ -85,7 +85,7 @@ pub(super) struct Side {
     pub(super) valid_until: u64,
     pub(super) ended: Option<NetError>,
     /// Whether this side has dropped all its handles or its process has exited.
-    pub(super) gone: bool,
+    pub(super) released: bool,
     pub(super) silent_since: Option<u64>,
     /// Streams opened by this side that the peer has not seen yet, oldest first.
     pub(super) unannounced: VecDeque<StreamKey>,
@@ -362,9 +362,9 @@ impl NetState {
     }
 
     /// Removes a connection once neither side holds it.
-    pub(super) fn forget_if_gone(&mut self, key: ConnKey) {
+    pub(super) fn remove_if_released(&mut self, key: ConnKey) {
         let Some(conn) = self.conn(key) else { return };
-        if conn.sides.iter().all(|side| side.gone) {
+        if conn.sides.iter().all(|side| side.released) {
             let slot = &mut self.conns[key.index as usize];
             slot.generation = slot.generation.wrapping_add(1);
             slot.conn = None;
@@ -414,7 +414,7 @@ impl Side {
             principal,
             valid_until,
             ended: None,
-            gone: false,
+            released: false,
             silent_since: None,
             unannounced: VecDeque::new(),
             accept: VecDeque::new(),

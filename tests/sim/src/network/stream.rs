@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-fn gone() -> NetError {
+fn no_connection_error() -> NetError {
     NetError::new(NetErrorKind::Closed, "the connection no longer exists")
 }
 
@@ -54,13 +54,13 @@ impl SimSend {
         for chunk in chunks {
             loop {
                 let Some(conn) = net.conn(handle.key) else {
-                    return Poll::Ready(Err(gone()));
+                    return Poll::Ready(Err(no_connection_error()));
                 };
                 if let Some(error) = &conn.sides[handle.side].ended {
                     return Poll::Ready(Err(error.clone()));
                 }
                 let Some(pipe) = net.pipe(handle.key, self.stream, handle.side) else {
-                    return Poll::Ready(Err(gone()));
+                    return Poll::Ready(Err(no_connection_error()));
                 };
                 if let Some(code) = pipe.stopped {
                     return Poll::Ready(Err(NetError::new(
@@ -176,11 +176,11 @@ impl SimRecv {
         let from = 1 - handle.side;
         let mut net = handle.shared.net.borrow_mut();
         let Some(conn) = net.conn(handle.key) else {
-            return Poll::Ready(Err(gone()));
+            return Poll::Ready(Err(no_connection_error()));
         };
         let ended = conn.sides[handle.side].ended.clone();
         let Some(pipe) = net.pipe(handle.key, self.stream, from) else {
-            return Poll::Ready(Err(gone()));
+            return Poll::Ready(Err(no_connection_error()));
         };
         if pipe.reader_done {
             return Poll::Ready(Err(NetError::new(

@@ -4,7 +4,7 @@
 //! Real TCP has no such timeout, but a firewall or NAT gateway can drop an idle connection at any
 //! time. Reads and writes are sometimes short, so code cannot rely on message boundaries.
 
-use super::events::{wait_in, wake_all};
+use super::events::{register_waker, wake_all};
 use super::state::{ConnKey, Side, StreamKey};
 use super::{SimConn, SimRecv, SimSend};
 use crate::disk::SimFile;
@@ -46,7 +46,7 @@ impl SimStream {
 
     /// Picks how many bytes a system call transfers. The result is usually `max_len`, but sometimes
     /// less.
-    fn portion(&self, max_len: usize) -> usize {
+    fn transfer_len(&self, max_len: usize) -> usize {
         let draw = self.env.random_u64();
         if draw.is_multiple_of(8) {
             1 + (draw >> 3) as usize % max_len
@@ -62,9 +62,9 @@ fn reset(error: hadal_env::NetError) -> io::Error {
 
 impl TcpStream for SimStream {
     async fn read(&self, buffer: &mut BytesMut) -> io::Result<usize> {
-        let room = buffer.capacity() - buffer.len();
-        assert!(room > 0, "the read buffer has no spare capacity");
-        let max_len = self.portion(room);
+        let spare_capacity = buffer.capacity() - buffer.len();
+        assert!(spare_capacity > 0, "the read buffer has no spare capacity");
+        let max_len = self.transfer_len(spare_capacity);
         let bytes = poll_fn(|cx| self.recv.borrow().poll_read(max_len, cx)).await;
         let bytes = bytes.map_err(reset)?.unwrap_or_default();
         buffer.extend_from_slice(&bytes);
@@ -72,7 +72,7 @@ impl TcpStream for SimStream {
     }
 
     async fn write(&self, bytes: &mut impl Buf) -> io::Result<()> {
-        let length = self.portion(bytes.chunk().len());
+        let length = self.transfer_len(bytes.chunk().len());
         let mut rest = [Bytes::copy_from_slice(&bytes.chunk()[..length])];
         poll_fn(|cx| {
             let written = self.send.borrow().poll_write(&mut rest, cx);
@@ -155,12 +155,12 @@ impl SimEnv {
         let conn = net.conn(key).expect("the connection was just added");
         conn.is_tcp = true;
         let keys = (key, conn.add_stream(0));
-        let listening = &mut net.endpoints[endpoint];
-        listening
+        let listener_endpoint = &mut net.endpoints[endpoint];
+        listener_endpoint
             .tcp_backlog
             .get_or_insert_default()
             .push_back(keys);
-        wake_all(&mut listening.waiting);
+        wake_all(&mut listener_endpoint.waiting);
         drop(net);
         Ok(SimStream::new(self, keys, 0).expect("the connection was just added"))
     }
@@ -178,10 +178,10 @@ impl SimEnv {
         };
         self.net().sleep(2 * delay).await;
         let net = self.shared.net.borrow();
-        let is_reached = net.by_addr.contains_key(&address)
+        let is_reachable = net.by_addr.contains_key(&address)
             && !net.is_cut(self.node, peer)
             && !net.is_cut(peer, self.node);
-        is_reached.then_some(peer)
+        is_reachable.then_some(peer)
     }
 }
 
@@ -200,7 +200,7 @@ impl Sockets for SimEnv {
                     .as_mut()
                     .and_then(|backlog| backlog.pop_front())
                 else {
-                    wait_in(&mut endpoint.waiting, cx.waker());
+                    register_waker(&mut endpoint.waiting, cx.waker());
                     break;
                 };
                 drop(net);

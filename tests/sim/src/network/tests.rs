@@ -170,12 +170,12 @@ fn writers_wait_for_credit() {
     };
     let world = World::with_config(config);
     let conns: Rc<RefCell<Vec<SimConn>>> = Rc::default();
-    let kept = Rc::clone(&conns);
+    let server_conns = Rc::clone(&conns);
     let server = world.add_node("jn1", Role::Journalnode, addr(1), move |env| {
-        let kept = Rc::clone(&kept);
+        let server_conns = Rc::clone(&server_conns);
         Box::pin(async move {
             while let Some(conn) = env.net().accept().await {
-                kept.borrow_mut().push(conn);
+                server_conns.borrow_mut().push(conn);
             }
         })
     });
@@ -220,7 +220,7 @@ fn writers_wait_for_credit() {
 }
 
 #[test]
-fn brief_partition_delays_messages_and_long_one_ends_the_connection() {
+fn short_partition_delays_messages_and_long_partition_closes_connection() {
     let (world, server, client) = world(4);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
@@ -317,7 +317,7 @@ fn one_way_cut_times_out_the_receiving_side_first() {
 
 #[test]
 fn crashed_peer_is_detected_immediately_or_by_timeout() {
-    let (mut at_once, mut late) = (0, 0);
+    let (mut immediate, mut late) = (0, 0);
     for seed in 0..20 {
         let (world, server, client) = world(seed);
         let waited = on(&world, client, move |env| async move {
@@ -328,14 +328,14 @@ fn crashed_peer_is_detected_immediately_or_by_timeout() {
             env.now().since(before)
         });
         if waited < Duration::from_millis(100) {
-            at_once += 1
+            immediate += 1
         } else {
             late += 1
         }
     }
     assert!(
-        at_once > 0 && late > 0,
-        "both outcomes should occur: {at_once} crashes detected immediately, {late} after a timeout"
+        immediate > 0 && late > 0,
+        "both outcomes should occur: {immediate} crashes detected immediately, {late} after a timeout"
     );
     // A restarted peer does not recognize the old connection.
     for seed in 0..20 {
@@ -429,9 +429,9 @@ fn first_write_announces_a_stream_and_all_earlier_ones() {
     world.add_node("jn1", Role::Journalnode, addr(1), |env| {
         Box::pin(async move {
             let conn = env.net().accept().await.expect("accept a connection");
-            let mut held = Vec::new();
+            let mut streams = Vec::new();
             loop {
-                held.push(conn.accept().await.expect("accept a stream"));
+                streams.push(conn.accept().await.expect("accept a stream"));
                 env.world().count("streams", 1);
             }
         })
@@ -475,9 +475,9 @@ fn open_streams_are_bounded() {
     let counter = Rc::clone(&opened);
     on(&world, client, move |env| async move {
         let conn = dial(&env).await;
-        let mut held = Vec::new();
+        let mut streams = Vec::new();
         for _ in 0..2 {
-            held.push(conn.open().await.expect("open a stream"));
+            streams.push(conn.open().await.expect("open a stream"));
         }
         let (env2, conn2) = (env.clone(), conn.clone());
         env.spawn("third", async move {
@@ -487,7 +487,7 @@ fn open_streams_are_bounded() {
         });
         env.world().sleep(Duration::from_secs(1)).await;
         assert_eq!(opened.get(), 0, "the third stream should wait");
-        held.clear();
+        streams.clear();
         env.world().sleep(Duration::from_secs(1)).await;
         assert_eq!(opened.get(), 3, "the third stream should open now");
     });

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The size of a socket's receive buffer. Datagrams that do not fit are dropped.
 const BUFFER_BYTES: usize = 8 << 20;
 /// The maximum number of datagrams per send.
-const SEGMENTS: usize = 8;
+const MAX_SEGMENTS: usize = 8;
 
 /// Faults to inject into the datagram network. Rates are in parts per million.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,7 +60,7 @@ pub struct DatagramCounters {
     /// Datagrams that were duplicated.
     pub duplicated: u64,
     /// Datagrams that arrived out of order.
-    pub overtook: u64,
+    pub reordered: u64,
     /// Datagrams dropped because the link was cut.
     pub cut: u64,
     /// Datagrams dropped because they exceeded the MTU.
@@ -95,7 +95,7 @@ pub(super) struct State {
     sockets: BTreeMap<SocketAddr, BoundSocket>,
     next_id: u64,
     /// The highest sequence number delivered for each pair of sender and receiver.
-    newest: BTreeMap<(SocketAddr, SocketAddr), u64>,
+    highest_seqno: BTreeMap<(SocketAddr, SocketAddr), u64>,
 }
 
 impl State {
@@ -109,20 +109,20 @@ impl State {
             counters: DatagramCounters::default(),
             sockets: BTreeMap::new(),
             next_id: 0,
-            newest: BTreeMap::new(),
+            highest_seqno: BTreeMap::new(),
         }
     }
 
-    fn seen(&self, bound: SocketAddr) -> SocketAddr {
+    fn external_addr(&self, bound: SocketAddr) -> SocketAddr {
         self.moves.get(&bound).copied().unwrap_or(bound)
     }
 
     /// Maps the address that peers see back to the address that the socket is bound to.
-    fn bound(&self, seen: SocketAddr) -> Option<SocketAddr> {
-        let moved = self.moves.iter().find(|(_, now)| **now == seen);
+    fn bound(&self, external_addr: SocketAddr) -> Option<SocketAddr> {
+        let moved = self.moves.iter().find(|(_, now)| **now == external_addr);
         match moved {
             Some((bound, _)) => Some(*bound),
-            None => (!self.moves.contains_key(&seen)).then_some(seen),
+            None => (!self.moves.contains_key(&external_addr)).then_some(external_addr),
         }
     }
 
@@ -143,9 +143,9 @@ impl State {
             self.counters.lost += 1;
             return Vec::new();
         }
-        let twice = self.rng.chance(u64::from(faults.duplicate_ppm), 1_000_000);
-        self.counters.duplicated += u64::from(twice);
-        (0..=u8::from(twice))
+        let duplicate = self.rng.chance(u64::from(faults.duplicate_ppm), 1_000_000);
+        self.counters.duplicated += u64::from(duplicate);
+        (0..=u8::from(duplicate))
             .map(|_| {
                 let us = self.rng.range(faults.delay_min_us, faults.delay_max_us);
                 let late = self.rng.chance(u64::from(faults.late_ppm), 1_000_000);
@@ -189,7 +189,7 @@ impl Hub {
             return;
         };
         let world = crate::world::Handle { shared };
-        let (number, delays) = {
+        let (seqno, delays) = {
             let mut state = self.state.borrow_mut();
             let delays = state.delays(from.ip(), to.ip(), datagram.contents.len());
             (state.counters.sent, delays)
@@ -202,7 +202,7 @@ impl Hub {
             };
             world.at(delay, move |world| {
                 if let Some(hub) = hub.upgrade() {
-                    hub.arrive(world, from, to, number, datagram);
+                    hub.arrive(world, from, to, seqno, datagram);
                 }
             });
         }
@@ -213,26 +213,26 @@ impl Hub {
         world: &crate::world::Handle,
         sender: SocketAddr,
         to: SocketAddr,
-        number: u64,
+        seqno: u64,
         datagram: Datagram,
     ) {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let bound = state.bound(to);
         let socket = bound.and_then(|bound| state.sockets.get_mut(&bound));
-        let fits = socket.filter(|socket| {
+        let receiver = socket.filter(|socket| {
             let owner = socket.owner;
             let alive = world.shared.alive(owner.node, owner.incarnation);
             alive && socket.bytes + datagram.contents.len() <= BUFFER_BYTES
         });
-        let Some(socket) = fits else {
+        let Some(socket) = receiver else {
             state.counters.undeliverable += 1;
             return;
         };
         state.counters.delivered += 1;
-        let newest = state.newest.entry((sender, to)).or_default();
-        state.counters.overtook += u64::from(number < *newest);
-        *newest = (*newest).max(number);
+        let highest_seqno = state.highest_seqno.entry((sender, to)).or_default();
+        state.counters.reordered += u64::from(seqno < *highest_seqno);
+        *highest_seqno = (*highest_seqno).max(seqno);
         world.shared.note(
             Tag::Message,
             hash_name(to.to_string().as_bytes()),
@@ -266,15 +266,15 @@ impl AsyncUdpSocket for SimSocket {
         if !shared.alive(self.owner.node, self.owner.incarnation) {
             return Ok(());
         }
-        let seen = hub.state.borrow().seen(self.addr);
+        let external_addr = hub.state.borrow().external_addr(self.addr);
         let size = transmit.segment_size.unwrap_or(transmit.contents.len());
         for contents in transmit.contents.chunks(size.max(1)) {
             let datagram = Datagram {
-                from: seen,
+                from: external_addr,
                 ecn: transmit.ecn,
                 contents: contents.to_vec(),
             };
-            hub.send(seen, transmit.destination, &datagram);
+            hub.send(external_addr, transmit.destination, &datagram);
         }
         Ok(())
     }
@@ -322,7 +322,7 @@ impl AsyncUdpSocket for SimSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        SEGMENTS
+        MAX_SEGMENTS
     }
 
     fn may_fragment(&self) -> bool {

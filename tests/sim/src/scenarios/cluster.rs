@@ -105,7 +105,7 @@ pub(crate) struct Operation {
     client: usize,
     start: Duration,
     end: Duration,
-    what: String,
+    description: String,
     outcome: String,
     seen_txid: u64,
 }
@@ -164,7 +164,7 @@ impl Ctx {
                     "{:.3}..{:.3} s {} -> {} (txid {})",
                     operation.start.as_secs_f64(),
                     operation.end.as_secs_f64(),
-                    operation.what,
+                    operation.description,
                     operation.outcome,
                     operation.seen_txid
                 )

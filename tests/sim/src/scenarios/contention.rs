@@ -5,9 +5,9 @@
 //! The clients and the checks are in the `contention` crate.
 
 use crate::daemons::{
-    SUPERUSER, await_datanodes, datanode_address, datanode_name, datanode_of_one,
-    journalnode_address, journalnode_name, namenode_address, namenode_config, namenode_name,
-    only_journalnode, only_namenode_with,
+    SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
+    journalnode_name, namenode_address, namenode_config, namenode_name, only_namenode_with,
+    run_datanode_with_single_namenode, run_single_journalnode,
 };
 use crate::env::SimEnv;
 use crate::node::{Crash, NodeId, NodeSpec};
@@ -73,7 +73,7 @@ struct Scene {
     stop: Rc<Cell<bool>>,
     running: Rc<Cell<usize>>,
     /// Identifies the client instance currently running on each client machine.
-    numbers: Rc<RefCell<BTreeMap<NodeId, ClientNumber>>>,
+    client_numbers: Rc<RefCell<BTreeMap<NodeId, ClientNumber>>>,
 }
 
 impl Scene {
@@ -91,7 +91,7 @@ impl Scene {
     /// Runs the client on one machine.
     async fn client(self, env: SimEnv, workers: u64) {
         let client = Client::new(self.dfs(&env), env.clone(), &self.ledger, &self.stop);
-        self.numbers
+        self.client_numbers
             .borrow_mut()
             .insert(env.node(), client.number());
         let client = Rc::new(client);
@@ -107,7 +107,7 @@ impl Scene {
 
 /// Starts the daemons and returns the NameNode.
 fn start_cluster(world: &World) -> NodeId {
-    let start = |env: SimEnv| -> Task { Box::pin(only_journalnode(env)) };
+    let start = |env: SimEnv| -> Task { Box::pin(run_single_journalnode(env)) };
     let (name, address) = (journalnode_name(0), journalnode_address(0));
     world.add_node(&name, Role::Journalnode, address, start);
     let start = |env: SimEnv| -> Task {
@@ -119,7 +119,8 @@ fn start_cluster(world: &World) -> NodeId {
     let (name, address) = (namenode_name(0), namenode_address(0));
     let namenode = world.add_node(&name, Role::Namenode, address, start);
     for index in 0..DATANODES {
-        let start = move |env: SimEnv| -> Task { Box::pin(datanode_of_one(env, index)) };
+        let start =
+            move |env: SimEnv| -> Task { Box::pin(run_datanode_with_single_namenode(env, index)) };
         let name = datanode_name(index);
         world.add_node(&name, Role::Datanode, datanode_address(index), start);
     }
@@ -142,7 +143,7 @@ async fn inject_faults(
         let Some(node) = rng.pick(&clients).copied() else {
             return;
         };
-        let number = scene.numbers.borrow().get(&node).copied();
+        let number = scene.client_numbers.borrow().get(&node).copied();
         let Some(number) = number.filter(|_| world.is_up(node)) else {
             continue;
         };
@@ -173,7 +174,7 @@ async fn inject_faults(
                 let scene = scene.clone();
                 world.at(fault_duration, move |world| {
                     // The client may have restarted in the meantime.
-                    let number = scene.numbers.borrow().get(&node).copied();
+                    let number = scene.client_numbers.borrow().get(&node).copied();
                     if let Some(number) = number {
                         scene.ledger.borrow_mut().client_stopped(number);
                     }
@@ -194,8 +195,8 @@ async fn inject_faults(
     }
 }
 
-fn invariant(broken: ViolationKind) -> Invariant {
-    match broken {
+fn invariant(kind: ViolationKind) -> Invariant {
+    match kind {
         ViolationKind::WrongBytes => Invariant::P5,
         ViolationKind::LostBytes | ViolationKind::Unreadable => Invariant::P4,
         ViolationKind::Lease => Invariant::P7,
@@ -237,14 +238,14 @@ impl Scenario for SharedNames {
         let namenode = start_cluster(&world);
         let operation_mix = OperationMix::of(rng.next_u64(), BLOCK_BYTES, SOFT_LIMIT_MS);
         let reporter = world.handle();
-        let ledger = Ledger::shared(operation_mix, move |broken, message| {
-            reporter.violate(invariant(broken), message);
+        let ledger = Ledger::shared(operation_mix, move |kind, message| {
+            reporter.violate(invariant(kind), message);
         });
         let scene = Scene {
             ledger,
             stop: Rc::default(),
             running: Rc::default(),
-            numbers: Rc::default(),
+            client_numbers: Rc::default(),
         };
         let address = SocketAddr::from(([10, 0, 3, 1], 40_000));
         let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
@@ -252,10 +253,10 @@ impl Scenario for SharedNames {
         let env = world.env_of(admin);
         let dfs = scene.dfs(&env);
         let ready = Rc::new(Cell::new(false));
-        let (is_ready, first) = (Rc::clone(&ready), dfs.clone());
+        let (is_ready, setup_dfs) = (Rc::clone(&ready), dfs.clone());
         world.spawn_on(admin, "set up", async move {
-            await_datanodes(&env, &first, DATANODES).await;
-            while first.mkdirs(DIR, 0o777, true).await.is_err() {}
+            await_datanodes(&env, &setup_dfs, DATANODES).await;
+            while setup_dfs.mkdirs(DIR, 0o777, true).await.is_err() {}
             is_ready.set(true);
         });
         if !world.run_until(START_LIMIT, || ready.get()) {

@@ -74,7 +74,7 @@ const UNPROVEN: [&str; 2] = ["trust-marks", "count-old-incarnations"];
 /// The number of NameNodes that compete for the journal.
 const CLAIMANTS: usize = 3;
 /// The number of NameNodes that compete for the lease.
-const PAIR: usize = 2;
+const HA_NAMENODES: usize = 2;
 /// The number of callers that write to each NameNode.
 const WRITERS: usize = 4;
 /// The number of callers that read from each NameNode.
@@ -95,7 +95,7 @@ struct Scene {
     frontier: Rc<Cell<u64>>,
     acknowledged_by: Rc<Cell<usize>>,
     /// The directories whose creation was acknowledged.
-    made: Rc<RefCell<BTreeSet<String>>>,
+    created_dirs: Rc<RefCell<BTreeSet<String>>>,
     /// The number of callers currently writing to each NameNode.
     writers: Rc<[Cell<usize>]>,
     waiting: Rc<RefCell<Vec<Waker>>>,
@@ -105,10 +105,10 @@ struct Scene {
 impl Scene {
     /// Checks whatever changed since the last step, and wakes the tasks that are waiting for a
     /// change.
-    fn step(&self, seen: &Cell<u64>) {
+    fn step(&self, last_frontier: &Cell<u64>) {
         let frontier = self.frontier.get();
         let changed = self.audit.borrow_mut().step();
-        if changed || seen.replace(frontier) != frontier {
+        if changed || last_frontier.replace(frontier) != frontier {
             self.steps.set(self.steps.get() + 1);
             for waker in self.waiting.borrow_mut().drain(..) {
                 waker.wake();
@@ -140,8 +140,8 @@ impl Scene {
             if now >= end {
                 return false;
             }
-            let late = self.handle.sleep(end - now);
-            select(pin!(self.changed()), pin!(late)).await;
+            let timeout = self.handle.sleep(end - now);
+            select(pin!(self.changed()), pin!(timeout)).await;
         }
     }
 
@@ -174,7 +174,7 @@ impl Scene {
     }
 
     /// Checks the invariants that must hold at the end of a run.
-    fn check_end(&self, admin: NodeId, seen: &Cell<u64>) {
+    fn check_end(&self, admin: NodeId, last_frontier: &Cell<u64>) {
         let handle = &self.handle;
         let all = [&self.journalnodes[..], &self.namenodes[..]].concat();
         repair_all(handle, &all);
@@ -188,7 +188,7 @@ impl Scene {
         }
         let before = self.frontier.get();
         let progressed = handle.run_until(HEAL_LIMIT, || {
-            self.step(seen);
+            self.step(last_frontier);
             self.frontier.get() > before
         });
         if !progressed {
@@ -198,9 +198,9 @@ impl Scene {
         let listed = Rc::new(RefCell::new(None));
         let listing = callers::list(self.clone(), handle.env_of(admin), Rc::clone(&listed));
         handle.spawn_on(admin, "listing", listing);
-        let made = self.made.borrow().clone();
+        let created_dirs = self.created_dirs.borrow().clone();
         handle.run_until(HEAL_LIMIT, || {
-            self.step(seen);
+            self.step(last_frontier);
             listed.borrow().is_some()
         });
         let listed = listed.borrow();
@@ -210,8 +210,8 @@ impl Scene {
                 "cannot list the root directory after healing",
             );
         };
-        handle.count("directories found again", made.len() as u64);
-        if let Some(lost) = made.difference(listed).next() {
+        handle.count("directories found again", created_dirs.len() as u64);
+        if let Some(lost) = created_dirs.difference(listed).next() {
             handle.violate(
                 Invariant::P2,
                 format!("acknowledged directory {lost} is missing"),
@@ -241,11 +241,11 @@ fn start_nodes(world: &Handle, run: &Run<'_>) -> (Vec<NodeId>, Vec<NodeId>) {
         })
         .collect();
     let leases = has_leases(run);
-    let count = if leases { PAIR } else { CLAIMANTS };
+    let count = if leases { HA_NAMENODES } else { CLAIMANTS };
     let namenodes = (0..count)
         .map(|index| {
             let start = move |env: SimEnv| -> Task {
-                let settings = Settings::new(Images::never(), QUICK);
+                let settings = Settings::new(Images::no_checkpoints(), QUICK);
                 Box::pin(namenode(env, index, count, !leases, settings))
             };
             let (name, address) = (namenode_name(index), namenode_address(index));
@@ -302,7 +302,7 @@ impl Scenario for Duel {
             audit: Rc::new(RefCell::new(audit)),
             frontier,
             acknowledged_by: Rc::default(),
-            made: Rc::default(),
+            created_dirs: Rc::default(),
             writers: namenodes.iter().map(|_| Cell::new(WRITERS)).collect(),
             waiting: Rc::default(),
             steps: Rc::default(),
@@ -319,9 +319,9 @@ impl Scenario for Duel {
                 world.spawn_on(admin, "caller", caller.run());
             }
         }
-        let seen = Cell::new(0);
+        let last_frontier = Cell::new(0);
         let started = world.run_until(START_LIMIT, || {
-            scene.step(&seen);
+            scene.step(&last_frontier);
             scene.frontier.get() > 0
         });
         if !started {
@@ -345,11 +345,11 @@ impl Scenario for Duel {
             world.spawn("claims", claims::run(scene.clone(), rng, end));
         }
         world.run_until(run.duration + Duration::from_secs(1), || {
-            scene.step(&seen);
+            scene.step(&last_frontier);
             false
         });
         if world.violation().is_none() {
-            scene.check_end(admin, &seen);
+            scene.check_end(admin, &last_frontier);
         }
         if world.violation().is_none() {
             scene.audit.borrow_mut().check_all();

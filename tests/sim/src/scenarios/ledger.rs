@@ -220,7 +220,14 @@ async fn accept_all(env: SimEnv, queue: Queue<Pending>) {
 }
 
 /// Sends bursts of records to one server and waits for their acknowledgments.
-async fn drive(env: SimEnv, ctx: Ctx, client: u32, server: NodeId, addr: SocketAddr, mut rng: Rng) {
+async fn run_client(
+    env: SimEnv,
+    ctx: Ctx,
+    client: u32,
+    server: NodeId,
+    addr: SocketAddr,
+    mut rng: Rng,
+) {
     let expect = Expect::node(Role::Journalnode, ctx.handle.name(server));
     let mut sequence = u64::from(server.0) << 32;
     loop {
@@ -315,13 +322,13 @@ impl Scenario for Ledger {
         for client in 0..CLIENTS {
             let node = world.add_client(&format!("user{}", client + 1));
             clients.push(node);
-            for (place, server) in servers.iter().enumerate() {
-                let task = drive(
+            for (index, server) in servers.iter().enumerate() {
+                let task = run_client(
                     world.env_of(node),
                     ctx.clone(),
                     u32::from(client),
                     *server,
-                    addr(place as u16),
+                    addr(index as u16),
                     rng.fork(),
                 );
                 world.spawn_on(node, "drive", task);

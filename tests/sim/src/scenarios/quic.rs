@@ -61,7 +61,7 @@ struct Certificates {
     server: Identity,
     client: Identity,
     /// A certificate from a different cluster.
-    stranger: Identity,
+    untrusted: Identity,
 }
 
 fn certificates() -> &'static Certificates {
@@ -84,11 +84,11 @@ fn certificates() -> &'static Certificates {
             )
             .expect("failed to load the identity")
         };
-        let (ours, other) = (ca("simulated"), ca("another"));
+        let (cluster_ca, foreign_ca) = (ca("simulated"), ca("another"));
         Certificates {
-            server: identity(&ours, Role::Datanode, "dn1"),
-            client: identity(&ours, Role::Client, "alice"),
-            stranger: identity(&other, Role::Client, "mallory"),
+            server: identity(&cluster_ca, Role::Datanode, "dn1"),
+            client: identity(&cluster_ca, Role::Client, "alice"),
+            untrusted: identity(&foreign_ca, Role::Client, "mallory"),
         }
     })
 }
@@ -197,9 +197,9 @@ impl Scenario for QuicInTheLoop {
             log: Rc::default(),
             planted: run.planted.map(str::to_owned),
         };
-        let serving = ctx.clone();
+        let server_ctx = ctx.clone();
         let server = world.add_node("dn1", Role::Datanode, server_addr(), move |env| {
-            Box::pin(server::serve(serving.clone(), env))
+            Box::pin(server::serve(server_ctx.clone(), env))
         });
         let done = Rc::new(RefCell::new(0));
         let until = run.duration;
@@ -227,7 +227,7 @@ impl Scenario for QuicInTheLoop {
         for (name, count) in [
             ("datagrams lost", datagrams.lost),
             ("datagrams duplicated", datagrams.duplicated),
-            ("datagrams overtook", datagrams.overtook),
+            ("datagrams overtook", datagrams.reordered),
             ("datagrams too large", datagrams.too_large),
             ("datagrams sent", datagrams.sent),
         ] {
@@ -248,7 +248,8 @@ async fn faults(ctx: Ctx, server: NodeId, until: Duration) {
             break;
         }
         let client = rng.below(CLIENTS as u64) as usize;
-        let (near, far): (IpAddr, IpAddr) = (server_addr().ip(), client_addr(client).ip());
+        let (server_ip, client_ip): (IpAddr, IpAddr) =
+            (server_addr().ip(), client_addr(client).ip());
         match rng.below(9) {
             0..=2 => {
                 let delay_min_us = rng.range(20, 2_000);
@@ -264,11 +265,11 @@ async fn faults(ctx: Ctx, server: NodeId, until: Duration) {
             4 => {
                 handle.count("cuts", 1);
                 if rng.chance(1, 2) {
-                    ctx.net.cut(near, far);
+                    ctx.net.cut(server_ip, client_ip);
                 } else if rng.chance(1, 2) {
-                    ctx.net.cut_one_way(near, far);
+                    ctx.net.cut_one_way(server_ip, client_ip);
                 } else {
-                    ctx.net.cut_one_way(far, near);
+                    ctx.net.cut_one_way(client_ip, server_ip);
                 }
                 wait(&mut rng, 100, 6_000).await;
                 ctx.net.heal();
@@ -282,8 +283,8 @@ async fn faults(ctx: Ctx, server: NodeId, until: Duration) {
             6 => {
                 handle.count("client moved", 1);
                 moved += 1;
-                let seen = SocketAddr::new(far, 40_000 + moved);
-                ctx.net.move_to(client_addr(client), seen);
+                let new_addr = SocketAddr::new(client_ip, 40_000 + moved);
+                ctx.net.move_to(client_addr(client), new_addr);
             }
             7 => {
                 handle.count("server killed", 1);

@@ -133,9 +133,9 @@ impl Scenario for Records {
             attempted: 0,
             rng,
         }));
-        let kept = Rc::clone(&model);
+        let shared_model = Rc::clone(&model);
         let start = move |env: SimEnv| -> Pin<Box<dyn Future<Output = ()>>> {
-            let model = Rc::clone(&kept);
+            let model = Rc::clone(&shared_model);
             Box::pin(async move {
                 loop {
                     if let Err(error) = open_and_store(&env, &model).await {
@@ -165,14 +165,16 @@ impl Scenario for Records {
         let nemesis = Nemesis::swarm(&world, &[node], &[bystander], &faults);
         world.spawn("nemesis", nemesis.run(world.now() + run.duration));
         world.run_for(run.duration + Duration::from_secs(1));
-        let reached = model.borrow().durable;
+        let durable_before = model.borrow().durable;
         for _ in 0..60 {
             repair_all(&world, &[node]);
-            if world.run_until(Duration::from_secs(1), || model.borrow().durable > reached) {
+            if world.run_until(Duration::from_secs(1), || {
+                model.borrow().durable > durable_before
+            }) {
                 break;
             }
         }
-        if model.borrow().durable <= reached {
+        if model.borrow().durable <= durable_before {
             world.violate(
                 Invariant::P7,
                 "nothing was stored for a minute after the last fault",

@@ -31,18 +31,18 @@ fn idle_writers_release_their_buffers() {
         writers.push(sent.unwrap_or_else(|fault| panic!("writer {id}: {fault}")));
     }
     for part in parts.windows(2) {
-        let mut later = Vec::new();
+        let mut resumed = Vec::new();
         for (writer, data) in writers.into_iter().zip(&data) {
             let sent = scene.send(writer, &data[..part[1]], part[0], FrameKind::KeepAlive);
-            later.push(
+            resumed.push(
                 sent.unwrap_or_else(|fault| panic!("writing up to offset {}: {fault}", part[1])),
             );
         }
-        writers = later;
+        writers = resumed;
     }
     for (writer, data) in writers.into_iter().zip(&data) {
-        let ended = scene.send(writer, data, data.len(), FrameKind::Finish);
-        ended
+        let finished = scene.send(writer, data, data.len(), FrameKind::Finish);
+        finished
             .map(|_| ())
             .expect("the writer should finish the block");
     }
@@ -76,11 +76,11 @@ fn datanode_reports_busy_until_stalled_readers_are_dropped() {
         .map(|_| ())
         .expect_err("the write should fail while all buffers are in use");
     assert_eq!(written.class, FaultClass::Busy, "{written}");
-    let mut tries = 0;
+    let mut attempts = 0;
     while scene.read(0, 1).map_err(|fault| fault.class) != Ok(data.clone()) {
         scene.world.run_for(Duration::from_secs(2));
-        tries += 1;
-        assert!(tries < 20, "the stalled readers were never dropped");
+        attempts += 1;
+        assert!(attempts < 20, "the stalled readers were never dropped");
     }
     scene.put(block(3, 1, 0), &data, &[0]);
     drop(stalled);

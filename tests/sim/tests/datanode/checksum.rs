@@ -26,15 +26,17 @@ fn checksum(scene: &Scene, node: usize, length: u64, kind: BlockChecksumKind) ->
 fn replica_checksums_match_hdfs() {
     const CRC32: u128 = 0x4da4_ed64_2de3_7469_6205_666e_db7f_a938;
     const CRC32C: u128 = 0x4804_4f50_af9f_c76d_f500_52bf_aa22_aab5;
-    for (chosen, crc_type, md5, crc) in [
+    for (writer_crc_type, crc_type, md5, crc) in [
         (Some(CrcType::Crc32), CrcType::Crc32, CRC32, 0xd91e_f384_u32),
         (None, CrcType::Crc32c, CRC32C, 0xee8b_d9af),
     ] {
         let scene = Scene::ready(&Plan::new(2));
-        scene.writer_crc.set(chosen.map(|crc_type| WriterCrc {
-            crc_type,
-            bytes_per_crc: 512,
-        }));
+        scene
+            .writer_crc
+            .set(writer_crc_type.map(|crc_type| WriterCrc {
+                crc_type,
+                bytes_per_crc: 512,
+            }));
         let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();
         scene.put(block(1, 1, 0), &data, &[0]);
         let work = vec![TransferWork {
@@ -57,11 +59,11 @@ fn replica_checksums_match_hdfs() {
             assert_eq!(composite.value, crc.to_be_bytes()[..]);
             // Request the checksum of part of the block: just the first byte, which is zero.
             let part = checksum(&scene, node, 1, BlockChecksumKind::CompositeCrc);
-            let zero = match crc_type {
+            let zero_byte_crc = match crc_type {
                 CrcType::Crc32 => 0xd202_ef8d_u32,
                 _ => 0x527d_5351,
             };
-            assert_eq!(part.value, zero.to_be_bytes()[..]);
+            assert_eq!(part.value, zero_byte_crc.to_be_bytes()[..]);
         }
     }
 }
@@ -69,7 +71,7 @@ fn replica_checksums_match_hdfs() {
 /// The block checksum follows the writer's settings, even though the replica itself always stores
 /// one CRC32C per 512 bytes.
 #[test]
-fn checksum_uses_writer_chunk_size_and_type() {
+fn checksum_uses_chunk_size_and_type_chosen_by_writer() {
     let data: Vec<u8> = (0..LENGTH).map(|at| (at % 251) as u8).collect();
     for (crc_type, bytes_per_crc, count, md5) in [
         (
@@ -113,14 +115,14 @@ fn checksum_uses_writer_chunk_size_and_type() {
             checksum(&scene, 0, LENGTH, BlockChecksumKind::Md5OfCrcs),
             expected
         );
-        let longer = Request::GetBlockChecksum {
+        let oversized_request = Request::GetBlockChecksum {
             pool: BlockPoolId("BP-test".into()),
             block: block(1, 1, LENGTH + 1),
             kind: BlockChecksumKind::Md5OfCrcs,
             token: Default::default(),
         };
         scene
-            .call(0, longer)
+            .call(0, oversized_request)
             .expect_err("a request past the end of the replica should fail");
     }
 }

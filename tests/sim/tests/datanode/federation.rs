@@ -26,9 +26,9 @@ fn data(nameservice: usize) -> Vec<u8> {
     content(nameservice as u64 + 1, 3_000 + 1_000 * nameservice)
 }
 
-fn in_pool<R>(scene: &Scene, nameservice: usize, act: impl FnOnce() -> R) -> R {
+fn in_pool<R>(scene: &Scene, nameservice: usize, action: impl FnOnce() -> R) -> R {
     let before = scene.pool.replace(pool_of(nameservice));
-    let result = act();
+    let result = action();
     scene.pool.replace(before);
     result
 }
@@ -51,8 +51,9 @@ fn blocks_with_same_id_are_distinct_across_nameservices() {
         let read = in_pool(&scene, nameservice, || scene.read(0, 1));
         assert_eq!(read, Ok(data(nameservice)));
         let finished = block(1, 1, data(nameservice).len() as u64);
-        let is_reported =
-            |by: usize| scene.namenodes[by].reported("dn1", finished, ChangeKind::Received);
+        let is_reported = |namenode_index: usize| {
+            scene.namenodes[namenode_index].reported("dn1", finished, ChangeKind::Received)
+        };
         scene.until("the finalized replica is reported", |_| {
             is_reported(nameservice)
         });
@@ -132,8 +133,8 @@ fn nameservice_epochs_are_independent() {
         ..plan(1)
     });
     scene.until("both epochs are acknowledged", |scene| {
-        let acknowledged = |at: usize, epoch| {
-            let received = scene.namenodes[at].received.borrow();
+        let acknowledged = |index: usize, epoch| {
+            let received = scene.namenodes[index].received.borrow();
             let mut latest = received.iter().rev();
             latest.any(|(_, request)| {
                 matches!(request, Request::Heartbeat { heartbeat } if heartbeat.acknowledged == Epoch(epoch))
@@ -182,10 +183,10 @@ fn token_is_valid_only_in_its_own_nameservice() {
         in_pool(&scene, nameservice, || {
             *scene.token.borrow_mut() = tokens[1 - nameservice].clone();
             let opened = scene.open(block(1, 1, 0), WriteStage::Create, &[0]);
-            let refused = opened
+            let error = opened
                 .map(drop)
                 .expect_err("a token from another nameservice should be rejected");
-            assert_eq!(refused.class, FaultClass::InvalidToken, "{refused}");
+            assert_eq!(error.class, FaultClass::InvalidToken, "{error}");
             *scene.token.borrow_mut() = tokens[nameservice].clone();
             scene.put(block(1, 1, 0), &data(nameservice), &[0]);
             assert_eq!(scene.read(0, 1), Ok(data(nameservice)));
@@ -232,9 +233,9 @@ fn disk_failure_affects_all_nameservices() {
             })
         })
     });
-    let answer = scene.call(0, transfer::Request::GetDatanodeInfo);
-    let Ok(transfer::Response::DatanodeInfo { info }) = answer else {
-        panic!("{answer:?}");
+    let response = scene.call(0, transfer::Request::GetDatanodeInfo);
+    let Ok(transfer::Response::DatanodeInfo { info }) = response else {
+        panic!("{response:?}");
     };
     assert_eq!((info.volumes.len(), info.failed.len()), (1, 1));
     let pools: Vec<_> = info.pools.into_iter().map(|pool| pool.pool).collect();

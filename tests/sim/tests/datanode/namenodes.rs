@@ -62,8 +62,8 @@ fn every_namenode_receives_registration_and_reports() {
 #[test]
 fn receiving_received_and_deleted_replicas_are_reported() {
     let scene = Scene::ready(&Plan::pair(1));
-    let reported = |what, length, kind| {
-        scene.until(what, |scene| {
+    let reported = |description, length, kind| {
+        scene.until(description, |scene| {
             scene
                 .namenodes
                 .iter()
@@ -86,11 +86,11 @@ fn receiving_received_and_deleted_replicas_are_reported() {
         block: block(1, 1, 0),
         token: Default::default(),
     };
-    let refused = scene
+    let rejected = scene
         .call(0, request)
         .expect_err("a request for another pool should be rejected");
     assert_eq!(
-        refused.message,
+        rejected.message,
         "block belongs to BP BP-other instead of BP BP-test"
     );
 }
@@ -152,14 +152,14 @@ fn report_omits_replicas_being_deleted() {
         .collect();
     ids.sort_unstable();
     assert_eq!(ids, [2, 3]);
-    let digested = latest.find_map(|request| match request {
+    let digest_replica_count = latest.find_map(|request| match request {
         Request::DigestReport { report } => match report.round {
             DigestRound::Root { replicas, .. } => Some(replicas),
             _ => None,
         },
         _ => None,
     });
-    assert_eq!(digested, Some(2));
+    assert_eq!(digest_replica_count, Some(2));
 }
 
 /// All deletions in one command share disk flushes. Each deletion is durable before it is reported.
@@ -245,7 +245,7 @@ fn storage_creation_is_retried_after_failure() {
 /// If one NameNode belongs to another cluster, the DataNode retries that NameNode only occasionally
 /// and keeps serving the other one.
 #[test]
-fn foreign_namenode_does_not_block_own_namenode() {
+fn namenode_from_another_cluster_does_not_block_datanode() {
     let plan = Plan {
         clusters: vec!["CID-a", "CID-b"],
         ..Plan::pair(1)
@@ -274,7 +274,7 @@ fn foreign_namenode_does_not_block_own_namenode() {
 /// directory. The DataNode reports which cluster its data belongs to and executes no commands. Once
 /// the NameNode is fixed, the DataNode starts serving without a restart.
 #[test]
-fn datanode_waits_for_own_cluster_at_startup() {
+fn datanode_waits_at_startup_until_cluster_id_matches() {
     let scene = Scene::ready(&Plan::new(1));
     let namenode = &scene.namenodes[0];
     scene.put(block(1, 1, 0), &content(1, 100), &[0]);
@@ -353,13 +353,13 @@ fn registration_response_from_other_namespace_is_rejected() {
         scene.until("the DataNode tries to register", |_| {
             namenode.count("dn1", "Register") == 2
         });
-        let beats = namenode.count("dn1", "Heartbeat");
+        let heartbeats = namenode.count("dn1", "Heartbeat");
         scene.world.run_for(Duration::from_secs(20));
-        assert_eq!(namenode.count("dn1", "Heartbeat"), beats);
+        assert_eq!(namenode.count("dn1", "Heartbeat"), heartbeats);
         *namenode.registered_as.borrow_mut() = None;
         scene.world.run_for(REJECTION_BACKOFF);
         scene.until("heartbeats resume", |_| {
-            namenode.count("dn1", "Heartbeat") > beats
+            namenode.count("dn1", "Heartbeat") > heartbeats
         });
     }
 }
@@ -450,9 +450,10 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
             active.queue_command("dn1", 1, sequence, Action::Transfer { work });
         };
         queue_command(1);
-        let bad = |namenode: &crate::scene::Namenode| namenode.count("dn1", "ReportBadBlocks");
+        let bad_block_reports =
+            |namenode: &crate::scene::Namenode| namenode.count("dn1", "ReportBadBlocks");
         scene.until("the corrupt replica is reported to both NameNodes", |_| {
-            bad(active) >= 1 && bad(standby) >= 1
+            bad_block_reports(active) >= 1 && bad_block_reports(standby) >= 1
         });
         scene.until(
             "the failed transfer is reported after the corrupt replica",
@@ -462,12 +463,12 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
         // the report is sent again.
         queue_command(2);
         scene.until("the report is retried until it is accepted", |_| {
-            bad(active) >= 3
+            bad_block_reports(active) >= 3
         });
         scene.world.run_for(Duration::from_secs(20));
-        assert_eq!(bad(active), 3);
+        assert_eq!(bad_block_reports(active), 3);
         assert!(
-            bad(standby) <= 2,
+            bad_block_reports(standby) <= 2,
             "the standby should get at most one report per detection"
         );
         assert!(
@@ -491,7 +492,7 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
 #[test]
 fn stale_replica_that_blocks_transfer_is_reported_again() {
     let scene = Scene::ready(&Plan::new(2));
-    let (outdated, newer) = (block(1, 1, 100), block(1, 2, 3_000));
+    let (stale, newer) = (block(1, 1, 100), block(1, 2, 3_000));
     scene.put(block(1, 1, 0), &content(1, 100), &[1]);
     scene.put(block(1, 2, 0), &content(2, 3_000), &[0]);
     let namenode = &scene.namenodes[0];
@@ -502,7 +503,7 @@ fn stale_replica_that_blocks_transfer_is_reported_again() {
             _ => &[],
         });
         changes
-            .filter(|it| it.block == outdated && it.kind == ChangeKind::Received)
+            .filter(|it| it.block == stale && it.kind == ChangeKind::Received)
             .count()
     };
     scene.until("reported", |_| reported() == 1);
@@ -520,9 +521,9 @@ fn stale_replica_that_blocks_transfer_is_reported_again() {
             .replica(1, 1)
             .expect("the stale replica should still exist")
             .block,
-        outdated
+        stale
     );
-    let blocks = vec![outdated];
+    let blocks = vec![stale];
     namenode.queue_command("dn2", 1, 1, Action::Invalidate { blocks });
     scene.until("deleted", |scene| scene.replicas(1).is_empty());
     copy(2);
@@ -534,7 +535,7 @@ fn stale_replica_that_blocks_transfer_is_reported_again() {
 /// A NameNode that is down does not delay reports to the others. When it returns, it receives the
 /// changes it missed.
 #[test]
-fn dead_namenode_causes_no_delay_and_catches_up() {
+fn dead_namenode_does_not_delay_reports_and_catches_up_after_restart() {
     let scene = Scene::ready(&Plan::pair(1));
     let dead = scene.world.node("nn2").expect("nn2 should exist");
     scene.world.crash(dead, Crash::Process);
@@ -575,8 +576,8 @@ fn namenode_can_be_replaced_at_runtime() {
     assert_eq!(scene.namenodes[2].count("dn1", "Register"), 0);
     *scene.list.borrow_mut() = vec![all_namenodes[0].clone(), all_namenodes[2].clone()];
     for _ in 0..2 {
-        let answer = scene.administer(0, admin::Request::RefreshNamenodes);
-        assert_eq!(answer.map(|answer| answer.name()), Ok("Done"));
+        let response = scene.administer(0, admin::Request::RefreshNamenodes);
+        assert_eq!(response.map(|response| response.name()), Ok("Done"));
     }
     scene.until("the new NameNode receives a block report", |_| {
         reports(2) > 0
@@ -587,15 +588,15 @@ fn namenode_can_be_replaced_at_runtime() {
             scene.namenodes[n].reported("dn1", block(1, 1, 700), ChangeKind::Received)
         });
     }
-    let beats = scene.namenodes[1].count("dn1", "Heartbeat");
+    let heartbeats = scene.namenodes[1].count("dn1", "Heartbeat");
     scene.world.run_for(Duration::from_secs(5));
-    assert_eq!(scene.namenodes[1].count("dn1", "Heartbeat"), beats);
+    assert_eq!(scene.namenodes[1].count("dn1", "Heartbeat"), heartbeats);
     assert!(!scene.namenodes[1].reported("dn1", block(1, 1, 700), ChangeKind::Received));
     assert_eq!(scene.namenodes[0].count("dn1", "Register"), 1);
     assert_eq!(scene.namenodes[2].count("dn1", "Register"), 1);
     scene.list.borrow_mut().clear();
-    let refused = scene.administer(0, admin::Request::RefreshNamenodes);
-    let message = refused
+    let rejected = scene.administer(0, admin::Request::RefreshNamenodes);
+    let message = rejected
         .expect_err("an empty list should be rejected")
         .message;
     assert!(

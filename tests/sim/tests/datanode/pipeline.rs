@@ -32,7 +32,7 @@ fn assert_finalized(scene: &Scene, nodes: &[usize], id: u64, stamp: u64, data: &
 /// under a new generation stamp.
 #[test]
 fn append_continues_from_unaligned_tail() {
-    for (length, more) in [
+    for (length, append_len) in [
         (1_535, 515),
         (512, 1),
         (40_000, 20_001),
@@ -40,7 +40,7 @@ fn append_continues_from_unaligned_tail() {
         (0, 700),
     ] {
         let scene = Scene::ready(&Plan::new(2));
-        let data = content(3, length + more);
+        let data = content(3, length + append_len);
         scene.put(block(1, 1, 0), &data[..length], &[0, 1]);
         let stage = WriteStage::Append { old: gs(1) };
         let writer = scene
@@ -52,18 +52,23 @@ fn append_continues_from_unaligned_tail() {
             "reopened"
         );
         let writer = scene
-            .send(writer, &data[..length + more / 2], length, FrameKind::Flush)
+            .send(
+                writer,
+                &data[..length + append_len / 2],
+                length,
+                FrameKind::Flush,
+            )
             .expect("flush the data");
         for node in [0, 1] {
             assert!(
                 scene
                     .read(node, 1)
-                    .is_ok_and(|bytes| bytes == data[..length + more / 2]),
+                    .is_ok_and(|bytes| bytes == data[..length + append_len / 2]),
                 "flushed bytes should be visible"
             );
         }
         scene
-            .send(writer, &data, length + more / 2, FrameKind::Finish)
+            .send(writer, &data, length + append_len / 2, FrameKind::Finish)
             .map(|_| ())
             .expect("finish the block");
         assert_finalized(&scene, &[0, 1], 1, 2, &data);
@@ -145,23 +150,23 @@ fn failed_close_is_recovered() {
         .expect("close recovery should succeed");
     assert_finalized(&scene, &[0, 1, 2], 1, 2, &data);
     // Every node requires the length to match.
-    let short = WriteStage::CloseRecovery {
+    let wrong_length_stage = WriteStage::CloseRecovery {
         old: gs(2),
         length: 2_999,
     };
-    let refused = scene.open(block(1, 3, 2_999), short, &[0, 1]);
+    let result = scene.open(block(1, 3, 2_999), wrong_length_stage, &[0, 1]);
     assert_eq!(
-        refused.err().map(|fault| fault.class),
+        result.err().map(|fault| fault.class),
         Some(FaultClass::StaleReplica)
     );
     scene.world.crash(scene.nodes[1], Crash::Process);
-    let lost = WriteStage::CloseRecovery {
+    let recovery_stage = WriteStage::CloseRecovery {
         old: gs(2),
         length: 3_000,
     };
-    let refused = scene.open(block(1, 3, 3_000), lost, &[0, 1]);
+    let result = scene.open(block(1, 3, 3_000), recovery_stage, &[0, 1]);
     assert!(
-        refused.is_err(),
+        result.is_err(),
         "close recovery should fail when the downstream node is down"
     );
 }
@@ -270,9 +275,9 @@ fn node_joins_after_partially_failed_recovery() {
         old: gs(1),
         acked: 5_001,
     };
-    let half = scene.open(block(1, 2, 5_001), stage, &[0, 1]);
+    let partial_recovery = scene.open(block(1, 2, 5_001), stage, &[0, 1]);
     assert!(
-        half.is_err(),
+        partial_recovery.is_err(),
         "recovery should fail when the downstream node is down"
     );
     assert_eq!(
@@ -317,10 +322,10 @@ fn restarted_node_rejoins_its_pipeline() {
     scene.until("the DataNode registers again", |scene| {
         scene.namenodes[0].count("dn2", "BlockReport") >= 2
     });
-    let outdated = scene
+    let stale = scene
         .replica(1, 1)
         .expect("the stale replica should survive the restart");
-    assert_eq!(outdated.state, ReplicaState::Rwr);
+    assert_eq!(stale.state, ReplicaState::Rwr);
     scene
         .copy(0, block(1, 2, 7_000), 1)
         .expect("transfer the replica");
@@ -376,9 +381,9 @@ fn only_datanodes_may_transfer_replicas() {
     let data = content(1, 100);
     scene.put(block(1, 5, 0), &data, &[0]);
     for stage in [WriteStage::Copy, WriteStage::TransferRbw] {
-        let refused = scene.open(block(1, 6, 0), stage, &[0]);
+        let result = scene.open(block(1, 6, 0), stage, &[0]);
         assert_eq!(
-            refused.err().map(|fault| fault.class),
+            result.err().map(|fault| fault.class),
             Some(FaultClass::Forbidden)
         );
     }
@@ -392,9 +397,9 @@ fn frame_with_overflowing_offset_is_rejected() {
     let writer = scene
         .open(block(1, 1, 0), WriteStage::Create, &[0])
         .expect("pipeline setup should succeed");
-    let refused = scene.send_at(writer, u64::MAX - 3, &content(1, 100));
+    let result = scene.send_at(writer, u64::MAX - 3, &content(1, 100));
     assert_eq!(
-        refused.err().map(|fault| fault.class),
+        result.err().map(|fault| fault.class),
         Some(FaultClass::BadRequest)
     );
     scene.put(block(2, 1, 0), &content(2, 100), &[0]);
@@ -409,8 +414,8 @@ fn transfer_of_missing_or_stale_replica_is_rejected() {
         (9, 1, FaultClass::NotFound),
         (1, 6, FaultClass::StaleReplica),
     ] {
-        let refused = scene.copy(0, block(id, stamp, 0), 1);
-        assert_eq!(refused.err().map(|fault| fault.class), Some(class));
+        let result = scene.copy(0, block(id, stamp, 0), 1);
+        assert_eq!(result.err().map(|fault| fault.class), Some(class));
     }
     assert!(scene.replicas(1).is_empty());
 }
@@ -419,15 +424,15 @@ fn transfer_of_missing_or_stale_replica_is_rejected() {
 /// disk is very slow at the time. A leftover replica would make the target reject later transfers.
 #[test]
 fn interrupted_transfer_leaves_no_replica() {
-    for slow in [1, 20_000] {
+    for slowdown in [1, 20_000] {
         let scene = Scene::ready(&Plan::new(3));
         let disk = |node: usize| scene.world.disk_of(scene.nodes[node]);
         let data = content(1, 900_000);
-        let whole = block(1, 5, data.len() as u64);
+        let full_block = block(1, 5, data.len() as u64);
         scene.put(block(1, 5, 0), &data, &[0, 2]);
         disk(0).set_slow(2_000);
         let work = vec![TransferWork {
-            block: whole,
+            block: full_block,
             targets: scene.targets(&[1]),
         }];
         scene.namenodes[0].queue_command("dn1", 1, 1, Action::Transfer { work });
@@ -439,14 +444,14 @@ fn interrupted_transfer_leaves_no_replica() {
             .replica(1, 1)
             .expect("the partial replica should exist");
         assert_eq!(partial.state, ReplicaState::Temporary);
-        disk(1).set_slow(slow);
+        disk(1).set_slow(slowdown);
         scene.world.crash(scene.nodes[0], Crash::Process);
         scene.until("the partial replica is removed", |scene| {
             scene.replicas(1).is_empty()
         });
         disk(1).set_slow(1);
         scene
-            .copy(2, whole, 1)
+            .copy(2, full_block, 1)
             .expect("a later transfer should succeed");
     }
 }

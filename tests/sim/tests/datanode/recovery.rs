@@ -122,7 +122,7 @@ fn recovery_skips_dead_and_unresponsive_nodes() {
 /// If all nodes have restarted, the shortest replica determines the length. If any replica is still
 /// open, the replicas on restarted nodes are ignored.
 #[test]
-fn restarted_replicas_are_used_only_if_none_is_open() {
+fn recovery_prefers_open_replicas_over_restarted_ones() {
     for restarted in [&[1][..], &[0, 1][..]] {
         let scene = Scene::ready(&Plan::new(2));
         let data = content(4, 3_000);
@@ -200,14 +200,14 @@ fn recovery_drops_empty_block() {
 /// A truncate shortens every replica to the length that the NameNode specifies.
 #[test]
 fn truncate_shortens_every_replica() {
-    for (length, cut) in [(5_000, 1_535), (70_000, 33_000)] {
+    for (length, new_length) in [(5_000, 1_535), (70_000, 33_000)] {
         let scene = Scene::ready(&Plan::new(2));
         let data = content(4, length);
         scene.put(block(ID, 1, 0), &data, &[0, 1]);
-        recover(&scene, 0, 1, 9, Some(cut as u64));
+        recover(&scene, 0, 1, 9, Some(new_length as u64));
         let commit = committed(&scene, 0);
-        assert_eq!((commit.length, commit.nodes.len()), (cut as u64, 2));
-        assert_recovered(&scene, &[0, 1], 9, &data[..cut]);
+        assert_eq!((commit.length, commit.nodes.len()), (new_length as u64, 2));
+        assert_recovered(&scene, &[0, 1], 9, &data[..new_length]);
     }
 }
 
@@ -244,9 +244,9 @@ fn only_datanodes_may_start_replica_recovery() {
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(9),
     };
-    let refused = scene.call(0, request);
+    let result = scene.call(0, request);
     assert_eq!(
-        refused.err().map(|fault| fault.class),
+        result.err().map(|fault| fault.class),
         Some(FaultClass::Forbidden)
     );
     assert_eq!(

@@ -190,10 +190,10 @@ impl Namenode {
             }
             Request::Heartbeat { heartbeat } => {
                 let mut queued = self.queued.borrow_mut();
-                let due = queued.extract_if(.., |(datanode, _)| datanode == from);
+                let pending = queued.extract_if(.., |(datanode, _)| datanode == from);
                 Response::Heartbeat {
                     claim,
-                    commands: due.map(|(_, command)| command).collect(),
+                    commands: pending.map(|(_, command)| command).collect(),
                     report_slot: heartbeat.wants_report.first().copied(),
                     keys: self.keys.borrow().clone(),
                     format: FormatVersion::OLDEST,
@@ -229,17 +229,21 @@ impl Namenode {
                         continue;
                     };
                     let from = hadal_env::Conn::peer(&conn).name.clone();
-                    let (mut requests, answers) = stream.split::<DatanodeProtocol>();
-                    conn_env.spawn("answers", answers);
+                    let (mut requests, response_driver) = stream.split::<DatanodeProtocol>();
+                    conn_env.spawn("answers", response_driver);
                     let (namenode, env) = (namenode.clone(), conn_env.clone());
                     conn_env.spawn("calls", async move {
                         while let Some((request, responder)) = requests.next().await {
                             let answer = namenode.answer(&from, &request);
-                            let is_notice = matches!(
+                            let is_error_report = matches!(
                                 request,
                                 Request::ReportBadBlocks { .. } | Request::ErrorReport { .. }
                             );
-                            let slow_ms = if is_notice { namenode.slow_ms.get() } else { 0 };
+                            let slow_ms = if is_error_report {
+                                namenode.slow_ms.get()
+                            } else {
+                                0
+                            };
                             namenode.received.borrow_mut().push((from.clone(), request));
                             let reply_env = env.clone();
                             env.spawn("answer", async move {
@@ -331,25 +335,25 @@ fn config(plan: &Plan, index: usize) -> DatanodeConfig {
 
 /// Returns a DataNode's configuration for each nameservice.
 fn configs(plan: &Plan, index: usize, namenodes: &[NamenodePeer]) -> Vec<DatanodeConfig> {
-    let whole = DatanodeConfig {
+    let base_config = DatanodeConfig {
         // A process uses the NameNodes that are configured when it starts.
         namenodes: namenodes.to_vec(),
         ..config(plan, index)
     };
     if !plan.federated {
-        return vec![whole];
+        return vec![base_config];
     }
-    let one = |namenode: &NamenodePeer| DatanodeConfig {
+    let nameservice_config = |namenode: &NamenodePeer| DatanodeConfig {
         nameservice: namenode.name.clone(),
-        dirs: whole
+        dirs: base_config
             .dirs
             .iter()
             .map(|dir| dir.join(&namenode.name))
             .collect(),
         namenodes: vec![namenode.clone()],
-        ..whole.clone()
+        ..base_config.clone()
     };
-    namenodes.iter().map(one).collect()
+    namenodes.iter().map(nameservice_config).collect()
 }
 
 /// Returns the block pool of a NameNode that has its own nameservice.
@@ -436,10 +440,10 @@ impl Scene {
     }
 
     #[track_caller]
-    pub(crate) fn until(&self, what: &str, done: impl Fn(&Self) -> bool) {
+    pub(crate) fn until(&self, description: &str, done: impl Fn(&Self) -> bool) {
         assert!(
             self.world.run_until(TIMEOUT, || done(self)),
-            "timed out after {TIMEOUT:?} waiting until: {what}"
+            "timed out after {TIMEOUT:?} waiting until: {description}"
         );
     }
 
@@ -545,15 +549,15 @@ impl Scene {
     }
 
     /// Sends `data[from..]` the way a client does, starting each packet on a chunk boundary. Ends
-    /// with a frame of kind `then` and waits for its acknowledgment.
+    /// with a frame of kind `final_kind` and waits for its acknowledgment.
     pub(crate) fn send(
         &self,
         writer: Writer,
         data: &[u8],
         from: usize,
-        then: FrameKind,
+        final_kind: FrameKind,
     ) -> Result<Writer, Fault> {
-        let (mut writer, last) = self.push(writer, data, from, then)?;
+        let (mut writer, last) = self.push(writer, data, from, final_kind)?;
         self.with_timeout(async move {
             writer.await_ack(Some(last)).await?;
             Ok(writer)
@@ -567,25 +571,25 @@ impl Scene {
         mut writer: Writer,
         data: &[u8],
         from: usize,
-        then: FrameKind,
+        final_kind: FrameKind,
     ) -> Result<(Writer, u64), Fault> {
         let data = Bytes::copy_from_slice(data);
         self.with_timeout(async move {
-            let mut at = from / CHUNK * CHUNK;
-            while at < data.len() {
-                let end = (at + 8 * CHUNK).min(data.len());
-                let piece = data.slice(at..end);
+            let mut position = from / CHUNK * CHUNK;
+            while position < data.len() {
+                let end = (position + 8 * CHUNK).min(data.len());
+                let piece = data.slice(position..end);
                 let aux: Vec<u8> = piece
                     .chunks(CHUNK)
                     .flat_map(|chunk| crc32c(chunk).to_le_bytes())
                     .collect();
                 writer
-                    .frame(FrameKind::Data, at as u64, aux.into(), piece)
+                    .frame(FrameKind::Data, position as u64, aux.into(), piece)
                     .await?;
-                at = end;
+                position = end;
             }
             let last = writer
-                .frame(then, data.len() as u64, Bytes::new(), Bytes::new())
+                .frame(final_kind, data.len() as u64, Bytes::new(), Bytes::new())
                 .await?;
             Ok((writer, last))
         })
@@ -595,26 +599,26 @@ impl Scene {
     /// pipeline reports as bad.
     pub(crate) fn send_until_broken(&self, mut writer: Writer) -> Result<Option<u8>, Fault> {
         let piece = Bytes::from(content(1, 128 * CHUNK));
-        let sums = piece
+        let checksums = piece
             .chunks(CHUNK)
             .flat_map(|chunk| crc32c(chunk).to_le_bytes());
-        let aux: Bytes = sums.collect();
-        let lost = |reason: String| Fault::new(FaultClass::Retry, reason);
+        let aux: Bytes = checksums.collect();
+        let retry_fault = |reason: String| Fault::new(FaultClass::Retry, reason);
         self.with_timeout(async move {
-            let mut at = 0;
+            let mut position = 0;
             while writer
-                .frame(FrameKind::Data, at, aux.clone(), piece.clone())
+                .frame(FrameKind::Data, position, aux.clone(), piece.clone())
                 .await
                 .is_ok()
             {
                 // Wrap around, so that the loop can run forever without exceeding the block size.
                 // Nodes accept bytes that they already have.
-                at = (at + piece.len() as u64) % (1 << 20);
+                position = (position + piece.len() as u64) % (1 << 20);
             }
             loop {
                 let ack = writer.acks.next().await;
-                let ack = ack.map_err(|error| lost(error.to_string()))?;
-                let ack = ack.ok_or_else(|| lost("no node was blamed".into()))?;
+                let ack = ack.map_err(|error| retry_fault(error.to_string()))?;
+                let ack = ack.ok_or_else(|| retry_fault("no node was blamed".into()))?;
                 if ack.fault.is_some() {
                     return Ok(ack.bad_node);
                 }
@@ -638,23 +642,23 @@ impl Scene {
         })
     }
 
-    /// Creates a block on a pipeline, and sends `data` followed by a frame of kind `then`.
+    /// Creates a block on a pipeline, and sends `data` followed by a frame of kind `final_kind`.
     #[track_caller]
     pub(crate) fn begin(
         &self,
         block: Block,
         pipeline: &[usize],
         data: &[u8],
-        then: FrameKind,
+        final_kind: FrameKind,
     ) -> Writer {
         let writer = self.open(block, WriteStage::Create, pipeline);
         let sent = self.send(
             writer.expect("pipeline setup should succeed"),
             data,
             0,
-            then,
+            final_kind,
         );
-        sent.unwrap_or_else(|fault| panic!("{then:?}: {fault}"))
+        sent.unwrap_or_else(|fault| panic!("{final_kind:?}: {fault}"))
     }
 
     /// Writes a complete block through a pipeline.

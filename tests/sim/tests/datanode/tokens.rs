@@ -133,7 +133,7 @@ fn call(scene: &Scene, request: impl FnOnce(BlockToken) -> Request) -> Result<()
 
 /// Attempts an operation that must be denied. The log must record the denial and name the caller.
 #[track_caller]
-fn refused(scene: &Scene, operation: &str, attempt: Operation) -> Fault {
+fn denied(scene: &Scene, operation: &str, attempt: Operation) -> Fault {
     let (outcome, log) = logged(|| attempt(scene));
     let fault = outcome.expect_err(operation);
     let caller = scene.world.name(scene.client);
@@ -185,43 +185,47 @@ fn scene(keys: Vec<BlockKey>, token: &BlockToken) -> Scene {
 /// operation is authorized.
 #[test]
 fn every_operation_requires_valid_token() {
-    let (namenode, earlier, stranger) = (signer(1), signer(2), signer(3));
+    let (namenode, expired_signer, unknown_signer) = (signer(1), signer(2), signer(3));
     let sign = |signer: &Signer, user, id, access| signer.sign(NOW, user, BlockId(id), access);
-    let right = create_token(&namenode, 3, &["dn1", "dn3"]);
-    let reading = sign(&namenode, "alice", 1, Access::Read);
-    let mut forged = right.bytes.to_vec();
+    let valid_token = create_token(&namenode, 3, &["dn1", "dn3"]);
+    let read_token = sign(&namenode, "alice", 1, Access::Read);
+    let mut forged = valid_token.bytes.to_vec();
     *forged.last_mut().expect("the token is not empty") ^= 1;
     let forged = BlockToken {
         bytes: forged.into(),
     };
     // Each entry holds the expected reason for the denial, the token, and the access that the token
     // still grants.
-    let wrong = [
+    let invalid_tokens = [
         ("is missing", BlockToken::default(), None),
         ("is for blk_2", sign(&namenode, "alice", 2, write(3)), None),
         ("is for user bob", sign(&namenode, "bob", 1, write(3)), None),
-        ("expired", sign(&earlier, "alice", 1, write(3)), None),
-        ("unknown key", sign(&stranger, "alice", 1, write(3)), None),
+        ("expired", sign(&expired_signer, "alice", 1, write(3)), None),
+        (
+            "unknown key",
+            sign(&unknown_signer, "alice", 1, write(3)),
+            None,
+        ),
         ("is forged", forged, None),
-        ("is read-only", reading.clone(), Some(Access::Read)),
+        ("is read-only", read_token.clone(), Some(Access::Read)),
         (
             "is only valid for generation stamps up to 0",
             sign(&namenode, "alice", 1, write(0)),
             Some(write(0)),
         ),
     ];
-    let expired = earlier.keys(NOW).into_iter();
+    let expired = expired_signer.keys(NOW).into_iter();
     let expired = expired.map(|key| BlockKey { left_ms: 0, ..key });
     let mut keys = namenode.keys(NOW);
     keys.extend(expired);
 
-    let scene = scene(keys, &right);
+    let scene = scene(keys, &valid_token);
     let before = scene.replicas(0);
-    for (reason, token, allowed) in wrong {
+    for (reason, token, allowed) in invalid_tokens {
         *scene.token.borrow_mut() = token;
         let operations = CLIENT_OPERATIONS.into_iter();
         for (operation, _, attempt) in operations.filter(|(_, needed, _)| allowed < Some(*needed)) {
-            let fault = refused(&scene, operation, attempt);
+            let fault = denied(&scene, operation, attempt);
             assert_eq!(
                 fault.class,
                 FaultClass::InvalidToken,
@@ -237,11 +241,11 @@ fn every_operation_requires_valid_token() {
 
     for (operation, access, attempt) in CLIENT_OPERATIONS {
         *scene.token.borrow_mut() = match access {
-            Access::Read => reading.clone(),
-            Access::Write(_) => right.clone(),
+            Access::Read => read_token.clone(),
+            Access::Write(_) => valid_token.clone(),
         };
-        let refused = |fault: &Fault| fault.class == FaultClass::InvalidToken;
-        assert_eq!(attempt(&scene).err().filter(refused), None, "{operation}");
+        let denied = |fault: &Fault| fault.class == FaultClass::InvalidToken;
+        assert_eq!(attempt(&scene).err().filter(denied), None, "{operation}");
     }
 }
 
@@ -250,17 +254,17 @@ fn every_operation_requires_valid_token() {
 #[test]
 fn certificate_without_token_grants_no_block_access() {
     let namenode = signer(1);
-    let right = create_token(&namenode, 3, &["dn1"]);
-    let mut scene = scene(namenode.keys(NOW), &right);
+    let valid_token = create_token(&namenode, 3, &["dn1"]);
+    let mut scene = scene(namenode.keys(NOW), &valid_token);
     let before = scene.replicas(0);
     *scene.token.borrow_mut() = BlockToken::default();
     for role in Role::ALL {
         switch_role(&mut scene, role);
         for (operation, _, attempt) in CLIENT_OPERATIONS {
-            let fault = refused(&scene, operation, attempt);
+            let fault = denied(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
-            let is_refused = fault.class == FaultClass::InvalidToken || role == Role::Journalnode;
-            assert!(is_refused, "{role} should be denied {operation}: {fault}");
+            let is_denied = fault.class == FaultClass::InvalidToken || role == Role::Journalnode;
+            assert!(is_denied, "{role} should be denied {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);
@@ -276,13 +280,13 @@ fn used_token_cannot_modify_closed_replica() {
     let sign = |stamp| create_token(&namenode, stamp, &["dn1"]);
     let scene = scene(namenode.keys(NOW), &sign(1));
     let (length, all) = (LENGTH, content(1, 6_000));
-    let attack = |closed_under| {
+    let attack = |closed_stamp| {
         *scene.token.borrow_mut() = sign(1);
-        let seen = || {
+        let replica_state = || {
             let replica = scene.replica(0, 1).expect("the replica should exist");
             (replica.block, replica.state)
         };
-        let before = seen();
+        let before = replica_state();
         for old in [0, 1].map(GenerationStamp) {
             let close = WriteStage::CloseRecovery { old, length };
             for stage in [
@@ -295,9 +299,9 @@ fn used_token_cannot_modify_closed_replica() {
             ] {
                 let opened = scene.open(block(1, 1, length), stage, &[0]);
                 // Repeating a close is allowed and has no effect.
-                let is_repeated = stage == close && closed_under == 1;
+                let is_repeated = stage == close && closed_stamp == 1;
                 assert!(opened.is_err() || is_repeated, "{stage:?}");
-                assert_eq!(seen(), before, "{stage:?}");
+                assert_eq!(replica_state(), before, "{stage:?}");
             }
         }
     };
@@ -323,20 +327,20 @@ fn used_token_cannot_create_another_replica() {
         let stage = WriteStage::Create;
         scene.open(block(1, 1, 0), stage, &[datanode])
     };
-    let refused = |datanode, reason: &str| {
+    let denied = |datanode, reason: &str| {
         let (outcome, log) = logged(|| create(datanode).map(drop));
         let fault = outcome.expect_err(reason);
         assert_eq!(fault.class, FaultClass::InvalidToken, "{fault}");
         assert!(fault.message.contains(reason), "{fault}");
         assert!(log.contains("rejected"), "{log}");
     };
-    refused(2, "does not allow creating a replica on this DataNode");
+    denied(2, "does not allow creating a replica on this DataNode");
     let delete = Action::Invalidate {
         blocks: vec![block(1, 1, LENGTH)],
     };
     scene.namenodes[0].queue_command("dn1", 1, 1, delete);
     scene.until("deleted", |scene| scene.replicas(0).is_empty());
-    refused(0, "has already been used");
+    denied(0, "has already been used");
     let renew_keys = || {
         let now = Tick::from_ms(scene.world.now().as_millis() as u64);
         *scene.namenodes[0].keys.borrow_mut() = namenode.keys(now);
@@ -348,13 +352,15 @@ fn used_token_cannot_create_another_replica() {
     scene.until("the DataNode registers again", |scene| {
         scene.namenodes[0].count("dn1", "Register") > 1
     });
-    refused(0, "too old");
+    denied(0, "too old");
     scene.world.run_for(Duration::from_secs(300));
     renew_keys();
-    let beats = || scene.namenodes[0].count("dn2", "Heartbeat");
-    let before = beats();
-    scene.until("dn2 learns the age of the key", |_| beats() > before + 1);
-    refused(1, "too old");
+    let heartbeats = || scene.namenodes[0].count("dn2", "Heartbeat");
+    let before = heartbeats();
+    scene.until("dn2 learns the age of the key", |_| {
+        heartbeats() > before + 1
+    });
+    denied(1, "too old");
     assert!((0..3).all(|datanode| scene.replicas(datanode).is_empty()));
 }
 
@@ -368,10 +374,10 @@ fn internal_operations_are_restricted_to_one_role() {
         switch_role(&mut scene, role);
         let operations = INTERNAL_OPERATIONS.into_iter();
         for (operation, _, attempt) in operations.filter(|(_, owner, _)| *owner != role) {
-            let fault = refused(&scene, operation, attempt);
+            let fault = denied(&scene, operation, attempt);
             // A JournalNode is not allowed to talk to a DataNode at all.
-            let is_refused = fault.class == FaultClass::Forbidden || role == Role::Journalnode;
-            assert!(is_refused, "{role} should be denied {operation}: {fault}");
+            let is_denied = fault.class == FaultClass::Forbidden || role == Role::Journalnode;
+            assert!(is_denied, "{role} should be denied {operation}: {fault}");
         }
     }
     assert_eq!(scene.replicas(0), before);

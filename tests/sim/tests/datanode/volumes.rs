@@ -103,11 +103,15 @@ fn other_volume_keeps_serving_after_tolerated_failure() {
     });
     scene.world.run_for(Duration::from_secs(5));
     assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
-    let left: Vec<u64> = [1, 2]
+    let readable: Vec<u64> = [1, 2]
         .into_iter()
         .filter(|id| scene.read(0, *id).is_ok_and(|bytes| bytes == data))
         .collect();
-    assert_eq!(left.len(), 1, "each volume should have held one replica");
+    assert_eq!(
+        readable.len(),
+        1,
+        "each volume should have held one replica"
+    );
     scene.put(block(4, 1, 0), &data, &[0]);
     assert_eq!(scene.read(0, 4), Ok(data));
     fail_a_write(&scene, 5);
@@ -136,7 +140,7 @@ fn heartbeats_report_disk_latency() {
         scene.put(block(100 + id, 1, 0), &data, &[1]);
     }
     scene.until("the slow disk is reported", |scene| {
-        let (quick, slow) = (sync_us(scene, "dn1"), sync_us(scene, "dn2"));
-        quick > 0 && slow > 10 * quick
+        let (fast, slow) = (sync_us(scene, "dn1"), sync_us(scene, "dn2"));
+        fast > 0 && slow > 10 * fast
     });
 }

@@ -34,16 +34,16 @@ fn many_calls_share_a_slow_sync() {
     cluster.mkdirs("/first");
     cluster.slow_journal(300);
     let dfs = cluster.dfs.clone();
-    let (call, alone_ms) = cluster.timed(cluster.admin, async move {
+    let (call, single_call_ms) = cluster.timed(cluster.admin, async move {
         dfs.mkdirs("/alone", 0o755, true).await
     });
     assert!(
-        call.is_ok() && alone_ms >= 10,
-        "a single call should succeed, but slowly: {call:?} after {alone_ms} ms"
+        call.is_ok() && single_call_ms >= 10,
+        "a single call should succeed, but slowly: {call:?} after {single_call_ms} ms"
     );
-    let began = cluster.world.now();
+    let started_at = cluster.world.now();
     let started: Vec<_> = (0..200)
-        .map(|at| mkdirs(&cluster, &cluster.dfs, cluster.admin, format!("/{at}")))
+        .map(|index| mkdirs(&cluster, &cluster.dfs, cluster.admin, format!("/{index}")))
         .collect();
     cluster.world.run_for(Duration::from_millis(5));
     assert!(!all_done(&started));
@@ -51,7 +51,7 @@ fn many_calls_share_a_slow_sync() {
     assert_eq!(cluster.state(0), Some(HaState::Active));
     assert!((cluster.world.now() - probed_at).as_millis() <= 20);
     cluster.until("all directories are created", |_| all_done(&started));
-    let together_ms = (cluster.world.now() - began).as_millis() as u64;
+    let all_calls_ms = (cluster.world.now() - started_at).as_millis() as u64;
     for call in &started {
         assert!(
             call.borrow_mut()
@@ -61,8 +61,8 @@ fn many_calls_share_a_slow_sync() {
         );
     }
     assert!(
-        together_ms <= 20 * alone_ms,
-        "one call took {alone_ms} ms, but 200 calls took {together_ms} ms"
+        all_calls_ms <= 20 * single_call_ms,
+        "one call took {single_call_ms} ms, but 200 calls took {all_calls_ms} ms"
     );
 }
 
@@ -73,35 +73,37 @@ fn many_calls_share_a_slow_sync() {
 fn unreachable_caller_and_silent_journalnode_do_not_delay_others() {
     let cluster = Cluster::start(32, &manual());
     assert_eq!(cluster.make_active(0), Ok(()));
-    cluster.mkdirs_for_all("/home");
-    let (alice_at, alice) = cluster.client("alice", &[0, 1], 60_000);
-    let (bob_at, bob) = cluster.client("bob", &[0, 1], 15_000);
-    for (node, dfs) in [(alice_at, &alice), (bob_at, &bob)] {
+    cluster.mkdirs_world_writable("/home");
+    let (alice_node, alice) = cluster.client("alice", &[0, 1], 60_000);
+    let (bob_node, bob) = cluster.client("bob", &[0, 1], 15_000);
+    for (node, dfs) in [(alice_node, &alice), (bob_node, &bob)] {
         let dfs = dfs.clone();
-        let seen = cluster.timed(node, async move { dfs.try_file_status("/home").await });
-        assert!(seen.0.is_ok());
+        let status = cluster.timed(node, async move { dfs.try_file_status("/home").await });
+        assert!(status.0.is_ok());
     }
     let active = cluster.namenodes[0];
-    cluster.world.cut_one_way(active, alice_at);
-    let cut_off: Vec<_> = (0..50)
-        .map(|at| mkdirs(&cluster, &alice, alice_at, format!("/home/alice-{at}")))
+    cluster.world.cut_one_way(active, alice_node);
+    let blocked_calls: Vec<_> = (0..50)
+        .map(|index| mkdirs(&cluster, &alice, alice_node, format!("/home/alice-{index}")))
         .collect();
     cluster.world.pause(cluster.journalnodes[2]);
-    for at in 0..30 {
-        let (dfs, path) = (bob.clone(), format!("/home/bob-{at}"));
-        let (created, ms) =
-            cluster.timed(bob_at, async move { dfs.mkdirs(&path, 0o755, true).await });
+    for index in 0..30 {
+        let (dfs, path) = (bob.clone(), format!("/home/bob-{index}"));
+        let (created, ms) = cluster.timed(
+            bob_node,
+            async move { dfs.mkdirs(&path, 0o755, true).await },
+        );
         assert!(created.expect("mkdirs should succeed with two healthy JournalNodes"));
         assert!(ms <= MAX_LATENCY_MS, "bob waited {ms} ms");
     }
     assert!(
-        !all_done(&cut_off),
+        !all_done(&blocked_calls),
         "alice should not have received her responses yet"
     );
     cluster.world.resume(cluster.journalnodes[2]);
     cluster.world.heal();
-    cluster.until("alice receives her responses", |_| all_done(&cut_off));
-    for call in &cut_off {
+    cluster.until("alice receives her responses", |_| all_done(&blocked_calls));
+    for call in &blocked_calls {
         assert!(
             call.borrow_mut()
                 .take()
@@ -123,14 +125,17 @@ fn silent_journalnode_does_not_delay_startup() {
         cluster.world.crash(*nn, Crash::Process);
     }
     cluster.world.pause(cluster.journalnodes[0]);
-    let began = cluster.world.now();
+    let started_at = cluster.world.now();
     for nn in &cluster.namenodes {
         cluster.world.restart(*nn);
     }
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     assert!(cluster.exists("/before"));
-    let took = cluster.world.now() - began;
-    assert!(took <= Duration::from_secs(15), "startup took {took:?}");
+    let elapsed = cluster.world.now() - started_at;
+    assert!(
+        elapsed <= Duration::from_secs(15),
+        "startup took {elapsed:?}"
+    );
 }
 
 /// All JournalNodes and NameNodes lose power during writes, and then restart one at a time. A
@@ -141,14 +146,14 @@ fn power_failure_of_entire_quorum_loses_no_edits() {
         let cluster = Cluster::start(seed, &automatic());
         cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
         let mut acknowledged = Vec::new();
-        for at in 0..20 {
-            let path = format!("/{at}");
+        for index in 0..20 {
+            let path = format!("/{index}");
             cluster.mkdirs(&path);
             acknowledged.push(path);
         }
         let (writer, dfs) = (cluster.admin, cluster.dfs.clone());
         let in_flight: Vec<_> = (0..20)
-            .map(|at| mkdirs(&cluster, &dfs, writer, format!("/under-way-{at}")))
+            .map(|index| mkdirs(&cluster, &dfs, writer, format!("/under-way-{index}")))
             .collect();
         cluster
             .world
@@ -175,7 +180,7 @@ fn power_failure_of_entire_quorum_loses_no_edits() {
             );
         }
         cluster.until("the in-flight calls finish", |_| all_done(&in_flight));
-        for (at, call) in in_flight.iter().enumerate() {
+        for (index, call) in in_flight.iter().enumerate() {
             if call
                 .borrow_mut()
                 .take()
@@ -183,7 +188,7 @@ fn power_failure_of_entire_quorum_loses_no_edits() {
                 .is_ok()
             {
                 assert!(
-                    cluster.exists(&format!("/under-way-{at}")),
+                    cluster.exists(&format!("/under-way-{index}")),
                     "seed {seed}: an in-flight mkdirs succeeded, but its directory is missing"
                 );
             }
@@ -204,8 +209,8 @@ fn standby_responds_to_probes_while_catching_up() {
     }
     for round in 0..30 {
         let started: Vec<_> = (0..100)
-            .map(|at| {
-                let path = format!("/{}/{round}/{at}", at % 7);
+            .map(|index| {
+                let path = format!("/{}/{round}/{index}", index % 7);
                 mkdirs(&cluster, &cluster.dfs, cluster.admin, path)
             })
             .collect();
@@ -219,10 +224,10 @@ fn standby_responds_to_probes_while_catching_up() {
     cluster.world.heal();
     cluster.until("the standby has caught up", |cluster| {
         for _ in 0..5 {
-            let began = cluster.world.now();
+            let started_at = cluster.world.now();
             let health = cluster.send_admin(1, Request::CheckHealth);
             assert!(matches!(health, Ok(Response::Health { .. })), "{health:?}");
-            let ms = (cluster.world.now() - began).as_millis() as u64;
+            let ms = (cluster.world.now() - started_at).as_millis() as u64;
             assert!(ms <= MAX_LATENCY_MS, "a probe took {ms} ms");
         }
         cluster.stats(1).last_applied >= end

@@ -38,32 +38,32 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     };
     let cluster = Cluster::start(24, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
-    let (mut made, mut arrived) = (BTreeSet::new(), BTreeSet::new());
+    let (mut created, mut received) = (BTreeSet::new(), BTreeSet::new());
     let mut run_periods = |name: &str, periods: u64| {
-        made.clear();
-        arrived.clear();
+        created.clear();
+        received.clear();
         let seconds = periods * PERIOD_MS / 1_000;
         for second in 0..seconds {
             cluster.mkdirs(&format!("/{name}-{second}"));
             cluster.world.run_for(Duration::from_secs(1));
-            made.extend(cluster.images(1));
-            arrived.extend(cluster.images(0));
+            created.extend(cluster.images(1));
+            received.extend(cluster.images(0));
         }
-        (made.clone(), arrived.clone())
+        (created.clone(), received.clone())
     };
     cluster.world.crash(cluster.namenodes[2], Crash::Process);
-    let (made, arrived) = run_periods("down", 10);
-    assert!((8..=11).contains(&made.len()), "{made:?}");
+    let (created, received) = run_periods("down", 10);
+    assert!((8..=11).contains(&created.len()), "{created:?}");
     assert!(
-        arrived.len() >= 6 && arrived.is_subset(&made),
-        "received {arrived:?}, saved {made:?}"
+        received.len() >= 6 && received.is_subset(&created),
+        "received {received:?}, saved {created:?}"
     );
     cluster.world.restart(cluster.namenodes[2]);
-    let (made, arrived) = run_periods("back", 5);
-    assert!(made.len() <= 8, "{made:?}");
-    assert!(!arrived.is_empty());
+    let (created, received) = run_periods("back", 5);
+    assert!(created.len() <= 8, "{created:?}");
+    assert!(!received.is_empty());
     let newest = |nn| cluster.images(nn).pop_last();
-    assert!(newest(2).is_some() && newest(2) >= arrived.iter().next().copied());
+    assert!(newest(2).is_some() && newest(2) >= received.iter().next().copied());
 }
 
 /// While a standby saves an image to a very slow disk, it still rejects reads and responds to
@@ -81,8 +81,8 @@ fn standby_rejects_reads_immediately_while_saving() {
     // and then returns the last response it received.
     let (reader, dfs) = cluster.client("alice", &[1], MAX_LATENCY_MS / 2);
     cluster.world.disk_of(standby).set_slow(50_000);
-    for at in 0..50 {
-        cluster.mkdirs(&format!("/{at}"));
+    for index in 0..50 {
+        cluster.mkdirs(&format!("/{index}"));
     }
     cluster.until("the standby starts saving an image", |cluster| {
         !cluster.files(standby, "fsimage.ckpt").is_empty()
@@ -90,17 +90,18 @@ fn standby_rejects_reads_immediately_while_saving() {
     let incarnation = cluster.world.incarnation(standby);
     for _ in 0..10 {
         let client_dfs = dfs.clone();
-        let (refused, ms) = cluster.timed(
-            reader,
-            async move { client_dfs.try_file_status("/0").await },
-        );
-        let error = refused.expect_err("a standby should reject reads");
+        let (rejected, ms) =
+            cluster.timed(
+                reader,
+                async move { client_dfs.try_file_status("/0").await },
+            );
+        let error = rejected.expect_err("a standby should reject reads");
         assert_eq!(error.class(), Some(FaultClass::Standby), "{error}");
         assert!(ms <= MAX_LATENCY_MS, "the read was rejected after {ms} ms");
-        let began = cluster.world.now();
+        let started = cluster.world.now();
         let health = cluster.send_admin(1, Request::CheckHealth);
         assert!(matches!(health, Ok(Response::Health { healthy: true, .. })));
-        assert!((cluster.world.now() - began).as_millis() as u64 <= MAX_LATENCY_MS);
+        assert!((cluster.world.now() - started).as_millis() as u64 <= MAX_LATENCY_MS);
         assert!(
             cluster.images(1).is_empty(),
             "the save should still be in progress"
@@ -138,12 +139,12 @@ fn image_waits_for_in_flight_edits() {
         cluster.world.run_for(Duration::from_millis(lead_ms));
         let saving = cluster.begin_request(0, Request::SaveNamespace);
         cluster.world.run_for(Duration::from_millis(300));
-        let made = mkdirs_call.borrow();
+        let created = mkdirs_call.borrow();
         assert!(
-            made.is_none(),
-            "the edit should still be in flight: {made:?}"
+            created.is_none(),
+            "the edit should still be in flight: {created:?}"
         );
-        drop(made);
+        drop(created);
         let saved = saving.borrow();
         assert!(
             saved.is_none(),
@@ -157,7 +158,7 @@ fn image_waits_for_in_flight_edits() {
                 && saving.borrow().is_some()
                 && safe_mode.borrow().is_some()
         });
-        let made = mkdirs_call
+        let created = mkdirs_call
             .borrow_mut()
             .take()
             .expect("the mkdirs call should have finished");
@@ -168,7 +169,7 @@ fn image_waits_for_in_flight_edits() {
         let Ok(Response::AtTxid { txid }) = saved else {
             panic!("{saved:?}");
         };
-        assert!(made.is_ok(), "{made:?}");
+        assert!(created.is_ok(), "{created:?}");
         assert_eq!(cluster.images(0), BTreeSet::from([txid.0]));
         let leave = Request::SafeMode {
             action: SafeModeAction::Leave,
@@ -220,11 +221,11 @@ fn save_is_rejected_until_journal_is_fully_read() {
         action: SafeModeAction::Enter,
     };
     assert!(cluster.send_admin(0, enter).is_ok());
-    let refused = cluster.send_admin(0, Request::SaveNamespace);
-    let refused = refused
+    let rejected = cluster.send_admin(0, Request::SaveNamespace);
+    let rejected = rejected
         .expect_err("the save should be rejected while edits are missing")
         .to_string();
-    assert!(refused.contains("has not been fully read"), "{refused}");
+    assert!(rejected.contains("has not been fully read"), "{rejected}");
     assert!(cluster.images(0).is_empty());
     cluster.until("the NameNode is active", |cluster| {
         cluster.make_active(0).is_ok()
@@ -256,15 +257,15 @@ fn segments(cluster: &Cluster, jn: NodeId) -> Vec<(u64, Option<u64>)> {
 fn assert_segments_are_contiguous(cluster: &Cluster, image: TxId) {
     for jn in &cluster.journalnodes {
         let segments = segments(cluster, *jn);
-        let mut ended = segments.iter().filter_map(|(_, last)| *last);
-        let covered = ended.any(|last| last >= image.0);
+        let mut last_txids = segments.iter().filter_map(|(_, last)| *last);
+        let covered = last_txids.any(|last| last >= image.0);
         assert!(
             covered,
             "no finalized segment in {segments:?} reaches the image at txid {image}"
         );
         for pair in segments.windows(2) {
-            let follows = pair[0].1.map(|last| last + 1) == Some(pair[1].0);
-            assert!(follows, "{segments:?}");
+            let is_contiguous = pair[0].1.map(|last| last + 1) == Some(pair[1].0);
+            assert!(is_contiguous, "{segments:?}");
         }
     }
 }
@@ -281,31 +282,31 @@ fn image_upload_does_not_delay_calls() {
     let cluster = Cluster::start(27, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let active = cluster.namenodes[0];
-    for at in 0..310 {
-        cluster.mkdirs(&format!("/{at}"));
+    for index in 0..310 {
+        cluster.mkdirs(&format!("/{index}"));
     }
     let standby = cluster.namenodes[1];
     cluster.until("the standby starts saving an image", |cluster| {
         !cluster.files(standby, "fsimage.ckpt").is_empty()
     });
-    let began = cluster.world.now();
+    let started = cluster.world.now();
     cluster.until("the upload starts", |cluster| {
         !cluster.files(active, "fsimage.ckpt").is_empty()
     });
     // The image is larger than 4 KiB, so it takes a while at this rate. The standby throttles the
     // save to the upload rate, because it shares its disk and CPU with other work.
-    let took = cluster.world.now() - began;
+    let elapsed = cluster.world.now() - started;
     assert!(
-        took >= Duration::from_secs(2),
-        "the image was written in only {took:?}"
+        elapsed >= Duration::from_secs(2),
+        "the image was written in only {elapsed:?}"
     );
     let mut calls = 0;
     while cluster.images(0).is_empty() {
-        let began = cluster.world.now();
+        let started = cluster.world.now();
         cluster.mkdirs(&format!("/meanwhile-{calls}"));
         assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
         assert!(cluster.exists("/0"));
-        let ms = (cluster.world.now() - began).as_millis() as u64;
+        let ms = (cluster.world.now() - started).as_millis() as u64;
         assert!(ms <= 3 * MAX_LATENCY_MS, "three calls took {ms} ms");
         calls += 1;
         assert!(calls < 10_000, "the image never arrived");
@@ -325,13 +326,13 @@ fn image_never_contains_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let old = cluster.active().expect("a NameNode was just active");
-    cluster.mkdirs_for_all("/a");
+    cluster.mkdirs_world_writable("/a");
     cluster.world.run_for(Duration::from_secs(2));
     for jn in &cluster.journalnodes {
         cluster.world.cut(cluster.namenodes[old], *jn);
     }
     let (node, pinned_client) = cluster.client("short", &[old], 100);
-    let lost = cluster.begin(node, async move {
+    let discarded_call = cluster.begin(node, async move {
         pinned_client.mkdirs("/a/lost", 0o755, true).await
     });
     cluster.world.run_for(Duration::from_millis(10));
@@ -355,8 +356,8 @@ fn image_never_contains_discarded_edits() {
     cluster.until("the other NameNode is active", |cluster| {
         cluster.state(1 - old) == Some(HaState::Active)
     });
-    for at in 0..5 {
-        cluster.mkdirs(&format!("/{at}"));
+    for index in 0..5 {
+        cluster.mkdirs(&format!("/{index}"));
     }
     cluster.world.heal();
     cluster.until("the save request gets a response", |_| {
@@ -376,5 +377,10 @@ fn image_never_contains_discarded_edits() {
     );
     assert!(cluster.images(old).is_empty());
     assert!(!cluster.exists("/a/lost"));
-    assert!(lost.borrow_mut().take().is_none_or(|made| made.is_err()));
+    assert!(
+        discarded_call
+            .borrow_mut()
+            .take()
+            .is_none_or(|created| created.is_err())
+    );
 }

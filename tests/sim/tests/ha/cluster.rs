@@ -35,8 +35,8 @@ pub(crate) const PERIOD_MS: u64 = 20_000;
 
 pub(crate) async fn journalnode(env: SimEnv, index: usize) {
     let config = journalnode_config(index, JOURNALNODES);
-    let ended = hadal_journalnode::run(env.clone(), config).await;
-    env.stop(1, &format!("{ended:?}"));
+    let result = hadal_journalnode::run(env.clone(), config).await;
+    env.stop(1, &format!("{result:?}"));
 }
 
 /// The settings that vary between tests.
@@ -77,9 +77,9 @@ pub(crate) fn namenode_config(index: usize, setup: &Setup) -> NamenodeConfig {
 pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
     let config = namenode_config(index, &setup);
     if setup.rollback.is_requested.take() {
-        let ended = hadal_namenode::roll_back(env.clone(), config).await;
-        let ended = ended.map(drop).map_err(|error| error.to_string());
-        *setup.rollback.outcome.borrow_mut() = Some(ended);
+        let result = hadal_namenode::roll_back(env.clone(), config).await;
+        let result = result.map(drop).map_err(|error| error.to_string());
+        *setup.rollback.outcome.borrow_mut() = Some(result);
         return env.stop(0, "the rollback has finished");
     }
     loop {
@@ -138,8 +138,8 @@ impl Cluster {
             SocketAddr::from(([10, 0, 3, 1], 40_000)),
         );
         let admin = world.add_node_with(&spec, |_| -> Task { Box::pin(pending()) });
-        let known = (0..setup.namenodes).map(|nn| (namenode_name(nn), namenode_address(nn)));
-        let (dfs, background) = Dfs::new(world.env_of(admin), ClientOptions::new(known));
+        let configured = (0..setup.namenodes).map(|nn| (namenode_name(nn), namenode_address(nn)));
+        let (dfs, background) = Dfs::new(world.env_of(admin), ClientOptions::new(configured));
         world.spawn_on(admin, "client background", background.run());
         let cluster = Self {
             world,
@@ -155,14 +155,14 @@ impl Cluster {
     }
 
     #[track_caller]
-    pub(crate) fn until(&self, what: &str, done: impl Fn(&Self) -> bool) {
+    pub(crate) fn until(&self, description: &str, done: impl Fn(&Self) -> bool) {
         for _ in 0..600 {
             if done(self) {
                 return;
             }
             self.world.run_for(Duration::from_millis(100));
         }
-        panic!("timed out after a minute waiting until: {what}");
+        panic!("timed out after a minute waiting until: {description}");
     }
 
     pub(crate) fn send_admin(&self, nn: usize, request: Request) -> Result<Response, ClientError> {
@@ -213,13 +213,13 @@ impl Cluster {
         status.expect("the status call should succeed").is_some()
     }
 
-    /// Creates a client on its own machine, configured with only the NameNodes in `known`.
-    pub(crate) fn client(&self, name: &str, known: &[usize], window_ms: u64) -> (NodeId, Dfs) {
+    /// Creates a client on its own machine, configured with only the NameNodes in `configured`.
+    pub(crate) fn client(&self, name: &str, configured: &[usize], window_ms: u64) -> (NodeId, Dfs) {
         let node = self.world.add_client(name);
-        let known = known
+        let configured = configured
             .iter()
             .map(|nn| (namenode_name(*nn), namenode_address(*nn)));
-        let mut options = ClientOptions::new(known);
+        let mut options = ClientOptions::new(configured);
         options.failover.window_ms = window_ms;
         let (dfs, background) = Dfs::new(self.world.env_of(node), options);
         self.world
@@ -281,7 +281,7 @@ impl Cluster {
     }
 
     /// Creates a world-writable directory.
-    pub(crate) fn mkdirs_for_all(&self, path: &str) {
+    pub(crate) fn mkdirs_world_writable(&self, path: &str) {
         let (dfs, path) = (self.dfs.clone(), path.to_owned());
         let created =
             self.world.block_on(

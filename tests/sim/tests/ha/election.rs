@@ -44,12 +44,12 @@ fn failover_happens_only_when_active_dies() {
             epoch,
             "seed {seed}: the journal was claimed unnecessarily"
         );
-        let began = cluster.world.now();
+        let started = cluster.world.now();
         cluster
             .world
             .crash(cluster.namenodes[first], Crash::Process);
         cluster.mkdirs("/after");
-        let ms = (cluster.world.now() - began).as_millis() as u64;
+        let ms = (cluster.world.now() - started).as_millis() as u64;
         assert!(ms <= FAILOVER_MS, "seed {seed}: failover took {ms} ms");
         for second in 0..60 {
             assert!(
@@ -89,7 +89,7 @@ fn active_according_to_journalnode(cluster: &Cluster, from: NodeId, index: usize
 /// Any NameNode or JournalNode can tell a client which NameNode is active, both before and after a
 /// failover, so no separate directory service is needed.
 #[test]
-fn every_namenode_and_journalnode_reports_the_active() {
+fn any_namenode_or_journalnode_can_name_the_active_namenode() {
     let cluster = Cluster::start(57, &automatic());
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let (alice, _) = cluster.client("alice", &[0, 1], 1_000);
@@ -157,17 +157,17 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
         ..Heartbeat::default()
     };
     let request = datanode::Request::Heartbeat { heartbeat };
-    let (began, mut last) = (env.now(), None);
-    while env.now().ms_since(began) < 5_000 {
+    let (started, mut last) = (env.now(), None);
+    while env.now().ms_since(started) < 5_000 {
         let sent = env.now();
-        let answer = until(&env, sent.after_ms(100), client.call(&request)).await;
+        let response = until(&env, sent.after_ms(100), client.call(&request)).await;
         if let Some(Ok(datanode::Response::Heartbeat {
             claim, commands, ..
-        })) = answer
+        })) = response
             && claim.state == HaState::Active
             && !commands.is_empty()
         {
-            last = Some(sent.ms_since(began));
+            last = Some(sent.ms_since(started));
         }
         env.sleep_until(sent.after_ms(2)).await;
     }

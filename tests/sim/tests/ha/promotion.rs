@@ -14,7 +14,7 @@ const TXNS: u64 = 40;
 
 /// Returns a setup with two NameNodes, where the standby checks every `check_ms` whether a
 /// checkpoint is needed.
-fn checked_every(check_ms: u64) -> Setup {
+fn setup_with_check_interval(check_ms: u64) -> Setup {
     Setup {
         checkpoint: CheckpointConfig {
             txns: TXNS,
@@ -27,8 +27,8 @@ fn checked_every(check_ms: u64) -> Setup {
 
 /// Writes enough edits to trigger a checkpoint.
 fn write(cluster: &Cluster, name: &str) {
-    for at in 0..TXNS + 5 {
-        cluster.mkdirs(&format!("/{name}-{at}"));
+    for index in 0..TXNS + 5 {
+        cluster.mkdirs(&format!("/{name}-{index}"));
     }
 }
 
@@ -36,7 +36,7 @@ fn write(cluster: &Cluster, name: &str) {
 #[test]
 fn checkpoint_does_not_start_while_claiming_journal() {
     const CHECK_MS: u64 = 10_000;
-    let cluster = Cluster::start(29, &checked_every(CHECK_MS));
+    let cluster = Cluster::start(29, &setup_with_check_interval(CHECK_MS));
     assert_eq!(cluster.make_active(0), Ok(()));
     write(&cluster, "first");
     cluster.until("an image exists", |cluster| !cluster.images(1).is_empty());
@@ -54,11 +54,11 @@ fn checkpoint_does_not_start_while_claiming_journal() {
         force: true,
     };
     let transition = cluster.begin_request(1, command);
-    let due = Duration::from_millis(CHECK_MS + 1_100);
-    while cluster.world.now() - saved < due {
+    let wait_time = Duration::from_millis(CHECK_MS + 1_100);
+    while cluster.world.now() - saved < wait_time {
         cluster.world.run_for(Duration::from_millis(100));
-        let begun = cluster.files(cluster.namenodes[1], "fsimage.ckpt");
-        assert!(begun.is_empty(), "{begun:?}");
+        let partial_images = cluster.files(cluster.namenodes[1], "fsimage.ckpt");
+        assert!(partial_images.is_empty(), "{partial_images:?}");
     }
     assert!(
         transition.borrow().is_none(),
@@ -81,7 +81,7 @@ fn checkpoint_does_not_start_while_claiming_journal() {
 /// save succeeds.
 #[test]
 fn promotion_cancels_save_and_leaves_directory_usable() {
-    let cluster = Cluster::start(28, &checked_every(1_000));
+    let cluster = Cluster::start(28, &setup_with_check_interval(1_000));
     assert_eq!(cluster.make_active(0), Ok(()));
     let standby = cluster.namenodes[1];
     cluster.world.disk_of(standby).set_slow(400_000);
@@ -91,14 +91,14 @@ fn promotion_cancels_save_and_leaves_directory_usable() {
     });
     let incarnation = cluster.world.incarnation(standby);
     cluster.world.crash(cluster.namenodes[0], Crash::Process);
-    let began = cluster.world.now();
+    let started = cluster.world.now();
     cluster.until("the NameNode is active", |cluster| {
         cluster.make_active(1).is_ok()
     });
-    let took = cluster.world.now() - began;
+    let elapsed = cluster.world.now() - started;
     assert!(
-        took <= Duration::from_secs(2),
-        "the promotion took {took:?}"
+        elapsed <= Duration::from_secs(2),
+        "the promotion took {elapsed:?}"
     );
     assert!(
         cluster.images(1).is_empty(),
@@ -125,7 +125,7 @@ fn promotion_cancels_save_and_leaves_directory_usable() {
 fn handover_cancels_upload() {
     let setup = Setup {
         image_bytes_per_second: 100,
-        ..checked_every(1_000)
+        ..setup_with_check_interval(1_000)
     };
     let cluster = Cluster::start(30, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
@@ -134,16 +134,19 @@ fn handover_cancels_upload() {
     cluster.until("the upload starts", |cluster| {
         !cluster.files(first, "fsimage.ckpt").is_empty()
     });
-    let began = cluster.world.now();
+    let started = cluster.world.now();
     let command = Request::Failover {
         to: namenode_name(1),
         force_fence: false,
         force_active: false,
     };
-    let moved = cluster.send_admin(0, command);
-    assert!(moved.is_ok(), "{moved:?}");
-    let took = cluster.world.now() - began;
-    assert!(took <= Duration::from_secs(1), "the handover took {took:?}");
+    let failover_result = cluster.send_admin(0, command);
+    assert!(failover_result.is_ok(), "{failover_result:?}");
+    let elapsed = cluster.world.now() - started;
+    assert!(
+        elapsed <= Duration::from_secs(1),
+        "the handover took {elapsed:?}"
+    );
     assert_eq!(cluster.state(1), Some(HaState::Active));
     assert!(cluster.images(0).is_empty());
     cluster.until("the upload is canceled", |cluster| {
@@ -169,8 +172,8 @@ fn promotion_in_safe_mode_is_rejected_when_configured() {
     assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/a");
     let safe_mode = |action| {
-        let answer = cluster.send_admin(1, Request::SafeMode { action });
-        assert!(answer.is_ok(), "{answer:?}");
+        let response = cluster.send_admin(1, Request::SafeMode { action });
+        assert!(response.is_ok(), "{response:?}");
     };
     safe_mode(SafeModeAction::Enter);
     let command = Request::Failover {

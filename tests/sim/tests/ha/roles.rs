@@ -68,8 +68,8 @@ fn promotion_fails_while_journal_is_unreachable() {
 fn journal_gap_fails_promotion_without_crashing() {
     let cluster = Cluster::start(23, &manual());
     assert_eq!(cluster.make_active(0), Ok(()));
-    for at in 0..5 {
-        cluster.mkdirs(&format!("/{at}"));
+    for index in 0..5 {
+        cluster.mkdirs(&format!("/{index}"));
     }
     assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
     cluster.mkdirs("/behind");
@@ -110,7 +110,7 @@ fn journal_gap_fails_promotion_without_crashing() {
 /// JournalNodes at first, and by the time it can, they have promised a newer epoch. It steps down,
 /// and the handover request still gets a response.
 #[test]
-fn handover_finishes_when_journal_is_lost() {
+fn handover_finishes_when_old_active_loses_journal_access() {
     let cluster = Cluster::start(24, &automatic());
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let old = cluster.active().expect("a NameNode was just active");
@@ -158,16 +158,16 @@ fn handover_finishes_when_journal_is_lost() {
 /// A JournalNode that is connected but unresponsive does not delay a promotion.
 #[test]
 fn silent_journalnode_does_not_delay_promotion() {
-    let alone = Setup {
+    let single_namenode = Setup {
         namenodes: 1,
         ..automatic()
     };
-    let cluster = Cluster::start(25, &alone);
+    let cluster = Cluster::start(25, &single_namenode);
     cluster.until("the NameNode is active", |cluster| {
         cluster.active().is_some()
     });
-    for at in 0..5 {
-        cluster.mkdirs(&format!("/{at}"));
+    for index in 0..5 {
+        cluster.mkdirs(&format!("/{index}"));
     }
     assert!(cluster.send_admin(0, Request::RollEdits).is_ok());
     cluster.mkdirs("/behind");

@@ -54,20 +54,20 @@ fn replace_software(cluster: &Cluster, node: NodeId, formats: FormatRange) {
 /// Installs a different version on every node, one node at a time, while the cluster keeps serving.
 fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
     cluster.world.set_formats(cluster.admin, formats);
-    for (at, jn) in cluster.journalnodes.iter().enumerate() {
+    for (index, jn) in cluster.journalnodes.iter().enumerate() {
         replace_software(cluster, *jn, formats);
-        cluster.mkdirs(&format!("/{name}-jn{at}"));
+        cluster.mkdirs(&format!("/{name}-jn{index}"));
         cluster.until("all JournalNodes have caught up", |cluster| {
             let active = cluster.active().map(|active| cluster.stats(active));
             active.is_some_and(|stats| stats.journal_lag.iter().all(|lag| lag.behind == Some(0)))
         });
     }
-    for (at, nn) in cluster.namenodes.iter().enumerate() {
+    for (index, nn) in cluster.namenodes.iter().enumerate() {
         replace_software(cluster, *nn, formats);
         cluster.until("all NameNodes have loaded their namespace", |cluster| {
             (0..cluster.namenodes.len()).all(|nn| cluster.state(nn).is_some())
         });
-        cluster.mkdirs(&format!("/{name}-nn{at}"));
+        cluster.mkdirs(&format!("/{name}-nn{index}"));
     }
 }
 
@@ -77,8 +77,8 @@ fn replace_all(cluster: &Cluster, formats: FormatRange, name: &str) {
 fn cluster_upgrades_one_node_at_a_time() {
     let cluster = Cluster::start(41, &automatic());
     cluster.mkdirs("/before");
-    let begun = upgrade(&cluster, UpgradeAction::Prepare).upgrade;
-    assert!(begun.is_some());
+    let started_upgrade = upgrade(&cluster, UpgradeAction::Prepare).upgrade;
+    assert!(started_upgrade.is_some());
     cluster.until("the rollback image exists", |cluster| {
         upgrade(cluster, UpgradeAction::Query).has_image
     });
@@ -88,27 +88,30 @@ fn cluster_upgrades_one_node_at_a_time() {
         });
     }
     replace_all(&cluster, NEXT, "during");
-    assert_eq!(upgrade(&cluster, UpgradeAction::Query).upgrade, begun);
-    let refused = note(&cluster)
+    assert_eq!(
+        upgrade(&cluster, UpgradeAction::Query).upgrade,
+        started_upgrade
+    );
+    let error = note(&cluster)
         .expect_err("the new feature should be rejected before the upgrade is finalized");
-    assert_eq!(refused.class, FaultClass::Unsupported);
-    assert!(refused.message.contains("finalize"), "{refused:?}");
+    assert_eq!(error.class, FaultClass::Unsupported);
+    assert!(error.message.contains("finalize"), "{error:?}");
 
     // A NameNode that is down when the upgrade is finalized learns about it from the journal.
     let stopped = cluster.namenodes[1 - cluster.active().expect("a NameNode is active")];
     cluster.world.crash(stopped, Crash::Process);
-    let ended = upgrade(&cluster, UpgradeAction::Finalize);
-    assert!(ended.finalized_ms.is_some());
-    assert_eq!(ended.format, FormatVersion::NEXT);
+    let finished = upgrade(&cluster, UpgradeAction::Finalize);
+    assert!(finished.finalized_ms.is_some());
+    assert_eq!(finished.format, FormatVersion::NEXT);
     assert_eq!(note(&cluster), Ok(Response::Done));
     assert!(!cluster.files(stopped, "fsimage_rollback_").is_empty());
     cluster.world.restart(stopped);
     cluster.until("all NameNodes have loaded their namespace", |cluster| {
         (0..cluster.namenodes.len()).all(|nn| cluster.state(nn).is_some())
     });
-    for (at, nn) in cluster.namenodes.iter().enumerate() {
+    for (index, nn) in cluster.namenodes.iter().enumerate() {
         cluster.until("every NameNode has applied the finalization", |cluster| {
-            cluster.stats(at).note == "of the next version"
+            cluster.stats(index).note == "of the next version"
                 && cluster.files(*nn, "fsimage_rollback_").is_empty()
         });
     }
@@ -134,8 +137,8 @@ fn downgrade_keeps_all_data() {
     for path in ["/new-jn2", "/new-nn0", "/new-nn1", "/old-nn1"] {
         assert!(cluster.exists(path), "{path}");
     }
-    let ended = upgrade(&cluster, UpgradeAction::Finalize);
-    assert_eq!(ended.format, FormatVersion::RELEASED);
+    let finished = upgrade(&cluster, UpgradeAction::Finalize);
+    assert_eq!(finished.format, FormatVersion::RELEASED);
 }
 
 /// A rollback discards everything written since the upgrade began, so it runs only once, and only
@@ -146,7 +149,7 @@ fn interrupted_rollback_completes_and_runs_only_once() {
     let setup = automatic();
     let cluster = Cluster::start(43, &setup);
     let (first, second) = (cluster.namenodes[0], cluster.namenodes[1]);
-    let ended = || setup.rollback.outcome.borrow().is_some();
+    let finished = || setup.rollback.outcome.borrow().is_some();
     let begin = || {
         cluster.world.crash(first, Crash::Process);
         setup.rollback.is_requested.set(true);
@@ -154,7 +157,7 @@ fn interrupted_rollback_completes_and_runs_only_once() {
     };
     let roll_back = || {
         begin();
-        cluster.until("the rollback finishes", |_| ended());
+        cluster.until("the rollback finishes", |_| finished());
         let outcome = setup.rollback.outcome.take();
         outcome.expect("the rollback has finished")
     };
@@ -165,15 +168,14 @@ fn interrupted_rollback_completes_and_runs_only_once() {
         images.iter().any(|name| !name.ends_with(".ckpt"))
     });
     cluster.mkdirs("/since");
-    let refused =
-        roll_back().expect_err("rollback should fail while the other NameNode is serving");
-    assert!(refused.contains("is running"), "{refused}");
+    let error = roll_back().expect_err("rollback should fail while the other NameNode is serving");
+    assert!(error.contains("is running"), "{error}");
     assert!(cluster.exists("/since"));
 
     cluster.world.crash(second, Crash::Process);
-    let is_begun = || !cluster.files(first, "rollback_unfinished").is_empty();
-    let is_renamed = || is_begun() && cluster.files(first, "fsimage_rollback_").is_empty();
-    let steps: [&dyn Fn() -> bool; 2] = [&is_begun, &is_renamed];
+    let has_started = || !cluster.files(first, "rollback_unfinished").is_empty();
+    let is_renamed = || has_started() && cluster.files(first, "fsimage_rollback_").is_empty();
+    let steps: [&dyn Fn() -> bool; 2] = [&has_started, &is_renamed];
     for step in steps {
         begin();
         assert!(cluster.world.run_until(Duration::from_secs(60), step));
@@ -188,9 +190,9 @@ fn interrupted_rollback_completes_and_runs_only_once() {
         );
     }
     roll_back().expect("the rollback should complete");
-    let refused =
+    let error =
         roll_back().expect_err("a second rollback should fail, because no upgrade is in progress");
-    assert!(refused.contains("has no rollback image"), "{refused}");
+    assert!(error.contains("has no rollback image"), "{error}");
     cluster.world.restart(first);
     assert!(cluster.exists("/before") && !cluster.exists("/since"));
 }

@@ -9,8 +9,8 @@ use hadal_namenode::RunError;
 use hadal_types::Role;
 use sim::daemons::{
     SUPERUSER, await_datanodes, datanode_address, datanode_config, datanode_name,
-    format_until_it_runs, journalnode_address, journalnode_name, namenode_address, namenode_config,
-    namenode_name, only_journalnode,
+    journalnode_address, journalnode_name, namenode_address, namenode_config, namenode_name,
+    run_or_format, run_single_journalnode,
 };
 use sim::hadoop::{self, Client, Connection, Error};
 use sim::{NodeSpec, SimEnv, World};
@@ -45,7 +45,7 @@ impl Scene {
 
 /// Returns the class of the exception that a call threw.
 #[track_caller]
-fn thrown<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
+fn exception_class<T: std::fmt::Debug>(outcome: Result<T, Error>) -> String {
     match outcome {
         Err(Error::Remote { class, .. }) => class,
         other => panic!("expected an exception, got {other:?}"),
@@ -65,7 +65,7 @@ fn run_with(
 ) {
     for seed in 0..3 {
         let world = World::new(seed);
-        let start = |env| -> Task { Box::pin(only_journalnode(env)) };
+        let start = |env| -> Task { Box::pin(run_single_journalnode(env)) };
         world.add_node(
             &journalnode_name(0),
             Role::Journalnode,
@@ -112,7 +112,7 @@ async fn namenode(env: SimEnv, options: hadal_hadoop_namenode::Options) {
     let run = async || -> Result<(), RunError> {
         hadoop::run_namenode(env.clone(), config.clone(), options.clone()).await
     };
-    format_until_it_runs(&env, &config, run).await;
+    run_or_format(&env, &config, run).await;
 }
 
 async fn datanode(env: SimEnv, index: usize) {
@@ -121,6 +121,6 @@ async fn datanode(env: SimEnv, index: usize) {
     let mut options = hadal_hadoop_datanode::Options::default();
     options.access.remote_superuser = true;
     options.is_superuser = Some(Arc::new(|user| Ok(user == SUPERUSER)));
-    let ended = hadoop::run_datanode(env.clone(), config, options).await;
-    env.stop(1, &format!("{ended:?}"));
+    let result = hadoop::run_datanode(env.clone(), config, options).await;
+    env.stop(1, &format!("{result:?}"));
 }

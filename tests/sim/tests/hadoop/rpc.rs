@@ -1,6 +1,6 @@
 //! Tests for Hadoop RPC on the NameNode.
 
-use crate::{Scene, run, run_with, thrown};
+use crate::{Scene, exception_class, run, run_with};
 use hadal_env::{Env, Expect, Runtime};
 use hadal_hadoop::access::Access;
 use hadal_hadoop::client::{
@@ -94,7 +94,11 @@ fn each_call_makes_one_request_and_propagates_errors() {
             let outcome = java.call::<EmptyProto>(method, &path("/private/d")).await;
             assert_eq!(scene.requests().await, before + 1, "{method}: {outcome:?}");
             if methods.contains(method) {
-                assert_eq!(thrown(outcome), exception::ACCESS_CONTROL, "{method}");
+                assert_eq!(
+                    exception_class(outcome),
+                    exception::ACCESS_CONTROL,
+                    "{method}"
+                );
             }
         }
     });
@@ -121,7 +125,7 @@ fn retries_are_deduplicated_across_connections_but_not_processes() {
         };
         let first = create(1).await.unwrap();
         assert_eq!(first.fs.as_ref().unwrap().owner, "ann");
-        assert!(thrown(create(2).await).ends_with("Exception"));
+        assert!(exception_class(create(2).await).ends_with("Exception"));
         assert_eq!(create(1).await.unwrap(), first);
     });
 }
@@ -154,7 +158,7 @@ fn unauthorized_clients_are_rejected_before_reaching_namespace() {
                 .await
                 .unwrap();
             assert_eq!(
-                thrown(connection.response::<EmptyProto>().await),
+                exception_class(connection.response::<EmptyProto>().await),
                 exception::AUTHORIZATION,
                 "{user}"
             );
@@ -177,7 +181,7 @@ fn unsupported_and_unknown_methods_throw_distinct_exceptions() {
             ("makeCoffee", exception::NO_SUCH_METHOD),
         ] {
             assert_eq!(
-                thrown(
+                exception_class(
                     scene
                         .java("ann")
                         .call::<EmptyProto>(method, &EmptyProto {})
@@ -215,8 +219,8 @@ fn stalled_clients_are_dropped_without_delaying_others() {
         }
         let address = namenode_address(0);
         let silent = scene.connect(address).await;
-        let halfway = scene.connect_as(address, "ann").await;
-        halfway.send(&[0, 0, 1, 0, 7]).await.unwrap();
+        let partial_frame = scene.connect_as(address, "ann").await;
+        partial_frame.send(&[0, 0, 1, 0, 7]).await.unwrap();
         let not_reading = scene.connect_as(address, "ann").await;
         let before = scene.requests().await;
         let others = async {
@@ -233,14 +237,14 @@ fn stalled_clients_are_dropped_without_delaying_others() {
         // Wait until well past the timeout. Otherwise, the reads below could unblock the
         // `not_reading` connection before the server drops it.
         scene.env.world().sleep(Duration::from_secs(10)).await;
-        for mut stalled in [silent, halfway, not_reading] {
+        for mut stalled in [silent, partial_frame, not_reading] {
             stalled.read_to_end().await.unwrap();
         }
     });
 }
 
 #[test]
-fn clients_that_hoard_memory_are_dropped_long_before_their_timeout() {
+fn clients_over_the_buffer_limit_are_dropped_before_the_timeout() {
     let options = Options {
         buffered_max: 256 << 10,
         ..Options::default()
@@ -258,11 +262,11 @@ fn clients_that_hoard_memory_are_dropped_long_before_their_timeout() {
         }
         assert!(scene.is_served().await);
         scene.env.world().sleep(Duration::from_secs(5)).await;
-        let mut kept = 0;
+        let mut still_open = 0;
         for hoarder in hoarders {
-            kept += usize::from(hoarder.send(&[0]).await.is_ok());
+            still_open += usize::from(hoarder.send(&[0]).await.is_ok());
         }
-        assert_eq!(kept, 0);
+        assert_eq!(still_open, 0);
     });
 }
 

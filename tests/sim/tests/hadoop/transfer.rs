@@ -1,6 +1,6 @@
 //! Tests for DataTransferProtocol and ClientDatanodeProtocol on the DataNodes.
 
-use crate::{Scene, run, thrown};
+use crate::{Scene, exception_class, run};
 use hadal_client::CreateOptions;
 use hadal_hadoop::client::{
     AppendRequestProto, AppendResponseProto, EmptyProto, LocatedBlockResponseProto,
@@ -300,7 +300,7 @@ fn java_appends_to_a_block_with_larger_chunks() {
 
 #[test]
 fn failed_pipeline_node_is_identified() {
-    for bad in [1, 2] {
+    for bad_index in [1, 2] {
         run(3, async move |scene| {
             let (streaming, mut starting) = (
                 scene.new_block("/f", 3).await,
@@ -310,13 +310,13 @@ fn failed_pipeline_node_is_identified() {
                 (streaming.locs.clone(), streaming.storage_ids.clone());
             let mut pipeline = scene.create(&streaming, JAVA).await;
             pipeline.packet(0..512).await;
-            let victim = &streaming.locs[bad];
+            let victim = &streaming.locs[bad_index];
             scene.env.world().crash(scene.node(victim), Crash::Process);
             // During streaming, the list of statuses in the ack ends at the failed node.
             let ack = pipeline.try_packet(512..1024).await;
             assert_eq!(
                 ack.reply,
-                PipelineAckProto::failed(1, bad, Status::Error).reply
+                PipelineAckProto::failed(1, bad_index, Status::Error).reply
             );
             assert_eq!(pipeline.connection.read_to_end().await.unwrap(), "");
             // During setup, the failed node is identified by its address.
@@ -331,7 +331,7 @@ fn failed_pipeline_node_is_identified() {
 
 #[test]
 fn writer_survives_loss_of_any_single_node() {
-    for (bad, more) in [(0, 90_000), (1, 90_000), (2, 90_000), (0, 0), (2, 0)] {
+    for (bad_index, extra_len) in [(0, 90_000), (1, 90_000), (2, 90_000), (0, 0), (2, 0)] {
         run(3, async move |scene| {
             let mut java = scene.java("ann");
             let mut writer = java.create("/f", 3, BLOCK).await.unwrap();
@@ -340,11 +340,11 @@ fn writer_survives_loss_of_any_single_node() {
             scene
                 .env
                 .world()
-                .crash(scene.node(&writer.pipeline()[bad]), Crash::Process);
-            writer.write(&bytes(1000..1000 + more)).await.unwrap();
+                .crash(scene.node(&writer.pipeline()[bad_index]), Crash::Process);
+            writer.write(&bytes(1000..1000 + extra_len)).await.unwrap();
             writer.close().await.unwrap();
             let block = java.locate("/f", 0..BLOCK).await.unwrap().remove(0);
-            scene.assert_replicas(&block, 1000 + more).await;
+            scene.assert_replicas(&block, 1000 + extra_len).await;
         });
     }
 }
@@ -444,14 +444,14 @@ fn transfer(block: &LocatedBlockProto, to: &DatanodeInfoProto) -> Operation {
 fn no_operation_succeeds_without_the_right_token() {
     use BlockConstructionStage::{PipelineCloseRecovery, PipelineSetupAppend, PipelineSetupCreate};
     run(2, async |scene| {
-        let (right, other) = (
+        let (valid_block, other) = (
             scene.closed_block("/f", 2, 7000).await,
             scene.new_block("/g", 2).await,
         );
         for block_token in [Default::default(), other.block_token] {
             let block = LocatedBlockProto {
                 block_token,
-                ..right.clone()
+                ..valid_block.clone()
             };
             let write = |stage: BlockConstructionStage| {
                 Operation::WriteBlock(Box::new(OpWriteBlockProto {
@@ -487,7 +487,7 @@ fn no_operation_succeeds_without_the_right_token() {
                 );
             }
         }
-        scene.assert_replicas(&right, 7000).await;
+        scene.assert_replicas(&valid_block, 7000).await;
     });
 }
 
@@ -495,17 +495,17 @@ fn no_operation_succeeds_without_the_right_token() {
 fn transfer_block_adds_node_to_pipeline() {
     run(2, async |scene| {
         let mut block = scene.new_block("/f", 2).await;
-        let joining = block.locs.pop().unwrap();
+        let new_node = block.locs.pop().unwrap();
         block.storage_ids.pop();
         scene.create(&block, JAVA).await.packet(0..700).await;
         block.b.num_bytes = Some(700);
         scene
             .to(&block.locs[0])
             .await
-            .request(&transfer(&block, &joining))
+            .request(&transfer(&block, &new_node))
             .await
             .unwrap();
-        block.locs = vec![joining];
+        block.locs = vec![new_node];
         scene.assert_replicas(&block, 700).await;
     });
 }
@@ -534,10 +534,16 @@ fn readers_get_visible_length_of_open_block() {
                 .await
         };
         assert_eq!(visible_length(&block, 0).await.unwrap().length, 700);
-        assert!(thrown(visible_length(&unwritten, 0).await).ends_with(".ReplicaNotFoundException"));
+        assert!(
+            exception_class(visible_length(&unwritten, 0).await)
+                .ends_with(".ReplicaNotFoundException")
+        );
         // If the block has a recorded length, the DataNode must not throw
         // `ReplicaNotFoundException`, which would make the Java client treat the block as empty.
-        assert_eq!(thrown(visible_length(&unwritten, 1).await), exception::IO);
+        assert_eq!(
+            exception_class(visible_length(&unwritten, 1).await),
+            exception::IO
+        );
     });
 }
 
@@ -560,17 +566,17 @@ fn datanode_admin_commands_require_superuser() {
             "deleteBlockPool",
         ] {
             assert_eq!(
-                thrown(call("ann", method).await),
+                exception_class(call("ann", method).await),
                 exception::ACCESS_CONTROL,
                 "{method}"
             );
         }
         assert_eq!(
-            thrown(call(SUPERUSER, "queryDiskBalancerPlan").await),
+            exception_class(call(SUPERUSER, "queryDiskBalancerPlan").await),
             exception::UNSUPPORTED
         );
         assert_eq!(
-            thrown(call(SUPERUSER, "nothing").await),
+            exception_class(call(SUPERUSER, "nothing").await),
             exception::NO_SUCH_METHOD
         );
         let mut pipeline = scene.create(&scene.new_block("/f", 1).await, JAVA).await;

@@ -5,8 +5,8 @@ use hadal_env::{Expect, Net, NetErrorKind, Runtime};
 use hadal_quic::{ClusterCa, Identity, IssuedCertificate, TransportOptions, Validity};
 use hadal_types::Role;
 use sim::daemons::{
-    datanode_address, datanode_name, datanode_of_one, journalnode_address, journalnode_name,
-    namenode_address, namenode_name, only_journalnode, only_namenode,
+    datanode_address, datanode_name, journalnode_address, journalnode_name, namenode_address,
+    namenode_name, only_namenode, run_datanode_with_single_namenode, run_single_journalnode,
 };
 use sim::quic::Datagrams;
 use sim::{World, logged};
@@ -39,8 +39,8 @@ fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
 fn every_node_rejects_invalid_certificates() {
     let now = SystemTime::now();
     let ca = |name| ClusterCa::generate(name, Validity::days(30));
-    let (ours, _) = ca("ours").expect("a CA");
-    let (theirs, _) = ca("theirs").expect("a CA");
+    let (cluster_ca, _) = ca("ours").expect("a CA");
+    let (foreign_ca, _) = ca("theirs").expect("a CA");
     let issue = |ca: &ClusterCa, not_before| {
         let validity = Validity {
             not_before,
@@ -49,9 +49,13 @@ fn every_node_rejects_invalid_certificates() {
         let issued = ca.issue(Role::Namenode, "nn9", &[], validity);
         issued.expect("failed to issue a certificate")
     };
-    let good = issue(&ours, now - HOUR / 2);
-    let revoked = issue(&ours, now - HOUR / 2);
-    let trusted = format!("{}{}", ours.certificate_pem(), revocations(&ours, &revoked));
+    let valid = issue(&cluster_ca, now - HOUR / 2);
+    let revoked = issue(&cluster_ca, now - HOUR / 2);
+    let trusted = format!(
+        "{}{}",
+        cluster_ca.certificate_pem(),
+        revocations(&cluster_ca, &revoked)
+    );
     let identity = |ca: &str, issued: &IssuedCertificate, at| {
         let (certificate, key) = (&issued.certificate_pem, &issued.key_pem);
         Identity::from_pem(ca, certificate, key, at)
@@ -61,7 +65,7 @@ fn every_node_rejects_invalid_certificates() {
     let world = World::new(31);
     let net = Datagrams::new(&world);
     let node = |role, name: &str| {
-        let issued = ours.issue(role, name, &[], Validity::days(1));
+        let issued = cluster_ca.issue(role, name, &[], Validity::days(1));
         identity(
             &trusted,
             &issued.expect("failed to issue a certificate"),
@@ -80,25 +84,28 @@ fn every_node_rejects_invalid_certificates() {
     for (role, name, address) in &nodes {
         let (node_identity, address) = (node(*role, name), *address);
         match role {
-            Role::Journalnode => add(&world, &net, node_identity, address, only_journalnode),
+            Role::Journalnode => add(&world, &net, node_identity, address, run_single_journalnode),
             Role::Namenode => add(&world, &net, node_identity, address, |env| {
                 only_namenode(env, 64 << 10)
             }),
             _ => add(&world, &net, node_identity, address, |env| {
-                datanode_of_one(env, 0)
+                run_datanode_with_single_namenode(env, 0)
             }),
         };
     }
     world.run_for(Duration::from_secs(10));
 
     // The caller must trust the nodes, or it would never present its own certificate.
-    let ca = ours.certificate_pem();
-    let both = format!("{ca}{}", theirs.certificate_pem());
-    let (expired, early) = (issue(&ours, now - 2 * HOUR), issue(&ours, now + HOUR));
+    let ca = cluster_ca.certificate_pem();
+    let both_cas = format!("{ca}{}", foreign_ca.certificate_pem());
+    let (expired, not_yet_valid) = (
+        issue(&cluster_ca, now - 2 * HOUR),
+        issue(&cluster_ca, now + HOUR),
+    );
     let callers = [
         (
             "certificate was issued by a foreign CA",
-            identity(&both, &issue(&theirs, now - HOUR / 2), now),
+            identity(&both_cas, &issue(&foreign_ca, now - HOUR / 2), now),
         ),
         (
             "certificate has expired",
@@ -106,10 +113,10 @@ fn every_node_rejects_invalid_certificates() {
         ),
         (
             "certificate is not yet valid",
-            identity(ca, &early, now + 3 * HOUR / 2),
+            identity(ca, &not_yet_valid, now + 3 * HOUR / 2),
         ),
         ("certificate was revoked", identity(ca, &revoked, now)),
-        ("", identity(ca, &good, now)),
+        ("", identity(ca, &valid, now)),
     ];
     let machine = world.add_client("mallory");
     for (port, (expected_error, caller)) in (50_000..).zip(callers) {

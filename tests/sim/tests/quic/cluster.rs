@@ -7,9 +7,9 @@ use hadal_env::Clock;
 use hadal_quic::{ClusterCa, Identity, TransportOptions, Validity};
 use hadal_types::Role;
 use sim::daemons::{
-    SUPERUSER, await_datanodes, datanode_address, datanode_name, datanode_of_one,
-    journalnode_address, journalnode_name, namenode_address, namenode_name, only_journalnode,
-    only_namenode,
+    SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
+    journalnode_name, namenode_address, namenode_name, only_namenode,
+    run_datanode_with_single_namenode, run_single_journalnode,
 };
 use sim::quic::{Datagrams, QuicEnv};
 use sim::{Crash, NodeId, SimEnv, World};
@@ -50,7 +50,7 @@ fn file_survives_daemon_restarts_over_quic() {
         &net,
         node_identity,
         journalnode_address(0),
-        only_journalnode,
+        run_single_journalnode,
     );
     let node_identity = identity(&ca, Role::Namenode, &namenode_name(0));
     let nn = add(&world, &net, node_identity, namenode_address(0), |env| {
@@ -64,7 +64,7 @@ fn file_survives_daemon_restarts_over_quic() {
                 &net,
                 node_identity,
                 datanode_address(index),
-                move |env| datanode_of_one(env, index),
+                move |env| run_datanode_with_single_namenode(env, index),
             )
         })
         .collect();
@@ -83,13 +83,16 @@ fn file_survives_daemon_restarts_over_quic() {
     let handle = world.handle();
     let content: Rc<Vec<u8>> = Rc::new((0..300_000u32).map(|at| (at ^ (at >> 7)) as u8).collect());
     world.block_on(client, async move {
-        let three = CreateOptions {
+        let create_options = CreateOptions {
             replication: Some(3),
             ..CreateOptions::default()
         };
         let wait = |ms| env.sleep_until(env.now().after_ms(ms));
         await_datanodes(&env, &dfs, DATANODES).await;
-        let mut file = dfs.create("/f", &three).await.expect("create the file");
+        let mut file = dfs
+            .create("/f", &create_options)
+            .await
+            .expect("create the file");
         for (n, part) in content.chunks(30_000).enumerate() {
             file.write_all(part).await.expect("write the file");
             if n == 3 {
@@ -114,5 +117,8 @@ fn file_survives_daemon_restarts_over_quic() {
         );
     });
     let counters = net.counters();
-    assert!(counters.lost > 50 && counters.overtook > 50, "{counters:?}");
+    assert!(
+        counters.lost > 50 && counters.reordered > 50,
+        "{counters:?}"
+    );
 }

@@ -68,8 +68,8 @@ async fn serve(env: QuicEnv, read: Rc<Cell<u64>>) {
             while let Ok(incoming) = accept(&conn).await {
                 match incoming {
                     Incoming::Call(_, stream) => {
-                        let (mut requests, answers) = stream.split::<Echo>();
-                        env.spawn("answers", answers);
+                        let (mut requests, response_driver) = stream.split::<Echo>();
+                        env.spawn("answers", response_driver);
                         env.spawn("calls", async move {
                             while let Some((request, responder)) = requests.next().await {
                                 responder.answer(Ok(request));
@@ -101,12 +101,12 @@ impl Scene {
         let (ca, _) = ClusterCa::generate("simulated", Validity::days(30)).unwrap();
         let server_identity = identity(&ca, Role::Datanode, "dn1");
         let read = Rc::new(Cell::new(0));
-        let (datagrams, counted) = (net.clone(), Rc::clone(&read));
+        let (datagrams, read_counter) = (net.clone(), Rc::clone(&read));
         let server = world.add_node("dn1", Role::Datanode, server_addr(), move |env: SimEnv| {
             let env = datagrams
                 .env(&env, server_addr(), &server_identity, &options(), true)
                 .unwrap();
-            Box::pin(serve(env, Rc::clone(&counted)))
+            Box::pin(serve(env, Rc::clone(&read_counter)))
         });
         let client = world.add_client("alice");
         Self {
@@ -131,10 +131,14 @@ impl Scene {
     }
 
     fn connect(&self, env: &QuicEnv) -> QuicConn {
-        let dialing = env.clone();
+        let dial_env = env.clone();
         self.world.block_on(self.client, async move {
             let expect = Expect::node(Role::Datanode, "dn1");
-            dialing.net().connect(server_addr(), &expect).await.unwrap()
+            dial_env
+                .net()
+                .connect(server_addr(), &expect)
+                .await
+                .unwrap()
         })
     }
 }
@@ -163,10 +167,10 @@ fn stateless_reset_is_detected_immediately() {
         let env = scene.alice();
         let conn = scene.connect(&env);
         let call_conn = conn.clone();
-        let spawning = env.clone();
+        let spawn_env = env.clone();
         let calls = scene.world.block_on(scene.client, async move {
             let (calls, driver) = CallClient::<Echo>::open(&call_conn).await.unwrap();
-            spawning.spawn("driver", async move {
+            spawn_env.spawn("driver", async move {
                 driver.await;
             });
             let answer = calls.call(&Bytes::from_static(b"before")).await.unwrap();
@@ -177,11 +181,11 @@ fn stateless_reset_is_detected_immediately() {
         scene.world.run_for(Duration::from_millis(50));
         scene.world.restart(scene.server);
         let (error, elapsed_ms) = scene.world.block_on(scene.client, async move {
-            let began = env.now();
+            let started = env.now();
             if makes_call {
                 calls.call(&Bytes::from_static(b"after")).await.unwrap_err();
             }
-            (conn.closed().await, env.now().ms_since(began))
+            (conn.closed().await, env.now().ms_since(started))
         });
         assert_eq!(error.kind, NetErrorKind::Lost);
         assert!(error.detail.contains("the peer restarted"), "{error}");
@@ -192,16 +196,11 @@ fn stateless_reset_is_detected_immediately() {
     }
 }
 
-/// Sends `total` bytes on an append stream, and calls `meanwhile` once the server has read a
+/// Sends `total` bytes on an append stream, and calls `callback` once the server has read a
 /// quarter of them. Returns the elapsed virtual time in milliseconds.
-fn stream_through(
-    scene: &Scene,
-    conn: &QuicConn,
-    total: u64,
-    meanwhile: impl Fn() + 'static,
-) -> u64 {
+fn send_stream(scene: &Scene, conn: &QuicConn, total: u64, callback: impl Fn() + 'static) -> u64 {
     const FRAME: usize = 64 << 10;
-    let began = scene.world.now();
+    let started = scene.world.now();
     let (conn, read) = (conn.clone(), Rc::clone(&scene.read));
     let start = read.get();
     scene.world.block_on(scene.client, async move {
@@ -212,7 +211,7 @@ fn stream_through(
         for n in 0..total / FRAME as u64 {
             if !done && read.get() - start >= total / 4 {
                 done = true;
-                meanwhile();
+                callback();
             }
             let mut payload = [Bytes::from(vec![n as u8; FRAME])];
             sender
@@ -235,7 +234,7 @@ fn stream_through(
         assert_eq!(acks.next().await.unwrap(), None);
     });
     assert_eq!(scene.read.get() - start, total);
-    (scene.world.now() - began).as_millis() as u64
+    (scene.world.now() - started).as_millis() as u64
 }
 
 /// The connection discovers that the path supports jumbo frames. When the MTU later shrinks, lost
@@ -247,10 +246,10 @@ fn stream_survives_mtu_reduction() {
     let conn = scene.connect(&env);
     let total = 16 << 20;
     let net = scene.net.clone();
-    let seen = conn.clone();
-    let elapsed_ms = stream_through(&scene, &conn, total, move || {
+    let stats_conn = conn.clone();
+    let elapsed_ms = send_stream(&scene, &conn, total, move || {
         assert!(
-            seen.stats().path.current_mtu > 8_000,
+            stats_conn.stats().path.current_mtu > 8_000,
             "jumbo frames should be in use"
         );
         net.set_mtu(1_472);
@@ -275,7 +274,7 @@ fn stream_saturates_high_latency_path() {
         ..DatagramFaults::default()
     });
     let conn = scene.connect(&scene.alice());
-    let simulated_ms = stream_through(&scene, &conn, 128 << 20, || {});
+    let simulated_ms = send_stream(&scene, &conn, 128 << 20, || {});
     assert!(
         simulated_ms < 900,
         "the stream took too long: {simulated_ms} ms"
@@ -291,16 +290,16 @@ fn reordering_is_not_mistaken_for_loss() {
         ..DatagramFaults::default()
     });
     let conn = scene.connect(&scene.alice());
-    stream_through(&scene, &conn, 8 << 20, || {});
-    let (overtook, lost) = (
-        scene.net.counters().overtook,
+    send_stream(&scene, &conn, 8 << 20, || {});
+    let (reordered, lost) = (
+        scene.net.counters().reordered,
         conn.stats().path.lost_packets,
     );
     // Allow for some loss. The simulated link has no rate limit, so a burst can be so large that
     // quinn drops the packets that arrive last.
     assert!(
-        lost < overtook / 5,
-        "too many packets were counted as lost: {lost} lost, {overtook} reordered"
+        lost < reordered / 5,
+        "too many packets were counted as lost: {lost} lost, {reordered} reordered"
     );
 }
 
@@ -316,7 +315,7 @@ fn stream_survives_address_change() {
     let env = scene.alice();
     let conn = scene.connect(&env);
     let net = scene.net.clone();
-    let elapsed_ms = stream_through(&scene, &conn, 16 << 20, move || {
+    let elapsed_ms = send_stream(&scene, &conn, 16 << 20, move || {
         net.move_to(client_addr(), SocketAddr::from(([10, 0, 0, 2], 40_001)));
     });
     assert!(
@@ -334,39 +333,39 @@ fn identities_are_verified_on_unreliable_network() {
     let scene = Scene::new(17);
     scene.net.set_faults(unreliable_network());
     let (other, _) = ClusterCa::generate("another", Validity::days(30)).unwrap();
-    let stranger = identity(&other, Role::Client, "alice");
-    let ours = identity(&scene.ca, Role::Client, "alice");
+    let foreign = identity(&other, Role::Client, "alice");
+    let trusted = identity(&scene.ca, Role::Client, "alice");
     let dn1 = Expect::node(Role::Datanode, "dn1");
     let cases = [
-        (&stranger, dn1.clone(), false),
-        (&ours, Expect::node(Role::Datanode, "dn2"), false),
-        (&ours, Expect::role(Role::Namenode), false),
-        (&ours, dn1, true),
+        (&foreign, dn1.clone(), false),
+        (&trusted, Expect::node(Role::Datanode, "dn2"), false),
+        (&trusted, Expect::role(Role::Namenode), false),
+        (&trusted, dn1, true),
     ];
     for (port, (caller_identity, expect, should_succeed)) in (50_000..).zip(cases) {
         let env = scene.client_env(caller_identity, SocketAddr::from(([10, 0, 0, 2], port)));
-        let mut decided = 0;
+        let mut conclusive = 0;
         for _ in 0..20 {
-            let (dialing, wanted) = (env.clone(), expect.clone());
+            let (dial_env, expected_peer) = (env.clone(), expect.clone());
             let (outcome, elapsed_ms) = scene.world.block_on(scene.client, async move {
-                let began = dialing.now();
-                let outcome = dialing.net().connect(server_addr(), &wanted).await;
-                (outcome, dialing.now().ms_since(began))
+                let started = dial_env.now();
+                let outcome = dial_env.net().connect(server_addr(), &expected_peer).await;
+                (outcome, dial_env.now().ms_since(started))
             });
             assert!(elapsed_ms <= u64::from(options().handshake_timeout_ms) + 1);
             match outcome {
-                Ok(_) if should_succeed => decided += 1,
+                Ok(_) if should_succeed => conclusive += 1,
                 Ok(_) => panic!("a dial expecting {expect:?} succeeded but should have failed"),
                 Err(error) if error.kind == NetErrorKind::Untrusted => {
                     assert!(!should_succeed, "{error}");
-                    decided += 1;
+                    conclusive += 1;
                 }
                 Err(error) => assert_eq!(error.kind, NetErrorKind::Unreachable, "{error}"),
             }
         }
         assert!(
-            decided >= 15,
-            "only {decided} of 20 dials expecting {expect:?} got a definite result"
+            conclusive >= 15,
+            "only {conclusive} of 20 dials expecting {expect:?} got a definite result"
         );
     }
 }
@@ -384,7 +383,7 @@ fn same_seed_reproduces_outcome() {
         });
         let env = scene.alice();
         let conn = scene.connect(&env);
-        stream_through(&scene, &conn, 12 << 20, || {});
+        send_stream(&scene, &conn, 12 << 20, || {});
         let counters = scene.net.counters();
         (
             scene.read.get(),
@@ -393,16 +392,16 @@ fn same_seed_reproduces_outcome() {
             scene.world.trace_hash(),
         )
     };
-    let mut same = 0;
+    let mut identical = 0;
     for seed in 0..6 {
         let (first, second) = (run(seed), run(seed));
         assert_eq!(first.0, second.0);
-        same += u32::from(first == second);
+        identical += u32::from(first == second);
     }
     // The handshake has one field of random length, which can occasionally shift a datagram
     // boundary.
     assert!(
-        same >= 4,
-        "only {same} of 6 seeds reproduced every datagram"
+        identical >= 4,
+        "only {identical} of 6 seeds reproduced every datagram"
     );
 }

@@ -88,7 +88,7 @@ fn nodes() -> [(Role, String, SocketAddr); 3] {
 }
 
 /// Adds one machine per role, each with a certificate for that role.
-fn strangers(world: &World) -> [(Role, NodeId); 5] {
+fn add_caller_nodes(world: &World) -> [(Role, NodeId); 5] {
     let mut number = 0;
     Role::ALL.map(|role| {
         number += 1;
@@ -106,7 +106,7 @@ fn strangers(world: &World) -> [(Role, NodeId); 5] {
 fn protocols_admit_only_permitted_roles() {
     let cluster = Cluster::start(95, 1);
     let world = &cluster.world;
-    for (caller, stranger) in strangers(world) {
+    for (caller, caller_node) in add_caller_nodes(world) {
         for (role, name, address) in &nodes() {
             for (protocol, kind) in ProtocolId::ALL
                 .into_iter()
@@ -114,13 +114,15 @@ fn protocols_admit_only_permitted_roles() {
             {
                 let prelude = Prelude { kind, protocol };
                 let node = Expect::node(*role, name.clone());
-                let attempt = is_denied(world.env_of(stranger), *address, node, prelude);
-                let refused = world.block_on(stranger, attempt);
-                let mut open = ALLOWED.iter().filter(|(at, spoken, kinds, _)| {
-                    at == role && *spoken == protocol && kinds.contains(&kind)
-                });
+                let attempt = is_denied(world.env_of(caller_node), *address, node, prelude);
+                let denied = world.block_on(caller_node, attempt);
+                let mut open = ALLOWED
+                    .iter()
+                    .filter(|(node_role, allowed_protocol, kinds, _)| {
+                        node_role == role && *allowed_protocol == protocol && kinds.contains(&kind)
+                    });
                 let is_allowed = open.any(|(.., callers)| callers.contains(&caller));
-                assert_eq!(refused, !is_allowed, "{caller} at {name}: {prelude:?}");
+                assert_eq!(denied, !is_allowed, "{caller} at {name}: {prelude:?}");
             }
         }
     }
@@ -174,24 +176,24 @@ fn delete(conn: SimConn, user: Option<&str>) -> CallFuture {
     call::<ClientProtocol>(conn, body)
 }
 
-fn election_call(conn: SimConn, known: &ClusterFacts, body: election::Call) -> CallFuture {
+fn election_call(conn: SimConn, facts: &ClusterFacts, body: election::Call) -> CallFuture {
     let request = election::Request {
-        namespace_id: known.info.namespace_id,
+        namespace_id: facts.info.namespace_id,
         call: body,
     };
     call::<ElectionProtocol>(conn, request)
 }
 
-fn journal_call(conn: SimConn, known: &ClusterFacts, body: qjournal::Call) -> CallFuture {
+fn journal_call(conn: SimConn, facts: &ClusterFacts, body: qjournal::Call) -> CallFuture {
     let request = qjournal::Request {
-        namespace_id: known.info.namespace_id,
+        namespace_id: facts.info.namespace_id,
         call: body,
     };
     call::<QjournalProtocol>(conn, request)
 }
 
 const USERS: &[Role] = &[Role::Client, Role::Admin];
-const NO_NAMENODES: &[Role] = &[Role::Datanode, Role::Client, Role::Admin];
+const NON_NAMENODE_CALLERS: &[Role] = &[Role::Datanode, Role::Client, Role::Admin];
 /// An epoch higher than the current writer's.
 const HIGHER_EPOCH: Epoch = Epoch(1_000);
 
@@ -214,9 +216,9 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
         "report for another DataNode",
         Role::Namenode,
         &[Role::Datanode],
-        |conn, known| {
+        |conn, facts| {
             let report = IncrementalReport {
-                uuid: known.datanode,
+                uuid: facts.datanode,
                 sequence: 1,
                 changes: Vec::new(),
             };
@@ -226,8 +228,8 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
     (
         "take the active role",
         Role::Journalnode,
-        NO_NAMENODES,
-        |conn, known| {
+        NON_NAMENODE_CALLERS,
+        |conn, facts| {
             let lease = LeaseRequest {
                 term: 1,
                 seq: 1,
@@ -236,67 +238,67 @@ const FORBIDDEN_CALLS: [(&str, Role, &[Role], Call); 9] = [
                 last_epoch: Epoch(0),
                 serving: false,
             };
-            election_call(conn, known, election::Call::Lease { lease })
+            election_call(conn, facts, election::Call::Lease { lease })
         },
     ),
     (
         "release the active role",
         Role::Journalnode,
-        NO_NAMENODES,
-        |conn, known| {
+        NON_NAMENODE_CALLERS,
+        |conn, facts| {
             let (term, seq) = (u64::MAX, u64::MAX);
-            election_call(conn, known, election::Call::Release { term, seq })
+            election_call(conn, facts, election::Call::Release { term, seq })
         },
     ),
     (
         "reserve the active role for another NameNode",
         Role::Journalnode,
-        NO_NAMENODES,
-        |conn, known| {
+        NON_NAMENODE_CALLERS,
+        |conn, facts| {
             let reserve = election::Call::Reserve {
                 term: u64::MAX,
                 seq: u64::MAX,
                 to: "nn9".into(),
             };
-            election_call(conn, known, reserve)
+            election_call(conn, facts, reserve)
         },
     ),
     (
         "format the journal",
         Role::Journalnode,
         &[Role::Journalnode],
-        |conn, known| {
+        |conn, facts| {
             let format = qjournal::Call::Format {
-                info: known.info.clone(),
+                info: facts.info.clone(),
                 initial: false,
                 force: true,
             };
-            journal_call(conn, known, format)
+            journal_call(conn, facts, format)
         },
     ),
     (
         "claim the journal",
         Role::Journalnode,
         &[Role::Journalnode],
-        |conn, known| {
+        |conn, facts| {
             let claim = qjournal::Call::NewEpoch {
-                info: known.info.clone(),
+                info: facts.info.clone(),
                 epoch: HIGHER_EPOCH,
                 claim: 1,
             };
-            journal_call(conn, known, claim)
+            journal_call(conn, facts, claim)
         },
     ),
     (
         "purge edits",
         Role::Journalnode,
         &[Role::Journalnode],
-        |conn, known| {
+        |conn, facts| {
             let purge = qjournal::Call::Purge {
                 epoch: HIGHER_EPOCH,
                 below: TxId(u64::MAX),
             };
-            journal_call(conn, known, purge)
+            journal_call(conn, facts, purge)
         },
     ),
 ];
@@ -310,8 +312,8 @@ fn send_admin(cluster: &Cluster, role: Role, request: Request) -> Response {
     };
     cluster.run(move |scene| async move {
         let expect = Expect::node(role, name);
-        let answer = scene.dfs.admin(address, &expect, &request).await;
-        answer.expect("the admin request should succeed")
+        let response = scene.dfs.admin(address, &expect, &request).await;
+        response.expect("the admin request should succeed")
     })
 }
 
@@ -331,7 +333,7 @@ fn calls_beyond_role_privileges_are_denied() {
     else {
         panic!("expected a DataNode report");
     };
-    let known = ClusterFacts {
+    let facts = ClusterFacts {
         info: status.info,
         datanode: datanodes[0].uuid,
     };
@@ -341,27 +343,29 @@ fn calls_beyond_role_privileges_are_denied() {
     };
     let before = epochs();
     let world = &cluster.world;
-    for (caller, stranger) in strangers(world) {
+    for (caller, caller_node) in add_caller_nodes(world) {
         let calls = FORBIDDEN_CALLS.into_iter();
-        for (what, at, _, make) in calls.filter(|(_, _, callers, _)| callers.contains(&caller)) {
-            let node = nodes().into_iter().find(|(role, ..)| *role == at);
+        for (description, node_role, _, make_call) in
+            calls.filter(|(_, _, callers, _)| callers.contains(&caller))
+        {
+            let node = nodes().into_iter().find(|(role, ..)| *role == node_role);
             let (role, name, address) = node.expect("the cluster has a node with this role");
-            let (env, node) = (world.env_of(stranger), Expect::node(role, name));
+            let (env, node) = (world.env_of(caller_node), Expect::node(role, name));
             let (outcome, log) = logged(|| {
                 let dialing = async move { env.net().connect(address, &node).await };
                 let conn = world
-                    .block_on(stranger, dialing)
+                    .block_on(caller_node, dialing)
                     .expect("connect to the node");
-                world.block_on(stranger, make(conn, &known))
+                world.block_on(caller_node, make_call(conn, &facts))
             });
-            let fault = outcome.expect_err(what);
+            let fault = outcome.expect_err(description);
             assert_eq!(
                 fault.class,
                 FaultClass::Forbidden,
-                "{caller}, {what}: {fault}"
+                "{caller}, {description}: {fault}"
             );
             let expected = format!("rejected request: {fault}");
-            assert!(log.contains(&expected), "{caller}, {what}: {log}");
+            assert!(log.contains(&expected), "{caller}, {description}: {log}");
         }
     }
     assert_eq!(epochs(), before);
@@ -393,15 +397,15 @@ fn stream_without_header_does_not_block_later_streams() {
             .write_chunk(prelude.slice(..1))
             .await
             .expect("send part of the prelude");
-        let (mut second, mut answers) = conn.open().await.expect("open the second stream");
+        let (mut second, mut responses) = conn.open().await.expect("open the second stream");
         second.write_chunk(prelude).await.expect("send the prelude");
-        let answer =
-            hadal_env::until(&env, env.now().after_ms(60_000), answers.read_chunk(1)).await;
-        let refusal = answer
+        let response =
+            hadal_env::until(&env, env.now().after_ms(60_000), responses.read_chunk(1)).await;
+        let rejection = response
             .expect("the DataNode should respond")
             .expect_err("a regular user should be denied the admin protocol");
         assert_eq!(
-            refusal.kind,
+            rejection.kind,
             NetErrorKind::Reset(code::of(FaultClass::Forbidden))
         );
     });

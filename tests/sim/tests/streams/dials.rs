@@ -27,18 +27,21 @@ fn dials_to_dead_node_do_not_queue_up() {
     Cluster::start(91, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);
         scene.kill(scene.datanodes[0]).await;
-        let began = scene.env.now();
+        let started = scene.env.now();
         assert!(pool.connect(address, &expect).await.is_err());
-        let alone_ms = scene.env.now().ms_since(began);
+        let single_dial_ms = scene.env.now().ms_since(started);
         let (scene, pool, expect) = (&scene, &pool, &expect);
         let callers = (0..20).map(|number| async move {
-            scene.wait(number * alone_ms / 20).await;
-            let began = scene.env.now();
+            scene.wait(number * single_dial_ms / 20).await;
+            let started = scene.env.now();
             assert!(pool.connect(address, expect).await.is_err());
-            scene.env.now().ms_since(began)
+            scene.env.now().ms_since(started)
         });
         let waits = join_all(callers).await;
-        assert!(waits.iter().all(|ms| *ms <= 2 * alone_ms), "{waits:?}");
+        assert!(
+            waits.iter().all(|ms| *ms <= 2 * single_dial_ms),
+            "{waits:?}"
+        );
     });
 }
 
@@ -46,18 +49,19 @@ fn dials_to_dead_node_do_not_queue_up() {
 fn rejection_is_shared_only_by_callers_expecting_same_name() {
     Cluster::start(93, 1).run(|scene| async move {
         let (pool, address, expect) = pool_and_peer(&scene);
-        let wrong = Expect::node(Role::Datanode, "another");
-        let refused_at = async || {
-            assert!(pool.connect(address, &wrong).await.is_err());
+        let wrong_peer = Expect::node(Role::Datanode, "another");
+        let rejection_time = async || {
+            assert!(pool.connect(address, &wrong_peer).await.is_err());
             scene.env.now()
         };
-        let refused = join(refused_at(), refused_at());
-        let ((first, second), right) = join(refused, pool.connect(address, &expect)).await;
+        let rejected_dials = join(rejection_time(), rejection_time());
+        let ((first, second), valid_dial) =
+            join(rejected_dials, pool.connect(address, &expect)).await;
         assert_eq!(first, second, "both callers should share one dial");
-        assert!(right.is_ok());
+        assert!(valid_dial.is_ok());
         // The pool now holds a connection, but a caller that expects the wrong name must not be
         // able to use it.
-        refused_at().await;
+        rejection_time().await;
     });
 }
 
@@ -67,12 +71,12 @@ fn next_caller_takes_over_abandoned_dial() {
         let (pool, address, expect) = pool_and_peer(&scene);
         let node = scene.datanodes[0];
         scene.kill(node).await;
-        let impatient = async {
+        let abandoned_dial = async {
             let dialed = within(&scene.env, 1_000, pool.connect(address, &expect)).await;
             assert!(dialed.is_none());
             scene.env.world().restart(node);
         };
-        let ((), patient) = join(impatient, pool.connect(address, &expect)).await;
-        assert!(patient.is_ok());
+        let ((), second_dial) = join(abandoned_dial, pool.connect(address, &expect)).await;
+        assert!(second_dial.is_ok());
     });
 }

@@ -80,15 +80,15 @@ fn unwritten_block_reads_as_empty() {
 fn file_flushed_while_empty_is_readable() {
     let cluster = Cluster::start(86, 3);
     cluster.run(|scene| async move {
-        let all = content(10_000, 86);
+        let data = content(10_000, 86);
         let mut file = create(&scene, "/f").await;
         file.hsync()
             .await
             .expect("flushing an empty file should succeed");
         assert!(scene.read("/f").await.is_empty());
-        file.write_all(&all).await.expect("write the file");
+        file.write_all(&data).await.expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -100,7 +100,7 @@ fn bytes_flushed_after_canceled_close_are_readable() {
     cluster.run(|scene| async move {
         let mut flushed = 0;
         for step in 0..100_u64 {
-            let all = content(10_000, step);
+            let data = content(10_000, step);
             let path = format!("/f{step}");
             let mut file = create(&scene, &path).await;
             {
@@ -111,19 +111,19 @@ fn bytes_flushed_after_canceled_close_are_readable() {
                 }
             }
             let written = async {
-                file.write_all(&all).await?;
+                file.write_all(&data).await?;
                 file.hflush().await
             };
             // The write may fail, because the close may have completed before it was canceled.
             if written.await.is_ok() {
                 flushed += 1;
                 assert!(
-                    scene.read(&path).await == all,
+                    scene.read(&path).await == data,
                     "wrong contents after the flush at step {step}"
                 );
                 file.close().await.expect("close the file");
                 assert!(
-                    scene.read(&path).await == all,
+                    scene.read(&path).await == data,
                     "wrong contents after the close at step {step}"
                 );
             }
@@ -142,7 +142,7 @@ fn bytes_flushed_after_canceled_close_are_readable() {
 fn first_block_is_written_while_namenode_is_down() {
     let cluster = Cluster::start(81, 3);
     cluster.run(|scene| async move {
-        let all = content(BLOCK - 5, 81);
+        let data = content(BLOCK - 5, 81);
         let mut file = create(&scene, "/f").await;
         let namenode = scene
             .env
@@ -150,18 +150,18 @@ fn first_block_is_written_while_namenode_is_down() {
             .node(&namenode_name(0))
             .expect("the NameNode exists");
         scene.kill(namenode).await;
-        file.write_all(&all[..10_000])
+        file.write_all(&data[..10_000])
             .await
             .expect("write while the NameNode is down");
         scene.env.world().restart(namenode);
         // The first flush of a block checks with the NameNode that the writer still holds the
         // lease.
         file.hflush().await.expect("flush the file");
-        file.write_all(&all[10_000..])
+        file.write_all(&data[10_000..])
             .await
             .expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
         let located = scene
             .dfs
             .locations("/f", 0, u64::MAX)
@@ -178,13 +178,13 @@ fn writer_survives_datanode_death_before_first_byte() {
     for position in 0..3 {
         let cluster = Cluster::start(82 + position, 4);
         cluster.run(move |scene| async move {
-            let all = content(BLOCK + 100, position);
+            let data = content(BLOCK + 100, position);
             let mut file = create(&scene, "/f").await;
             let dead = scene.pipeline_node("/f", position as usize).await;
             scene.kill(dead).await;
-            file.write_all(&all).await.expect("write the file");
+            file.write_all(&data).await.expect("write the file");
             file.close().await.expect("close the file");
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
         });
     }
 }

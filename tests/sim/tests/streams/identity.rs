@@ -4,14 +4,14 @@
 use super::*;
 
 /// Makes readers query the NameNode again after every block.
-fn few_locations(options: &mut ClientOptions) {
+fn locate_one_block_at_a_time(options: &mut ClientOptions) {
     options.locations_span = 1;
 }
 
 #[test]
 fn reader_keeps_reading_renamed_file() {
     let cluster = Cluster::start(70, 3);
-    cluster.run_with(few_locations, |scene| async move {
+    cluster.run_with(locate_one_block_at_a_time, |scene| async move {
         let (original, other) = (content(4 * BLOCK, 70), content(4 * BLOCK, 71));
         scene.make("/f", &original).await;
         scene.make("/other", &other).await;
@@ -35,7 +35,7 @@ fn reader_keeps_reading_renamed_file() {
 #[test]
 fn reading_deleted_file_returns_file_gone() {
     let cluster = Cluster::start(71, 3);
-    cluster.run_with(few_locations, |scene| async move {
+    cluster.run_with(locate_one_block_at_a_time, |scene| async move {
         for replace in [false, true] {
             scene.make("/f", &content(4 * BLOCK, 72)).await;
             let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
@@ -100,8 +100,8 @@ fn reader_finds_new_replicas_when_known_ones_are_down() {
             scene.wait(500).await;
         }
         let last = before.blocks.last().expect("the file should have blocks");
-        let known = scene.env.world().node(&last.locations[0].name);
-        scene.kill(known.expect("the DataNode exists")).await;
+        let known_node = scene.env.world().node(&last.locations[0].name);
+        scene.kill(known_node.expect("the DataNode exists")).await;
         let rest = reader
             .read_to_end()
             .await
@@ -115,7 +115,7 @@ fn reader_finds_new_replicas_when_known_ones_are_down() {
 #[test]
 fn reader_of_open_file_survives_location_refresh() {
     let cluster = Cluster::start(73, 3);
-    cluster.run_with(few_locations, |scene| async move {
+    cluster.run_with(locate_one_block_at_a_time, |scene| async move {
         let all = content(2 * BLOCK + 20_000, 75);
         let mut file = scene.create("/f", None).await;
         file.write_all(&all).await.expect("write the file");
@@ -145,12 +145,12 @@ fn short_forward_seeks_return_correct_bytes() {
         let mut file = scene.dfs.open("/f").await.expect("failed to open the file");
         let mut buffer = [0; 10];
         for step in [0, 1, 9, 4_095, 4_096, 8_000, BLOCK, 5, 2 * BLOCK] {
-            let at = file.position() + step;
-            file.seek(at);
+            let offset = file.position() + step;
+            file.seek(offset);
             let read = file.read(&mut buffer).await.expect("read the file");
-            let at = at as usize;
-            assert_eq!(buffer[..read], all[at.min(all.len())..][..read]);
-            assert_eq!(read == 0, at >= all.len(), "at {at}");
+            let offset = offset as usize;
+            assert_eq!(buffer[..read], all[offset.min(all.len())..][..read]);
+            assert_eq!(read == 0, offset >= all.len(), "at {offset}");
         }
         file.seek(3);
         assert!(
@@ -177,13 +177,13 @@ fn short_forward_seek_reuses_open_stream() {
         for node in scene.datanodes.iter() {
             scene.env.world().isolate(*node);
         }
-        for at in [100, 9_000, 9_010, BLOCK - 10] {
-            file.seek(at);
+        for offset in [100, 9_000, 9_010, BLOCK - 10] {
+            file.seek(offset);
             let read = file
                 .read(&mut buffer)
                 .await
                 .expect("the read should be served from data that has already arrived");
-            assert_eq!(buffer[..read], all[at as usize..][..read]);
+            assert_eq!(buffer[..read], all[offset as usize..][..read]);
         }
     });
 }
@@ -195,11 +195,12 @@ fn writer_cannot_discard_file_after_losing_lease() {
     let cluster = Cluster::start(75, 3);
     let other_client = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
-        let mut slow = scene.create("/f", None).await;
-        slow.write_all(&content(5_000, 77))
+        let mut first_writer = scene.create("/f", None).await;
+        first_writer
+            .write_all(&content(5_000, 77))
             .await
             .expect("write the file");
-        slow.hflush().await.expect("flush the file");
+        first_writer.hflush().await.expect("flush the file");
         let closed = other_client.recover_lease_and_wait("/f", 60_000).await;
         assert!(closed.expect("recover the lease"));
         let mut file = other_client
@@ -210,12 +211,13 @@ fn writer_cannot_discard_file_after_losing_lease() {
             .await
             .expect("write the file");
         file.close().await.expect("close the file");
-        slow.write_all(&content(5_000, 78)).await.ok();
-        slow.close()
+        first_writer.write_all(&content(5_000, 78)).await.ok();
+        first_writer
+            .close()
             .await
             .expect_err("the close should fail after the lease is lost");
-        let original = slow.written_file();
-        drop(slow);
+        let original = first_writer.written_file();
+        drop(first_writer);
         assert!(
             !scene
                 .dfs
@@ -250,8 +252,10 @@ fn client_reclaims_file_from_its_own_dropped_writer() {
                     .await
                     .expect("append to the file"),
                 "create" => {
-                    let again = scene.dfs.create("/f", &CreateOptions::default()).await;
-                    let error = again.err().expect("creating an existing file should fail");
+                    let recreated = scene.dfs.create("/f", &CreateOptions::default()).await;
+                    let error = recreated
+                        .err()
+                        .expect("creating an existing file should fail");
                     assert_eq!(error.class(), Some(FaultClass::AlreadyExists), "{error}");
                 }
                 _ => drop(
@@ -308,8 +312,8 @@ fn live_writer_keeps_its_lease() {
         file.hflush().await.expect("flush the file");
         for _ in 0..10 {
             scene.wait(7_000).await;
-            let taken = other_client.append("/f", &AppendOptions::default()).await;
-            let error = taken
+            let append_result = other_client.append("/f", &AppendOptions::default()).await;
+            let error = append_result
                 .err()
                 .expect("the append should be rejected while the writer is alive");
             assert_eq!(error.class(), Some(FaultClass::AlreadyBeingCreated));

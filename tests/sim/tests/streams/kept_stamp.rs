@@ -7,7 +7,7 @@ use sim::daemons::namenode_name;
 use sim::{Crash, NodeId, SimEnv};
 
 /// A wait that is long enough for a NameNode to declare a DataNode dead.
-const DEATH_MS: u64 = 8_000;
+const DEAD_NODE_WAIT_MS: u64 = 8_000;
 /// A wait that is long enough for a node to start and send its report, or for a replica to be
 /// deleted or transferred.
 const SETTLE_MS: u64 = 15_000;
@@ -30,7 +30,7 @@ impl Scene {
         for node in nodes {
             self.kill(*node).await;
         }
-        self.wait(DEATH_MS).await;
+        self.wait(DEAD_NODE_WAIT_MS).await;
     }
 
     async fn restart_and_settle(&self, nodes: &[NodeId]) {
@@ -88,15 +88,15 @@ impl Scene {
 #[test]
 fn appends_continue_the_last_block_on_all_its_replicas() {
     Cluster::start(1, 3).run(|scene| async move {
-        let all = content(2 * BLOCK, 1);
-        scene.make("/f", &all[..1]).await;
+        let data = content(2 * BLOCK, 1);
+        scene.make("/f", &data[..1]).await;
         let mut length = 1;
         let added = [1; 100].into_iter().chain([0, CHUNK - 101, CHUNK, BLOCK]);
         for added in added.map(|added| added as usize) {
-            scene.append_keeping_stamp(&all[length..][..added]).await;
+            scene.append_keeping_stamp(&data[length..][..added]).await;
             length += added;
         }
-        assert!(scene.read("/f").await == all[..length]);
+        assert!(scene.read("/f").await == data[..length]);
         let located = scene
             .dfs
             .locations("/f", 0, u64::MAX)
@@ -111,10 +111,10 @@ fn appends_continue_the_last_block_on_all_its_replicas() {
 fn replica_that_missed_appends_is_replaced_and_never_served() {
     Cluster::start(2, 3).run(|scene| async move {
         let (stale, others) = scene.datanodes.split_at(1);
-        let all = content(4_000, 2);
-        scene.make("/f", &all[..1_000]).await;
+        let data = content(4_000, 2);
+        scene.make("/f", &data[..1_000]).await;
         scene.kill_until_dead(stale).await;
-        for part in all[1_000..].chunks(1_000) {
+        for part in data[1_000..].chunks(1_000) {
             scene.append_keeping_stamp(part).await;
         }
         scene.kill_until_dead(others).await;
@@ -126,7 +126,7 @@ fn replica_that_missed_appends_is_replaced_and_never_served() {
         scene.await_replacement().await;
         scene.kill_until_dead(others).await;
         assert!(
-            scene.read("/f").await == all,
+            scene.read("/f").await == data,
             "the new replica should have the full contents"
         );
     });
@@ -135,14 +135,14 @@ fn replica_that_missed_appends_is_replaced_and_never_served() {
 /// The writer dies after a flush. The stale replica is FINALIZED and matches the length that the
 /// NameNode has on record, so it would win block recovery if it were allowed to take part.
 #[test]
-fn replica_that_missed_open_append_does_not_determine_length() {
+fn block_recovery_ignores_replica_that_missed_an_append() {
     for (syncs, reboots) in [(false, false), (false, true), (true, false), (true, true)] {
         Cluster::start(3, 3).run(move |scene| async move {
             let (stale, others) = scene.datanodes.split_at(1);
-            let all = content(3_000, 3);
-            scene.make("/f", &all[..1_000]).await;
+            let data = content(3_000, 3);
+            scene.make("/f", &data[..1_000]).await;
             scene.kill_until_dead(stale).await;
-            let mut file = scene.write_keeping_stamp(&all[1_000..]).await;
+            let mut file = scene.write_keeping_stamp(&data[1_000..]).await;
             let (flushed, crash) = match syncs {
                 true => (file.hsync().await, Crash::Power),
                 false => (file.hflush().await, Crash::Process),
@@ -154,7 +154,7 @@ fn replica_that_missed_open_append_does_not_determine_length() {
             }
             // Read repeatedly, because each reader tries the replicas in a different order.
             for _ in 0..10 {
-                assert!(scene.read("/f").await == all);
+                assert!(scene.read("/f").await == data);
             }
 
             for node in others {
@@ -174,11 +174,11 @@ fn replica_that_missed_open_append_does_not_determine_length() {
 
             scene.restart_and_settle(others).await;
             assert!(scene.recovers().await);
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
             scene.await_replacement().await;
             scene.kill_until_dead(others).await;
             assert!(
-                scene.read("/f").await == all,
+                scene.read("/f").await == data,
                 "the new replica should have the full contents"
             );
         });
@@ -192,8 +192,8 @@ fn replica_that_missed_open_append_does_not_determine_length() {
 fn close_after_failed_setup_loses_no_replica() {
     for dead in 0..3 {
         Cluster::start(4, 3).run(move |scene| async move {
-            let all = content(2_000, 4);
-            scene.make("/f", &all[..1_000]).await;
+            let data = content(2_000, 4);
+            scene.make("/f", &data[..1_000]).await;
             scene.wait(1_000).await;
             scene.kill(scene.datanodes[dead]).await;
             let failed = scene.dfs.append_keeping_stamp("/f", KeepStamp::OrClose);
@@ -201,8 +201,8 @@ fn close_after_failed_setup_loses_no_replica() {
             assert!(scene.recovers().await);
             scene.reboot_namenode().await;
             assert_eq!(scene.last_block("/f").await.1.len(), 2);
-            scene.append_keeping_stamp(&all[1_000..]).await;
-            assert!(scene.read("/f").await == all);
+            scene.append_keeping_stamp(&data[1_000..]).await;
+            assert!(scene.read("/f").await == data);
         });
     }
 }
@@ -213,8 +213,8 @@ fn close_after_failed_setup_loses_no_replica() {
 fn writer_that_kept_generation_stamp_recovers_pipeline() {
     for (position, during_setup) in [(0, true), (2, true), (0, false), (2, false)] {
         Cluster::start(5, 4).run(move |scene| async move {
-            let all = content(9_000, 5);
-            scene.make("/f", &all[..3_000]).await;
+            let data = content(9_000, 5);
+            scene.make("/f", &data[..3_000]).await;
             scene.wait(1_000).await;
             let victim = scene.pipeline_node("/f", position).await;
             if during_setup {
@@ -222,18 +222,20 @@ fn writer_that_kept_generation_stamp_recovers_pipeline() {
             }
             let file = scene.dfs.append_keeping_stamp("/f", KeepStamp::OrRecover);
             let mut file = file.await.expect("open the file for append");
-            file.write_all(&all[3_000..6_000])
+            file.write_all(&data[3_000..6_000])
                 .await
                 .expect("write the file");
             file.hflush().await.expect("flush the file");
             if !during_setup {
                 scene.kill(victim).await;
             }
-            file.write_all(&all[6_000..]).await.expect("write the file");
+            file.write_all(&data[6_000..])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             assert_eq!(file.pipeline_nodes().len(), 3);
             file.close().await.expect("close the file");
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
         });
     }
 }
@@ -241,12 +243,12 @@ fn writer_that_kept_generation_stamp_recovers_pipeline() {
 #[test]
 fn append_survives_namenode_restart() {
     Cluster::start(6, 3).run(|scene| async move {
-        let all = content(2_000, 6);
-        scene.make("/f", &all[..1_000]).await;
-        let mut file = scene.write_keeping_stamp(&all[1_000..]).await;
+        let data = content(2_000, 6);
+        scene.make("/f", &data[..1_000]).await;
+        let mut file = scene.write_keeping_stamp(&data[1_000..]).await;
         scene.kill(scene.only_namenode()).await;
         scene.env.world().restart(scene.only_namenode());
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }

@@ -20,9 +20,9 @@ use hadal_client::{
 use hadal_env::Clock;
 use hadal_types::{GenerationStamp, Role};
 use sim::daemons::{
-    SUPERUSER, await_datanodes, datanode_address, datanode_name, datanode_of_one,
-    journalnode_address, journalnode_name, namenode_address, namenode_name, only_journalnode,
-    only_namenode,
+    SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
+    journalnode_name, namenode_address, namenode_name, only_namenode,
+    run_datanode_with_single_namenode, run_single_journalnode,
 };
 use sim::{Crash, NodeId, NodeSpec, Rng, SimEnv, Stream, World};
 use std::future::Future;
@@ -48,7 +48,9 @@ struct Cluster {
 impl Cluster {
     fn start(seed: u64, datanodes: usize) -> Self {
         Self::start_with(seed, datanodes, |world, index| {
-            let start = move |env: SimEnv| -> Task { Box::pin(datanode_of_one(env, index)) };
+            let start = move |env: SimEnv| -> Task {
+                Box::pin(run_datanode_with_single_namenode(env, index))
+            };
             let name = datanode_name(index);
             world.add_node(&name, Role::Datanode, datanode_address(index), start)
         })
@@ -67,7 +69,7 @@ impl Cluster {
         add: impl Fn(&World, usize) -> NodeId,
     ) -> Self {
         let world = World::new(seed);
-        let start = |env: SimEnv| -> Task { Box::pin(only_journalnode(env)) };
+        let start = |env: SimEnv| -> Task { Box::pin(run_single_journalnode(env)) };
         let (name, address) = (journalnode_name(0), journalnode_address(0));
         world.add_node(&name, Role::Journalnode, address, start);
         let (name, address) = (namenode_name(0), namenode_address(0));
@@ -81,10 +83,10 @@ impl Cluster {
             datanodes: Rc::new(datanodes),
             client,
         };
-        let wanted = cluster.datanodes.len();
+        let datanode_count = cluster.datanodes.len();
         // Wait for all DataNodes, because the tests rely on every one being available.
         cluster.run(move |scene| async move {
-            await_datanodes(&scene.env, &scene.dfs, wanted).await;
+            await_datanodes(&scene.env, &scene.dfs, datanode_count).await;
         });
         cluster
     }
@@ -93,13 +95,13 @@ impl Cluster {
         self.run_with(|_| {}, task)
     }
 
-    /// Runs a task with a client whose options are adjusted by `change`.
+    /// Runs a task with a client whose options are adjusted by `configure`.
     fn run_with<T: 'static, F: Future<Output = T> + 'static>(
         &self,
-        change: impl FnOnce(&mut ClientOptions),
+        configure: impl FnOnce(&mut ClientOptions),
         task: impl FnOnce(Scene) -> F,
     ) -> T {
-        let dfs = self.dfs(change);
+        let dfs = self.dfs(configure);
         let scene = Scene {
             dfs,
             env: self.world.env_of(self.client),
@@ -108,14 +110,14 @@ impl Cluster {
         self.world.block_on(self.client, task(scene))
     }
 
-    fn dfs(&self, change: impl FnOnce(&mut ClientOptions)) -> Dfs {
+    fn dfs(&self, configure: impl FnOnce(&mut ClientOptions)) -> Dfs {
         let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
         options.packet_bytes = 8 << 10;
         options.write_window_bytes = 32 << 10;
         // This must be longer than the time a connection needs to detect a dead peer. Otherwise,
         // the client would time out first and mark a live node as bad.
         options.stream_timeout_ms = 20_000;
-        change(&mut options);
+        configure(&mut options);
         let (dfs, background) = Dfs::new(self.world.env_of(self.client), options);
         self.world
             .spawn_on(self.client, "background", background.run());
@@ -213,11 +215,11 @@ fn flushed_bytes_are_visible_to_new_readers() {
     for sync in [false, true] {
         let cluster = Cluster::start(1, 3);
         cluster.run(move |scene| async move {
-            let all = content(3 * BLOCK / 2 + 37, 1);
+            let data = content(3 * BLOCK / 2 + 37, 1);
             let mut file = scene.create("/f", None).await;
-            let section = all.len().div_ceil(10);
+            let section = data.len().div_ceil(10);
             let mut written = 0;
-            for part in all.chunks(section) {
+            for part in data.chunks(section) {
                 file.write_all(part).await.expect("write the file");
                 written += part.len();
                 match sync {
@@ -225,16 +227,16 @@ fn flushed_bytes_are_visible_to_new_readers() {
                     false => file.hflush().await,
                 }
                 .expect("flush the file");
-                let seen = scene.read("/f").await;
+                let visible = scene.read("/f").await;
                 assert!(
-                    seen.len() >= written,
+                    visible.len() >= written,
                     "read only {} of {written} bytes",
-                    seen.len()
+                    visible.len()
                 );
-                assert!(seen == all[..seen.len()]);
+                assert!(visible == data[..visible.len()]);
             }
             file.close().await.expect("close the file");
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
         });
     }
 }
@@ -253,9 +255,9 @@ fn hsync_records_the_length_or_ends_the_block() {
             .await
             .expect("syncing an empty file should succeed");
         assert_eq!(scene.length("/f").await, 0);
-        let all = content(BLOCK + 5_000, 2);
+        let data = content(BLOCK + 5_000, 2);
         let mut written = 0;
-        for part in all.chunks(7_001) {
+        for part in data.chunks(7_001) {
             file.write_all(part).await.expect("write the file");
             file.hsync_with(update).await.expect("sync the file");
             written += part.len() as u64;
@@ -268,7 +270,7 @@ fn hsync_records_the_length_or_ends_the_block() {
             ..SyncOptions::default()
         };
         let mut file = scene.create("/g", None).await;
-        for part in all[..5_000].chunks(1_000) {
+        for part in data[..5_000].chunks(1_000) {
             file.write_all(part).await.expect("write the file");
             file.hsync_with(end).await.expect("sync the file");
         }
@@ -279,7 +281,7 @@ fn hsync_records_the_length_or_ends_the_block() {
             .await
             .expect("get the block locations");
         assert_eq!(located.blocks.len(), 5);
-        assert!(scene.read("/g").await == all[..5_000]);
+        assert!(scene.read("/g").await == data[..5_000]);
     });
 }
 
@@ -289,13 +291,13 @@ fn hsync_records_the_length_or_ends_the_block() {
 fn visible_length_query_falls_back_to_another_node() {
     let cluster = Cluster::start(3, 3);
     cluster.run(|scene| async move {
-        let all = content(10_000, 3);
+        let data = content(10_000, 3);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("write the file");
+        file.write_all(&data).await.expect("write the file");
         file.hflush().await.expect("flush the file");
         let first = scene.pipeline_node("/f", 0).await;
         scene.kill(first).await;
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -317,17 +319,17 @@ fn append_works_at_every_alignment() {
         ];
         for (number, length) in lengths.into_iter().enumerate() {
             let path = format!("/f{number}");
-            let mut all = content(length, 4);
-            scene.make(&path, &all).await;
+            let mut data = content(length, 4);
+            scene.make(&path, &data).await;
             for added in [0, 1, 5_000, BLOCK] {
-                let more = content(added, 5 + added);
-                scene.append(&path, &more).await.expect("append to the file");
-                all.extend(more);
+                let extra = content(added, 5 + added);
+                scene.append(&path, &extra).await.expect("append to the file");
+                data.extend(extra);
                 assert!(
-                    scene.read(&path).await == all,
+                    scene.read(&path).await == data,
                     "wrong contents after appending {added} bytes to a file with initial length {length}"
                 );
-                assert_eq!(scene.length(&path).await, all.len() as u64);
+                assert_eq!(scene.length(&path).await, data.len() as u64);
             }
         }
     });
@@ -339,8 +341,8 @@ fn append_works_at_every_alignment() {
 fn append_is_visible_after_flush_and_can_start_new_block() {
     let cluster = Cluster::start(5, 3);
     cluster.run(|scene| async move {
-        let mut all = content(6_000, 6);
-        scene.make("/f", &all).await;
+        let mut data = content(6_000, 6);
+        scene.make("/f", &data).await;
         let options = AppendOptions::default();
         let mut file = scene
             .dfs
@@ -349,30 +351,30 @@ fn append_is_visible_after_flush_and_can_start_new_block() {
             .expect("open the file for append");
         assert_eq!(file.position(), 6_000);
         assert!(
-            scene.read("/f").await == all,
+            scene.read("/f").await == data,
             "the file should be readable while open"
         );
         file.write_all(b"more").await.expect("write the file");
         file.hflush().await.expect("flush the file");
-        all.extend(b"more");
-        assert!(scene.read("/f").await == all);
+        data.extend(b"more");
+        assert!(scene.read("/f").await == data);
         // No other writer can append in the meantime.
-        let refused = scene.dfs.append("/f", &options).await.err();
+        let rejected = scene.dfs.append("/f", &options).await.err();
         assert!(
-            refused.is_some(),
+            rejected.is_some(),
             "a second append should be rejected while the file is open"
         );
         file.close().await.expect("close the file");
-        let fresh = AppendOptions { new_block: true };
+        let new_block_options = AppendOptions { new_block: true };
         let mut file = scene
             .dfs
-            .append("/f", &fresh)
+            .append("/f", &new_block_options)
             .await
             .expect("open the file for append");
         file.write_all(b"block").await.expect("write the file");
         file.close().await.expect("close the file");
-        all.extend(b"block");
-        assert!(scene.read("/f").await == all);
+        data.extend(b"block");
+        assert!(scene.read("/f").await == data);
         let located = scene
             .dfs
             .locations("/f", 0, u64::MAX)
@@ -392,9 +394,9 @@ fn replacement_node_receives_all_bytes() {
             options.replacement.policy = ReplacePolicy::Always;
         };
         cluster.run_with(always_replace, move |scene| async move {
-            let all = content(BLOCK - 100, seed);
+            let data = content(BLOCK - 100, seed);
             let mut file = scene.create("/f", None).await;
-            let (before, after) = all.split_at(9_001);
+            let (before, after) = data.split_at(9_001);
             file.write_all(before).await.expect("write the file");
             file.hflush().await.expect("flush the file");
             let names = async || {
@@ -423,7 +425,7 @@ fn replacement_node_receives_all_bytes() {
                 let node = scene.env.world().node(name);
                 scene.kill(node.expect("the DataNode exists")).await;
             }
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
         });
     }
 }
@@ -449,8 +451,8 @@ fn append_without_replacement_node_fails_unless_best_effort() {
         );
     };
     cluster.run(scene);
-    let best = |options: &mut ClientOptions| options.replacement.best_effort = true;
-    cluster.run_with(best, |scene| async move {
+    let enable_best_effort = |options: &mut ClientOptions| options.replacement.best_effort = true;
+    cluster.run_with(enable_best_effort, |scene| async move {
         scene.make("/g", b"one").await;
         scene
             .append("/g", b"two")
@@ -465,11 +467,11 @@ fn append_without_replacement_node_fails_unless_best_effort() {
 #[test]
 fn file_is_complete_when_nodes_die_around_close() {
     let cluster = Cluster::start(10, 4);
-    let best = |options: &mut ClientOptions| options.replacement.best_effort = true;
-    cluster.run_with(best, |scene| async move {
-        let all = content(BLOCK - 1, 10);
+    let enable_best_effort = |options: &mut ClientOptions| options.replacement.best_effort = true;
+    cluster.run_with(enable_best_effort, |scene| async move {
+        let data = content(BLOCK - 1, 10);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("write the file");
+        file.write_all(&data).await.expect("write the file");
         file.hflush().await.expect("flush the file");
         let (first, second) = (
             scene.pipeline_node("/f", 1).await,
@@ -481,7 +483,7 @@ fn file_is_complete_when_nodes_die_around_close() {
             world.crash(second, Crash::Process);
         });
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -495,9 +497,12 @@ fn random_appends_and_truncates_match_in_memory_copy() {
         scene.make("/f", &mirror).await;
         for round in 0..40 {
             if rng.range(0, 1) == 0 {
-                let more = content(rng.range(0, 2 * BLOCK), round);
-                scene.append("/f", &more).await.expect("append to the file");
-                mirror.extend(more);
+                let extra = content(rng.range(0, 2 * BLOCK), round);
+                scene
+                    .append("/f", &extra)
+                    .await
+                    .expect("append to the file");
+                mirror.extend(extra);
             } else {
                 let length = match rng.range(0, 2) {
                     0 => rng.range(0, mirror.len() as u64 / BLOCK) * BLOCK,
@@ -522,14 +527,14 @@ fn random_appends_and_truncates_match_in_memory_copy() {
 fn lease_of_abandoned_file_is_recovered() {
     let cluster = Cluster::start(12, 3);
     cluster.run(|scene| async move {
-        let all = content(7_777, 12);
+        let data = content(7_777, 12);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all).await.expect("write the file");
+        file.write_all(&data).await.expect("write the file");
         file.hflush().await.expect("flush the file");
         drop(file);
         let closed = scene.dfs.recover_lease_and_wait("/f", 60_000).await;
         assert!(closed.expect("recover the lease"), "recovery should finish");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
         scene
             .append("/f", b"!")
             .await
@@ -552,8 +557,8 @@ fn an_idle_writer_keeps_its_lease() {
         }
         scene.wait(180_000).await;
         for (path, file) in ["/a", "/b"].into_iter().zip(&mut files) {
-            let refused = other.append(path, &AppendOptions::default()).await;
-            let class = refused.err().and_then(|error| error.class());
+            let rejected = other.append(path, &AppendOptions::default()).await;
+            let class = rejected.err().and_then(|error| error.class());
             assert_eq!(class, Some(FaultClass::AlreadyBeingCreated), "{path}");
             file.write_all(b"still mine").await.expect("write the file");
         }

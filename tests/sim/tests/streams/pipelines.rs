@@ -11,12 +11,14 @@ use std::pin::pin;
 fn idle_writer_keeps_its_pipeline() {
     let cluster = Cluster::start(20, 3);
     cluster.run(|scene| async move {
-        let all = content(15_000, 20);
+        let data = content(15_000, 20);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all[..5_000]).await.expect("write the file");
+        file.write_all(&data[..5_000])
+            .await
+            .expect("write the file");
         file.hflush().await.expect("flush the file");
         let (before, nodes) = (scene.stamp("/f").await, file.pipeline_nodes());
-        for part in all[5_000..].chunks(5_000) {
+        for part in data[5_000..].chunks(5_000) {
             scene.wait(600_000).await;
             file.write_all(part).await.expect("write the file");
             file.hflush().await.expect("flush the file");
@@ -28,7 +30,7 @@ fn idle_writer_keeps_its_pipeline() {
         );
         assert_eq!(file.pipeline_nodes(), nodes);
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -41,16 +43,20 @@ fn stalled_node_is_removed_instead_of_its_neighbor() {
             options.replacement.policy = ReplacePolicy::Never;
         };
         cluster.run_with(never_replace, move |scene| async move {
-            let all = content(20_000, 21);
+            let data = content(20_000, 21);
             let mut file = scene.create("/f", None).await;
-            file.write_all(&all[..7_000]).await.expect("write the file");
+            file.write_all(&data[..7_000])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             let mut nodes = file.pipeline_nodes();
             assert_eq!(nodes.len(), 3);
             let stalled = nodes.remove(position);
             let world = scene.env.world();
             world.pause(world.node(&stalled).expect("the DataNode exists"));
-            file.write_all(&all[7_000..]).await.expect("write the file");
+            file.write_all(&data[7_000..])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             assert_eq!(
                 file.pipeline_nodes(),
@@ -58,7 +64,7 @@ fn stalled_node_is_removed_instead_of_its_neighbor() {
                 "only {stalled} should be removed"
             );
             file.close().await.expect("close the file");
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
         });
     }
 }
@@ -68,19 +74,21 @@ fn stalled_node_is_removed_instead_of_its_neighbor() {
 fn late_acknowledgments_do_not_trigger_recovery() {
     let cluster = Cluster::start(24, 3);
     cluster.run(|scene| async move {
-        let all = content(10_000, 24);
+        let data = content(10_000, 24);
         let mut file = scene.create("/f", None).await;
-        file.write_all(&all[..5_000]).await.expect("write the file");
+        file.write_all(&data[..5_000])
+            .await
+            .expect("write the file");
         file.hflush().await.expect("flush the file");
         let before = scene.stamp("/f").await;
         for position in 0..3 {
-            let late = scene.pipeline_node("/f", position).await;
+            let delayed_node = scene.pipeline_node("/f", position).await;
             let world = scene.env.world();
-            world.pause(late);
+            world.pause(delayed_node);
             world.at(Duration::from_millis(3_500), move |world| {
-                world.resume(late);
+                world.resume(delayed_node);
             });
-            file.write_all(&all[5_000 + position * 1_000..][..1_000])
+            file.write_all(&data[5_000 + position * 1_000..][..1_000])
                 .await
                 .expect("write the file");
             file.hflush().await.expect("flush the file");
@@ -90,9 +98,11 @@ fn late_acknowledgments_do_not_trigger_recovery() {
             before,
             "the pipeline should not have been recovered"
         );
-        file.write_all(&all[8_000..]).await.expect("write the file");
+        file.write_all(&data[8_000..])
+            .await
+            .expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -102,11 +112,11 @@ fn write_survives_node_death_at_end_of_every_block() {
     let cluster = Cluster::start(25, 5);
     cluster.run(|scene| async move {
         let blocks = 9;
-        let all = content(blocks * BLOCK, 25);
+        let data = content(blocks * BLOCK, 25);
         let mut file = scene.create("/f", None).await;
-        for (round, block) in all.chunks(BLOCK as usize).enumerate() {
-            let (most, last) = block.split_at(block.len() - 1);
-            file.write_all(most).await.expect("write the file");
+        for (round, block) in data.chunks(BLOCK as usize).enumerate() {
+            let (head, last) = block.split_at(block.len() - 1);
+            file.write_all(head).await.expect("write the file");
             file.hflush().await.expect("flush the file");
             let victim = scene.pipeline_node("/f", round % 3).await;
             let world = scene.env.world();
@@ -121,7 +131,7 @@ fn write_survives_node_death_at_end_of_every_block() {
             scene.wait(3_000).await;
         }
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -133,9 +143,9 @@ fn close_survives_node_death_at_any_point() {
     cluster.run(|scene| async move {
         for step in 0..24_u64 {
             let path = format!("/f{step}");
-            let all = content(9_000 + step, step);
+            let data = content(9_000 + step, step);
             let mut file = scene.create(&path, None).await;
-            file.write_all(&all).await.expect("write the file");
+            file.write_all(&data).await.expect("write the file");
             file.hflush().await.expect("flush the file");
             let victim = scene.pipeline_node(&path, step as usize % 3).await;
             let world = scene.env.world();
@@ -145,10 +155,10 @@ fn close_survives_node_death_at_any_point() {
             let closed = file.close().await;
             closed.unwrap_or_else(|error| panic!("the close failed at step {step}: {error}"));
             assert!(
-                scene.read(&path).await == all,
+                scene.read(&path).await == data,
                 "wrong contents at step {step}"
             );
-            assert_eq!(scene.length(&path).await, all.len() as u64);
+            assert_eq!(scene.length(&path).await, data.len() as u64);
             scene.env.world().restart(victim);
             scene.wait(3_000).await;
         }
@@ -161,14 +171,14 @@ fn close_survives_node_death_at_any_point() {
 fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
     let cluster = Cluster::start(27, 3);
     cluster.run(|scene| async move {
-        let all = content(3 * BLOCK, 27);
+        let data = content(3 * BLOCK, 27);
         let mut canceled = 0;
         for step in 0..30_u64 {
             let path = format!("/f{step}");
             let mut file = scene.create(&path, None).await;
             for round in 0..12_u64 {
                 let at = file.position() as usize;
-                let piece = &all[at..(at + 5_003).min(all.len())];
+                let piece = &data[at..(at + 5_003).min(data.len())];
                 let pause = Duration::from_micros(40 * step + 7 * round);
                 let mut timeout = pin!(scene.env.world().sleep(pause));
                 let work = async {
@@ -187,7 +197,7 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
             let written = file.position() as usize;
             file.hflush().await.expect("flush the file");
             assert!(
-                scene.read(&path).await == all[..written],
+                scene.read(&path).await == data[..written],
                 "wrong contents after the flush at step {step}"
             );
             {
@@ -201,7 +211,7 @@ fn canceled_writes_and_flushes_neither_lose_nor_duplicate_bytes() {
             }
             file.close().await.expect("close the file");
             assert!(
-                scene.read(&path).await == all[..written],
+                scene.read(&path).await == data[..written],
                 "wrong contents after the close at step {step}"
             );
         }
@@ -216,37 +226,37 @@ fn another_client_appends_after_the_soft_limit() {
     let cluster = Cluster::start(28, 3);
     let other = cluster.dfs(|_| {});
     cluster.run(|scene| async move {
-        let all = content(BLOCK, 28);
-        let (one, two) = all.split_at(all.len() / 2);
+        let data = content(BLOCK, 28);
+        let (first_half, second_half) = data.split_at(data.len() / 2);
         let mut file = scene.create("/f", None).await;
-        file.write_all(one).await.expect("write the file");
+        file.write_all(first_half).await.expect("write the file");
         file.hflush().await.expect("flush the file");
-        assert!(scene.read("/f").await == one);
+        assert!(scene.read("/f").await == first_half);
         let options = AppendOptions::default();
-        let refused = other
+        let rejection = other
             .append("/f", &options)
             .await
             .err()
             .expect("the append should be rejected while the file is open");
         assert_eq!(
-            refused.class(),
+            rejection.class(),
             Some(FaultClass::AlreadyBeingCreated),
-            "{refused}"
+            "{rejection}"
         );
         drop(file);
         scene.wait(61_000).await;
-        let mut tries = 0;
+        let mut attempts = 0;
         let mut file = loop {
             match other.append("/f", &options).await {
                 Ok(file) => break file,
-                Err(error) => assert!(tries < 60, "{error}"),
+                Err(error) => assert!(attempts < 60, "{error}"),
             }
-            tries += 1;
+            attempts += 1;
             scene.wait(500).await;
         };
-        assert_eq!(file.position(), one.len() as u64);
-        file.write_all(two).await.expect("write the file");
+        assert_eq!(file.position(), first_half.len() as u64);
+        file.write_all(second_half).await.expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }

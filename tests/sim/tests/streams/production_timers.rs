@@ -19,8 +19,8 @@ async fn namenode(env: SimEnv) {
 async fn datanode(env: SimEnv, index: usize) {
     let mut config = datanode_config(index, 1);
     config.actor = ActorConfig::default();
-    let ended = hadal_datanode::run(env, config).await;
-    panic!("the DataNode exited: {ended:?}");
+    let result = hadal_datanode::run(env, config).await;
+    panic!("the DataNode exited: {result:?}");
 }
 
 fn start(seed: u64, datanodes: usize) -> Cluster {

@@ -34,10 +34,10 @@ impl Scene {
             after: 0,
             limit: 1_000,
         };
-        let answer = self
+        let response = self
             .dfs
             .admin(datanode_address(index - 1), &expect, &request);
-        let Ok(Response::Replicas { replicas, .. }) = answer.await else {
+        let Ok(Response::Replicas { replicas, .. }) = response.await else {
             panic!("expected a list of replicas");
         };
         let is_same_block = |replica: &&ReplicaStatus| replica.block.id == block.block.id;
@@ -69,7 +69,7 @@ fn names(block: &LocatedBlock) -> BTreeSet<String> {
 /// reader would also make every replica look corrupt. In this test, all replicas really are
 /// corrupt, but the reader cannot know that.
 #[test]
-fn reader_reports_nothing_if_every_replica_looks_corrupt() {
+fn reader_does_not_report_corruption_if_all_replicas_look_corrupt() {
     let cluster = Cluster::start(60, 3);
     cluster.run(|scene| async move {
         scene.make("/f", &content(20_000, 60)).await;
@@ -96,8 +96,8 @@ fn reader_reports_nothing_if_every_replica_looks_corrupt() {
 fn corrupt_replicas_are_reported_once_good_one_is_found() {
     let cluster = Cluster::start(61, 3);
     cluster.run(|scene| async move {
-        let all = content(20_000, 61);
-        scene.make("/f", &all).await;
+        let data = content(20_000, 61);
+        scene.make("/f", &data).await;
         let block = scene.only_block("/f").await;
         let mut corrupted = names(&block);
         let good = corrupted
@@ -108,7 +108,7 @@ fn corrupt_replicas_are_reported_once_good_one_is_found() {
         }
         let mut found = BTreeSet::new();
         for _ in 0..500 {
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
             scene.wait(200).await;
             let served = names(&scene.only_block("/f").await);
             assert!(served.contains(&good));
@@ -157,13 +157,13 @@ fn sole_corrupt_replica_is_reported_immediately() {
 fn file_with_many_blocks_is_located_across_pages() {
     let cluster = Cluster::start(78, 1);
     cluster.run(|scene| async move {
-        let all = content(2 * LOCATED_BLOCKS_MAX as u64 + 2, 80);
+        let data = content(2 * LOCATED_BLOCKS_MAX as u64 + 2, 80);
         let end_block = SyncOptions {
             end_block: true,
             ..SyncOptions::default()
         };
         let mut file = scene.create("/f", Some(1)).await;
-        for byte in all.chunks(1) {
+        for byte in data.chunks(1) {
             file.write_all(byte).await.expect("write the file");
             file.hsync_with(end_block).await.expect("sync the file");
         }
@@ -173,7 +173,7 @@ fn file_with_many_blocks_is_located_across_pages() {
             .locations("/f", 0, u64::MAX)
             .await
             .expect("get the block locations");
-        assert_eq!(located.blocks.len(), all.len());
-        assert!(scene.read("/f").await == all);
+        assert_eq!(located.blocks.len(), data.len());
+        assert!(scene.read("/f").await == data);
     });
 }

@@ -17,9 +17,9 @@ impl Scene {
             .expect("the DataNode name should have the form dnN");
         let expect = Expect::node(Role::Datanode, name.to_owned());
         let address = datanode_address(index - 1);
-        let answer = self.dfs.admin(address, &expect, request).await;
+        let response = self.dfs.admin(address, &expect, request).await;
         assert_eq!(
-            answer.expect("the admin request should succeed"),
+            response.expect("the admin request should succeed"),
             Response::Done
         );
     }
@@ -49,9 +49,11 @@ impl Scene {
 fn write_resumes_after_only_datanode_restarts() {
     let cluster = Cluster::start(40, 1);
     cluster.run(|scene| async move {
-        let all = content(4 * BLOCK / 5, 40);
+        let data = content(4 * BLOCK / 5, 40);
         let mut file = scene.create("/f", Some(1)).await;
-        file.write_all(&all[..9_001]).await.expect("write the file");
+        file.write_all(&data[..9_001])
+            .await
+            .expect("write the file");
         file.hflush().await.expect("flush the file");
         let (before, nodes) = scene.last_block("/f").await;
         // Restart twice, because a replica that stayed open across one restart must also survive
@@ -59,21 +61,23 @@ fn write_resumes_after_only_datanode_restarts() {
         for (round, end) in [15_000, 20_011].into_iter().enumerate() {
             scene.upgrade("dn1", Some(3_000 * round as u64)).await;
             let at = file.position() as usize;
-            file.write_all(&all[at..end]).await.expect("write the file");
+            file.write_all(&data[at..end])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
-            assert!(scene.read("/f").await == all[..end]);
+            assert!(scene.read("/f").await == data[..end]);
         }
-        let (after, same) = scene.last_block("/f").await;
+        let (after, nodes_after) = scene.last_block("/f").await;
         assert!(
             after > before,
             "generation stamp {after} should be newer than {before}"
         );
-        assert_eq!(same, nodes);
-        file.write_all(&all[20_011..])
+        assert_eq!(nodes_after, nodes);
+        file.write_all(&data[20_011..])
             .await
             .expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -90,20 +94,24 @@ fn write_continues_when_one_of_two_datanodes_stays_down() {
             }
         };
         cluster.run_with(host, move |scene| async move {
-            let all = content(20_000, 41);
+            let data = content(20_000, 41);
             let mut file = scene.create("/f", Some(2)).await;
-            file.write_all(&all[..9_001]).await.expect("write the file");
+            file.write_all(&data[..9_001])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             let before = scene.env.now();
             scene.upgrade("dn1", None).await;
-            file.write_all(&all[9_001..]).await.expect("write the file");
+            file.write_all(&data[9_001..])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             let waited_ms = scene.env.now().ms_since(before);
             assert_eq!(local, waited_ms >= 30_000, "{waited_ms} ms");
             let (_, nodes) = scene.last_block("/f").await;
             assert_eq!(nodes, ["dn2"]);
             file.close().await.expect("close the file");
-            assert!(scene.read("/f").await == all);
+            assert!(scene.read("/f").await == data);
         });
     }
 }
@@ -173,12 +181,12 @@ fn writer_survives_rolling_restart() {
         options.host = Some(datanode_address(0).ip());
     };
     cluster.run_with(host, |scene| async move {
-        let all = content(3 * BLOCK, 45);
+        let data = content(3 * BLOCK, 45);
         let mut file = scene.create("/f", Some(3)).await;
         let (mut at, mut waited) = (0, 0);
         let step = 1_733;
         for round in 0..12_usize {
-            file.write_all(&all[at..at + step])
+            file.write_all(&data[at..at + step])
                 .await
                 .expect("write the file");
             at += step;
@@ -187,7 +195,7 @@ fn writer_survives_rolling_restart() {
             assert_eq!(nodes.len(), 3, "{nodes:?}");
             let victim = nodes[round % 3].clone();
             scene.upgrade(&victim, Some(0)).await;
-            file.write_all(&all[at..at + step])
+            file.write_all(&data[at..at + step])
                 .await
                 .expect("write the file");
             at += step;
@@ -203,7 +211,7 @@ fn writer_survives_rolling_restart() {
                 waited += 1;
             }
             assert!(
-                scene.read("/f").await == all[..at],
+                scene.read("/f").await == data[..at],
                 "wrong contents in round {round}"
             );
             scene.wait(6_000).await;
@@ -212,9 +220,9 @@ fn writer_survives_rolling_restart() {
             waited > 0,
             "the writer's local DataNode should have been restarted"
         );
-        file.write_all(&all[at..]).await.expect("write the file");
+        file.write_all(&data[at..]).await.expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -224,16 +232,22 @@ fn writer_survives_rolling_restart() {
 fn evicted_writers_continue_without_the_datanode() {
     let cluster = Cluster::start(46, 4);
     cluster.run(|scene| async move {
-        let all = content(20_000, 46);
+        let data = content(20_000, 46);
         for position in 0..3 {
             let path = format!("/f{position}");
             let mut file = scene.create(&path, Some(3)).await;
-            file.write_all(&all[..9_001]).await.expect("write the file");
+            file.write_all(&data[..9_001])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             let (before, nodes) = scene.last_block(&path).await;
-            let evicting = nodes[position].clone();
-            scene.send_command(&evicting, &Request::EvictWriters).await;
-            file.write_all(&all[9_001..]).await.expect("write the file");
+            let evicting_node = nodes[position].clone();
+            scene
+                .send_command(&evicting_node, &Request::EvictWriters)
+                .await;
+            file.write_all(&data[9_001..])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             let (after, nodes) = scene.last_block(&path).await;
             assert!(
@@ -241,14 +255,20 @@ fn evicted_writers_continue_without_the_datanode() {
                 "generation stamp {after} should be newer than {before}"
             );
             assert!(
-                !nodes.contains(&evicting),
-                "{evicting} is still in {nodes:?}"
+                !nodes.contains(&evicting_node),
+                "{evicting_node} is still in {nodes:?}"
             );
             assert_eq!(nodes.len(), 3, "the node should have been replaced");
             file.close().await.expect("close the file");
-            assert!(scene.read(&path).await == all);
+            assert!(scene.read(&path).await == data);
             let world = scene.env.world();
-            assert!(world.is_up(world.node(&evicting).expect("the DataNode should exist")));
+            assert!(
+                world.is_up(
+                    world
+                        .node(&evicting_node)
+                        .expect("the DataNode should exist")
+                )
+            );
         }
     });
 }
@@ -259,9 +279,9 @@ fn evicted_writers_continue_without_the_datanode() {
 fn slow_last_datanode_is_replaced() {
     let cluster = Cluster::start(47, 4);
     cluster.run(|scene| async move {
-        let all = content(BLOCK, 47);
+        let data = content(BLOCK, 47);
         let mut file = scene.create("/f", Some(3)).await;
-        file.write_all(&all[..500]).await.expect("write the file");
+        file.write_all(&data[..500]).await.expect("write the file");
         file.hsync().await.expect("sync the file");
         let (before, _) = scene.last_block("/f").await;
         // Get the nodes from the stream, because the NameNode does not return locations in pipeline
@@ -272,7 +292,7 @@ fn slow_last_datanode_is_replaced() {
         let disk = world.disk_of(world.node(&slow).expect("the DataNode should exist"));
         disk.set_slow(1_000);
         let mut flushes = 0;
-        for piece in all[500..].chunks(500) {
+        for piece in data[500..].chunks(500) {
             file.write_all(piece).await.expect("write the file");
             file.hsync().await.expect("sync the file");
             flushes += 1;
@@ -289,9 +309,9 @@ fn slow_last_datanode_is_replaced() {
         assert_eq!(now.len(), 3, "the node should have been replaced");
         disk.set_slow(1);
         let at = file.position() as usize;
-        file.write_all(&all[at..]).await.expect("write the file");
+        file.write_all(&data[at..]).await.expect("write the file");
         file.close().await.expect("close the file");
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -351,11 +371,11 @@ fn safe_mode_waits_for_all_journaled_blocks_after_restart() {
             let expect = Expect::node(Role::Namenode, namenode_name(0));
             let request = Request::NamenodeStats;
             loop {
-                let answer = scene
+                let response = scene
                     .dfs
                     .admin(namenode_address(0), &expect, &request)
                     .await;
-                match answer {
+                match response {
                     Ok(Response::NamenodeStats { stats }) if stats.live_datanodes > 0 => {
                         return stats;
                     }
@@ -385,12 +405,12 @@ const SHARD_CHANGES: [(u16, u16); 2] = [(1, 3), (3, 1)];
 
 /// Starts a cluster whose DataNodes begin with `before` shards, and alternate between `before` and
 /// `after` on each restart.
-fn resharding(seed: u64, datanodes: usize, (before, after): (u16, u16)) -> Cluster {
+fn start_resharding_cluster(seed: u64, datanodes: usize, (before, after): (u16, u16)) -> Cluster {
     Cluster::start_with(seed, datanodes, |world, index| {
-        let turns = Cell::new((before, after));
+        let shard_counts = Cell::new((before, after));
         let start = move |env: SimEnv| -> Task {
-            let (shards, next) = turns.get();
-            turns.set((next, shards));
+            let (shards, next) = shard_counts.get();
+            shard_counts.set((next, shards));
             Box::pin(sharded_datanode(env, index, shards))
         };
         let mut address = datanode_address(index);
@@ -412,8 +432,8 @@ async fn sharded_datanode(env: SimEnv, index: usize, shards: u16) {
         let env = env.shard(other.index().into());
         env.clone().spawn("datanode shard", other.run(env));
     }
-    let ended = first.run(env.clone(), None, None).await;
-    env.stop(1, &format!("{ended:?}"));
+    let result = first.run(env.clone(), None, None).await;
+    env.stop(1, &format!("{result:?}"));
 }
 
 /// Puts the writer on dn1's host, so that dn1 comes first in new pipelines and the writer waits for
@@ -425,7 +445,7 @@ fn on_dn1_host(options: &mut ClientOptions) {
 impl Scene {
     /// Creates `/f` with a first block that moves to a different shard when the shard count changes
     /// between one and three.
-    async fn create_moving(&self, replication: u16) -> DfsOutputStream<SimEnv> {
+    async fn create_with_moving_block(&self, replication: u16) -> DfsOutputStream<SimEnv> {
         let options = CreateOptions {
             replication: Some(replication),
             first_block: true,
@@ -457,29 +477,36 @@ impl Scene {
         self.wait(3_000).await;
     }
 
-    /// Writes the rest of `all` to `/f`, asserts that the pipeline length is `nodes`, and reads the
+    /// Writes the rest of `data` to `/f`, asserts that the pipeline length is `nodes`, and reads the
     /// file back.
-    async fn finish_on(&self, nodes: usize, mut file: DfsOutputStream<SimEnv>, all: &[u8]) {
+    async fn finish_and_verify(
+        &self,
+        nodes: usize,
+        mut file: DfsOutputStream<SimEnv>,
+        data: &[u8],
+    ) {
         let at = file.position() as usize;
-        file.write_all(&all[at..]).await.expect("write the file");
+        file.write_all(&data[at..]).await.expect("write the file");
         file.hflush().await.expect("flush the file");
         let pipeline = file.pipeline_nodes();
         assert_eq!(pipeline.len(), nodes, "{pipeline:?}");
         file.close().await.expect("close the file");
-        assert!(self.read("/f").await == all);
+        assert!(self.read("/f").await == data);
     }
 }
 
 #[test]
 fn write_resumes_after_only_datanode_is_resharded() {
     for change in SHARD_CHANGES {
-        resharding(50, 1, change).run(|scene| async move {
-            let all = content(20_000, 50);
-            let mut file = scene.create_moving(1).await;
-            file.write_all(&all[..9_001]).await.expect("write the file");
+        start_resharding_cluster(50, 1, change).run(|scene| async move {
+            let data = content(20_000, 50);
+            let mut file = scene.create_with_moving_block(1).await;
+            file.write_all(&data[..9_001])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             scene.upgrade("dn1", Some(0)).await;
-            scene.finish_on(1, file, &all).await;
+            scene.finish_and_verify(1, file, &data).await;
         });
     }
 }
@@ -487,7 +514,7 @@ fn write_resumes_after_only_datanode_is_resharded() {
 #[test]
 fn resharded_last_datanode_stays_in_pipeline() {
     for change in SHARD_CHANGES {
-        let cluster = resharding(51, 4, change);
+        let cluster = start_resharding_cluster(51, 4, change);
         // The writer waits for dn1 to restart only because it runs on dn1's host, but that would
         // also put dn1 first in the pipeline. Have dn1 join as a replacement instead, so that it
         // ends up last.
@@ -495,25 +522,27 @@ fn resharded_last_datanode_stays_in_pipeline() {
         cluster.world.crash(dn1, Crash::Process);
         cluster.world.run_for(Duration::from_secs(10));
         cluster.run_with(on_dn1_host, move |scene| async move {
-            let all = content(20_000, 51);
-            let mut file = scene.create_moving(3).await;
-            file.write_all(&all[..5_000]).await.expect("write the file");
+            let data = content(20_000, 51);
+            let mut file = scene.create_with_moving_block(3).await;
+            file.write_all(&data[..5_000])
+                .await
+                .expect("write the file");
             file.hflush().await.expect("flush the file");
             scene.env.world().restart(dn1);
             scene.wait(3_000).await;
             scene.send_command("dn2", &Request::EvictWriters).await;
-            file.write_all(&all[5_000..9_001])
+            file.write_all(&data[5_000..9_001])
                 .await
                 .expect("write the file");
             file.hflush().await.expect("flush the file");
             assert_eq!(file.pipeline_nodes()[2], "dn1");
             scene.upgrade("dn1", Some(0)).await;
-            file.write_all(&all[9_001..15_000])
+            file.write_all(&data[9_001..15_000])
                 .await
                 .expect("write the file");
             file.hflush().await.expect("flush the file");
             assert_eq!(file.pipeline_nodes()[2], "dn1");
-            scene.finish_on(3, file, &all).await;
+            scene.finish_and_verify(3, file, &data).await;
         });
     }
 }
@@ -522,11 +551,14 @@ fn resharded_last_datanode_stays_in_pipeline() {
 fn resharded_datanode_stays_in_new_block_pipeline() {
     for change in SHARD_CHANGES {
         for position in 0..2 {
-            resharding(52, 2, change).run_with(on_dn1_host, move |scene| async move {
-                let file = scene.create_moving(2).await;
-                scene.kill_and_restart(position).await;
-                scene.finish_on(2, file, &content(20_000, 52)).await;
-            });
+            start_resharding_cluster(52, 2, change).run_with(
+                on_dn1_host,
+                move |scene| async move {
+                    let file = scene.create_with_moving_block(2).await;
+                    scene.kill_and_restart(position).await;
+                    scene.finish_and_verify(2, file, &content(20_000, 52)).await;
+                },
+            );
         }
     }
 }
@@ -535,37 +567,40 @@ fn resharded_datanode_stays_in_new_block_pipeline() {
 fn resharded_datanode_stays_in_append_pipeline() {
     for change in SHARD_CHANGES {
         for position in 0..2 {
-            resharding(53, 2, change).run_with(on_dn1_host, move |scene| async move {
-                let all = content(20_000, 53);
-                let file = scene.create_moving(2).await;
-                scene.finish_on(2, file, &all[..9_001]).await;
-                let options = AppendOptions::default();
-                let mut append = pin!(scene.dfs.append("/f", &options));
-                // Stop polling the append as soon as the NameNode has returned the block's
-                // locations.
-                while scene
-                    .dfs
-                    .is_file_closed("/f")
-                    .await
-                    .expect("check whether the file is closed")
-                {
-                    assert!(append.as_mut().now_or_never().is_none());
-                    scene.wait(100).await;
-                }
-                scene.kill_and_restart(position).await;
-                let file = append.await.expect("open the file for append");
-                scene.finish_on(2, file, &all).await;
-            });
+            start_resharding_cluster(53, 2, change).run_with(
+                on_dn1_host,
+                move |scene| async move {
+                    let data = content(20_000, 53);
+                    let file = scene.create_with_moving_block(2).await;
+                    scene.finish_and_verify(2, file, &data[..9_001]).await;
+                    let options = AppendOptions::default();
+                    let mut append = pin!(scene.dfs.append("/f", &options));
+                    // Stop polling the append as soon as the NameNode has returned the block's
+                    // locations.
+                    while scene
+                        .dfs
+                        .is_file_closed("/f")
+                        .await
+                        .expect("check whether the file is closed")
+                    {
+                        assert!(append.as_mut().now_or_never().is_none());
+                        scene.wait(100).await;
+                    }
+                    scene.kill_and_restart(position).await;
+                    let file = append.await.expect("open the file for append");
+                    scene.finish_and_verify(2, file, &data).await;
+                },
+            );
         }
     }
 }
 
 #[test]
 fn reads_and_checksums_find_resharded_datanode() {
-    resharding(54, 1, (1, 3)).run(|scene| async move {
-        let all = content(20_000, 54);
-        let file = scene.create_moving(1).await;
-        scene.finish_on(1, file, &all).await;
+    start_resharding_cluster(54, 1, (1, 3)).run(|scene| async move {
+        let data = content(20_000, 54);
+        let file = scene.create_with_moving_block(1).await;
+        scene.finish_and_verify(1, file, &data).await;
         let before = scene
             .dfs
             .file_checksum("/f")
@@ -578,6 +613,6 @@ fn reads_and_checksums_find_resharded_datanode() {
         scene.wait(100).await;
         scene.kill_and_restart(0).await;
         assert_eq!(checksum.await.expect("compute the checksum"), before);
-        assert!(reader.read_to_end().await.expect("failed to read the file") == all);
+        assert!(reader.read_to_end().await.expect("failed to read the file") == data);
     });
 }

@@ -33,10 +33,10 @@ async fn read_after_blackout(scene: &Scene, path: &str) -> Vec<u8> {
 fn a_closed_file_survives_a_power_failure_of_all_datanodes() {
     let cluster = Cluster::start(69, 3);
     cluster.run(|scene| async move {
-        let all = content(2 * BLOCK + 5_000, 69);
-        scene.make("/f", &all).await;
+        let data = content(2 * BLOCK + 5_000, 69);
+        scene.make("/f", &data).await;
         blackout(&scene).await;
-        assert!(scene.read("/f").await == all);
+        assert!(scene.read("/f").await == data);
     });
 }
 
@@ -46,15 +46,15 @@ fn hsync_at_block_boundary_is_durable() {
     for blocks in [1, 2] {
         let cluster = Cluster::start(70 + blocks, 3);
         cluster.run_with(disable_sync_on_close, move |scene| async move {
-            let all = content(blocks * BLOCK, 70);
+            let data = content(blocks * BLOCK, 70);
             let created = scene.dfs.create("/f", &CreateOptions::default()).await;
             let mut file = created.expect("create the file");
-            for block in all.chunks(BLOCK as usize) {
+            for block in data.chunks(BLOCK as usize) {
                 file.write_all(block).await.expect("write the file");
                 file.hsync().await.expect("sync the file");
             }
             drop(file);
-            assert!(read_after_blackout(&scene, "/f").await == all);
+            assert!(read_after_blackout(&scene, "/f").await == data);
         });
     }
 }
@@ -65,14 +65,18 @@ fn hsync_at_block_boundary_is_durable() {
 fn block_that_ends_between_two_hsyncs_is_durable() {
     let cluster = Cluster::start(73, 3);
     cluster.run_with(disable_sync_on_close, |scene| async move {
-        let all = content(2 * BLOCK + 5_000, 73);
+        let data = content(2 * BLOCK + 5_000, 73);
         let created = scene.dfs.create("/f", &CreateOptions::default()).await;
         let mut file = created.expect("create the file");
-        file.write_all(&all[..9_000]).await.expect("write the file");
+        file.write_all(&data[..9_000])
+            .await
+            .expect("write the file");
         file.hsync().await.expect("sync the file");
-        file.write_all(&all[9_000..]).await.expect("write the file");
+        file.write_all(&data[9_000..])
+            .await
+            .expect("write the file");
         file.hsync().await.expect("sync the file");
         drop(file);
-        assert!(read_after_blackout(&scene, "/f").await == all);
+        assert!(read_after_blackout(&scene, "/f").await == data);
     });
 }

@@ -13,8 +13,8 @@ const ALL_EXPIRED_MS: u64 = 121_000;
 fn expired_tokens_are_renewed_transparently() {
     let cluster = Cluster::start(90, 3);
     cluster.run(|scene| async move {
-        let all = content(3 * BLOCK, 90);
-        scene.make("/f", &all).await;
+        let data = content(3 * BLOCK, 90);
+        scene.make("/f", &data).await;
         let mut reader = scene.dfs.open("/f").await.expect("failed to open the file");
         let first = reader
             .read_chunk()
@@ -41,17 +41,17 @@ fn expired_tokens_are_renewed_transparently() {
             .read_to_end()
             .await
             .expect("read the rest of the file");
-        assert!([&first[..], &rest[..]].concat() == all);
+        assert!([&first[..], &rest[..]].concat() == data);
         assert_eq!(renewed(), 1, "one renewal should cover all blocks");
 
         writer
-            .write_all(&all[..1_000])
+            .write_all(&data[..1_000])
             .await
             .expect("write the file");
         writer.hflush().await.expect("flush the file");
         assert_eq!(renewed(), 2);
         assert_eq!(writer.pipeline_nodes().len(), 3);
         writer.close().await.expect("close the file");
-        assert!(scene.read("/g").await == all[..1_000]);
+        assert!(scene.read("/g").await == data[..1_000]);
     });
 }

@@ -33,13 +33,13 @@ use store_record::checksum::{crc32c, crc32c_append};
 /// The maximum interval between full checks.
 const CHECK_INTERVAL_MS: u64 = 3_000;
 /// The size of the header that precedes a segment's first record.
-const SEGMENT_HEAD: usize = 4096;
-const RECORD_HEAD: usize = 24;
+const SEGMENT_HEADER_LEN: usize = 4096;
+const RECORD_HEADER_LEN: usize = 24;
 /// The file that holds a JournalNode's promises, as a two-slot record. See `engine/store/record`
 /// for the format.
 const PROMISES: &str = "/journal/promises";
 /// The size of the header that precedes the payload in each slot.
-const SLOT_HEAD: usize = 40;
+const SLOT_HEADER_LEN: usize = 40;
 
 /// A journal record, represented by its epoch and a hash of its bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,15 +62,15 @@ struct Segment {
 impl Segment {
     /// Updates the segment from the file's current contents, and returns the new records.
     fn read(&mut self, bytes: &[u8]) -> Vec<(u64, Edit)> {
-        let mut before = BTreeMap::new();
+        let mut old_edits = BTreeMap::new();
         if !bytes.starts_with(&self.bytes) || self.bytes.is_empty() {
-            before = std::mem::take(self).edits;
-            let Some(head) = bytes.get(..SEGMENT_HEAD) else {
+            old_edits = std::mem::take(self).edits;
+            let Some(head) = bytes.get(..SEGMENT_HEADER_LEN) else {
                 return Vec::new();
             };
             self.bytes.extend_from_slice(head);
         }
-        let mut fresh = Vec::new();
+        let mut new_records = Vec::new();
         while let Some((txid, edit, length)) = record(&bytes[self.bytes.len()..]) {
             let at = self.bytes.len();
             self.bytes.extend_from_slice(&bytes[at..at + length]);
@@ -78,11 +78,11 @@ impl Segment {
                 *self.by_epoch.entry(old.epoch).or_default() -= 1;
             }
             *self.by_epoch.entry(edit.epoch).or_default() += 1;
-            if before.get(&txid) != Some(&edit) {
-                fresh.push((txid, edit));
+            if old_edits.get(&txid) != Some(&edit) {
+                new_records.push((txid, edit));
             }
         }
-        fresh
+        new_records
     }
 
     fn last(&self) -> Option<u64> {
@@ -122,7 +122,7 @@ impl Journal {
     }
 
     fn holds(&self, txid: u64, edit: Edit) -> bool {
-        self.edits(txid).any(|held| held == edit)
+        self.edits(txid).any(|stored| stored == edit)
     }
 }
 
@@ -134,12 +134,12 @@ pub(in crate::scenarios) struct Audit {
     nodes: Vec<NodeId>,
     journals: Vec<Journal>,
     /// The hash of every record seen so far, keyed by epoch and txid.
-    known: BTreeMap<(u64, u64), u64>,
+    known_hashes: BTreeMap<(u64, u64), u64>,
     acknowledged: BTreeMap<u64, Edit>,
     finalized: BTreeMap<u64, (usize, Edit)>,
     /// Maps the first txid of each finalized segment to a pair: the JournalNode where the segment
     /// was first seen, and the segment's last txid.
-    ends: BTreeMap<u64, (usize, u64)>,
+    segment_ends: BTreeMap<u64, (usize, u64)>,
     writers: BTreeSet<u64>,
     /// The NameNodes whose images determine which edits may be purged, and the number of edits that
     /// must be retained before an image.
@@ -167,8 +167,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 /// Parses the segment record at the start of `bytes`. Returns its txid, the record and its length,
 /// or `None` if it is unreadable.
 fn record(bytes: &[u8]) -> Option<(u64, Edit, usize)> {
-    let head = bytes.get(..RECORD_HEAD)?;
-    let record = bytes.get(..RECORD_HEAD + u32_at(head, 0) as usize)?;
+    let head = bytes.get(..RECORD_HEADER_LEN)?;
+    let record = bytes.get(..RECORD_HEADER_LEN + u32_at(head, 0) as usize)?;
     let txid = u64_at(head, 16);
     if txid == 0 || u32_at(head, 4) != crc32c_append(crc32c(&record[..4]), &record[8..]) {
         return None;
@@ -186,9 +186,9 @@ fn record(bytes: &[u8]) -> Option<(u64, Edit, usize)> {
 fn promises(bytes: &[u8]) -> Option<AcceptorRecord> {
     let slot = |index: usize| {
         let slot = bytes.get(index * SLOT_LEN..(index + 1) * SLOT_LEN)?;
-        let whole = u32_at(slot, 12) == crc32c_append(crc32c(&slot[..12]), &slot[16..]);
-        let payload = slot.get(SLOT_HEAD..SLOT_HEAD + u32_at(slot, 32) as usize)?;
-        whole.then(|| (u64_at(slot, 16), payload.to_vec()))
+        let checksum_ok = u32_at(slot, 12) == crc32c_append(crc32c(&slot[..12]), &slot[16..]);
+        let payload = slot.get(SLOT_HEADER_LEN..SLOT_HEADER_LEN + u32_at(slot, 32) as usize)?;
+        checksum_ok.then(|| (u64_at(slot, 16), payload.to_vec()))
     };
     let (_, payload) = slot(0).into_iter().chain(slot(1)).max()?;
     hadal_proto::decode_versioned(payload.into(), FormatRange::KNOWN).ok()
@@ -225,10 +225,10 @@ impl Audit {
             frontier,
             nodes: nodes.to_vec(),
             journals: nodes.iter().map(|_| Journal::default()).collect(),
-            known: BTreeMap::new(),
+            known_hashes: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             finalized: BTreeMap::new(),
-            ends: BTreeMap::new(),
+            segment_ends: BTreeMap::new(),
             writers: BTreeSet::new(),
             purgers: (Vec::new(), 0),
             purgeable: 0,
@@ -245,12 +245,13 @@ impl Audit {
     /// but later edits existed.
     pub(super) fn has_gap_after(&self, txid: u64) -> bool {
         let mut segments = self.journals.iter().flat_map(|j| j.segments.values());
-        let later = segments.any(|(_, segment)| segment.last().is_some_and(|last| last > txid));
+        let has_later_edit =
+            segments.any(|(_, segment)| segment.last().is_some_and(|last| last > txid));
         let next = self
             .journals
             .iter()
             .any(|j| j.edits(txid + 1).next().is_some());
-        later && !next
+        has_later_edit && !next
     }
 
     fn refresh_purgeable(&mut self) {
@@ -356,11 +357,11 @@ impl Audit {
         self.handle.count("looks at the journals", 1);
         self.check_promises();
         self.refresh_purgeable();
-        let mut fresh: BTreeMap<(u64, u64), Vec<usize>> = BTreeMap::new();
+        let mut new_records: BTreeMap<(u64, u64), Vec<usize>> = BTreeMap::new();
         for index in indices {
-            self.read(*index, &mut fresh);
+            self.read(*index, &mut new_records);
         }
-        for ((epoch, txid), holders) in &fresh {
+        for ((epoch, txid), holders) in &new_records {
             // A JournalNode that promised a higher epoch may legitimately have copied the record
             // from a peer. Report a violation only if every node that holds the record had already
             // promised a higher epoch.
@@ -382,7 +383,7 @@ impl Audit {
     }
 
     /// Reads the segments of one JournalNode.
-    fn read(&mut self, index: usize, fresh: &mut BTreeMap<(u64, u64), Vec<usize>>) {
+    fn read(&mut self, index: usize, new_records: &mut BTreeMap<(u64, u64), Vec<usize>>) {
         let disk = self.disk(index);
         let journal = &mut self.journals[index];
         let names = disk.names_version();
@@ -391,12 +392,12 @@ impl Audit {
             let present: BTreeSet<PathBuf> = paths.filter(|path| is_segment(path)).collect();
             let (handle, purgeable) = (&self.handle, self.purgeable);
             journal.segments.retain(|path, (_, segment)| {
-                let stays = present.contains(path);
+                let still_exists = present.contains(path);
                 let purgeable = segment.last().is_some_and(|last| last < purgeable);
-                if !stays && purgeable && is_finalized(path) {
+                if !still_exists && purgeable && is_finalized(path) {
                     handle.count("segments purged", 1);
                 }
-                stays
+                still_exists
             });
             let finalized =
                 |path: &PathBuf| is_finalized(path) && journal.segments.contains_key(path);
@@ -425,7 +426,7 @@ impl Audit {
             entry.0 = mark;
             let new = entry.1.read(&bytes);
             for (txid, edit) in new {
-                self.note_record(index, txid, edit, fresh);
+                self.note_record(index, txid, edit, new_records);
                 if is_finalized(&path) {
                     self.note_finalized(index, txid, edit);
                 }
@@ -441,10 +442,10 @@ impl Audit {
         index: usize,
         txid: u64,
         edit: Edit,
-        fresh: &mut BTreeMap<(u64, u64), Vec<usize>>,
+        new_records: &mut BTreeMap<(u64, u64), Vec<usize>>,
     ) {
         let key = (edit.epoch, txid);
-        match self.known.get(&key) {
+        match self.known_hashes.get(&key) {
             Some(hash) if *hash != edit.hash => {
                 let detail = format!(
                     "found two different edits with txid {txid} in epoch {}, one of them on {}",
@@ -453,10 +454,10 @@ impl Audit {
                 );
                 self.violate(Invariant::P3, detail);
             }
-            Some(_) if !fresh.contains_key(&key) => {}
+            Some(_) if !new_records.contains_key(&key) => {}
             _ => {
-                self.known.insert(key, edit.hash);
-                fresh.entry(key).or_default().push(index);
+                self.known_hashes.insert(key, edit.hash);
+                new_records.entry(key).or_default().push(index);
             }
         }
     }
@@ -486,7 +487,7 @@ impl Audit {
             return;
         };
         let first = *first;
-        let (other, end) = *self.ends.entry(first).or_insert((index, last));
+        let (other, end) = *self.segment_ends.entry(first).or_insert((index, last));
         if end != last {
             let detail = format!(
                 "{} finalized segment {first} at txid {end}, but {} finalized it at txid {last}",
@@ -512,7 +513,7 @@ impl Audit {
             .count();
         let quorum = self.majority() - lost_data.min(1);
         for txid in from..=frontier {
-            let held: Vec<Edit> = self.journals.iter().flat_map(|j| j.edits(txid)).collect();
+            let stored: Vec<Edit> = self.journals.iter().flat_map(|j| j.edits(txid)).collect();
             let holders = |edit: &Edit| {
                 let journals = self.journals.iter();
                 journals
@@ -522,7 +523,7 @@ impl Audit {
             // If a JournalNode has lost data, an older writer's uncommitted tail may be on as many
             // nodes as the acknowledged edit. In a tie, the edit from the newer epoch is the
             // acknowledged one.
-            let Some(edit) = held
+            let Some(edit) = stored
                 .iter()
                 .copied()
                 .max_by_key(|edit| (holders(edit), edit.epoch))
@@ -537,7 +538,7 @@ impl Audit {
             };
             if holders(&edit) < quorum && txid >= self.purgeable {
                 let detail = format!(
-                    "acknowledged edit {txid} is durable on only {} JournalNodes: {held:?}",
+                    "acknowledged edit {txid} is durable on only {} JournalNodes: {stored:?}",
                     holders(&edit)
                 );
                 return self.violate(Invariant::P2, detail);
@@ -551,11 +552,11 @@ impl Audit {
     /// Checks that the most recently acknowledged edits still exist on at least one node.
     fn check_acknowledged(&self) {
         for (txid, edit) in self.acknowledged.iter().rev().take(64) {
-            let held = self
+            let stored = self
                 .journals
                 .iter()
                 .any(|journal| journal.holds(*txid, *edit));
-            if !held && *txid >= self.purgeable {
+            if !stored && *txid >= self.purgeable {
                 let detail = format!(
                     "acknowledged edit {txid} from epoch {} was lost",
                     edit.epoch

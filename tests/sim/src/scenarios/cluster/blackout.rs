@@ -18,11 +18,11 @@ fn victims(rng: &mut Rng, cluster: &Groups) -> Vec<NodeId> {
         // A majority of the JournalNodes, plus one NameNode.
         1 => {
             journalnodes.truncate(2);
-            journalnodes.extend(cluster.some_namenode(rng));
+            journalnodes.extend(cluster.random_namenode(rng));
             journalnodes
         }
         2 => {
-            journalnodes.extend(cluster.some_namenode(rng));
+            journalnodes.extend(cluster.random_namenode(rng));
             journalnodes
         }
         // The entire cluster.
@@ -44,9 +44,9 @@ struct Groups {
 
 impl Groups {
     /// Picks a random NameNode, which may or may not be active.
-    fn some_namenode(&self, rng: &mut Rng) -> Option<NodeId> {
+    fn random_namenode(&self, rng: &mut Rng) -> Option<NodeId> {
         match self.namenodes.as_slice() {
-            [alone] => Some(*alone),
+            [only] => Some(*only),
             several => rng.pick(several).copied(),
         }
     }
@@ -88,9 +88,9 @@ async fn cut_power_together(handle: Handle, groups: Groups, mut rng: Rng, end: D
         let victims = victims(&mut rng, &groups);
         // Either crash all nodes at the same instant, or crash each one during one of its next few
         // disk operations.
-        let at_once = rng.chance(1, 2);
+        let simultaneous = rng.chance(1, 2);
         for node in &victims {
-            if at_once {
+            if simultaneous {
                 handle.crash(*node, Crash::Power);
             } else {
                 let disk = handle.disk_of(*node);
@@ -121,7 +121,7 @@ async fn cut_off_and_kill(handle: Handle, groups: Groups, mut rng: Rng, end: Dur
             return;
         }
         handle.count("NameNode cut off and killed", 1);
-        let Some(namenode) = groups.some_namenode(&mut rng) else {
+        let Some(namenode) = groups.random_namenode(&mut rng) else {
             return;
         };
         for journalnode in &groups.journalnodes {

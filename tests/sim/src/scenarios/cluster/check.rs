@@ -4,7 +4,7 @@ use super::durability::FinalFault;
 use super::journals::audit_journals;
 use super::model::{Expected, File, Listings, content};
 use super::nodes::{BLOCK_BYTES, Cluster, Dfs, namenode_address, namenode_name, wait_ms};
-use super::workload::{RACE_EVERY, SHARED, VAULT, check_bytes};
+use super::workload::{RACE_INTERVAL, SHARED, VAULT, check_bytes};
 use super::{Ctx, START_LIMIT};
 use crate::Crash;
 use crate::env::SimEnv;
@@ -29,7 +29,7 @@ const READ_LIMIT: Duration = Duration::from_secs(600);
 /// The size of the probe file that tests whether the cluster accepts writes.
 const PROBE_BYTES: u64 = 100_000;
 /// To simulate bit rot, one bit is flipped in every range of this many bytes.
-const ROT_EVERY: u64 = 4096;
+const BIT_FLIP_INTERVAL: u64 = 4096;
 /// How long to wait for a standby to catch up with the active NameNode.
 const TAIL_WAIT_MS: u64 = 2_000;
 /// The maximum number of checks, one second apart, while waiting for one NameNode to become active
@@ -45,12 +45,12 @@ pub(super) async fn set_up(
     duration: Duration,
     ready: Rc<Cell<bool>>,
 ) {
-    let rounds = (duration + 2 * START_LIMIT).as_millis() / RACE_EVERY.as_millis();
-    let mut wanted = vec![SHARED.to_owned()];
-    wanted.extend((0..rounds).map(|round| format!("{SHARED}/token{round}")));
-    wanted.extend(users.iter().map(|user| format!("/{user}")));
+    let rounds = (duration + 2 * START_LIMIT).as_millis() / RACE_INTERVAL.as_millis();
+    let mut required = vec![SHARED.to_owned()];
+    required.extend((0..rounds).map(|round| format!("{SHARED}/token{round}")));
+    required.extend(users.iter().map(|user| format!("/{user}")));
     while dfs.mkdirs(VAULT, 0o700, true).await.is_err() {}
-    for path in wanted {
+    for path in required {
         // Applying the umask is up to the caller, so this mode is used as is.
         while dfs.mkdirs(&path, 0o777, true).await.is_err() {}
     }
@@ -192,9 +192,9 @@ async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String
     }
     let (index, stats) = active.ok_or("no NameNode is active")?;
     match applied.iter().find(|(_, txid)| *txid < stats.committed) {
-        Some((behind, txid)) => Err(format!(
+        Some((lagging, txid)) => Err(format!(
             "{} has applied edits only up to txid {txid} of {}",
-            namenode_name(*behind),
+            namenode_name(*lagging),
             stats.committed
         )),
         None => Ok((index, stats)),
@@ -278,15 +278,18 @@ fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
         0 => {
             world.count("final fault: DataNode gone", 1);
             world.crash(node, Crash::Power);
-            fault.gone = Some(node);
+            fault.dead = Some(node);
         }
         1 => {
-            fault.rotten = Some(node);
+            fault.corrupted = Some(node);
             world.count("final fault: DataNode rots", 1);
             let disk = world.disk_of(node);
             for (path, length) in disk.files() {
-                for page in 0..length / ROT_EVERY {
-                    disk.flip_bit(&path, (page * ROT_EVERY + rng.below(ROT_EVERY)) * 8);
+                for page in 0..length / BIT_FLIP_INTERVAL {
+                    disk.flip_bit(
+                        &path,
+                        (page * BIT_FLIP_INTERVAL + rng.below(BIT_FLIP_INTERVAL)) * 8,
+                    );
                 }
             }
         }
@@ -359,11 +362,11 @@ async fn walk(dfs: &Dfs, root: &str) -> Result<Listings, ClientError> {
     Ok(listings)
 }
 
-/// Checks that each block of a closed file has at least `wanted` replicas.
-async fn count_replicas(world: &Handle, dfs: &Dfs, path: &str, wanted: usize) {
+/// Checks that each block of a closed file has at least `required` replicas.
+async fn count_replicas(world: &Handle, dfs: &Dfs, path: &str, required: usize) {
     let detail = match dfs.locations(path, 0, u64::MAX).await {
-        Ok(file) => match file.blocks.iter().find(|it| it.locations.len() < wanted) {
-            Some(block) => format!("{path} should have {wanted} replicas of {block:?}"),
+        Ok(file) => match file.blocks.iter().find(|it| it.locations.len() < required) {
+            Some(block) => format!("{path} should have {required} replicas of {block:?}"),
             None => return,
         },
         Err(error) => format!("cannot get the block locations of {path} after healing: {error}"),
@@ -421,8 +424,8 @@ async fn verify(
                     if !file.closed {
                         open.push((path, file.clone()));
                     } else if let Expected::Is(replication) = entry.attributes.replication {
-                        let wanted = usize::from(replication) - usize::from(fault.struck());
-                        count_replicas(&world, &dfs, &path, wanted).await;
+                        let required = usize::from(replication) - usize::from(fault.was_injected());
+                        count_replicas(&world, &dfs, &path, required).await;
                     }
                 }
             }
@@ -473,7 +476,7 @@ async fn read_back(
     let visible = file.witness.guarantees_visible(world, fault);
     // Retry, because a file counts as lost only if it stays unreadable.
     for _ in 0..if file.closed || visible { 5 } else { 1 } {
-        match read_whole(world, dfs, path, file).await {
+        match read_and_verify(world, dfs, path, file).await {
             Ok(read) if file.closed || read >= file.guaranteed(world, fault) => return,
             // Until its lease is recovered, an open file may be unreadable. If the read succeeds,
             // it must include all guaranteed bytes.
@@ -499,7 +502,7 @@ async fn read_back(
 }
 
 /// Reads a file and compares it with what was written.
-async fn read_whole(
+async fn read_and_verify(
     world: &Handle,
     dfs: &Dfs,
     path: &str,
@@ -526,20 +529,20 @@ async fn recover_leases(
     let mut open: Vec<&(String, File)> = files.iter().collect();
     let mut reasons: BTreeMap<&str, String> = BTreeMap::new();
     for _ in 0..LEASE_ATTEMPTS {
-        let mut left = Vec::new();
+        let mut still_open = Vec::new();
         for (path, file) in std::mem::take(&mut open) {
             match dfs.recover_lease(path).await {
                 Ok(true) => read_recovered(world, dfs, env, fault, path, file).await,
-                Ok(false) => left.push((path, file)),
+                Ok(false) => still_open.push((path, file)),
                 Err(error) => {
                     reasons.insert(path, error.to_string());
-                    left.push((path, file));
+                    still_open.push((path, file));
                 }
             }
         }
         open = files
             .iter()
-            .filter(|(path, _)| left.iter().any(|(other, _)| *other == path))
+            .filter(|(path, _)| still_open.iter().any(|(other, _)| *other == path))
             .collect();
         if open.is_empty() {
             return;
@@ -554,7 +557,7 @@ async fn recover_leases(
         world.count("leases not recovered", 1);
         let guaranteed = file.guaranteed_after_recovery(world, fault);
         let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
-        if guaranteed > last_block || (guaranteed > 0 && !fault.struck()) {
+        if guaranteed > last_block || (guaranteed > 0 && !fault.was_injected()) {
             let reason = reasons.get(path.as_str()).map_or("", String::as_str);
             let detail = format!(
                 "the lease on {path} was not recovered within {LEASE_ATTEMPTS} s: {reason}; {guaranteed} bytes are guaranteed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
@@ -577,14 +580,14 @@ async fn read_recovered(
     let guaranteed = file.guaranteed_after_recovery(world, fault);
     let mut reason = String::new();
     for _ in 0..5 {
-        match read_whole(world, dfs, path, file).await {
+        match read_and_verify(world, dfs, path, file).await {
             Ok(read) if !file.may_have(read, false) => {
                 let detail = format!("{path} was closed with {read} bytes, expected {file:?}");
                 return world.violate(Invariant::P1, detail);
             }
             Ok(read) if read >= guaranteed => {
-                let what = ["flushed bytes excused", "flushed files kept"];
-                return world.count(what[usize::from(guaranteed >= file.flushed)], 1);
+                let counter_names = ["flushed bytes excused", "flushed files kept"];
+                return world.count(counter_names[usize::from(guaranteed >= file.flushed)], 1);
             }
             Ok(read) => {
                 let detail = format!(

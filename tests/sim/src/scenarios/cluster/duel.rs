@@ -136,20 +136,23 @@ impl Duel {
         let handle = self.handle.clone();
         self.rng.shuffle(&mut self.namenodes);
         self.rng.shuffle(&mut self.journalnodes);
-        let (one, other) = (self.namenodes[0], self.namenodes[1]);
+        let (old_writer, claimant) = (self.namenodes[0], self.namenodes[1]);
         let (near, far) = (self.journalnodes[0], self.journalnodes[2]);
         let mut cuts = Vec::new();
         // Cut links so that the old writer's last records reach only one JournalNode, while the
         // claim reaches the other JournalNodes.
-        let alone = self.rng.chance(1, 2);
-        for journalnode in self.journalnodes[1..].iter().filter(|_| alone) {
-            cuts.push((one, *journalnode));
+        let reach_one_journalnode = self.rng.chance(1, 2);
+        for journalnode in self.journalnodes[1..]
+            .iter()
+            .filter(|_| reach_one_journalnode)
+        {
+            cuts.push((old_writer, *journalnode));
         }
         if self.rng.chance(2, 3) {
-            cuts.push((other, if self.rng.chance(2, 3) { near } else { far }));
+            cuts.push((claimant, if self.rng.chance(2, 3) { near } else { far }));
         }
         // Delay the old writer's messages so that they arrive after a new writer has taken over.
-        let late = self.rng.chance(1, 2).then(|| self.rng.range(5, 4_000));
+        let delay_ms = self.rng.chance(1, 2).then(|| self.rng.range(5, 4_000));
         for (from, to) in &cuts {
             if self.rng.chance(1, 2) {
                 handle.cut_one_way(*from, *to)
@@ -157,9 +160,12 @@ impl Duel {
                 handle.cut(*from, *to)
             }
         }
-        if let Some(ms) = late {
-            let both = self.rng.chance(1, 2);
-            for node in [one, other].into_iter().take(1 + usize::from(both)) {
+        if let Some(ms) = delay_ms {
+            let delay_both = self.rng.chance(1, 2);
+            for node in [old_writer, claimant]
+                .into_iter()
+                .take(1 + usize::from(delay_both))
+            {
                 let to = *self
                     .rng
                     .pick(&self.journalnodes)
@@ -170,29 +176,29 @@ impl Duel {
         self.wait(0, 300).await;
         let silencing = self.rng.below(4);
         match silencing {
-            0 => handle.crash(one, Crash::Process),
-            1 | 2 => handle.pause(one),
-            _ => handle.cut(one, other),
+            0 => handle.crash(old_writer, Crash::Process),
+            1 | 2 => handle.pause(old_writer),
+            _ => handle.cut(old_writer, claimant),
         }
         self.wait(SILENCE_MS.0, SILENCE_MS.1 / 2).await;
         self.restart_some().await;
         if self.rng.chance(1, 2) {
             // Kill the claimant in the middle of its claim.
             self.wait(0, CLAIM_MS).await;
-            handle.crash(other, Crash::Process);
+            handle.crash(claimant, Crash::Process);
             let wait = Duration::from_millis(self.rng.range(1, 1_000));
-            handle.at(wait, move |handle| handle.restart(other));
+            handle.at(wait, move |handle| handle.restart(claimant));
         }
-        for node in [one, other] {
+        for node in [old_writer, claimant] {
             for journalnode in &self.journalnodes {
                 handle.clog(node, *journalnode, Duration::ZERO);
             }
         }
         self.audit.borrow_mut().check_all();
         match silencing {
-            0 => handle.restart(one),
-            1 | 2 => handle.resume(one),
-            _ => handle.heal_between(one, other),
+            0 => handle.restart(old_writer),
+            1 | 2 => handle.resume(old_writer),
+            _ => handle.heal_between(old_writer, claimant),
         }
         self.wait(0, SILENCE_MS.1 / 2).await;
         self.audit.borrow_mut().check_all();
@@ -223,12 +229,12 @@ impl Duel {
         } else {
             Crash::Process
         };
-        let mut struck = 0;
+        let mut crashed = 0;
         while handle.now() < until {
             self.audit.borrow_mut().check_promises();
-            if struck < victims && self.rng.chance(1, 40) {
-                let node = self.journalnodes[struck];
-                struck += 1;
+            if crashed < victims && self.rng.chance(1, 40) {
+                let node = self.journalnodes[crashed];
+                crashed += 1;
                 handle.crash(node, crash);
                 let wait = Duration::from_millis(self.rng.range(1, 300));
                 handle.at(wait, move |handle| handle.restart(node));

@@ -67,17 +67,17 @@ pub(super) struct Witness {
 /// replicas.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct FinalFault {
-    pub(super) gone: Option<NodeId>,
-    pub(super) rotten: Option<NodeId>,
+    pub(super) dead: Option<NodeId>,
+    pub(super) corrupted: Option<NodeId>,
 }
 
 impl FinalFault {
-    pub(super) fn struck(&self) -> bool {
-        self.gone.is_some() || self.rotten.is_some()
+    pub(super) fn was_injected(&self) -> bool {
+        self.dead.is_some() || self.corrupted.is_some()
     }
 
-    fn spared(&self, member: &Member) -> bool {
-        Some(member.node) != self.gone && Some(member.node) != self.rotten
+    fn is_unaffected(&self, member: &Member) -> bool {
+        Some(member.node) != self.dead && Some(member.node) != self.corrupted
     }
 }
 
@@ -112,48 +112,50 @@ impl Witness {
     /// Returns whether synced bytes are guaranteed to survive.
     pub(super) fn guarantees_synced(&self, world: &Handle, fault: &FinalFault) -> bool {
         if self.is_known() {
-            let has_bytes = |member: &Member| fault.spared(member) && member.has_same_disk(world);
+            let has_bytes =
+                |member: &Member| fault.is_unaffected(member) && member.has_same_disk(world);
             self.members.iter().any(has_bytes)
         } else {
             // The pipeline is unknown. It may have shrunk to a single node, so a fault on any node
             // could have destroyed the bytes.
-            !fault.struck() && self.all.iter().all(|member| member.has_same_disk(world))
+            !fault.was_injected() && self.all.iter().all(|member| member.has_same_disk(world))
         }
     }
 
     /// Returns whether flushed bytes are guaranteed to survive lease recovery.
     pub(super) fn guarantees_flushed(&self, world: &Handle, fault: &FinalFault) -> bool {
         if !self.is_known() {
-            return !fault.struck() && self.all.iter().all(|member| member.lost_nothing(world));
+            return !fault.was_injected()
+                && self.all.iter().all(|member| member.lost_nothing(world));
         }
         if self.guarantees_visible(world, fault) {
             return true;
         }
-        let takes_part = |member: &&Member| Some(member.node) != fault.gone;
-        let rotten_leads = self
+        let joins_recovery = |member: &&Member| Some(member.node) != fault.dead;
+        let corrupted_node_kept_running = self
             .members
             .iter()
-            .any(|member| Some(member.node) == fault.rotten && member.kept_running(world));
+            .any(|member| Some(member.node) == fault.corrupted && member.kept_running(world));
         self.guarantees_synced(world, fault)
-            && !rotten_leads
+            && !corrupted_node_kept_running
             && self
                 .members
                 .iter()
-                .filter(takes_part)
+                .filter(joins_recovery)
                 .all(|member| member.lost_nothing(world))
     }
 
     /// Returns whether flushed bytes must be readable even without lease recovery. This holds if at
     /// least one pipeline node has kept running.
     pub(super) fn guarantees_visible(&self, world: &Handle, fault: &FinalFault) -> bool {
-        let serves = |member: &Member| fault.spared(member) && member.kept_running(world);
-        self.is_known() && self.members.iter().any(serves)
+        let can_serve = |member: &Member| fault.is_unaffected(member) && member.kept_running(world);
+        self.is_known() && self.members.iter().any(can_serve)
     }
 
     /// Returns whether bytes that a reader has seen are guaranteed to survive. This holds if every
     /// pipeline node has kept running.
     pub(super) fn guarantees_seen(&self, world: &Handle, fault: &FinalFault) -> bool {
-        let serves = |member: &Member| fault.spared(member) && member.kept_running(world);
-        self.is_known() && self.members.iter().all(serves)
+        let can_serve = |member: &Member| fault.is_unaffected(member) && member.kept_running(world);
+        self.is_known() && self.members.iter().all(can_serve)
     }
 }

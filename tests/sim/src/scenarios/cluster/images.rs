@@ -34,14 +34,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to check for new images.
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between attempts to leave safe mode.
-const LEAVE_EVERY: Duration = Duration::from_millis(500);
+const LEAVE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// An upper bound on how late an unanswered request can still be executed. A connection that is
 /// silent for longer than this is closed.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(15);
 
 /// How often to check for NameNodes that need purged edits.
-const GAP_EVERY: Duration = Duration::from_secs(2);
-/// How many consecutive checks, [`GAP_EVERY`] apart, must find a gap before the operator
+const GAP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How many consecutive checks, [`GAP_CHECK_INTERVAL`] apart, must find a gap before the operator
 /// intervenes.
 const GAP_CHECKS: u32 = 3;
 /// An edit count that no run reaches. Retaining this many edits disables purging.
@@ -56,7 +56,7 @@ pub(in crate::scenarios) struct Images {
     /// The number of extra edits to retain in the journal before the oldest image.
     pub(super) extra_edits: u64,
     /// The NameNodes that must copy a peer's image at startup.
-    behind: Rc<RefCell<BTreeSet<usize>>>,
+    pending_bootstraps: Rc<RefCell<BTreeSet<usize>>>,
     /// Whether the superuser requests additional images.
     on_demand: bool,
     /// Whether NameNodes are restarted after saving a requested image.
@@ -65,13 +65,13 @@ pub(in crate::scenarios) struct Images {
 
 impl Images {
     /// Returns settings that never trigger a checkpoint.
-    pub(in crate::scenarios) fn never() -> Self {
+    pub(in crate::scenarios) fn no_checkpoints() -> Self {
         Self {
             checkpoint: CheckpointConfig::default(),
             retained: 2,
             bytes_per_second: 0,
             extra_edits: ALL_EDITS,
-            behind: Rc::default(),
+            pending_bootstraps: Rc::default(),
             on_demand: false,
             restarts: false,
         }
@@ -88,14 +88,14 @@ impl Images {
                 ..CheckpointConfig::default()
             },
             extra_edits: 1_000,
-            ..Self::never()
+            ..Self::no_checkpoints()
         }
     }
 
     /// Returns random settings.
     pub(super) fn from_rng(rng: &mut Rng) -> Self {
         if rng.chance(1, 2) {
-            return Self::never();
+            return Self::no_checkpoints();
         }
         let slow = rng.chance(1, 4);
         Self {
@@ -107,7 +107,7 @@ impl Images {
             },
             retained: rng.range(1, 2) as usize,
             bytes_per_second: if slow { rng.range(1_000, 20_000) } else { 0 },
-            behind: Rc::default(),
+            pending_bootstraps: Rc::default(),
             on_demand: rng.chance(1, 2),
             restarts: rng.chance(1, 2),
             extra_edits: if rng.chance(1, 2) {
@@ -125,17 +125,17 @@ impl Images {
 
     /// Returns whether a NameNode must copy a peer's image before it starts serving.
     pub(super) fn is_behind(&self, namenode: usize) -> bool {
-        self.behind.borrow().contains(&namenode)
+        self.pending_bootstraps.borrow().contains(&namenode)
     }
 
     /// Records that a NameNode must copy a peer's image.
-    pub(super) fn falls_behind(&self, namenode: usize) {
-        self.behind.borrow_mut().insert(namenode);
+    pub(super) fn require_bootstrap(&self, namenode: usize) {
+        self.pending_bootstraps.borrow_mut().insert(namenode);
     }
 
     /// Records that a NameNode has copied a peer's image.
     pub(super) fn caught_up(&self, namenode: usize) {
-        self.behind.borrow_mut().remove(&namenode);
+        self.pending_bootstraps.borrow_mut().remove(&namenode);
     }
 }
 
@@ -194,12 +194,12 @@ pub(super) fn start(
 
 /// Counts the images that the NameNodes save until `end`.
 pub(super) async fn count(handle: Handle, namenodes: Vec<NodeId>, end: Duration) {
-    let mut known = vec![None; namenodes.len()];
+    let mut last_seen = vec![None; namenodes.len()];
     while handle.now() < end {
         handle.sleep(COUNT_INTERVAL).await;
-        for (node, known) in namenodes.iter().zip(&mut known) {
+        for (node, last_seen) in namenodes.iter().zip(&mut last_seen) {
             let found = newest(&handle.disk_of(*node), Path::new(NAMENODE_DIR));
-            if std::mem::replace(known, found) != found {
+            if std::mem::replace(last_seen, found) != found {
                 handle.count("checkpoints", 1);
             }
         }
@@ -247,7 +247,7 @@ impl Operator {
         // Read the incarnation only after sending the request. If the NameNode restarted in the
         // meantime, the request may have reached the new process.
         let incarnation = handle.incarnation(node);
-        let mut certain = matches!(entered, Some(Ok(_)));
+        let mut no_pending_enter = matches!(entered, Some(Ok(_)));
         let saved = match entered {
             Some(Ok(_)) => self.send_command(index, &Request::SaveNamespace).await,
             _ => None,
@@ -276,12 +276,12 @@ impl Operator {
         };
         while handle.incarnation(node) == incarnation {
             match self.send_command(index, &leave).await {
-                Some(Ok(_)) if certain => return,
+                Some(Ok(_)) if no_pending_enter => return,
                 Some(Ok(_)) => {
-                    certain = true;
+                    no_pending_enter = true;
                     handle.sleep(MAX_REQUEST_DELAY).await;
                 }
-                _ => handle.sleep(LEAVE_EVERY).await,
+                _ => handle.sleep(LEAVE_RETRY_INTERVAL).await,
             }
         }
     }
@@ -289,10 +289,10 @@ impl Operator {
     /// Restarts standbys that need purged edits, so that they copy a newer image. This continues
     /// after the faults have stopped, because the cluster must become healthy.
     async fn find_gaps(mut self, images: Images, audit: Rc<RefCell<Audit>>) {
-        let mut seen = vec![0; self.namenodes.len()];
+        let mut gap_counts = vec![0; self.namenodes.len()];
         loop {
-            self.handle.sleep(GAP_EVERY).await;
-            for (index, seen) in seen.iter_mut().enumerate() {
+            self.handle.sleep(GAP_CHECK_INTERVAL).await;
+            for (index, gap_counts) in gap_counts.iter_mut().enumerate() {
                 let stats = self.send_command(index, &Request::NamenodeStats).await;
                 let has_gap = match stats {
                     Some(Ok(Response::NamenodeStats { stats }))
@@ -304,13 +304,13 @@ impl Operator {
                     }
                     _ => false,
                 };
-                *seen = if has_gap { *seen + 1 } else { 0 };
-                if *seen < GAP_CHECKS {
+                *gap_counts = if has_gap { *gap_counts + 1 } else { 0 };
+                if *gap_counts < GAP_CHECKS {
                     continue;
                 }
-                *seen = 0;
+                *gap_counts = 0;
                 self.handle.count("NameNodes that lacked purged edits", 1);
-                images.falls_behind(index);
+                images.require_bootstrap(index);
                 let node = self.namenodes[index];
                 self.handle.crash(node, Crash::Process);
                 let wait = Duration::from_millis(self.rng.range(10, 1_000));

@@ -20,12 +20,12 @@ const AUDIT_ATTEMPTS: u32 = 60;
 /// Checks that all JournalNodes have the same committed edits.
 pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>>) {
     let mut edits: BTreeMap<u64, (usize, [u8; 16])> = BTreeMap::new();
-    let mut furthest = 0;
+    let mut max_txid = 0;
     for index in 0..JOURNALNODES {
         let mut attempts = 0;
-        let known = loop {
-            match journal_of(&env, index).await {
-                Ok(known) => break known,
+        let digests = loop {
+            match journal_digests(&env, index).await {
+                Ok(digests) => break digests,
                 Err(reason) if attempts == AUDIT_ATTEMPTS => {
                     let detail = format!("{} cannot be read: {reason}", journalnode_name(index));
                     return ctx.handle.violate(Invariant::P7, detail);
@@ -34,15 +34,15 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
             }
             wait_ms(&env, 1000).await;
         };
-        for (txid, digest) in known {
-            furthest = furthest.max(txid);
+        for (txid, digest) in digests {
+            max_txid = max_txid.max(txid);
             match edits.get(&txid) {
                 None => {
                     edits.insert(txid, (index, digest));
                 }
-                Some((other, theirs)) => {
+                Some((other, other_digest)) => {
                     ctx.handle.count("edits compared", 1);
-                    if *theirs != digest {
+                    if *other_digest != digest {
                         let detail = format!(
                             "{} and {} have different committed edits up to txid {txid}",
                             journalnode_name(*other),
@@ -54,9 +54,9 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
             }
         }
     }
-    if furthest < ctx.frontier.get() {
+    if max_txid < ctx.frontier.get() {
         let detail = format!(
-            "no JournalNode has committed edits past txid {furthest}, but txid {} was acknowledged",
+            "no JournalNode has committed edits past txid {max_txid}, but txid {} was acknowledged",
             ctx.frontier.get()
         );
         ctx.handle.violate(Invariant::P2, detail);
@@ -69,7 +69,7 @@ pub(super) async fn audit_journals(ctx: Ctx, env: SimEnv, audited: Rc<Cell<bool>
 /// Each response holds a page of records and the digest at the end of that page. Pages normally end
 /// at different txids on different nodes, so this reads one record per page to make the digests
 /// comparable.
-async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, String> {
+async fn journal_digests(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, String> {
     let expect = Expect::node(Role::Journalnode, journalnode_name(index));
     let conn = env
         .net()
@@ -98,7 +98,7 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
             qjournal::Response::Manifest { manifest } => manifest.segments,
             other => return Err(other.name().to_owned()),
         };
-        let mut known = Vec::new();
+        let mut digests = Vec::new();
         for segment in segments {
             let mut from = segment.first;
             while from <= segment.last {
@@ -116,11 +116,11 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
                     break;
                 }
                 let last = edits.first.0 + u64::from(edits.count) - 1;
-                known.push((last, edits.digest_end.0));
+                digests.push((last, edits.digest_end.0));
                 from = TxId(last + 1);
             }
         }
-        Ok(known)
+        Ok(digests)
     };
     let deadline = env.now().after_ms(300_000);
     match select(
@@ -129,7 +129,7 @@ async fn journal_of(env: &SimEnv, index: usize) -> Result<Vec<(u64, [u8; 16])>, 
     )
     .await
     {
-        Either::Left((known, _)) => known,
+        Either::Left((digests, _)) => digests,
         Either::Right(_) => Err("the connection was closed".into()),
     }
 }

@@ -16,14 +16,14 @@ use std::fmt::Debug;
 /// position.
 pub(super) fn content(file: u64, from: u64, length: u64) -> Vec<u8> {
     let skip = (from % 8) as usize;
-    let wanted = skip + length as usize;
-    let mut bytes = Vec::with_capacity(wanted + 8);
+    let total_len = skip + length as usize;
+    let mut bytes = Vec::with_capacity(total_len + 8);
     let mut word = from / 8;
-    while bytes.len() < wanted {
+    while bytes.len() < total_len {
         bytes.extend_from_slice(&scramble(file ^ scramble(word)).to_le_bytes());
         word += 1;
     }
-    bytes.truncate(wanted);
+    bytes.truncate(total_len);
     bytes.drain(..skip);
     bytes
 }
@@ -276,7 +276,7 @@ pub(super) struct Entry {
     /// Whether the entry's creation or deletion has an unknown outcome.
     pub(super) maybe_absent: bool,
     /// Whether the entry's deletion was acknowledged.
-    pub(super) gone: bool,
+    pub(super) deleted: bool,
     pub(super) attributes: Attributes,
 }
 
@@ -288,7 +288,7 @@ impl Entry {
             names: vec![name.to_owned()],
             file,
             maybe_absent: false,
-            gone: false,
+            deleted: false,
             attributes: Attributes::default(),
         }
     }
@@ -302,11 +302,11 @@ impl Entry {
     /// # Errors
     /// Returns a description of the mismatch.
     pub(super) fn check(&self, path: &str, status: &FileStatus) -> Result<(), String> {
-        let fits = match &self.file {
+        let is_match = match &self.file {
             None => status.is_dir,
             Some(file) => !status.is_dir && file.may_have(status.length, status.under_construction),
         };
-        if !fits {
+        if !is_match {
             return Err(format!("{path} is {status:?}, expected {self:?}"));
         }
         let checked = self.attributes.check(status);
@@ -356,15 +356,15 @@ impl Tree {
         let entry = &self.entries[id];
         !entry.maybe_absent
             && entry.moving_to.is_none()
-            && !entry.gone
+            && !entry.deleted
             && entry.names.len() == 1
             && entry.parent.is_none_or(|parent| self.is_certain(parent))
     }
 
     /// Returns whether the entry is definitely deleted and its parent definitely exists.
-    pub(super) fn is_surely_gone(&self, id: usize) -> bool {
+    pub(super) fn is_definitely_deleted(&self, id: usize) -> bool {
         let entry = &self.entries[id];
-        entry.gone
+        entry.deleted
             && entry.names.len() == 1
             && entry.parent.is_none_or(|parent| self.is_certain(parent))
     }
@@ -424,15 +424,15 @@ impl Tree {
         path: &str,
         listing: &[FileStatus],
     ) -> Result<Vec<(String, usize)>, String> {
-        let mut unexplained: Vec<&FileStatus> = listing.iter().collect();
+        let mut unmatched: Vec<&FileStatus> = listing.iter().collect();
         let mut found = Vec::new();
         for child in self.children(dir) {
             let entry = &self.entries[child];
             let has_matching_name = |status: &mut &FileStatus| entry.names.contains(&status.name);
-            let present: Vec<&FileStatus> = unexplained.extract_if(.., has_matching_name).collect();
+            let present: Vec<&FileStatus> = unmatched.extract_if(.., has_matching_name).collect();
             let min_count =
-                usize::from(!entry.gone && !entry.maybe_absent && entry.moving_to.is_none());
-            let max_count = usize::from(!entry.gone);
+                usize::from(!entry.deleted && !entry.maybe_absent && entry.moving_to.is_none());
+            let max_count = usize::from(!entry.deleted);
             if !(min_count..=max_count).contains(&present.len()) {
                 return Err(format!(
                     "{path} contains {} of an entry's possible names {:?}, expected {min_count} to {max_count}",
@@ -446,7 +446,7 @@ impl Tree {
                 found.push((path, child));
             }
         }
-        match unexplained.first() {
+        match unmatched.first() {
             None => Ok(found),
             Some(status) => Err(format!(
                 "{path}/{} exists but was never created",
@@ -566,12 +566,12 @@ mod tests {
 
     #[test]
     fn content_is_independent_of_range_boundaries() {
-        let whole = content(7, 0, 1000);
+        let full_content = content(7, 0, 1000);
         for (from, length) in [(0, 1), (3, 9), (8, 8), (501, 0), (13, 987)] {
             let end = (from + length) as usize;
-            assert_eq!(content(7, from, length), whole[from as usize..end]);
+            assert_eq!(content(7, from, length), full_content[from as usize..end]);
         }
-        assert_ne!(content(8, 0, 1000), whole);
+        assert_ne!(content(8, 0, 1000), full_content);
     }
 
     #[test]
@@ -620,7 +620,7 @@ mod tests {
     fn deleted_entry_must_not_reappear() {
         let mut tree = Tree::new("u");
         let id = tree.add(0, "a", Some(file()));
-        tree.entry_mut(id).gone = true;
+        tree.entry_mut(id).deleted = true;
         assert!(tree.check(&found(&[])).is_ok());
         assert!(tree.check(&found(&[("/u/a", FILE)])).is_err());
     }

@@ -158,10 +158,10 @@ pub(in crate::scenarios) async fn namenode(
     let image = images::newest(env.disk(), &config.dir);
     env.world()
         .count("namenode starts from an image", u64::from(image.is_some()));
-    let mut serving = config.clone();
+    let mut serving_config = config.clone();
     if alone {
-        serving.peers.clear();
-        serving.namesystem.alone = true;
+        serving_config.peers.clear();
+        serving_config.namesystem.alone = true;
     }
     while images.is_behind(index) {
         match hadal_namenode::bootstrap_standby(env.clone(), &config, true).await {
@@ -174,7 +174,7 @@ pub(in crate::scenarios) async fn namenode(
         }
     }
     loop {
-        match hadoop::run_namenode(env.clone(), serving.clone(), Default::default()).await {
+        match hadoop::run_namenode(env.clone(), serving_config.clone(), Default::default()).await {
             Ok(()) => return env.stop(0, "ended"),
             Err(RunError::NotFormatted { .. }) => {}
             Err(error) => return env.stop(EXIT_FAILED, &error.to_string()),

@@ -46,7 +46,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum time that the cluster runs with stale metadata.
 const MAX_STALE_DURATION: Duration = Duration::from_secs(120);
 /// The timeout for the entire run.
-const LIMIT: Duration = Duration::from_secs(3_600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// The nodes whose metadata is restored from the backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,10 +60,11 @@ enum RestoreScope {
 
 impl RestoreScope {
     fn nodes(self, cluster: &Cluster, rng: &mut Rng) -> Vec<NodeId> {
-        let one = |nodes: &[NodeId], rng: &mut Rng| rng.pick(nodes).copied().into_iter().collect();
+        let pick_one =
+            |nodes: &[NodeId], rng: &mut Rng| rng.pick(nodes).copied().into_iter().collect();
         match self {
-            Self::OneNamenode => one(&cluster.namenodes, rng),
-            Self::OneJournalnode => one(&cluster.journalnodes, rng),
+            Self::OneNamenode => pick_one(&cluster.namenodes, rng),
+            Self::OneJournalnode => pick_one(&cluster.journalnodes, rng),
             Self::AllNamenodes => cluster.namenodes.clone(),
             Self::AllJournalnodes => cluster.journalnodes.clone(),
             Self::All => metadata(cluster),
@@ -71,7 +72,7 @@ impl RestoreScope {
     }
 
     /// Returns whether the restore leaves the DataNodes as the only record of the newer edits.
-    fn forgets_edits(self) -> bool {
+    fn loses_edits(self) -> bool {
         matches!(self, Self::AllJournalnodes | Self::All)
     }
 }
@@ -106,7 +107,7 @@ impl Scenario for StaleMetadata {
         let world = world_of(run);
         let mut rng = world.rng(Stream::Workload, 0);
         let namenodes = if run.seed.is_multiple_of(3) { 1 } else { 2 };
-        let settings = Settings::new(Images::never(), QUICK);
+        let settings = Settings::new(Images::no_checkpoints(), QUICK);
         let cluster = Cluster::start(&world, &mut rng, namenodes, &settings);
         let cluster = Rc::new(cluster);
         let scope = match rng.below(8) {
@@ -131,8 +132,8 @@ impl Scenario for StaleMetadata {
             script.run(scope, stale_duration).await;
             ended.set(true);
         });
-        let over = || done.get() || world.violation().is_some();
-        if !world.run_until(LIMIT, over) {
+        let is_finished = || done.get() || world.violation().is_some();
+        if !world.run_until(RUN_TIMEOUT, is_finished) {
             let statuses = cluster.statuses(&world);
             world.violate(
                 Invariant::P7,
@@ -186,11 +187,11 @@ impl Script {
         self.handle.count(count, 1);
         self.run_with_stale_metadata(stale_duration, &acknowledged, &before)
             .await;
-        if !scope.forgets_edits() {
+        if !scope.loses_edits() {
             self.read_back("after restoring stale metadata on some nodes")
                 .await;
             return self
-                .must_write("after restoring stale metadata on some nodes")
+                .check_writable("after restoring stale metadata on some nodes")
                 .await;
         }
         self.check_no_replica_deleted(&before).await;
@@ -204,7 +205,8 @@ impl Script {
         self.handle.count("newer metadata brought back", 1);
         self.read_back("after restoring the newer metadata").await;
         if !abandons {
-            self.must_write("after restoring the newer metadata").await;
+            self.check_writable("after restoring the newer metadata")
+                .await;
         }
     }
 
@@ -343,11 +345,13 @@ impl Script {
         now.extend(self.replicas().await);
         for block in blocks {
             let count = |all: &Replicas| all.iter().filter(|(_, it)| it == block).count();
-            let (had, has) = (count(before), count(&now));
-            self.handle.count("replicas found again", has as u64);
-            if has < had.min(usize::from(REPLICATION)) {
-                let detail =
-                    format!("acknowledged block {block} had {had} replicas but now has {has}");
+            let (count_before, count_after) = (count(before), count(&now));
+            self.handle
+                .count("replicas found again", count_after as u64);
+            if count_after < count_before.min(usize::from(REPLICATION)) {
+                let detail = format!(
+                    "acknowledged block {block} had {count_before} replicas but now has {count_after}"
+                );
                 return self.handle.violate(Invariant::P4, detail);
             }
         }
@@ -372,7 +376,7 @@ impl Script {
         Ok(stream.read_to_end().await? == content(file, 0, length))
     }
 
-    async fn read_back(&self, when: &str) {
+    async fn read_back(&self, phase: &str) {
         let end = self.handle.now() + TIMEOUT;
         for (file, length) in &self.files {
             loop {
@@ -387,17 +391,17 @@ impl Script {
                     Err(error) => error.to_string(),
                 };
                 let detail =
-                    format!("{when}, acknowledged file /{file} does not read back: {error}");
+                    format!("{phase}, acknowledged file /{file} does not read back: {error}");
                 return self.handle.violate(Invariant::P4, detail);
             }
         }
     }
 
-    async fn must_write(&self, when: &str) {
+    async fn check_writable(&self, phase: &str) {
         let end = self.handle.now() + TIMEOUT;
         while let Err(error) = self.write(u64::from(u32::MAX), 1_000).await {
             if self.handle.now() >= end {
-                let detail = format!("{when}, writes still fail: {error}");
+                let detail = format!("{phase}, writes still fail: {error}");
                 return self.handle.violate(Invariant::P7, detail);
             }
             wait_ms(&self.env, 500).await;

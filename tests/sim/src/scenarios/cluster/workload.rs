@@ -28,7 +28,7 @@ const PAUSE_POLL_MS: u64 = 100;
 pub(super) const SHARED: &str = "/shared";
 /// The length of a race round. In each round, all clients try to create the same name in the shared
 /// directory, or to rename that round's token.
-pub(super) const RACE_EVERY: Duration = Duration::from_secs(5);
+pub(super) const RACE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A directory that only the superuser may enter.
 pub(super) const VAULT: &str = "/vault";
@@ -43,7 +43,7 @@ const LONG_BUSY_TIME: Duration = Duration::from_secs(60);
 pub(super) struct Pace {
     rng: Rng,
     /// Idle time as a percentage of busy time.
-    quiet_percent: u64,
+    idle_percent: u64,
     busy: bool,
     until: Duration,
 }
@@ -56,10 +56,10 @@ impl Pace {
         } else {
             LONG_BUSY_TIME
         };
-        let quiet = (duration - busy).as_millis();
+        let idle_ms = (duration - busy).as_millis();
         Self {
             rng,
-            quiet_percent: (quiet * 100 / LONG_BUSY_TIME.as_millis()) as u64,
+            idle_percent: (idle_ms * 100 / LONG_BUSY_TIME.as_millis()) as u64,
             busy: false,
             until: Duration::ZERO,
         }
@@ -68,12 +68,12 @@ impl Pace {
     /// Returns the delay before the next operation, in milliseconds.
     fn wait_ms(&mut self, now: Duration) -> u64 {
         if now >= self.until {
-            self.busy = !self.busy || self.quiet_percent == 0;
+            self.busy = !self.busy || self.idle_percent == 0;
             let period_ms = self.rng.range(2_000, 20_000);
             let period_ms = if self.busy {
                 period_ms
             } else {
-                period_ms * self.quiet_percent / 100
+                period_ms * self.idle_percent / 100
             };
             self.until = now + Duration::from_millis(period_ms);
         }
@@ -89,14 +89,14 @@ type Stream = hadal_client::DfsOutputStream<SimEnv>;
 
 /// The reason an operation did not succeed.
 #[derive(Debug)]
-enum Failed {
+enum OpError {
     /// The operation may have taken effect, or may still do so.
     Unknown,
     /// The operation was rejected because of the state of the namespace.
     Rejected(FaultClass, String),
 }
 
-impl From<ClientError> for Failed {
+impl From<ClientError> for OpError {
     fn from(error: ClientError) -> Self {
         use FaultClass::{
             AccessDenied, AlreadyBeingCreated, AlreadyExists, InvalidArgument, IsDirectory,
@@ -154,7 +154,7 @@ impl Client {
         RefMut::map(self.ctx.trees.borrow_mut(), |trees| &mut trees[self.index])
     }
 
-    fn fresh(&mut self, prefix: &str) -> String {
+    fn fresh_name(&mut self, prefix: &str) -> String {
         self.next += 1;
         format!("{prefix}{}", self.next)
     }
@@ -220,9 +220,9 @@ impl Client {
     /// lower than any txid acknowledged before the operation began.
     async fn operation<T>(
         &self,
-        what: String,
+        description: String,
         work: impl Future<Output = Result<T, ClientError>>,
-    ) -> Result<T, Failed> {
+    ) -> Result<T, OpError> {
         let (start, frontier) = (self.ctx.handle.now(), self.ctx.frontier.get());
         let result = work.await;
         let seen = self.dfs.seen_txid().0;
@@ -235,7 +235,7 @@ impl Client {
             client: self.index,
             start,
             end: self.ctx.handle.now(),
-            what,
+            description,
             outcome,
             seen_txid: seen,
         });
@@ -254,8 +254,8 @@ impl Client {
             // must never be rolled back.
             self.ctx.frontier.set(self.ctx.frontier.get().max(seen));
         }
-        let result = result.map_err(Failed::from);
-        if let Err(Failed::Unknown) = &result {
+        let result = result.map_err(OpError::from);
+        if let Err(OpError::Unknown) = &result {
             self.ctx.handle.count("operations unknown", 1);
         }
         result
@@ -265,14 +265,14 @@ impl Client {
     /// is unknown.
     async fn expect_success<T>(
         &self,
-        what: String,
+        description: String,
         work: impl Future<Output = Result<T, ClientError>>,
     ) -> Option<T> {
-        let result = self.operation(what.clone(), work).await;
-        if let Err(Failed::Rejected(class, message)) = &result {
+        let result = self.operation(description.clone(), work).await;
+        if let Err(OpError::Rejected(class, message)) = &result {
             self.violate(
                 Invariant::P1,
-                &format!("{what} was rejected with {class:?}: {message}"),
+                &format!("{description} was rejected with {class:?}: {message}"),
             );
         }
         result.ok()
@@ -281,17 +281,17 @@ impl Client {
     /// Runs an operation that the user is not permitted to perform.
     async fn expect_denial<T>(
         &self,
-        what: String,
+        description: String,
         work: impl Future<Output = Result<T, ClientError>>,
     ) {
-        match self.operation(what.clone(), work).await.map(drop) {
-            Err(Failed::Unknown) => {}
-            Err(Failed::Rejected(FaultClass::AccessDenied, _)) => {
+        match self.operation(description.clone(), work).await.map(drop) {
+            Err(OpError::Unknown) => {}
+            Err(OpError::Rejected(FaultClass::AccessDenied, _)) => {
                 self.ctx.handle.count("trespasses refused", 1);
             }
             outcome => self.violate(
                 Invariant::P8,
-                &format!("{what}: expected access to be denied, got {outcome:?}"),
+                &format!("{description}: expected access to be denied, got {outcome:?}"),
             ),
         }
     }
@@ -314,34 +314,34 @@ impl Client {
         }
     }
 
-    fn some_dir(&mut self) -> usize {
+    fn random_dir(&mut self) -> usize {
         let dirs = self.tree().select(|_, entry| entry.file.is_none());
-        let certain: Vec<usize> = dirs
+        let candidates: Vec<usize> = dirs
             .into_iter()
             .filter(|id| self.tree().is_certain(*id))
             .collect();
-        self.rng.pick(&certain).copied().unwrap_or(0)
+        self.rng.pick(&candidates).copied().unwrap_or(0)
     }
 
     /// Picks a random entry that definitely exists.
-    fn some_entry(&mut self) -> Option<usize> {
+    fn random_entry(&mut self) -> Option<usize> {
         let all = self.tree().select(|id, _| id != 0);
-        let certain: Vec<usize> = all
+        let candidates: Vec<usize> = all
             .into_iter()
             .filter(|id| self.tree().is_certain(*id) && !self.tree().awaits_move(*id))
             .collect();
-        self.rng.pick(&certain).copied()
+        self.rng.pick(&candidates).copied()
     }
 
     /// Picks a random file that definitely exists and is definitely closed.
-    fn some_closed_file(&mut self) -> Option<usize> {
+    fn random_closed_file(&mut self) -> Option<usize> {
         let mut files = self.tree().select(|_, entry| entry.is_closed_file());
         files.retain(|id| self.tree().is_certain(*id));
         self.rng.pick(&files).copied()
     }
 
     async fn mkdir(&mut self) {
-        let (parent, name) = (self.some_dir(), self.fresh("d"));
+        let (parent, name) = (self.random_dir(), self.fresh_name("d"));
         let id = self.tree_mut().add(parent, &name, None);
         self.tree_mut().entry_mut(id).maybe_absent = true;
         let path = self.tree().path(id);
@@ -358,7 +358,7 @@ impl Client {
     /// Adds a file to the model just before it is created. Returns its ID, path and replication
     /// factor.
     fn new_file(&mut self) -> (usize, String, u16) {
-        let (parent, name) = (self.some_dir(), self.fresh("f"));
+        let (parent, name) = (self.random_dir(), self.fresh_name("f"));
         let number = (self.index as u64) << 32 | self.next;
         let file = File::new(number);
         let id = self.tree_mut().add(parent, &name, Some(file));
@@ -418,7 +418,7 @@ impl Client {
             });
             let result = stream.write_all(&content(number, written, part)).await;
             written += part;
-            if self.gave_up(path, "write", result) {
+            if self.write_failed(path, "write", result) {
                 return None;
             }
             if !self.rng.chance(1, 3) {
@@ -448,7 +448,7 @@ impl Client {
                 self.ctx.handle.count("files not closed", 1);
                 self.ctx.handle.trace_note(
                     "not closed",
-                    u64::from(matches!(failed, Failed::Rejected(..))),
+                    u64::from(matches!(failed, OpError::Rejected(..))),
                 );
                 None
             }
@@ -468,7 +468,7 @@ impl Client {
             true => stream.hsync_with(sync).await,
             false => stream.hflush().await,
         };
-        if self.gave_up(path, "flush", flushed) {
+        if self.write_failed(path, "flush", flushed) {
             return false;
         }
         self.note_flush(id, synced, witness, &stream.pipeline_nodes());
@@ -507,24 +507,26 @@ impl Client {
         )
     }
 
-    fn gave_up(&self, path: &str, what: &str, result: Result<(), ClientError>) -> bool {
+    fn write_failed(&self, path: &str, description: &str, result: Result<(), ClientError>) -> bool {
         let Err(error) = result else { return false };
         self.ctx.handle.count("writes given up", 1);
-        tracing::info!("cannot {what} {path}: {error}");
+        tracing::info!("cannot {description} {path}: {error}");
         self.check_error(&error);
         true
     }
 
     /// Tries to enter a directory without permission.
     async fn enter_forbidden_directory(&mut self) {
-        let path = format!("{VAULT}/{}", self.fresh("t"));
+        let path = format!("{VAULT}/{}", self.fresh_name("t"));
         let work = self.dfs.mkdirs(&path, 0o755, false);
         self.expect_denial(format!("mkdir {path}"), work).await;
     }
 
     async fn rename(&mut self) {
-        let Some(id) = self.some_entry() else { return };
-        let name = self.fresh("r");
+        let Some(id) = self.random_entry() else {
+            return;
+        };
+        let name = self.fresh_name("r");
         let from = self.tree().path(id);
         let parent = from
             .rsplit_once('/')
@@ -545,8 +547,10 @@ impl Client {
     /// Exercises Hadoop's original rename, which moves an entry into a directory and returns
     /// `false` instead of failing.
     async fn move_into_directory(&mut self) {
-        let Some(id) = self.some_entry() else { return };
-        let dir = self.some_dir();
+        let Some(id) = self.random_entry() else {
+            return;
+        };
+        let dir = self.random_dir();
         if self.tree().children(dir).contains(&id) {
             return;
         }
@@ -555,11 +559,11 @@ impl Client {
         if is_possible {
             self.tree_mut().begin_move(id, dir);
         }
-        let what = format!("move {from} {to}");
+        let description = format!("move {from} {to}");
         let work = self.dfs.move_path(&from, &to);
-        match self.expect_success(what.clone(), work).await {
+        match self.expect_success(description.clone(), work).await {
             Some(moved) if moved != is_possible => {
-                self.violate(Invariant::P1, &format!("{what} returned {moved}"));
+                self.violate(Invariant::P1, &format!("{description} returned {moved}"));
             }
             Some(true) => self.tree_mut().finish_move(id),
             Some(false) | None => {}
@@ -567,7 +571,9 @@ impl Client {
     }
 
     async fn delete(&mut self) {
-        let Some(id) = self.some_entry() else { return };
+        let Some(id) = self.random_entry() else {
+            return;
+        };
         let path = self.tree().path(id);
         let below = self.tree().select(|_, _| true).len();
         let size = (0..below)
@@ -585,15 +591,16 @@ impl Client {
     async fn remove(
         &self,
         id: usize,
-        what: String,
+        description: String,
         work: impl Future<Output = Result<bool, ClientError>>,
     ) {
         self.tree_mut().entry_mut(id).maybe_absent = true;
-        match self.expect_success(what.clone(), work).await {
-            Some(true) => self.tree_mut().entry_mut(id).gone = true,
+        match self.expect_success(description.clone(), work).await {
+            Some(true) => self.tree_mut().entry_mut(id).deleted = true,
             Some(false) => {
-                let message =
-                    format!("{what}: the entry did not exist, or the call was executed twice");
+                let message = format!(
+                    "{description}: the entry did not exist, or the call was executed twice"
+                );
                 self.violate(Invariant::P1, &message);
             }
             None => {}
@@ -601,22 +608,22 @@ impl Client {
     }
 
     async fn stat(&mut self) {
-        let gone = self.tree().select(|_, entry| entry.gone);
-        let gone: Vec<usize> = gone
+        let deleted = self.tree().select(|_, entry| entry.deleted);
+        let deleted: Vec<usize> = deleted
             .into_iter()
-            .filter(|id| self.tree().is_surely_gone(*id))
+            .filter(|id| self.tree().is_definitely_deleted(*id))
             .collect();
-        let id = match self.rng.pick(&gone).copied() {
+        let id = match self.rng.pick(&deleted).copied() {
             Some(id) if self.rng.chance(1, 3) => Some(id),
-            _ => self.some_entry(),
+            _ => self.random_entry(),
         };
         let Some(id) = id else { return };
         let (path, entry) = (self.tree().path(id), self.tree().entry(id).clone());
         let work = self.dfs.try_file_status(&path);
         match self.operation(format!("stat {path}"), work).await {
             Err(_) => {}
-            Ok(None) if entry.gone => {}
-            Ok(Some(_)) if entry.gone => self.violate(
+            Ok(None) if entry.deleted => {}
+            Ok(Some(_)) if entry.deleted => self.violate(
                 Invariant::P6,
                 &format!("{path} was deleted but still exists"),
             ),
@@ -633,7 +640,7 @@ impl Client {
     }
 
     async fn list(&mut self) {
-        let dir = self.some_dir();
+        let dir = self.random_dir();
         let path = self.tree().path(dir);
         let work = self.dfs.list(&path);
         match self.operation(format!("list {path}"), work).await {
@@ -643,13 +650,13 @@ impl Client {
                     self.violate(Invariant::P1, &message);
                 }
             }
-            Err(Failed::Unknown) => {}
-            Err(Failed::Rejected(_, message)) => self.violate(Invariant::P2, &message),
+            Err(OpError::Unknown) => {}
+            Err(OpError::Rejected(_, message)) => self.violate(Invariant::P2, &message),
         }
     }
 
     async fn read_back(&mut self) {
-        if let Some(id) = self.some_closed_file() {
+        if let Some(id) = self.random_closed_file() {
             self.read_file(id).await;
         }
     }
@@ -667,8 +674,8 @@ impl Client {
                 }
                 self.ctx.handle.count("reads under faults", 1);
             }
-            Err(Failed::Unknown) => self.ctx.handle.count("reads failed under faults", 1),
-            Err(Failed::Rejected(class, message)) => {
+            Err(OpError::Unknown) => self.ctx.handle.count("reads failed under faults", 1),
+            Err(OpError::Rejected(class, message)) => {
                 self.violate(
                     Invariant::P2,
                     &format!("read of {path} was rejected with {class:?}: {message}"),
@@ -679,7 +686,7 @@ impl Client {
 
     /// Races the other clients to create or rename the same name. Only one client may succeed.
     async fn race(&mut self) {
-        let round = self.ctx.handle.now().as_millis() / RACE_EVERY.as_millis();
+        let round = self.ctx.handle.now().as_millis() / RACE_INTERVAL.as_millis();
         let path = format!("{SHARED}/race{round}");
         let (key, result) = if self.rng.chance(1, 2) {
             let dfs = &self.dfs;
@@ -725,23 +732,23 @@ impl Client {
 /// # Errors
 /// Returns a description of the mismatch.
 pub(super) fn check_bytes(path: &str, file: &File, bytes: &[u8]) -> Result<(), String> {
-    let wanted = file.bytes();
-    if file.closed && bytes.len() != wanted.len() {
+    let expected = file.bytes();
+    if file.closed && bytes.len() != expected.len() {
         return Err(format!(
             "read {} bytes from {path}, but it was closed with {} bytes",
             bytes.len(),
-            wanted.len()
+            expected.len()
         ));
     }
-    let differs = bytes
+    let first_mismatch = bytes
         .iter()
-        .zip(&wanted)
+        .zip(&expected)
         .position(|(read, written)| read != written);
-    match differs {
+    match first_mismatch {
         Some(offset) => Err(format!(
             "the contents of {path} differ from what was written, starting at offset {offset}"
         )),
-        None if bytes.len() > wanted.len() => {
+        None if bytes.len() > expected.len() => {
             Err(format!("read more bytes from {path} than were written"))
         }
         None => Ok(()),

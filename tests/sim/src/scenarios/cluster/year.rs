@@ -20,7 +20,7 @@ use super::nodes::{
 use super::tempo::Intervals;
 use super::{Ctx, start_clients, world_of};
 use crate::nemesis::{Fault, Nemesis};
-use crate::network::REFUSED_WITHIN;
+use crate::network::MAX_EXPIRY_CLOSE_DELAY;
 use crate::node::{Crash, NodeId};
 use crate::planted::built_in;
 use crate::report::{Counters, Invariant, Violation};
@@ -54,14 +54,14 @@ enum Episode {
     /// A node's certificate is revoked, and the node later gets a new one.
     Revocation,
     /// One or all of the wall clocks are temporarily wrong.
-    WrongClocks,
+    ClockSkew,
     /// Random faults are injected for a while.
     Faults,
     /// An operator prepares a rolling upgrade.
     Prepare,
     /// The operator installs the new or the old version, on either half or all of the nodes that do
     /// not run it yet.
-    Software { is_new: bool, everywhere: bool },
+    Software { is_new: bool, all_nodes: bool },
     /// The operator finalizes the upgrade.
     Finalize,
 }
@@ -72,35 +72,35 @@ const UPGRADES: [Episode; 10] = [
     Episode::Prepare,
     Episode::Software {
         is_new: true,
-        everywhere: false,
+        all_nodes: false,
     },
     Episode::Software {
         is_new: true,
-        everywhere: true,
+        all_nodes: true,
     },
     Episode::Software {
         is_new: false,
-        everywhere: false,
+        all_nodes: false,
     },
     Episode::Software {
         is_new: false,
-        everywhere: true,
+        all_nodes: true,
     },
     Episode::Finalize,
     Episode::Prepare,
     Episode::Software {
         is_new: true,
-        everywhere: false,
+        all_nodes: false,
     },
     Episode::Software {
         is_new: true,
-        everywhere: true,
+        all_nodes: true,
     },
     Episode::Finalize,
 ];
 
 /// The remaining episodes, which can occur in any order and at any stage of an upgrade.
-const OTHERS: [Episode; 14] = [
+const OTHER_EPISODES: [Episode; 14] = [
     Episode::DeadDisk(Role::Datanode),
     Episode::DeadDisk(Role::Datanode),
     Episode::DeadDisk(Role::Datanode),
@@ -111,13 +111,13 @@ const OTHERS: [Episode; 14] = [
     Episode::ReplaceDatanode,
     Episode::Revocation,
     Episode::Revocation,
-    Episode::WrongClocks,
-    Episode::WrongClocks,
+    Episode::ClockSkew,
+    Episode::ClockSkew,
     Episode::Faults,
     Episode::Faults,
 ];
 
-const EPISODES: u32 = (UPGRADES.len() + OTHERS.len()) as u32;
+const EPISODES: u32 = (UPGRADES.len() + OTHER_EPISODES.len()) as u32;
 /// The number of days between episodes.
 const QUIET_DAYS: u32 = 365 / EPISODES;
 
@@ -149,12 +149,12 @@ const NAMENODES: usize = 2;
 /// The maximum duration of a block recovery in a fault-free cluster.
 const RECOVERY_TIME: Duration = Duration::from_secs(3);
 /// Roughly how long it takes for the clients to pause and the cluster to become healthy.
-const SETTLING: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// The maximum delay between operator actions, in milliseconds.
 const STEP_MS: u64 = 3_000;
 /// The maximum time that a node has a dead disk, an invalid certificate or a wrong clock, in
 /// milliseconds.
-const TROUBLE_MS: u64 = 10_000;
+const MAX_OUTAGE_MS: u64 = 10_000;
 /// The timeout for the operator's waits. It is long because a DataNode that holds the only replica
 /// of a file's last block cannot be decommissioned until that file is closed.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(300);
@@ -163,13 +163,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the year's episodes in the order in which they happen.
 fn plan(rng: &mut Rng) -> Vec<Episode> {
-    let mut others = OTHERS;
+    let mut others = OTHER_EPISODES;
     rng.shuffle(&mut others);
     let (mut upgrades, mut others) = (UPGRADES.into_iter(), others.into_iter());
     let mut episodes = Vec::new();
     while upgrades.len() + others.len() > 0 {
-        let left = (upgrades.len() as u64, others.len() as u64);
-        let next = if rng.chance(left.0, left.0 + left.1) {
+        let remaining = (upgrades.len() as u64, others.len() as u64);
+        let next = if rng.chance(remaining.0, remaining.0 + remaining.1) {
             upgrades.next()
         } else {
             others.next()
@@ -213,12 +213,12 @@ impl Scenario for Year {
         let settings = Settings::new(Images::regular(), tempo);
         let cluster = Cluster::start(&world, &mut rng, NAMENODES, &settings);
         let ctx = Ctx::new(world.handle(), &cluster.datanodes);
-        let time = run.duration + SETTLING * EPISODES;
+        let time = run.duration + SETTLE_TIME * EPISODES;
         let Some(clients) = start_clients(&world, &ctx, &cluster, time, &mut rng) else {
             return run.finish(&world);
         };
-        let counted = images::count(world.handle(), cluster.namenodes.clone(), Duration::MAX);
-        world.spawn("count images", counted);
+        let count_task = images::count(world.handle(), cluster.namenodes.clone(), Duration::MAX);
+        world.spawn("count images", count_task);
         // The operator's client supports the next version's commands.
         world.set_formats(cluster.admin, FormatRange::KNOWN);
         let mut audit = Audit::new(
@@ -283,7 +283,7 @@ impl YearRun {
         self.pass_days(QUIET_DAYS);
         // Wait for the connections that were opened with now-expired certificates to close. Files
         // written while those connections are closing may be under-replicated.
-        self.world.run_for(REFUSED_WITHIN);
+        self.world.run_for(MAX_EXPIRY_CLOSE_DELAY);
         if !self.pause_until_healthy() {
             return false;
         }
@@ -299,10 +299,10 @@ impl YearRun {
             Episode::DeadDisk(role) => self.lose_disk(role),
             Episode::ReplaceDatanode => self.replace_datanode(),
             Episode::Revocation => self.revoke_certificate(),
-            Episode::WrongClocks => self.set_clocks_wrong(),
+            Episode::ClockSkew => self.skew_clocks(),
             Episode::Faults => self.inject_faults(),
             Episode::Prepare => self.prepare_upgrade(),
-            Episode::Software { is_new, everywhere } => self.change_software(is_new, everywhere),
+            Episode::Software { is_new, all_nodes } => self.change_software(is_new, all_nodes),
             Episode::Finalize => self.finalize_upgrade(),
         }
         self.world.run_for(end.saturating_sub(self.world.now()));
@@ -327,8 +327,8 @@ impl YearRun {
         let healthy = active.is_some()
             && (0..JOURNALNODES).all(|index| {
                 let name = journalnode_name(index);
-                let what = format!("{name} is voting and has all edits");
-                self.wait_until(&what, HEAL_LIMIT, || self.is_caught_up(index))
+                let description = format!("{name} is voting and has all edits");
+                self.wait_until(&description, HEAL_LIMIT, || self.is_caught_up(index))
             });
         self.ctx.clients_paused.set(false);
         healthy
@@ -402,7 +402,12 @@ impl YearRun {
 
     /// Waits for a condition that must eventually hold. On timeout, reports a violation and returns
     /// `false`.
-    fn wait_until(&self, what: &str, limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
+    fn wait_until(
+        &self,
+        description: &str,
+        limit: Duration,
+        mut condition: impl FnMut() -> bool,
+    ) -> bool {
         let end = self.world.now() + limit;
         while !condition() {
             if self.world.violation().is_some() {
@@ -410,7 +415,8 @@ impl YearRun {
             }
             if self.world.now() >= end {
                 let statuses = self.cluster.statuses(&self.world);
-                let detail = format!("timed out after {limit:?} waiting until {what}; {statuses}");
+                let detail =
+                    format!("timed out after {limit:?} waiting until {description}; {statuses}");
                 self.world.violate(Invariant::P7, detail);
                 return false;
             }
@@ -437,10 +443,10 @@ impl YearRun {
         }
     }
 
-    /// Sets a node's clock to the current day, offset by `off_ms`.
-    fn set_clock(&self, node: NodeId, off_ms: i64) {
+    /// Sets a node's clock to the current day, offset by `offset_ms`.
+    fn set_clock(&self, node: NodeId, offset_ms: i64) {
         let today = i64::from(self.day) * DAY.as_millis() as i64;
-        self.world.set_wall_offset_ms(node, today + off_ms);
+        self.world.set_wall_offset_ms(node, today + offset_ms);
     }
 
     fn set_clocks(&self) {
@@ -471,11 +477,11 @@ impl YearRun {
         let index = self.rng.below(nodes.len() as u64) as usize;
         let node = nodes[index];
         self.world.disk_of(node).set_dead(true);
-        self.run_for_up_to(TROUBLE_MS);
+        self.run_for_up_to(MAX_OUTAGE_MS);
         match role {
             Role::Journalnode => self.audit.forget(index),
             // The operator reinitializes the node with `namenode -bootstrapStandby`.
-            Role::Namenode => self.settings.images.falls_behind(index),
+            Role::Namenode => self.settings.images.require_bootstrap(index),
             _ => {}
         }
         self.remove_disk(node);
@@ -492,41 +498,42 @@ impl YearRun {
 
     fn replace_datanode(&mut self) {
         let index = self.ctx.datanodes.borrow().len();
-        let newcomer = add_datanode(&self.world, index, NAMENODES, self.settings.tempo);
+        let new_node = add_datanode(&self.world, index, NAMENODES, self.settings.tempo);
         if !self.upgraded_nodes.is_empty() {
-            self.install_version(newcomer, true);
+            self.install_version(new_node, true);
         }
-        self.certify(newcomer, VALID_DAYS);
-        self.ctx.datanodes.borrow_mut().push(newcomer);
+        self.certify(new_node, VALID_DAYS);
+        self.ctx.datanodes.borrow_mut().push(new_node);
         self.world.count("DataNodes joined", 1);
 
-        let leaver = self.rng.below(self.cluster.datanodes.len() as u64) as usize;
-        let leaver = std::mem::replace(&mut self.cluster.datanodes[leaver], newcomer);
-        let name = self.world.name(leaver);
+        let old_node = self.rng.below(self.cluster.datanodes.len() as u64) as usize;
+        let old_node = std::mem::replace(&mut self.cluster.datanodes[old_node], new_node);
+        let name = self.world.name(old_node);
         let excluded = &self.settings.excluded;
         let mut excluded = excluded.lock().unwrap_or_else(PoisonError::into_inner);
         excluded.insert(name.clone());
         drop(excluded);
         for namenode in 0..NAMENODES {
-            let is_read = || {
+            let refresh_succeeded = || {
                 self.send_command(namenode, &Request::RefreshNodes)
                     .is_some()
             };
             self.wait_until(
                 "the NameNodes reload their host lists",
                 OPERATOR_TIMEOUT,
-                is_read,
+                refresh_succeeded,
             );
         }
-        let what = format!("{name} is decommissioned");
-        let decommissioned =
-            self.wait_until(&what, OPERATOR_TIMEOUT, || self.is_decommissioned(&name));
+        let description = format!("{name} is decommissioned");
+        let decommissioned = self.wait_until(&description, OPERATOR_TIMEOUT, || {
+            self.is_decommissioned(&name)
+        });
         if decommissioned {
             self.world.count("DataNodes decommissioned", 1);
         }
-        self.remove_disk(leaver);
-        self.certificates.remove(&leaver);
-        self.upgraded_nodes.remove(&leaver);
+        self.remove_disk(old_node);
+        self.certificates.remove(&old_node);
+        self.upgraded_nodes.remove(&old_node);
     }
 
     fn is_decommissioned(&self, name: &str) -> bool {
@@ -539,34 +546,34 @@ impl YearRun {
         nodes.any(|node| node.name == name && node.state == DatanodeState::Decommissioned)
     }
 
-    fn some_daemon(&mut self) -> NodeId {
+    fn random_daemon(&mut self) -> NodeId {
         let daemons = self.cluster.daemons();
         *self.rng.pick(&daemons).expect("the cluster has daemons")
     }
 
     fn revoke_certificate(&mut self) {
-        let node = self.some_daemon();
+        let node = self.random_daemon();
         self.world.revoke(node);
         self.world.count("certificates revoked", 1);
-        self.run_for_up_to(TROUBLE_MS);
+        self.run_for_up_to(MAX_OUTAGE_MS);
         self.certify(node, VALID_DAYS);
     }
 
     /// Skews the wall clocks, either by an hour (as with a wrong time zone) or by so much that
     /// every certificate appears to have expired.
-    fn set_clocks_wrong(&mut self) {
+    fn skew_clocks(&mut self) {
         const HOUR_MS: i64 = 3_600_000;
-        let off_ms = [-HOUR_MS, HOUR_MS, 400 * 24 * HOUR_MS][self.rng.below(3) as usize];
+        let offset_ms = [-HOUR_MS, HOUR_MS, 400 * 24 * HOUR_MS][self.rng.below(3) as usize];
         if self.rng.chance(1, 2) {
-            let node = self.some_daemon();
-            self.set_clock(node, off_ms);
+            let node = self.random_daemon();
+            self.set_clock(node, offset_ms);
         } else {
             for node in self.certificates.keys() {
-                self.set_clock(*node, off_ms);
+                self.set_clock(*node, offset_ms);
             }
         }
         self.world.count("clocks set wrong", 1);
-        self.run_for_up_to(TROUBLE_MS);
+        self.run_for_up_to(MAX_OUTAGE_MS);
         self.set_clocks();
     }
 
@@ -612,11 +619,11 @@ impl YearRun {
         self.world.set_formats(node, formats);
     }
 
-    fn change_software(&mut self, is_new: bool, everywhere: bool) {
+    fn change_software(&mut self, is_new: bool, all_nodes: bool) {
         let mut nodes = self.cluster.daemons();
         nodes.retain(|node| self.upgraded_nodes.contains(node) != is_new);
         self.rng.shuffle(&mut nodes);
-        if !everywhere {
+        if !all_nodes {
             nodes.truncate(nodes.len() / 2);
         }
         for node in nodes {
@@ -632,19 +639,19 @@ impl YearRun {
     /// support.
     fn finalize_upgrade(&self) {
         let mut daemons = self.cluster.daemons().into_iter();
-        let wanted = if daemons.all(|node| self.upgraded_nodes.contains(&node)) {
+        let target_version = if daemons.all(|node| self.upgraded_nodes.contains(&node)) {
             FormatRange::KNOWN.newest
         } else {
             FormatRange::default().newest
         };
-        let what = format!("the upgrade is finalized at version {wanted}");
-        self.wait_until(&what, OPERATOR_TIMEOUT, || {
+        let description = format!("the upgrade is finalized at version {target_version}");
+        self.wait_until(&description, OPERATOR_TIMEOUT, || {
             let status = self.upgrade(UpgradeAction::Finalize);
-            status.is_some_and(|status| status.format == wanted)
+            status.is_some_and(|status| status.format == target_version)
         });
         self.world.count("upgrades finalized", 1);
         #[cfg(debug_assertions)]
-        if wanted == hadal_types::FormatVersion::NEXT {
+        if target_version == hadal_types::FormatVersion::NEXT {
             let text = "of the next version".into();
             let request = Request::SetNote { text };
             self.wait_until(

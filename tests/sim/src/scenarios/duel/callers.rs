@@ -16,7 +16,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 /// The call timeout. A caller abandons the connection when a call times out.
-const CALL_MS: u64 = 2_000;
+const CALL_TIMEOUT_MS: u64 = 2_000;
 /// The maximum delay between connection attempts.
 const REDIAL_MS: u64 = 20;
 /// The maximum delay between a caller's mutations.
@@ -67,13 +67,13 @@ impl Caller {
     /// Makes calls forever, reconnecting as needed.
     pub(super) async fn run(mut self) {
         loop {
-            self.connected().await;
+            self.run_connection().await;
             self.pause(REDIAL_MS).await;
         }
     }
 
     /// Makes calls on one connection until the NameNode stops responding.
-    async fn connected(&mut self) {
+    async fn run_connection(&mut self) {
         let env = self.env.clone();
         let expect = Expect::node(Role::Namenode, namenode_name(self.namenode));
         let address = namenode_address(self.namenode);
@@ -83,14 +83,14 @@ impl Caller {
         let Ok((client, driver)) = CallClient::<ClientProtocol>::open(&conn).await else {
             return;
         };
-        let working = async {
+        let work = async {
             if self.number < WRITERS {
                 self.write(&client).await;
             } else {
                 self.read(&client).await;
             }
         };
-        select(pin!(working), pin!(driver)).await;
+        select(pin!(work), pin!(driver)).await;
     }
 
     /// Makes a call. Returns `None` if there was no response, in which case the connection must be
@@ -110,7 +110,9 @@ impl Caller {
             request,
             trace: None,
         };
-        let timeout = self.env.sleep_until(self.env.now().after_ms(CALL_MS));
+        let timeout = self
+            .env
+            .sleep_until(self.env.now().after_ms(CALL_TIMEOUT_MS));
         match select(pin!(client.call(&call)), pin!(timeout)).await {
             Either::Left((Ok(reply), _)) => Some(Ok(reply)),
             Either::Left((Err(error), _)) => error.fault().map(|_| Err(())),
@@ -143,7 +145,7 @@ impl Caller {
                         );
                         handle.violate(Invariant::P1, detail);
                     }
-                    self.scene.made.borrow_mut().insert(name);
+                    self.scene.created_dirs.borrow_mut().insert(name);
                     let frontier = &self.scene.frontier;
                     frontier.set(frontier.get().max(reply.txid.0));
                     self.scene.acknowledged_by.set(self.namenode);

@@ -13,9 +13,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 /// How long to wait for a claimant to obtain its promises before skipping the step.
-const CLAIM_MS: u64 = 1_500;
+const CLAIM_TIMEOUT_MS: u64 = 1_500;
 /// How long to wait for records to be written.
-const WRITE_MS: u64 = 600;
+const WRITE_TIMEOUT_MS: u64 = 600;
 /// A delay that is longer than a claim takes.
 const SLOW_MS: u64 = 1_200;
 
@@ -82,9 +82,9 @@ impl Claims {
         self.scene.handle.heal_between(writer, journalnode);
     }
 
-    /// Pauses all other writers, lets `writer` reach only the JournalNodes in `reached`, and waits
+    /// Pauses all other writers, lets `writer` reach only the JournalNodes in `reachable`, and waits
     /// for the writer to claim the journal. Returns its new epoch.
-    async fn take_over(&mut self, writer: usize, reached: &[usize]) -> Option<u64> {
+    async fn take_over(&mut self, writer: usize, reachable: &[usize]) -> Option<u64> {
         let handle = self.scene.handle.clone();
         for other in 0..CLAIMANTS {
             if other != writer {
@@ -92,7 +92,7 @@ impl Claims {
             }
         }
         for index in 0..3 {
-            if reached.contains(&index) {
+            if reachable.contains(&index) {
                 self.heal(writer, index)
             } else {
                 self.cut(writer, index)
@@ -111,9 +111,11 @@ impl Claims {
         }
         let claimed = self
             .scene
-            .until(CLAIM_MS, |scene| {
+            .until(CLAIM_TIMEOUT_MS, |scene| {
                 let audit = scene.audit.borrow();
-                reached.iter().any(|index| audit.promised(*index) > before)
+                reachable
+                    .iter()
+                    .any(|index| audit.promised(*index) > before)
             })
             .await;
         let epoch = self.promised();
@@ -134,44 +136,48 @@ impl Claims {
     }
 
     /// Leaves an uncommitted tail on the JournalNode with index `at`. The writer starts a segment
-    /// on the JournalNodes in `reached`, then writes at least `records` records that reach only
+    /// on the JournalNodes in `reachable`, then writes at least `records` records that reach only
     /// that one JournalNode.
-    async fn tail(&mut self, writer: usize, reached: [usize; 2], at: usize, records: usize) {
-        let Some(epoch) = self.take_over(writer, &reached).await else {
+    async fn tail(&mut self, writer: usize, reachable: [usize; 2], at: usize, records: usize) {
+        let Some(epoch) = self.take_over(writer, &reachable).await else {
             return;
         };
-        let other = if reached[0] == at {
-            reached[1]
+        let other = if reachable[0] == at {
+            reachable[1]
         } else {
-            reached[0]
+            reachable[0]
         };
         let claims = &*self;
-        let left = claims
+        let tail_written = claims
             .scene
-            .until(CLAIM_MS, |scene| {
+            .until(CLAIM_TIMEOUT_MS, |scene| {
                 let audit = scene.audit.borrow();
                 let handle = &scene.handle;
                 let (from, to) = (claims.namenode(writer), claims.journalnode(other));
                 if audit.writer(other) >= epoch && !handle.is_cut(from, to) {
                     handle.cut(from, to);
                 }
-                let begun = audit.writer(at);
-                begun >= epoch && audit.written(at, begun) >= records
+                let segment_epoch = audit.writer(at);
+                segment_epoch >= epoch && audit.written(at, segment_epoch) >= records
             })
             .await;
-        self.scene.handle.count("tails left", u64::from(left));
+        self.scene
+            .handle
+            .count("tails left", u64::from(tail_written));
         self.silence(writer);
     }
 
     /// Lets the writer take over the journal, and waits until it has committed at least `edits`
     /// edits.
-    async fn commit(&mut self, writer: usize, reached: &[usize], edits: u64) {
-        if self.take_over(writer, reached).await.is_none() {
+    async fn commit(&mut self, writer: usize, reachable: &[usize], edits: u64) {
+        if self.take_over(writer, reachable).await.is_none() {
             return;
         }
         let before = self.scene.frontier.get();
         self.scene
-            .until(CLAIM_MS, |scene| scene.frontier.get() >= before + edits)
+            .until(CLAIM_TIMEOUT_MS, |scene| {
+                scene.frontier.get() >= before + edits
+            })
             .await;
     }
 
@@ -189,10 +195,10 @@ impl Claims {
         self.cut(a, z);
         let epoch = self.promised();
         self.scene
-            .until(WRITE_MS, |scene| {
+            .until(WRITE_TIMEOUT_MS, |scene| {
                 let audit = scene.audit.borrow();
-                let elsewhere = audit.written(x, epoch).max(audit.written(z, epoch));
-                audit.written(y, epoch) > elsewhere
+                let max_on_others = audit.written(x, epoch).max(audit.written(z, epoch));
+                audit.written(y, epoch) > max_on_others
             })
             .await;
         self.silence(a);
@@ -202,7 +208,7 @@ impl Claims {
             return;
         }
         self.scene
-            .until(CLAIM_MS, |scene| {
+            .until(CLAIM_TIMEOUT_MS, |scene| {
                 finalized(scene, x) > before[0] || finalized(scene, z) > before[1]
             })
             .await;
@@ -212,12 +218,13 @@ impl Claims {
             x
         };
         self.silence(b);
-        let after = self.rng.range(1, 20);
-        self.scene.restart_journalnode(late, Crash::Process, after);
+        let delay_ms = self.rng.range(1, 20);
+        self.scene
+            .restart_journalnode(late, Crash::Process, delay_ms);
         let before = finalized(&self.scene, late);
         if self.take_over(c, &[late, y]).await.is_some() {
             self.scene
-                .until(CLAIM_MS, |scene| finalized(scene, late) > before)
+                .until(CLAIM_TIMEOUT_MS, |scene| finalized(scene, late) > before)
                 .await;
         }
         self.scene.wait(&mut self.rng, 0, 300).await;
@@ -240,7 +247,7 @@ impl Claims {
         handle.clog(source, copier, Duration::from_millis(SLOW_MS));
         if let Some(epoch) = self.take_over(c, &[y, z]).await {
             self.scene
-                .until(CLAIM_MS, |scene| {
+                .until(CLAIM_TIMEOUT_MS, |scene| {
                     let audit = scene.audit.borrow();
                     audit.promised(y) >= epoch && audit.promised(z) >= epoch
                 })
@@ -286,10 +293,12 @@ impl Claims {
         self.scene.wait(&mut self.rng, 5, 60).await;
         handle.pause(from);
         let epoch = self.promised();
-        let reached = if self.rng.chance(1, 2) { z } else { y };
-        if self.take_over(b, &[x, reached]).await.is_some() {
+        let reachable = if self.rng.chance(1, 2) { z } else { y };
+        if self.take_over(b, &[x, reachable]).await.is_some() {
             self.scene
-                .until(CLAIM_MS, |scene| scene.audit.borrow().promised(x) > epoch)
+                .until(CLAIM_TIMEOUT_MS, |scene| {
+                    scene.audit.borrow().promised(x) > epoch
+                })
                 .await;
             let new = self.namenode(b);
             handle.clog(new, to, Duration::from_millis(SLOW_MS));
@@ -308,7 +317,7 @@ impl Claims {
             let writer = self.rng.below(CLAIMANTS as u64) as usize;
             self.rng.shuffle(&mut self.journalnodes);
             let all = self.journalnodes;
-            let reached = if self.rng.chance(1, 4) { 3 } else { 2 };
+            let reachable = if self.rng.chance(1, 4) { 3 } else { 2 };
             let late = self.rng.chance(1, 3).then(|| {
                 let index = self.rng.below(3) as usize;
                 let delay = Duration::from_millis(self.rng.range(5, 900));
@@ -323,11 +332,11 @@ impl Claims {
                 }
                 1 => {
                     let edits = self.rng.range(1, 3);
-                    self.commit(writer, &all[..reached], edits).await;
+                    self.commit(writer, &all[..reachable], edits).await;
                     self.silence(writer);
                 }
                 _ => {
-                    self.take_over(writer, &all[..reached]).await;
+                    self.take_over(writer, &all[..reachable]).await;
                     for _ in 0..self.rng.below(14) {
                         let late = self.scene.handle.sleep(Duration::from_millis(5));
                         select(pin!(self.scene.changed()), pin!(late)).await;
@@ -341,8 +350,8 @@ impl Claims {
                 } else {
                     Crash::Power
                 };
-                let after = self.rng.range(1, 200);
-                self.scene.restart_journalnode(all[0], crash, after);
+                let delay_ms = self.rng.range(1, 200);
+                self.scene.restart_journalnode(all[0], crash, delay_ms);
             }
             if let Some((from, to)) = late
                 && self.rng.chance(1, 2)

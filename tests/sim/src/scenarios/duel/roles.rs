@@ -87,8 +87,8 @@ impl Roles {
             .until(TAKE_OVER_MS, |scene| scene.frontier.get() > before)
             .await;
         scene.wait(&mut self.rng, 0, 100).await;
-        let early = self.rng.chance(1, 3);
-        if early {
+        let resume_early = self.rng.chance(1, 3);
+        if resume_early {
             scene.handle.resume(first);
         }
         if self.rng.chance(3, 4) {
@@ -96,7 +96,7 @@ impl Roles {
         } else {
             scene.handle.crash(second, Crash::Process);
         }
-        if !early {
+        if !resume_early {
             scene.wait(&mut self.rng, 0, LAPSE_MS.0).await;
             scene.handle.resume(first);
         }
@@ -118,8 +118,8 @@ impl Roles {
         scene.handle.count("schedule crash", 1);
         let count = self.rng.range(1, 2) as usize;
         for index in 0..count {
-            let after = self.rng.range(1, 300);
-            scene.restart_journalnode(index, Crash::Process, after);
+            let delay_ms = self.rng.range(1, 300);
+            scene.restart_journalnode(index, Crash::Process, delay_ms);
         }
         let node = scene.namenodes[active];
         match self.rng.below(3) {

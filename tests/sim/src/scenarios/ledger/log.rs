@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 const SEGMENT_RECORDS: usize = 48;
 
 /// The number of segments to keep. Older segments are removed.
-const SEGMENTS_KEPT: usize = 6;
+const MAX_SEGMENTS: usize = 6;
 
 /// A fatal log error.
 #[derive(Debug)]
@@ -113,7 +113,7 @@ impl<D: Disk> Log<D> {
                 numbers.push(number);
             }
         }
-        let mut all = Vec::new();
+        let mut all_records = Vec::new();
         let mut segments = Vec::new();
         let mut tail = (Vec::new(), 0);
         let last = numbers.last().copied().unwrap_or(1);
@@ -128,7 +128,7 @@ impl<D: Disk> Log<D> {
                 number,
                 records: records.iter().map(Record::id).collect(),
             });
-            all.extend(records);
+            all_records.extend(records);
             tail = (bytes, valid_len);
         }
         if segments.is_empty() {
@@ -148,7 +148,7 @@ impl<D: Disk> Log<D> {
             segments,
             on_remove,
         };
-        Ok((log, all))
+        Ok((log, all_records))
     }
 
     /// Prepares the last segment for appending.
@@ -239,7 +239,7 @@ impl<D: Disk> Log<D> {
             number,
             records: Vec::new(),
         });
-        while self.segments.len() > SEGMENTS_KEPT {
+        while self.segments.len() > MAX_SEGMENTS {
             let oldest = self.segments.remove(0);
             (self.on_remove)(&oldest.records);
             self.disk

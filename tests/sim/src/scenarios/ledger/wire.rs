@@ -21,8 +21,8 @@ pub(super) struct Record {
 /// The size of a record's header, which holds the body's length and hash. The body follows, and
 /// consists of the client ID, the sequence number and the payload. The format is the same on disk
 /// and on the wire.
-const HEADER: usize = 4 + 8;
-const IDS: usize = 4 + 8;
+const HEADER_LEN: usize = 4 + 8;
+const IDS_LEN: usize = 4 + 8;
 const BODY_MAX: usize = 4096;
 
 impl Record {
@@ -30,7 +30,7 @@ impl Record {
     pub(super) fn make(client: u32, sequence: u64) -> Self {
         let seed = scramble(u64::from(client) << 40 ^ sequence);
         let payload = (0..seed % 900)
-            .map(|place| scramble(seed ^ (place / 8)).to_le_bytes()[place as usize % 8])
+            .map(|index| scramble(seed ^ (index / 8)).to_le_bytes()[index as usize % 8])
             .collect();
         Self {
             client,
@@ -44,7 +44,7 @@ impl Record {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let mut body = Vec::with_capacity(IDS + self.payload.len());
+        let mut body = Vec::with_capacity(IDS_LEN + self.payload.len());
         body.extend_from_slice(&self.client.to_le_bytes());
         body.extend_from_slice(&self.sequence.to_le_bytes());
         body.extend_from_slice(&self.payload);
@@ -55,18 +55,18 @@ impl Record {
 
     /// Parses the first record and returns it with its length in bytes. Returns `None` if the
     /// record is incomplete or corrupt.
-    pub(super) fn parse(bytes: &[u8], check: bool) -> Option<(Self, usize)> {
+    pub(super) fn parse(bytes: &[u8], verify_hash: bool) -> Option<(Self, usize)> {
         let mut rest = bytes;
-        if rest.len() < HEADER + IDS {
+        if rest.len() < HEADER_LEN + IDS_LEN {
             return None;
         }
         let length = rest.get_u32_le() as usize;
         let hash = rest.get_u64_le();
-        if !(IDS..=BODY_MAX).contains(&length) || rest.len() < length {
+        if !(IDS_LEN..=BODY_MAX).contains(&length) || rest.len() < length {
             return None;
         }
         let mut body = &rest[..length];
-        if check && hash_name(body) != hash {
+        if verify_hash && hash_name(body) != hash {
             return None;
         }
         let (client, sequence) = (body.get_u32_le(), body.get_u64_le());
@@ -76,15 +76,15 @@ impl Record {
                 sequence,
                 payload: body.to_vec(),
             },
-            HEADER + length,
+            HEADER_LEN + length,
         ))
     }
 
     /// Parses records up to the first invalid one. Returns the records and their total length in
     /// bytes.
-    pub(super) fn parse_all(bytes: &[u8], check: bool) -> (Vec<Self>, usize) {
+    pub(super) fn parse_all(bytes: &[u8], verify_hash: bool) -> (Vec<Self>, usize) {
         let (mut records, mut at) = (Vec::new(), 0);
-        while let Some((record, length)) = Self::parse(&bytes[at..], check) {
+        while let Some((record, length)) = Self::parse(&bytes[at..], verify_hash) {
             records.push(record);
             at += length;
         }
@@ -95,26 +95,26 @@ impl Record {
 /// Reads records from a stream.
 pub(super) struct Reader<R> {
     stream: R,
-    held: BytesMut,
+    buffer: BytesMut,
 }
 
 impl<R: RecvStream> Reader<R> {
     pub(super) fn new(stream: R) -> Self {
         Self {
             stream,
-            held: BytesMut::new(),
+            buffer: BytesMut::new(),
         }
     }
 
     /// Returns the next record, or `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Result<Option<Record>, NetError> {
         loop {
-            if let Some((record, length)) = Record::parse(&self.held, true) {
-                self.held.advance(length);
+            if let Some((record, length)) = Record::parse(&self.buffer, true) {
+                self.buffer.advance(length);
                 return Ok(Some(record));
             }
             match self.stream.read_chunk(64 << 10).await? {
-                Some(chunk) => self.held.extend_from_slice(&chunk),
+                Some(chunk) => self.buffer.extend_from_slice(&chunk),
                 None => return Ok(None),
             }
         }

@@ -33,7 +33,7 @@ const DIAL_SLACK_MS: u64 = 1;
 async fn timed<T>(
     ctx: &Ctx,
     env: &QuicEnv,
-    what: &str,
+    description: &str,
     limit: Duration,
     future: impl Future<Output = T>,
 ) -> Option<T> {
@@ -42,7 +42,7 @@ async fn timed<T>(
     match select(pin!(future), timeout).await {
         Either::Left((outcome, _)) => Some(outcome),
         Either::Right(_) => {
-            let detail = format!("{what} did not finish within {limit:?}");
+            let detail = format!("{description} did not finish within {limit:?}");
             ctx.handle.violate(Invariant::P7, detail);
             None
         }
@@ -117,11 +117,11 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
         let request = request.concat().into();
         match timed(ctx, env, "a call", LIMIT, client.call(&request)).await {
             Some(Ok(response)) => {
-                let good = response.len() == 8 + response_len as usize
+                let ok = response.len() == 8 + response_len as usize
                     && response[..8] == id.to_le_bytes()
                     && is_pattern(id, 8, &response[8..]);
                 let executed = ctx.log.borrow().executed.get(&id).copied();
-                if !good || executed != Some(1) {
+                if !ok || executed != Some(1) {
                     let detail = format!(
                         "call {id:#x} got a {}-byte response after requesting {response_len} bytes, and was executed {executed:?} times",
                         response.len()
@@ -152,7 +152,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
     };
     for _ in 0..3 {
         let batch = (0..6).map(|_| call_once(id(next)));
-        if !join_all(batch).await.into_iter().all(|good| good) {
+        if !join_all(batch).await.into_iter().all(|ok| ok) {
             return false;
         }
     }
@@ -203,7 +203,7 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
         sender.finish();
         true
     };
-    let listening = async {
+    let read_acks = async {
         let mut last = 0;
         loop {
             match timed(ctx, env, "an acknowledgment", LIMIT, acks.next()).await {
@@ -224,7 +224,7 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
             }
         }
     };
-    let (all_sent, all_acked) = join(sending, listening).await;
+    let (all_sent, all_acked) = join(sending, read_acks).await;
     let complete = all_sent && all_acked.is_some();
     if complete && (all_acked, received()) != (Some(sent.get()), (sent.get(), true)) {
         let detail = format!(
@@ -250,18 +250,18 @@ async fn append(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> 
 pub(super) async fn dial_untrusted(ctx: Ctx, env: SimEnv, addr: SocketAddr, until: Duration) {
     debug_assert_eq!(addr, client_addr(CLIENTS));
     let second_addr = SocketAddr::new(addr.ip(), addr.port() + 1);
-    let stranger = endpoint(&ctx, &env, addr, &certificates().stranger, false);
-    let mistaken = endpoint(&ctx, &env, second_addr, &certificates().client, false);
-    let right = Expect::node(Role::Datanode, "dn1");
-    let wrong = [
+    let untrusted = endpoint(&ctx, &env, addr, &certificates().untrusted, false);
+    let trusted = endpoint(&ctx, &env, second_addr, &certificates().client, false);
+    let correct_peer = Expect::node(Role::Datanode, "dn1");
+    let wrong_peers = [
         Expect::node(Role::Datanode, "dn2"),
         Expect::role(Role::Namenode),
     ];
     while ctx.handle.now() < until {
         for (env, expect) in [
-            (&stranger, &right),
-            (&mistaken, &wrong[0]),
-            (&mistaken, &wrong[1]),
+            (&untrusted, &correct_peer),
+            (&trusted, &wrong_peers[0]),
+            (&trusted, &wrong_peers[1]),
         ] {
             match dial(&ctx, env, expect).await {
                 Ok(_) => {

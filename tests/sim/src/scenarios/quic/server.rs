@@ -41,8 +41,8 @@ async fn pause(env: &QuicEnv, max_ms: u64) {
 /// Serves calls. A request is `{id: u64, response length: u32}` followed by padding. The response
 /// is `{id: u64}` followed by the requested number of bytes.
 async fn calls(ctx: Ctx, env: QuicEnv, stream: CallStream<QuicConn>) {
-    let (mut requests, answers) = stream.split::<Echo>();
-    env.spawn("answers", answers);
+    let (mut requests, response_driver) = stream.split::<Echo>();
+    env.spawn("answers", response_driver);
     while let Some((request, responder)) = requests.next().await {
         let (ctx, now) = (ctx.clone(), env.clone());
         env.spawn("call", async move {

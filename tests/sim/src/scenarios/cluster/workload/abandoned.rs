@@ -25,7 +25,7 @@ impl Client {
     /// that the reader saw must survive.
     pub(super) async fn leave_open(&mut self, id: usize, path: &str, stream: Stream, written: u64) {
         self.ctx.handle.count("files left open", 1);
-        let room = BLOCK_BYTES - written % BLOCK_BYTES;
+        let block_remaining = BLOCK_BYTES - written % BLOCK_BYTES;
         if written.is_multiple_of(BLOCK_BYTES) || self.rng.chance(1, 2) {
             return;
         }
@@ -34,7 +34,7 @@ impl Client {
         } else {
             None
         };
-        let more = self.rng.range(1, room);
+        let extra_len = self.rng.range(1, block_remaining);
         let is_cut = cut.is_some();
         // The lease holder can release its own lease with a dedicated call. Test both that call and
         // regular lease recovery.
@@ -44,8 +44,14 @@ impl Client {
         } else {
             Request::RecoverLease { path: path.into() }
         };
-        self.write_and_read_back(id, path, stream, (written, more, room), is_cut)
-            .await;
+        self.write_and_read_back(
+            id,
+            path,
+            stream,
+            (written, extra_len, block_remaining),
+            is_cut,
+        )
+        .await;
         if let Some((first, second)) = cut {
             // Resetting the connections also drops the data in flight between the two nodes.
             self.ctx.handle.reset_connections(first, second);
@@ -72,16 +78,18 @@ impl Client {
         id: usize,
         path: &str,
         mut stream: Stream,
-        (written, more, room): (u64, u64, u64),
+        (written, extra_len, block_remaining): (u64, u64, u64),
         flushes: bool,
     ) {
         let number = self.file(id, |file| {
-            file.written = written + more;
+            file.written = written + extra_len;
             file.number
         });
         let before = stream.pipeline_nodes();
-        let result = stream.write_all(&content(number, written, more)).await;
-        if self.gave_up(path, "write", result) || more == room || stream.pipeline_nodes() != before
+        let result = stream.write_all(&content(number, written, extra_len)).await;
+        if self.write_failed(path, "write", result)
+            || extra_len == block_remaining
+            || stream.pipeline_nodes() != before
         {
             // The write went to a different pipeline, or did not reach any.
             self.file(id, |file| file.witness.is_last = false);
@@ -127,10 +135,10 @@ impl Client {
         // It is safe to compute the guarantee this late, because a node that has kept running until
         // now was also running when the lease was recovered.
         let guaranteed = file.guaranteed_after_recovery(&self.ctx.handle, &FinalFault::default());
-        let left = bytes.len() as u64;
-        if left < guaranteed {
+        let recovered_len = bytes.len() as u64;
+        if recovered_len < guaranteed {
             let message = format!(
-                "{path} has {left} bytes after its lease was recovered, but {guaranteed} are guaranteed ({} flushed, {} synced, {} seen): {:?}",
+                "{path} has {recovered_len} bytes after its lease was recovered, but {guaranteed} are guaranteed ({} flushed, {} synced, {} seen): {:?}",
                 file.flushed, file.synced, file.seen, file.witness
             );
             self.violate(Invariant::P4, &message);

@@ -13,7 +13,9 @@ const FUTURE_MS: u64 = 7_300_000_000_000;
 impl Client {
     /// Changes one attribute of a random entry.
     pub(super) async fn set_attribute(&mut self) {
-        let Some(id) = self.some_entry() else { return };
+        let Some(id) = self.random_entry() else {
+            return;
+        };
         let path = self.tree().path(id);
         match self.rng.below(4) {
             0 => self.set_permission(id, &path).await,
@@ -26,7 +28,7 @@ impl Client {
     /// Runs `work`, which sets an attribute to `value`, and updates the model.
     async fn set<T: Clone>(
         &self,
-        what: String,
+        description: String,
         id: usize,
         attribute: impl Fn(&mut Attributes) -> &mut Expected<T>,
         value: T,
@@ -35,7 +37,7 @@ impl Client {
         if !attribute(&mut self.tree_mut().entry_mut(id).attributes).begin(value.clone()) {
             return;
         }
-        if self.expect_success(what, work).await.is_some() {
+        if self.expect_success(description, work).await.is_some() {
             *attribute(&mut self.tree_mut().entry_mut(id).attributes) = Expected::Is(value);
             self.ctx.handle.count("attributes set", 1);
         }
@@ -60,9 +62,9 @@ impl Client {
                 permission: mode,
             },
         };
-        let what = format!("{request:?}");
+        let description = format!("{request:?}");
         let work = async { self.dfs.call(request).await.map(drop) };
-        self.set(what, id, |it| &mut it.permission, mode, work)
+        self.set(description, id, |it| &mut it.permission, mode, work)
             .await;
     }
 
@@ -72,8 +74,8 @@ impl Client {
         }
         let group = GROUPS[self.rng.below(GROUPS.len() as u64) as usize];
         let work = self.dfs.set_owner(path, None, Some(group));
-        let what = format!("chgrp {group} {path}");
-        self.set(what, id, |it| &mut it.group, group.to_owned(), work)
+        let description = format!("chgrp {group} {path}");
+        self.set(description, id, |it| &mut it.group, group.to_owned(), work)
             .await;
     }
 
@@ -89,33 +91,33 @@ impl Client {
         let is_closed = self.tree().entry(id).is_closed_file();
         if is_closed && self.rng.chance(1, 2) {
             let work = self.dfs.set_times(path, Some(time), None);
-            let what = format!("set mtime {time} {path}");
-            self.set(what, id, |it| &mut it.modified_ms, time, work)
+            let description = format!("set mtime {time} {path}");
+            self.set(description, id, |it| &mut it.modified_ms, time, work)
                 .await;
         } else {
             let work = self.dfs.set_times(path, None, Some(time));
-            let what = format!("set atime {time} {path}");
-            self.set(what, id, |it| &mut it.accessed_ms, time, work)
+            let description = format!("set atime {time} {path}");
+            self.set(description, id, |it| &mut it.accessed_ms, time, work)
                 .await;
         }
     }
 
     async fn set_replication(&mut self) {
-        let Some(id) = self.some_closed_file() else {
+        let Some(id) = self.random_closed_file() else {
             return;
         };
         let path = self.tree().path(id);
         // Use two or three replicas. A single replica would not survive the loss of a DataNode at
         // the end of the run, and more than three may not fit in the cluster.
         let replication = self.rng.range(2, 3) as u16;
-        let what = format!("setrep {replication} {path}");
+        let description = format!("setrep {replication} {path}");
         let work = async {
             if !self.dfs.set_replication(&path, replication).await? {
                 self.violate(Invariant::P1, &format!("setrep {path} returned false"));
             }
             Ok(())
         };
-        self.set(what, id, |it| &mut it.replication, replication, work)
+        self.set(description, id, |it| &mut it.replication, replication, work)
             .await;
     }
 }

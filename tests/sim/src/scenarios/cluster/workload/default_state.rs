@@ -7,7 +7,9 @@ use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request, STORAGE_POLI
 
 impl Client {
     pub(super) async fn request_default_state(&mut self) {
-        let Some(id) = self.some_entry() else { return };
+        let Some(id) = self.random_entry() else {
+            return;
+        };
         if self.tree().entry(id).file.is_some() {
             return;
         }
@@ -36,16 +38,16 @@ impl Client {
                 space: QuotaChange::Clear,
             },
         };
-        let what = format!("{request:?}");
+        let description = format!("{request:?}");
         let needs_superuser = matches!(
             request,
             Request::DisallowSnapshot { .. } | Request::SetQuota { .. }
         );
         let work = self.dfs.call(request);
         if needs_superuser {
-            self.expect_denial(what, work).await;
+            self.expect_denial(description, work).await;
         } else {
-            self.expect_success(what, work).await;
+            self.expect_success(description, work).await;
         }
     }
 }

@@ -28,18 +28,18 @@ impl Client {
     }
 
     /// Records the outcome of an operation that the NameNode has no reason to reject.
-    fn outcome<T>(&self, what: &str, result: Result<T, Error>) -> Option<T> {
+    fn outcome<T>(&self, description: &str, result: Result<T, Error>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
             Err(error) => error,
         };
-        tracing::info!("{what} over Hadoop's protocols: {error}");
+        tracing::info!("{description} over Hadoop's protocols: {error}");
         self.ctx.handle.count("hadoop operations failed", 1);
         if matches!(&error, Error::Remote { class, .. } if FORBIDDEN_EXCEPTIONS.iter().any(|end| class.ends_with(end)))
         {
             self.violate(
                 Invariant::P1,
-                &format!("{what} over Hadoop's protocols: {error}"),
+                &format!("{description} over Hadoop's protocols: {error}"),
             );
         }
         None
@@ -87,7 +87,7 @@ impl Client {
         let witness = Witness::before(&self.ctx.handle, &self.ctx.datanodes.borrow());
         let synced = self.rng.chance(1, 3);
         self.outcome(&format!("flush {path}"), writer.flush(synced).await)?;
-        let pipeline: Vec<String> = writer.pipeline().iter().map(name_of).collect();
+        let pipeline: Vec<String> = writer.pipeline().iter().map(node_name).collect();
         self.ctx.handle.count("hadoop flushes acknowledged", 1);
         self.note_flush(id, synced, witness, &pipeline);
         Some(())
@@ -95,17 +95,17 @@ impl Client {
 
     /// Reads all or part of a closed file.
     pub(super) async fn read_as_java(&mut self) -> Option<()> {
-        let id = self.some_closed_file()?;
+        let id = self.random_closed_file()?;
         let path = self.tree().path(id);
-        let wanted = self.file(id, |file| file.bytes());
-        let mut range = 0..wanted.len() as u64;
+        let expected = self.file(id, |file| file.bytes());
+        let mut range = 0..expected.len() as u64;
         if self.rng.chance(1, 2) {
             range.start = self.rng.range(0, range.end);
             range.end = self.rng.range(range.start, range.end);
         }
         let read = self.java().read(&path, range.clone()).await;
         if self.outcome(&format!("read {path}"), read)?
-            != wanted[range.start as usize..range.end as usize]
+            != expected[range.start as usize..range.end as usize]
         {
             self.violate(
                 Invariant::P5,
@@ -117,7 +117,7 @@ impl Client {
     }
 }
 
-fn name_of(node: &DatanodeInfoProto) -> String {
+fn node_name(node: &DatanodeInfoProto) -> String {
     let index = (0..).find(|index| datanode_address(*index).ip().to_string() == node.id.ip_addr);
     datanode_name(index.expect("the DataNode belongs to this cluster"))
 }

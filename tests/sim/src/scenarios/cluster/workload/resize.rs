@@ -11,7 +11,7 @@ const CLOSE_PAUSE_MS: u64 = 250;
 
 impl Client {
     pub(super) async fn truncate(&mut self) {
-        let Some(id) = self.some_closed_file() else {
+        let Some(id) = self.random_closed_file() else {
             return;
         };
         let path = self.tree().path(id);
@@ -23,8 +23,8 @@ impl Client {
         self.tree_mut().entry_mut(id).attributes.touch();
         self.file(id, |file| file.begin_resize(length));
         let work = self.dfs.truncate(&path, length);
-        let what = format!("truncate {path} to {length}");
-        let Some(is_done) = self.expect_success(what, work).await else {
+        let description = format!("truncate {path} to {length}");
+        let Some(is_done) = self.expect_success(description, work).await else {
             return;
         };
         self.file(id, |file| file.acknowledge_truncate());
@@ -53,7 +53,7 @@ impl Client {
     }
 
     pub(super) async fn concat(&mut self) {
-        let Some(target) = self.some_closed_file() else {
+        let Some(target) = self.random_closed_file() else {
             return;
         };
         let mut sources = self.tree().siblings(target);
@@ -78,12 +78,12 @@ impl Client {
         let path = self.tree().path(target);
         let paths: Vec<String> = sources.iter().map(|id| self.tree().path(*id)).collect();
         let work = self.dfs.concat(&path, &paths);
-        let what = format!("concat {path} {paths:?}");
-        if self.expect_success(what, work).await.is_none() {
+        let description = format!("concat {path} {paths:?}");
+        if self.expect_success(description, work).await.is_none() {
             return;
         }
         for source in sources {
-            self.tree_mut().entry_mut(source).gone = true;
+            self.tree_mut().entry_mut(source).deleted = true;
         }
         let number = self.fresh_number();
         self.file(target, |file| file.finish_resize(file.written, number));
