@@ -265,7 +265,7 @@ impl Heartbeats {
                     streams: 0,
                     failed_volumes: 0,
                     acknowledged: Epoch(0),
-                    served_in: Epoch(0),
+                    registered_epoch: Epoch(0),
                     newest: Newest::default(),
                     wants_report: Vec::new(),
                     executed: 0,

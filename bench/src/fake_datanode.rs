@@ -143,7 +143,7 @@ impl FakeDatanode {
                     ..StorageReport::default()
                 }],
                 newest: Newest::default(),
-                served_in: Epoch(0),
+                registered_epoch: Epoch(0),
             },
         }
     }

@@ -24,7 +24,7 @@ impl Cluster {
     /// `nameservice`, `namenodes` and `journalnodes` describe that nameservice, and `nameservices`
     /// lists the others.
     #[must_use]
-    pub fn of_each_nameservice(&self) -> Vec<Self> {
+    pub fn nameservice_views(&self) -> Vec<Self> {
         let additional = (0..self.nameservices.len()).map(|index| {
             let mut view = self.clone();
             let other = &mut view.nameservices[index];
@@ -132,10 +132,10 @@ impl Cluster {
 
 impl Config {
     /// Returns each nameservice's view of this configuration (see
-    /// [`Cluster::of_each_nameservice`]).
+    /// [`Cluster::nameservice_views`]).
     #[must_use]
-    pub fn of_each_nameservice(&self) -> Vec<Self> {
-        let clusters = self.cluster.of_each_nameservice().into_iter();
+    pub fn nameservice_views(&self) -> Vec<Self> {
+        let clusters = self.cluster.nameservice_views().into_iter();
         let view = clusters.map(|cluster| Self {
             cluster,
             ..self.clone()
@@ -146,8 +146,8 @@ impl Config {
     /// Returns the view of this configuration for the nameservice that contains NameNode `id`. If
     /// there is no such NameNode, returns the configuration unchanged.
     #[must_use]
-    pub fn seen_by_namenode(self, id: &str) -> Self {
-        let mut all = self.cluster.of_each_nameservice().into_iter();
+    pub fn view_for_namenode(self, id: &str) -> Self {
+        let mut all = self.cluster.nameservice_views().into_iter();
         let matching = all.find(|cluster| cluster.namenodes.iter().any(|member| member.id == id));
         match matching {
             Some(cluster) => Self { cluster, ..self },
@@ -187,7 +187,7 @@ mod tests {
     fn each_view_describes_one_nameservice_and_lists_the_others() {
         assert_eq!(cluster().check(), Ok(()));
         assert_eq!(cluster().nameservice_names(), ["lake", "pond"]);
-        let all = cluster().of_each_nameservice();
+        let all = cluster().nameservice_views();
         let [lake, pond] = &all[..] else {
             panic!("{all:?}");
         };
@@ -201,7 +201,7 @@ mod tests {
             cluster: cluster(),
             ..Config::default()
         };
-        let view = |id: &str| config.clone().seen_by_namenode(id).cluster.nameservice;
+        let view = |id: &str| config.clone().view_for_namenode(id).cluster.nameservice;
         assert_eq!((&*view("nn3"), &*view("nn2")), ("pond", "lake"));
         assert_eq!(view("dn1"), "lake");
     }

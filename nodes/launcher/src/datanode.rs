@@ -25,7 +25,7 @@ use store_replica::StoreOptions;
 pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
     let config = load(args)?;
     let configured = &config.datanode.dirs;
-    let names = config.cluster.of_each_nameservice();
+    let names = config.cluster.nameservice_views();
     for dir in dirs {
         let dir = std::path::absolute(dir)?;
         let mut empty = Vec::new();
@@ -157,7 +157,7 @@ fn peers(config: &Config) -> Vec<NamenodePeer> {
 fn namenode_list(args: NodeArgs, served: Vec<String>) -> NamenodeList {
     Rc::new(move |nameservice: &str| {
         let config = load(&args).map_err(|error| format!("{error:#}"))?;
-        let all = config.of_each_nameservice();
+        let all = config.nameservice_views();
         // With a single nameservice, skip the name comparison, because the nameservice may have
         // been given a name since startup.
         if let ([only], [_]) = (&all[..], &served[..]) {
@@ -243,7 +243,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         warn_about_unknown_nameservices(&config.cluster, dir);
     }
     let settings: Result<Vec<DatanodeConfig>> = config
-        .of_each_nameservice()
+        .nameservice_views()
         .iter()
         .map(|view| settings(&config, view, &id, shards))
         .collect();

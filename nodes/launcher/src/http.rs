@@ -73,7 +73,7 @@ pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity)
         address: section.address,
         http: Some(section.http),
     };
-    let nameservices = config.of_each_nameservice();
+    let nameservices = config.nameservice_views();
     let web: Result<Vec<_>> = nameservices
         .iter()
         .map(|view| web(view, identity, access.clone()))

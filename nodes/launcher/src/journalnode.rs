@@ -75,7 +75,7 @@ impl Journal {
 /// JournalNode. Each journal has its own port and thread.
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
-    let all = config.of_each_nameservice();
+    let all = config.nameservice_views();
     let lists_this_node = |view: &&Config| {
         let mut members = view.cluster.journalnodes.iter();
         members.any(|member| Some(&member.id) == args.id.as_ref())

@@ -32,7 +32,7 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
 pub(crate) fn load_for_namenode(args: &NodeArgs) -> Result<Config> {
     let config = load(args)?;
     Ok(match &args.id {
-        Some(id) => config.seen_by_namenode(id),
+        Some(id) => config.view_for_namenode(id),
         None => config,
     })
 }

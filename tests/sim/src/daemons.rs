@@ -107,7 +107,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             block_size: 64 << 10,
             // Use a low limit, so that even small directories exercise the code path for large
             // directories.
-            inodes_at_once: 3,
+            inodes_per_step: 3,
             // Disable access times, because the model treats opening a file as read-only.
             access_time_precision_ms: 0,
             ..NamesystemConfig::default()

@@ -320,7 +320,7 @@ pub fn repair_all(handle: &Handle, nodes: &[NodeId]) {
         disk.set_slow(1);
         disk.set_dead(false);
         disk.set_capacity(u64::MAX / 2);
-        disk.forget_planned();
+        disk.cancel_planned_faults();
         handle.fail_dials(*node, 0);
         handle.resume(*node);
         handle.restart(*node);

@@ -475,7 +475,7 @@ impl<R: Runtime> DfsInputStream<R> {
     ) -> Result<(), ClientError> {
         self.source = None;
         if let ReadFailure::Token(reason) = &failure
-            && self.choice.handle_refused_token()
+            && self.choice.handle_rejected_token()
         {
             tracing::debug!("{reason}");
             self.dfs.shared.runtime.count_event("block tokens renewed");

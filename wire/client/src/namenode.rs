@@ -14,7 +14,7 @@ use hadal_datastream::{Failover, FinalError, Observers, ReadFrom, Verdict};
 use hadal_env::{Expect, Net, Runtime, until};
 use hadal_proto::client::{ClientCall, ClientProtocol, Cost, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::{CallClient, ConnectionPool, KeptStream};
+use hadal_quic::{CachedStream, CallClient, ConnectionPool};
 use hadal_types::{CallId, ClientId, HaState, Role, Tick, TxId};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -65,7 +65,7 @@ pub(crate) struct Namenodes<R: Runtime> {
     current: AtomicUsize,
     pool: ConnectionPool<R>,
     /// One call stream per NameNode.
-    streams: Vec<KeptStream<ClientProtocol>>,
+    streams: Vec<CachedStream<ClientProtocol>>,
     /// When the other NameNodes were last probed, and which one, if any, was active.
     last_probe: AsyncMutex<Option<(Tick, Option<usize>)>>,
     /// Routing state for reads that do not have to go to the active NameNode.
@@ -84,7 +84,7 @@ impl<R: Runtime> Namenodes<R> {
         let observers = Observers::new(options.read_from, options.auto_msync_ms, count);
         Self {
             pool: ConnectionPool::new(runtime.clone(), count),
-            streams: (0..count).map(|_| KeptStream::default()).collect(),
+            streams: (0..count).map(|_| CachedStream::default()).collect(),
             runtime,
             options,
             client,
@@ -253,7 +253,7 @@ impl<R: Runtime> Namenodes<R> {
     /// Closes all established connections. Connections that are still being set up are not
     /// affected.
     pub(crate) fn disconnect(&self) {
-        self.streams.iter().for_each(KeptStream::forget);
+        self.streams.iter().for_each(CachedStream::forget);
         self.pool.close_all(CLOSED, "the client is closed");
     }
 

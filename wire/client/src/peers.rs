@@ -9,7 +9,7 @@ use futures_util::SinkExt;
 use hadal_env::{Expect, Net, Runtime};
 use hadal_proto::admin::AdminProtocol;
 use hadal_proto::transfer::TransferProtocol;
-use hadal_quic::{CallClient, ConnectionPool, KeptStream};
+use hadal_quic::{CachedStream, CallClient, ConnectionPool};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ const PEERS_MAX: usize = 4096;
 /// A connection's call streams, which are opened on first use.
 #[derive(Default)]
 pub(crate) struct CallStreams {
-    transfer: KeptStream<TransferProtocol>,
-    admin: KeptStream<AdminProtocol>,
+    transfer: CachedStream<TransferProtocol>,
+    admin: CachedStream<AdminProtocol>,
 }
 
 /// The client's peer connections, keyed by address.

@@ -235,7 +235,7 @@ impl<R: Runtime> Pipeline<R> {
         if goal != Goal::WindowOpen
             && let Some(address) = first.and_then(|node| node.address_for(self.state.block().id))
         {
-            self.dfs.shared.peers.pool.note_answer(address);
+            self.dfs.shared.peers.pool.record_response(address);
         }
         Ok(())
     }
@@ -343,7 +343,7 @@ impl<R: Runtime> Pipeline<R> {
         let mut stream = AppendStream::new(runtime, stall_timeout_ms, opened, &mut self.state)?;
         if wait && !has_acked {
             stream.wait_for_setup(&mut self.state).await?;
-            shared.peers.pool.note_answer(address);
+            shared.peers.pool.record_response(address);
         }
         Ok(stream)
     }

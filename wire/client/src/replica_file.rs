@@ -134,7 +134,7 @@ impl ReplicaFile {
         while self.in_flight.len() < self.read_ahead.parts() && next < self.end {
             let part = self.part(next);
             next = part.to;
-            self.read_ahead.handle_begun(part.from, part.to);
+            self.read_ahead.handle_read_started(part.from, part.to);
             self.in_flight.push_back(part);
         }
         let first = self.in_flight.front_mut();

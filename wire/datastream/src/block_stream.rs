@@ -63,7 +63,7 @@ pub enum PipelineError {
 /// An acknowledgment that is inconsistent with what the writer sent. The stream must be treated as
 /// failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum ImpossibleAck {
+pub enum InvalidAck {
     /// The acknowledgment covers bytes that were never pushed.
     #[error("the pipeline acknowledged {offset} bytes of the block, which is more than were sent")]
     NeverSent {
@@ -279,10 +279,10 @@ impl BlockStream {
     /// Records that all nodes have acknowledged the first `offset` bytes.
     ///
     /// # Errors
-    /// Returns [`ImpossibleAck::NeverSent`] if fewer than `offset` bytes were pushed.
-    pub fn handle_ack(&mut self, offset: u64) -> Result<(), ImpossibleAck> {
+    /// Returns [`InvalidAck::NeverSent`] if fewer than `offset` bytes were pushed.
+    pub fn handle_ack(&mut self, offset: u64) -> Result<(), InvalidAck> {
         if offset > self.acked() && self.unacked.end().is_none_or(|end| offset > end) {
-            return Err(ImpossibleAck::NeverSent { offset });
+            return Err(InvalidAck::NeverSent { offset });
         }
         self.handle_established();
         if offset > self.acked() {
@@ -298,11 +298,11 @@ impl BlockStream {
     /// block at `length` bytes.
     ///
     /// # Errors
-    /// Returns an [`ImpossibleAck`] if the writer did not end the block at `length`.
-    pub fn handle_end_ack(&mut self, length: u64) -> Result<(), ImpossibleAck> {
+    /// Returns an [`InvalidAck`] if the writer did not end the block at `length`.
+    pub fn handle_end_ack(&mut self, length: u64) -> Result<(), InvalidAck> {
         self.handle_ack(length)?;
         if !self.is_closing() {
-            return Err(ImpossibleAck::UnexpectedEnd { offset: length });
+            return Err(InvalidAck::UnexpectedEnd { offset: length });
         }
         self.phase = Phase::Finished;
         Ok(())
@@ -466,7 +466,7 @@ impl BlockStream {
 
     /// Sets how long to wait for the restarting node. Has no effect if no node is restarting or if
     /// a deadline is already set.
-    pub fn limit_restart(&mut self, deadline: Tick) {
+    pub fn set_restart_deadline(&mut self, deadline: Tick) {
         if let Phase::Streaming {
             restart: Some(restart),
             ..
@@ -478,7 +478,7 @@ impl BlockStream {
 
     /// Returns whether the restarting node still has time to come back.
     #[must_use]
-    pub fn may_still_restart(&self, now: Tick) -> bool {
+    pub fn is_before_restart_deadline(&self, now: Tick) -> bool {
         let deadline = self.phase.restart().and_then(|restart| restart.deadline);
         deadline.is_some_and(|deadline| now < deadline)
     }

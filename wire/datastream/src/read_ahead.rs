@@ -70,7 +70,7 @@ impl ReadAhead {
     }
 
     /// Records that a read of the block range `from..to` has started.
-    pub fn handle_begun(&mut self, from: u64, to: u64) {
+    pub fn handle_read_started(&mut self, from: u64, to: u64) {
         if let Some(last) = self.read.last_mut()
             && (last.0..=last.1).contains(&from)
         {
@@ -123,7 +123,7 @@ mod tests {
         let mut read_ahead = ReadAhead::new(false, 1 << 20);
         for number in 0..1_000 {
             read_ahead.handle_seek(number * 1_000);
-            read_ahead.handle_begun(number * 1_000, number * 1_000 + 10);
+            read_ahead.handle_read_started(number * 1_000, number * 1_000 + 10);
         }
         assert!(!read_ahead.cached());
         assert_eq!(read_ahead.read.len(), RANGES_MAX);
@@ -135,8 +135,8 @@ mod tests {
     fn rereading_bytes_switches_to_page_cache() {
         let mut read_ahead = ReadAhead::new(false, 1 << 20);
         read_ahead.handle_seek(5_000_000);
-        read_ahead.handle_begun(5_000_000, 6_000_000);
-        read_ahead.handle_begun(6_000_000, 7_000_000);
+        read_ahead.handle_read_started(5_000_000, 6_000_000);
+        read_ahead.handle_read_started(6_000_000, 7_000_000);
         read_ahead.handle_consumed();
         // Seek forward to bytes that have not been read yet.
         read_ahead.handle_seek(7_000_000);
@@ -144,7 +144,7 @@ mod tests {
         // Seek backward, again to unread bytes. This is common, because a footer is often read
         // first.
         read_ahead.handle_seek(0);
-        read_ahead.handle_begun(0, 1_000_000);
+        read_ahead.handle_read_started(0, 1_000_000);
         read_ahead.handle_seek(4_999_999);
         assert!(!read_ahead.cached());
         read_ahead.handle_seek(6_999_999);

@@ -40,7 +40,7 @@ impl ReplicaChoice {
     /// which include a new token, and retry the same nodes. Returns `false` if the token was
     /// already renewed, in which case the node has failed.
     #[must_use]
-    pub fn handle_refused_token(&mut self) -> bool {
+    pub fn handle_rejected_token(&mut self) -> bool {
         !core::mem::replace(&mut self.has_new_token, true)
     }
 
@@ -92,10 +92,10 @@ mod tests {
     #[test]
     fn token_is_not_renewed_twice_without_progress() {
         let mut choice = ReplicaChoice::default();
-        assert!(choice.handle_refused_token());
-        assert!(!choice.handle_refused_token());
+        assert!(choice.handle_rejected_token());
+        assert!(!choice.handle_rejected_token());
         choice.handle_progress();
-        assert!(choice.handle_refused_token());
+        assert!(choice.handle_rejected_token());
     }
 
     #[test]

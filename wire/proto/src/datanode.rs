@@ -98,7 +98,7 @@ wire_enum! {
 impl Request {
     /// Whether the request changes the namespace. Only the active NameNode serves such requests.
     #[must_use]
-    pub fn makes_edit(&self) -> bool {
+    pub fn writes_edit(&self) -> bool {
         matches!(
             self,
             Self::CommitBlockSynchronization { .. }
@@ -262,7 +262,7 @@ wire_struct! {
         /// The epoch of the active NameNode that this DataNode is registered with, or zero if there
         /// is none. If a storage was cloned to another machine, standbys use this to determine
         /// which of the two DataNodes the active NameNode accepted.
-        pub served_in: Epoch,
+        pub registered_epoch: Epoch,
     }
 }
 
@@ -312,8 +312,8 @@ wire_struct! {
         pub executed: u64,
         /// The high-water marks that the DataNode has seen.
         pub newest: Newest,
-        /// See [`Registration::served_in`].
-        pub served_in: Epoch,
+        /// See [`Registration::registered_epoch`].
+        pub registered_epoch: Epoch,
         /// Round-trip times to at most [`ROUND_TRIPS_MAX`] connected DataNodes.
         pub round_trips: Vec<RoundTrip>,
         /// The upgrades for which the DataNode is retaining deleted replicas.
@@ -537,7 +537,7 @@ wire_struct! {
         pub locations: Vec<ReplicaTarget>,
         /// Whether `locations` is missing a pipeline member that may still register. The primary
         /// treats that member as an unresponsive location.
-        pub awaits_others: bool,
+        pub has_missing_member: bool,
         /// For a truncate, the length to which every participant is truncated in place. Shorter
         /// replicas do not take part. `CommitBlockSynchronization` must report exactly this length.
         pub truncate_to: Option<u64>,

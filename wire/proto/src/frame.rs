@@ -253,16 +253,16 @@ pub struct Ack {
 impl Ack {
     /// Acknowledges all frames up to `sequence` and all data up to `offset`.
     #[must_use]
-    pub fn of_frame(sequence: u64, offset: u64) -> Self {
+    pub fn for_frame(sequence: u64, offset: u64) -> Self {
         Self {
             sequence: Some(sequence),
-            ..Self::of_stream(offset)
+            ..Self::for_stream(offset)
         }
     }
 
     /// Acknowledges the stream as a whole, signaling that the receiver is ready or has finished.
     #[must_use]
-    pub fn of_stream(offset: u64) -> Self {
+    pub fn for_stream(offset: u64) -> Self {
         Self {
             sequence: None,
             offset,

@@ -434,7 +434,7 @@ wire_struct! {
         pub standing: Standing,
         /// The caller's incarnation as the responding node had recorded it before this call, if
         /// any.
-        pub known_of_you: Option<Incarnation>,
+        pub caller_incarnation: Option<Incarnation>,
         /// All incarnations that the node knows.
         pub known: Vec<PeerCount>,
         /// The highest epoch that the node has promised.

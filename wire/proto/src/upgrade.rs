@@ -30,7 +30,7 @@ wire_struct! {
         pub last_stamp: GenerationStamp,
         /// The highest generation stamp that may have been allocated during the abandoned upgrade.
         /// Newer stamps belong to data written after the rollback.
-        pub given_up_stamp: GenerationStamp,
+        pub last_abandoned_stamp: GenerationStamp,
     }
 }
 

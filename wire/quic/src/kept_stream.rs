@@ -5,15 +5,15 @@ use futures_util::lock::Mutex as AsyncMutex;
 use hadal_proto::Protocol;
 
 /// A cached call stream that all callers of a given peer share.
-pub struct KeptStream<P>(AsyncMutex<Option<CallClient<P>>>);
+pub struct CachedStream<P>(AsyncMutex<Option<CallClient<P>>>);
 
-impl<P> Default for KeptStream<P> {
+impl<P> Default for CachedStream<P> {
     fn default() -> Self {
         Self(AsyncMutex::new(None))
     }
 }
 
-impl<P: Protocol> KeptStream<P> {
+impl<P: Protocol> CachedStream<P> {
     /// Returns the stream if it is open, or `None` if it has ended or is still being opened.
     pub fn get(&self) -> Option<CallClient<P>> {
         let cached = self.0.try_lock()?;

@@ -8,7 +8,7 @@
 //!   acknowledgments in the other.
 //! * [`read`]: a single request, followed by a stream of frames in response.
 //! * [`incoming`]: accepts streams from a peer after checking their prelude and the peer's role.
-//! * [`ConnectionPool`] and [`KeptStream`]: reuse connections and call streams, respectively.
+//! * [`ConnectionPool`] and [`CachedStream`]: reuse connections and call streams, respectively.
 //!
 //! These modules implement the real network:
 //! * [`transport`]: [`hadal_env::Net`] on top of quinn's state machines. It always uses mutual TLS
@@ -62,7 +62,7 @@ pub use calls::{CallClient, CallError};
 pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError};
 pub use incoming::{Incoming, accept, admit, refused_streams};
-pub use kept_stream::KeptStream;
+pub use kept_stream::CachedStream;
 pub use path_stats::PathStats;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
 pub use pool::{ConnectionPool, OpenedPipeline};

@@ -179,7 +179,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         if let Some(conn) = self.possibly_stale(address, expect) {
             match open_and_await_ack(&conn, header).await {
                 Ok(opened) => {
-                    self.note_answer(address);
+                    self.record_response(address);
                     return Ok(opened);
                 }
                 Err(error) if conn.is_closed() => {
@@ -225,7 +225,7 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 
     /// Records that the node at `address` has responded.
-    pub fn note_answer(&self, address: SocketAddr) {
+    pub fn record_response(&self, address: SocketAddr) {
         if let Some(peer) = self.peers().get_mut(&address) {
             peer.last_response = self.runtime.now();
         }

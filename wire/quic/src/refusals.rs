@@ -3,7 +3,7 @@
 
 use hadal_env::{Conn, uptime};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{LeftOut, LogLimit, Principal};
+use hadal_types::{LogLimit, Principal, SuppressedCount};
 use std::sync::Arc;
 
 /// Logs the rejections sent to one peer.
@@ -46,10 +46,10 @@ impl RejectionLog {
         }
     }
 
-    fn admit(&self) -> Option<LeftOut> {
+    fn admit(&self) -> Option<SuppressedCount> {
         match &self.limit {
             Some(limit) => limit.admit(uptime()),
-            None => Some(LeftOut::default()),
+            None => Some(SuppressedCount::default()),
         }
     }
 }

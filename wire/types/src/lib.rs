@@ -33,7 +33,7 @@ pub use identity::{BlockPoolId, ClusterId, NamespaceInfo, Principal, Role};
 pub use ids::{
     BlockId, CallId, ClientId, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid, TxId,
 };
-pub use log_limit::{LeftOut, LogLimit};
+pub use log_limit::{LogLimit, SuppressedCount};
 pub use packed::U48;
 pub use planted::Planted;
 #[cfg(planted_faults)]

@@ -24,7 +24,7 @@ impl LogLimit {
     /// Returns `Some` if a line may be logged now. Append the returned value to the line to report
     /// how many lines were suppressed before it. `now` must always come from the same clock.
     #[must_use]
-    pub fn admit(&self, now: Tick) -> Option<LeftOut> {
+    pub fn admit(&self, now: Tick) -> Option<SuppressedCount> {
         let reserve_line = |spent_until: u64| {
             let spent_until = spent_until.max(now.0).saturating_add(PERIOD);
             (spent_until - now.0 <= BURST * PERIOD).then_some(spent_until)
@@ -36,16 +36,16 @@ impl LogLimit {
             self.suppressed.fetch_add(1, Relaxed);
             return None;
         }
-        Some(LeftOut(self.suppressed.swap(0, Relaxed)))
+        Some(SuppressedCount(self.suppressed.swap(0, Relaxed)))
     }
 }
 
 /// A log line suffix that reports how many earlier lines were suppressed. Displays as an empty
 /// string if there were none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct LeftOut(u64);
+pub struct SuppressedCount(u64);
 
-impl fmt::Display for LeftOut {
+impl fmt::Display for SuppressedCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             0 => Ok(()),
@@ -65,11 +65,11 @@ mod tests {
         let limit = LogLimit::default();
         let start = Tick::from_ms(5_000);
         for _ in 0..BURST {
-            assert_eq!(limit.admit(start), Some(LeftOut(0)));
+            assert_eq!(limit.admit(start), Some(SuppressedCount(0)));
         }
         // Attempt a thousand lines per second for a minute.
         let flood = (1..=60_000).filter_map(|ms| limit.admit(start.after_ms(ms)));
-        assert_eq!(flood.collect::<Vec<_>>(), [LeftOut(999); 60]);
+        assert_eq!(flood.collect::<Vec<_>>(), [SuppressedCount(999); 60]);
     }
 
     #[test]
@@ -77,16 +77,16 @@ mod tests {
         let limit = LogLimit::default();
         let at = |ms| limit.admit(Tick::from_ms(ms));
         while at(0).is_some() {}
-        assert_eq!((at(1_000), at(1_001)), (Some(LeftOut(1)), None));
-        assert_eq!((at(2_001), at(2_002)), (Some(LeftOut(1)), None));
+        assert_eq!((at(1_000), at(1_001)), (Some(SuppressedCount(1)), None));
+        assert_eq!((at(2_001), at(2_002)), (Some(SuppressedCount(1)), None));
         let burst = (0..100).filter(|_| at(60_000).is_some());
         assert_eq!(burst.count() as u64, BURST);
     }
 
     #[test]
     fn suffix_is_empty_when_nothing_was_suppressed() {
-        assert_eq!(LeftOut(0).to_string(), "");
+        assert_eq!(SuppressedCount(0).to_string(), "");
         let text = " (similar messages suppressed: 7)";
-        assert_eq!(LeftOut(7).to_string(), text);
+        assert_eq!(SuppressedCount(7).to_string(), text);
     }
 }

@@ -103,7 +103,7 @@ faults! {
 
     // The block map.
     /// Commands are sent to DataNodes before the edit that caused them is committed.
-    OrderBeforeCommit,
+    CommandBeforeCommit,
     /// A reported replica of a closed block is accepted regardless of its generation stamp, length
     /// and state.
     AcceptStaleReplicas,

@@ -100,7 +100,7 @@ pub enum SlotCondition {
     Settled,
     /// The node crashed after A was durable but before B was. The store was never acknowledged. Its
     /// payload is returned only after it has been copied to B.
-    StoreCutShort,
+    StoreInterrupted,
     /// Either the node crashed while writing A, or A was corrupted later. In the first case, B
     /// holds the previous version and the new one was never acknowledged. In the second case, B
     /// holds the version that A had, because both slots are identical after every completed `store`
@@ -208,7 +208,7 @@ pub const RECOVERY: [Row; 7] = {
             None,
             SlotChoice::A,
             true,
-            SlotCondition::StoreCutShort,
+            SlotCondition::StoreInterrupted,
         ),
         row(
             true,

@@ -150,7 +150,7 @@ pub(crate) fn nameservice_of(input: &str, cluster: &Cluster) -> Option<Cluster> 
     if authority.is_empty() || !SCHEMES.contains(&scheme?) {
         return None;
     }
-    let mut all = cluster.of_each_nameservice().into_iter();
+    let mut all = cluster.nameservice_views().into_iter();
     all.find(|candidate| authority_matches(authority, candidate))
 }
 

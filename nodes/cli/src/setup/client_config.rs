@@ -79,7 +79,7 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.client.failover.sleep.base.millis".into(), "50".into()),
         ("dfs.client.failover.sleep.max.millis".into(), "1000".into()),
     ]);
-    for view in cluster.of_each_nameservice() {
+    for view in cluster.nameservice_views() {
         properties.extend(nameservice(&view));
     }
     properties

@@ -134,7 +134,7 @@ pub struct BlockReceiver {
     /// Whether the replica must be synced to the device before the last frame is acknowledged.
     sync_at_end: bool,
     /// Whether the writer has paused and the replica's buffers have been freed.
-    is_resting: bool,
+    is_paused: bool,
 }
 
 impl BlockReceiver {
@@ -157,7 +157,7 @@ impl BlockReceiver {
             slow_downstream: 0,
             is_slow: false,
             sync_at_end,
-            is_resting: false,
+            is_paused: false,
         }
     }
 
@@ -175,7 +175,7 @@ impl BlockReceiver {
         head: &AppendFrame,
         length: u64,
     ) -> Result<Work, PipelineError> {
-        self.is_resting = false;
+        self.is_paused = false;
         let bad_request =
             |message| PipelineError::here(Fault::new(FaultClass::BadRequest, message));
         let end = match head.kind {
@@ -224,13 +224,13 @@ impl BlockReceiver {
     /// caller should free the replica's buffers for other streams. The next frame allocates new
     /// ones.
     pub fn handle_silence(&mut self) -> bool {
-        !core::mem::replace(&mut self.is_resting, true)
+        !core::mem::replace(&mut self.is_paused, true)
     }
 
     /// Returns whether the buffers have been freed and no frame has arrived since.
     #[must_use]
-    pub fn is_resting(&self) -> bool {
-        self.is_resting
+    pub fn is_paused(&self) -> bool {
+        self.is_paused
     }
 
     // ---- acknowledgments from the next node
@@ -281,12 +281,12 @@ impl BlockReceiver {
     pub fn poll_ack(&mut self) -> Option<Ack> {
         if self.setup == SetupState::Confirmed {
             self.setup = SetupState::Reported;
-            return Some(Ack::of_stream(0));
+            return Some(Ack::for_stream(0));
         }
         let (sequence, offset) = self.acks.poll_ack()?;
         Some(Ack {
             slow_nodes: self.slow_downstream << 1 | u64::from(self.is_slow),
-            ..Ack::of_frame(sequence, offset)
+            ..Ack::for_frame(sequence, offset)
         })
     }
 

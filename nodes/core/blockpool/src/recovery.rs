@@ -202,7 +202,7 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
     let non_empty = replicas.iter().filter(|it| it.1.block.length > 0);
     let Some(best) = non_empty.clone().map(|(_, info)| info.state).max() else {
         let is_known_empty = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
-        if !is_known_empty && (work.awaits_others || !failures.is_empty()) {
+        if !is_known_empty && (work.has_missing_member || !failures.is_empty()) {
             let reasons = reasons();
             return Err(RecoveryError::Unknown { block, reasons });
         }
@@ -212,7 +212,7 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         });
     };
     let is_silent = |response: &LocationResponse| matches!(response, LocationResponse::Silent(_));
-    if best == ReplicaState::Rwr && (work.awaits_others || responses.iter().any(is_silent)) {
+    if best == ReplicaState::Rwr && (work.has_missing_member || responses.iter().any(is_silent)) {
         let reasons = reasons();
         return Err(RecoveryError::OnlyRestarted { block, reasons });
     }
@@ -360,7 +360,7 @@ mod tests {
             block: block(5, 0),
             recovery_id: GenerationStamp(9),
             locations: (0..locations).map(target).collect(),
-            awaits_others: false,
+            has_missing_member: false,
             truncate_to,
             upgrade: None,
         }
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn unregistered_pipeline_member_counts_as_unresponsive() {
         let work = RecoveryWork {
-            awaits_others: true,
+            has_missing_member: true,
             ..work(1, None)
         };
         let absent = plan(&work, &[LocationResponse::Absent]);

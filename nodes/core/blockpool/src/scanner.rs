@@ -105,7 +105,7 @@ pub enum ScanStep {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CheckResult {
     /// All of the data matches its checksums.
-    Sound,
+    Intact,
     /// Some of the data is corrupt or unreadable.
     Bad,
     /// The replica was deleted or modified during the check, or could not be checked for another
@@ -239,9 +239,9 @@ impl BlockScanner {
     }
 
     /// Handles the result of checking a replica.
-    pub fn handle_reading(&mut self, result: CheckResult) -> Verdict {
+    pub fn handle_check_result(&mut self, result: CheckResult) -> Verdict {
         match result {
-            CheckResult::Sound | CheckResult::Unknown => Verdict::Next,
+            CheckResult::Intact | CheckResult::Unknown => Verdict::Next,
             CheckResult::Bad if self.failed_checks == 0 => {
                 self.failed_checks = 1;
                 Verdict::ReadAgain
@@ -331,7 +331,10 @@ mod tests {
                         Some((id, bytes)) => {
                             read.push((*id, now));
                             scanner.handle_read(now, *bytes);
-                            assert_eq!(scanner.handle_reading(CheckResult::Sound), Verdict::Next);
+                            assert_eq!(
+                                scanner.handle_check_result(CheckResult::Intact),
+                                Verdict::Next
+                            );
                             scanner.handle_done(*id);
                         }
                         None => drop(scanner.handle_end(WALL + now.0 / 1_000_000)),
@@ -431,12 +434,15 @@ mod tests {
         let mut scanner = BlockScanner::new(config(), None, now, WALL);
         for (second, verdict) in [
             (CheckResult::Bad, Verdict::Report),
-            (CheckResult::Sound, Verdict::Next),
+            (CheckResult::Intact, Verdict::Next),
             (CheckResult::Unknown, Verdict::Next),
         ] {
             scanner.poll_step(now, WALL);
-            assert_eq!(scanner.handle_reading(CheckResult::Bad), Verdict::ReadAgain);
-            assert_eq!(scanner.handle_reading(second), verdict);
+            assert_eq!(
+                scanner.handle_check_result(CheckResult::Bad),
+                Verdict::ReadAgain
+            );
+            assert_eq!(scanner.handle_check_result(second), verdict);
         }
     }
 

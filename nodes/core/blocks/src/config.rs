@@ -37,7 +37,7 @@ pub struct BlockConfig {
     /// counts proportionally less, down to a minimum of one sixteenth. HDFS counts every block as
     /// one transfer and sends two per heartbeat. As a result, it takes hours to re-replicate a
     /// DataNode full of small files, even though the disks are idle.
-    pub whole_copy_bytes: u64,
+    pub full_transfer_bytes: u64,
     /// Maximum number of concurrent transfers per DataNode
     /// (`dfs.namenode.replication.max-streams`).
     pub max_transfers: u32,
@@ -95,7 +95,7 @@ impl Default for BlockConfig {
             deletion_timeout_ms: 60_000,
             recovery_timeout_ms: 30_000,
             replication_work_multiplier: 2,
-            whole_copy_bytes: 64 << 20,
+            full_transfer_bytes: 64 << 20,
             max_transfers: 2,
             max_transfers_hard: 4,
             invalidate_limit: 1_000,

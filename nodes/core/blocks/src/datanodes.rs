@@ -328,7 +328,7 @@ impl BlockManager {
         entry.streams = heartbeat.streams;
         entry.failed_volumes = heartbeat.failed_volumes;
         entry.acknowledged = heartbeat.acknowledged;
-        entry.served_in = heartbeat.served_in;
+        entry.registered_epoch = heartbeat.registered_epoch;
         entry
             .outbox
             .acknowledge(heartbeat.acknowledged, heartbeat.executed);
@@ -359,7 +359,7 @@ impl BlockManager {
             return Vec::new();
         }
         let (now, epoch, cause) = (self.now, self.epoch, self.txid);
-        let committed = if Planted::OrderBeforeCommit.is_on() {
+        let committed = if Planted::CommandBeforeCommit.is_on() {
             cause
         } else {
             committed

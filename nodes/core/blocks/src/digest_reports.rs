@@ -366,12 +366,12 @@ impl BlockManager {
     /// Returns whether the digests match the block map. This scans the whole map and is intended
     /// for tests.
     #[must_use]
-    pub fn digests_hold(&self) -> bool {
+    pub fn digests_are_consistent(&self) -> bool {
         self.partitions.len() == PARTITION_COUNT
             && self
                 .partitions
                 .iter()
-                .all(|partition| partition.digests_hold())
+                .all(|partition| partition.digests_are_consistent())
     }
 }
 

@@ -172,7 +172,7 @@ impl Partition {
 
     /// Returns whether the digests match the block map, and whether the cached digest sums for
     /// remembered locations are correct. This scans the whole partition and is intended for tests.
-    pub(crate) fn digests_hold(&self) -> bool {
+    pub(crate) fn digests_are_consistent(&self) -> bool {
         if !self.sums_are_consistent() {
             return false;
         }

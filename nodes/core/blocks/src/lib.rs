@@ -21,7 +21,7 @@
 //!    exists would lose a replica.
 //! 4. Call [`BlockManager::handle_timeout`] at the time returned by [`BlockManager::poll_timeout`],
 //!    and call [`BlockManager::poll_event`] to get events to log.
-//! 5. After each DataNode message, check [`BlockManager::datanodes_know_newer`]. If it returns
+//! 5. After each DataNode message, check [`BlockManager::datanodes_report_newer_metadata`]. If it returns
 //!    true, the metadata is stale, and the namesystem must record that in the journal.
 //! 6. On role changes, call [`BlockManager::become_active`] or [`BlockManager::become_standby`].
 #![no_std]

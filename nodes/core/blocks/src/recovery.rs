@@ -21,8 +21,8 @@ struct Plan {
     known: Block,
     /// Storages that may have a replica.
     candidates: Vec<u32>,
-    /// See [`RecoveryWork::awaits_others`].
-    awaits_others: bool,
+    /// See [`RecoveryWork::has_missing_member`].
+    has_missing_member: bool,
     /// DataNodes that have already been tried as the primary.
     tried: SmallVec<[u32; 3]>,
 }
@@ -97,8 +97,9 @@ impl BlockManager {
         // lose. HDFS does not wait.
         let has_all_data = |replica: &OpenReported| entry.is_final() && replica.block == known;
         let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
-        let awaits_others = lacks_member && self.expects_datanodes() && !usable().any(has_all_data);
-        if awaits_others
+        let has_missing_member =
+            lacks_member && self.expects_datanodes() && !usable().any(has_all_data);
+        if has_missing_member
             && usable().all(|replica| replica.state == ReplicaState::Rwr)
             && !finalized.iter().any(|it| self.nodes.is_usable(*it))
         {
@@ -107,7 +108,7 @@ impl BlockManager {
         Ok(Plan {
             known,
             candidates,
-            awaits_others,
+            has_missing_member,
             tried: running.map_or_else(SmallVec::new, |recovery| recovery.tried.clone()),
         })
     }
@@ -177,7 +178,7 @@ impl BlockManager {
         let Plan {
             known,
             candidates,
-            awaits_others,
+            has_missing_member,
             mut tried,
         } = self.plan_recovery(block)?;
         let primary = candidates
@@ -202,7 +203,7 @@ impl BlockManager {
             block: known,
             recovery_id,
             locations: self.nodes.targets(&candidates),
-            awaits_others,
+            has_missing_member,
             truncate_to,
             upgrade: self
                 .upgrades

@@ -221,7 +221,7 @@ impl BlockManager {
         let has_restarted =
             known.name == *name && known.address == address && known.origin.ip() == origin.ip();
         let is_silent = self.now.ms_since(known.last_heartbeat) >= self.config.stale_interval_ms;
-        let is_preferred = registration.served_in > known.served_in;
+        let is_preferred = registration.registered_epoch > known.registered_epoch;
         if has_restarted || !known.alive || is_silent || is_preferred {
             return Ok(());
         }

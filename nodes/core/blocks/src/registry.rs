@@ -66,7 +66,7 @@ pub(crate) struct Datanode {
     pub(crate) acknowledged: Epoch,
     /// The epoch of the active NameNode that accepted this DataNode's registration, as last
     /// reported by the DataNode.
-    pub(crate) served_in: Epoch,
+    pub(crate) registered_epoch: Epoch,
     /// Whether ReportNow has been sent since the last registration or role change.
     pub(crate) report_requested: bool,
     /// Whether the node must re-register because its reports were dropped from a full queue.
@@ -300,7 +300,7 @@ impl Registry {
                     incremental: 0,
                     recent_changes: RecentChanges::default(),
                     acknowledged: Epoch(0),
-                    served_in: Epoch(0),
+                    registered_epoch: Epoch(0),
                     report_requested: false,
                     must_reregister: false,
                     outbox: Outbox::default(),
@@ -324,7 +324,7 @@ impl Registry {
         entry.newest_format = registration.formats.newest;
         entry.shards = registration.shards.max(1);
         entry.rack = rack;
-        entry.served_in = registration.served_in;
+        entry.registered_epoch = registration.registered_epoch;
         entry.alive = true;
         entry.has_replicas = true;
         entry.stale = false;

@@ -327,7 +327,7 @@ impl Partition {
 
 /// Saving locations to an image.
 impl BlockManager {
-    /// Returns all storages, indexed by the storage numbers that [`Self::each_replica`] yields.
+    /// Returns all storages, indexed by the storage numbers that [`Self::for_each_replica`] yields.
     /// Lost storages are `None`.
     #[must_use]
     pub fn storages(&self) -> Vec<Option<(DatanodeUuid, StorageUuid)>> {
@@ -343,7 +343,7 @@ impl BlockManager {
 
     /// Calls `f` with the storage of each good FINALIZED replica of a block. Unconfirmed locations
     /// are skipped.
-    pub fn each_replica(&self, block: BlockId, f: impl FnMut(u32)) {
+    pub fn for_each_replica(&self, block: BlockId, f: impl FnMut(u32)) {
         let table = &self.partitions[partition_of(block)].table;
         table.replicas(mix(block)).into_iter().for_each(f);
     }

@@ -281,7 +281,7 @@ impl BlockManager {
 
     /// Returns how many parts a transfer of `length` bytes counts as.
     fn parts(&self, length: u64) -> u32 {
-        let part = (self.config.whole_copy_bytes / u64::from(COPY_PARTS)).max(1);
+        let part = (self.config.full_transfer_bytes / u64::from(COPY_PARTS)).max(1);
         // The cast is safe because the value is at most `COPY_PARTS`.
         length.div_ceil(part).clamp(1, u64::from(COPY_PARTS)) as u32
     }

@@ -55,7 +55,7 @@ impl SafeMode {
 
     /// Returns whether safe mode is on and will end automatically, because it was not entered
     /// manually.
-    pub(crate) fn ends_by_itself(&self) -> bool {
+    pub(crate) fn ends_automatically(&self) -> bool {
         self.is_startup() && !self.manual
     }
 

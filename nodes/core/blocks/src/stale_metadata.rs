@@ -181,7 +181,7 @@ impl BlockManager {
     /// Returns whether this NameNode is active and has learned from DataNodes that its namespace is
     /// stale, but has not journaled that yet.
     #[must_use]
-    pub fn datanodes_know_newer(&self) -> bool {
+    pub fn datanodes_report_newer_metadata(&self) -> bool {
         let newest = &self.newer.newest;
         self.is_active()
             && !self.newer.has_stale_metadata
@@ -199,7 +199,7 @@ impl BlockManager {
     /// NameNode has restarted or reloaded the namespace, so every storage is registering for the
     /// first time.
     #[must_use]
-    pub fn datanodes_brought_newer(&self) -> bool {
+    pub fn registered_with_newer_replicas(&self) -> bool {
         self.has_newer_ids(&self.newer.at_registration)
     }
 
@@ -209,7 +209,7 @@ impl BlockManager {
 
     /// Stops protecting the replicas of discarded metadata once their retention period has expired.
     /// They then become orphans and are deleted.
-    pub fn forget_given_up(&mut self, wall_ms: u64) {
+    pub fn expire_discarded_metadata(&mut self, wall_ms: u64) {
         let retention_ms = self.config.discarded_retention_ms;
         let before = self.newer.kept.len();
         let is_kept = |discarded: &DiscardedMetadata| {
@@ -252,6 +252,6 @@ fn rolled_back(discarded: &DiscardedMetadata) -> Option<RolledBack> {
     Some(RolledBack {
         upgrade: discarded.upgrade?,
         last_stamp: discarded.after_stamp,
-        given_up_stamp: discarded.last_stamp,
+        last_abandoned_stamp: discarded.last_stamp,
     })
 }

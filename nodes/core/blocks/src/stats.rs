@@ -61,8 +61,8 @@ impl BlockManager {
 
     /// Returns whether safe mode is on and will end automatically once enough blocks are reported.
     #[must_use]
-    pub fn safe_mode_ends_by_itself(&self) -> bool {
-        self.safe_mode.ends_by_itself() && !self.newer.has_stale_metadata
+    pub fn safe_mode_ends_automatically(&self) -> bool {
+        self.safe_mode.ends_automatically() && !self.newer.has_stale_metadata
     }
 
     /// Explains why safe mode is on, using the HDFS wording plus examples of what is missing.

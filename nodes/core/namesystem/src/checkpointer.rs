@@ -74,7 +74,7 @@ pub enum UploadOutcome {
     Published,
     /// The target already has an image that is at least as recent. Contains the txid of the
     /// target's image.
-    HasOne(TxId),
+    UpToDate(TxId),
     /// The target does not want an image yet. Retry after this many milliseconds.
     Later(u64),
     /// The target did not respond, or the transfer failed.
@@ -86,12 +86,12 @@ pub enum UploadOutcome {
 /// The reason for rejecting an image offered by another NameNode. The sender does not treat either
 /// reason as an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Unwanted {
+pub enum ImageRejection {
     /// This NameNode already has an image that is at least as recent. Contains the txid of the
     /// local image.
-    HasOne(TxId),
+    UpToDate(TxId),
     /// The previous image arrived too recently. The sender can retry after this many milliseconds.
-    TooFresh(u64),
+    TooSoon(u64),
 }
 
 /// Upload state for one peer NameNode.
@@ -318,7 +318,7 @@ impl Checkpointer {
                 self.primary = true;
                 self.upload_at = now;
             }
-            UploadOutcome::HasOne(known_image) => {
+            UploadOutcome::UpToDate(known_image) => {
                 target.known_image = target.known_image.max(known_image).max(txid);
                 target.failures = 0;
                 self.primary = false;
@@ -340,10 +340,10 @@ impl Checkpointer {
     /// starts.
     ///
     /// # Errors
-    /// Returns [`Unwanted`] if the image is rejected.
-    pub fn check_offer(&self, now: Tick, txid: TxId) -> Result<(), Unwanted> {
+    /// Returns [`ImageRejection`] if the image is rejected.
+    pub fn check_offer(&self, now: Tick, txid: TxId) -> Result<(), ImageRejection> {
         if txid <= self.image {
-            return Err(Unwanted::HasOne(self.image));
+            return Err(ImageRejection::UpToDate(self.image));
         }
         // As in HDFS, reject images until three quarters of the period has passed since the last
         // one, unless this image has many new edits.
@@ -352,7 +352,9 @@ impl Checkpointer {
             && now.ms_since(received) < min_interval_ms
             && txid.0 - self.image.0 < self.config.txns
         {
-            return Err(Unwanted::TooFresh(min_interval_ms - now.ms_since(received)));
+            return Err(ImageRejection::TooSoon(
+                min_interval_ms - now.ms_since(received),
+            ));
         }
         Ok(())
     }

@@ -93,7 +93,7 @@ pub struct NamesystemConfig {
     pub replication: u16,
     /// Maximum number of inodes and blocks that a call visits or removes before yielding to other
     /// calls. Longer walks run on another core, and larger removals are split into several edits.
-    pub inodes_at_once: u64,
+    pub inodes_per_step: u64,
 }
 
 impl Default for NamesystemConfig {
@@ -132,7 +132,7 @@ impl Default for NamesystemConfig {
             bytes_per_checksum: 4_096,
             packet_size: 64 << 10,
             replication: 3,
-            inodes_at_once: 1_000,
+            inodes_per_step: 1_000,
         }
     }
 }

@@ -133,7 +133,7 @@ impl Namesystem {
     /// namespace. A deposed NameNode can also get here, because DataNodes have seen its successor's
     /// state. That is harmless, because the deposed NameNode's edit never commits.
     pub(crate) fn journal_newer_history(&mut self, wall_ms: u64) {
-        if self.ha != HaState::Active || !self.blocks.datanodes_know_newer() {
+        if self.ha != HaState::Active || !self.blocks.datanodes_report_newer_metadata() {
             return;
         }
         let newest = self.blocks.newest();
@@ -143,7 +143,7 @@ impl Namesystem {
         // the txids when it restarts. A replica is therefore treated as forged only if it appeared
         // after its storage registered with this NameNode.
         let may_be_forged = !self.config.block_tokens
-            && !self.blocks.datanodes_brought_newer()
+            && !self.blocks.registered_with_newer_replicas()
             && newest.txid <= self.applied()
             && newest.epoch <= self.epoch;
         if may_be_forged {

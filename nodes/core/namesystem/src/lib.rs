@@ -73,7 +73,7 @@ mod walks;
 
 pub use caller::Caller;
 pub use checkpointer::{
-    CheckpointCommand, CheckpointConfig, Checkpointer, Unwanted, UploadOutcome,
+    CheckpointCommand, CheckpointConfig, Checkpointer, ImageRejection, UploadOutcome,
 };
 pub use config::NamesystemConfig;
 pub use image::{

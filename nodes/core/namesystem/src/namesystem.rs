@@ -409,7 +409,7 @@ impl Namesystem {
             .poll_timeout()
             .is_some_and(|deadline| deadline <= now)
         {
-            self.blocks.forget_given_up(wall_ms);
+            self.blocks.expire_discarded_metadata(wall_ms);
             self.blocks.handle_timeout(now);
         }
         self.finish_walks(now, wall_ms);

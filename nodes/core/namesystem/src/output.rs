@@ -32,7 +32,7 @@ pub enum Output {
         /// The response or fault to send.
         answer: Answer,
         /// The txid that must be committed before the reply is sent. Always zero unless the driver
-        /// holds back replies itself (see [`crate::Namesystem::let_driver_hold_answers`]).
+        /// holds back replies itself (see [`crate::Namesystem::hold_replies_in_driver`]).
         after: TxId,
     },
     /// Report an event to the logs and metrics.

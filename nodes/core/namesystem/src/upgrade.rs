@@ -102,7 +102,7 @@ impl Namesystem {
                 // preparing an upgrade, and the NameNode then leaves safe mode automatically. Hadal
                 // does not require safe mode, but existing scripts still enter it, so exit safe
                 // mode here as HDFS does.
-                if self.config.alone && !self.blocks.safe_mode_ends_by_itself() {
+                if self.config.alone && !self.blocks.safe_mode_ends_automatically() {
                     self.blocks.leave_safe_mode(now);
                 }
                 self.reject_in_safe_mode("start")?;

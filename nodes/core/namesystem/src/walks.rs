@@ -388,7 +388,7 @@ impl Namesystem {
             // it. Shrink the batch further while a walk is running. The walk holds a clone of the
             // tree, so pages must be copied before they are modified.
             let divisor = if self.walks.running.is_empty() { 2 } else { 10 };
-            let limit = (self.config.inodes_at_once / divisor).max(1);
+            let limit = (self.config.inodes_per_step / divisor).max(1);
             self.reclaimed = self.internal_edit(wall_ms, EditOp::Reclaim { limit });
             self.next_reclaim = now.after_ms(RECLAIM_PAUSE_MS);
         }

@@ -260,11 +260,11 @@ mod tests {
     fn queued_acks_are_coalesced() {
         let queue = AckQueue::default();
         for sequence in 1..=1_000 {
-            queue.push(Ack::of_frame(sequence, sequence));
+            queue.push(Ack::for_frame(sequence, sequence));
         }
         let fenced = Fault::new(FaultClass::Fenced, "a newer writer");
-        queue.push(Ack::of_frame(1_000, 1_000).with_fault(fenced));
-        queue.push(Ack::of_frame(1_001, 1_001));
+        queue.push(Ack::for_frame(1_000, 1_000).with_fault(fenced));
+        queue.push(Ack::for_frame(1_001, 1_001));
         let remaining: Vec<(Option<u64>, bool)> = queue
             .acks
             .borrow()

@@ -5,7 +5,7 @@ use hadal_env::Notify;
 use hadal_env::{Env, Expect, within};
 use hadal_proto::qjournal::{QjournalProtocol, Request, Response};
 use hadal_proto::{Fault, FaultClass};
-use hadal_qjournal::acceptor::AskId;
+use hadal_qjournal::acceptor::QueryId;
 use hadal_quic::{CallClient, CallError};
 use hadal_types::Role;
 use std::cell::{Cell, RefCell};
@@ -88,12 +88,14 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, index: usize) {
 }
 
 /// Sends a call from the acceptor to a peer.
-pub(crate) async fn query<E: Env>(node: Rc<Node<E>>, id: AskId, name: String, request: Request) {
+pub(crate) async fn query<E: Env>(node: Rc<Node<E>>, id: QueryId, name: String, request: Request) {
     let response = within(&node.env, RESPONSE_TIMEOUT_MS, call(&node, &name, &request)).await;
     let outcome =
         response.unwrap_or_else(|| Err(peer_fault(&name, "timed out waiting for a response")));
     let now = node.env.now();
-    node.acceptor.borrow_mut().handle_answer(now, id, outcome);
+    node.acceptor
+        .borrow_mut()
+        .handle_peer_response(now, id, outcome);
     node.pump();
 }
 

@@ -89,7 +89,7 @@ async fn serve_stream<E: Env>(
         .and_then(|header| node.acceptor.borrow().check_stream(&peer, &header));
     if let Err(fault) = admitted {
         node.count_if_fenced(&fault);
-        let rejection = Ack::of_stream(0).with_fault(fault);
+        let rejection = Ack::for_stream(0).with_fault(fault);
         if acks.send(&rejection).await.is_ok() {
             acks.finish();
         }

@@ -37,7 +37,7 @@ impl SimDisk {
     }
 
     /// Cancels planned faults that have not triggered yet, and returns how many were canceled.
-    pub fn forget_planned(&self) -> usize {
+    pub fn cancel_planned_faults(&self) -> usize {
         std::mem::take(&mut self.cell.state.borrow_mut().planned).len()
     }
 

@@ -220,7 +220,7 @@ fn storage_creation_is_retried_after_failure() {
             reported(scene, 1)
         });
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up, "{k}");
-        faults_triggered += usize::from(disk.forget_planned() == 0);
+        faults_triggered += usize::from(disk.cancel_planned_faults() == 0);
         let before: Vec<usize> = scene
             .namenodes
             .iter()

@@ -50,7 +50,7 @@ fn recover(
 ) {
     let locations: Vec<usize> = (0..scene.nodes.len()).collect();
     let work = RecoveryWork {
-        awaits_others: false,
+        has_missing_member: false,
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(recovery_id),
         locations: scene.targets(&locations),
@@ -161,7 +161,7 @@ fn preempted_recovery_commits_nothing() {
     let _writer = scene.begin(block(ID, 1, 0), &[0, 1], &data, FrameKind::Flush);
     // The second node leads its own recovery, which the first node does not know about.
     let work = RecoveryWork {
-        awaits_others: false,
+        has_missing_member: false,
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(20),
         locations: scene.targets(&[1]),

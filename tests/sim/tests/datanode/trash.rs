@@ -52,7 +52,7 @@ fn roll_back(scene: &Scene) {
         namenode.rolled_back.set(Some(RolledBack {
             upgrade: UPGRADE,
             last_stamp: GenerationStamp(1),
-            given_up_stamp: GenerationStamp(1_000),
+            last_abandoned_stamp: GenerationStamp(1_000),
         }));
     }
 }

@@ -125,7 +125,7 @@ impl<R: Runtime> Pipeline<R> {
             .handle_restarting(failure.bad_node, shared.options.host)?;
         let timeout_ms = shared.options.datanode_restart_timeout_ms;
         let deadline = shared.runtime.now().after_ms(timeout_ms);
-        self.state.limit_restart(deadline);
+        self.state.set_restart_deadline(deadline);
         Some(next)
     }
 
@@ -149,7 +149,7 @@ impl<R: Runtime> Pipeline<R> {
         }
         let runtime = &self.dfs.shared.runtime;
         let now = runtime.now();
-        if self.state.may_still_restart(now) {
+        if self.state.is_before_restart_deadline(now) {
             runtime.sleep_until(now.after_ms(RESTART_PAUSE_MS)).await;
             return Ok(self.state.handle_interrupted());
         }

@@ -1,4 +1,4 @@
-use super::{BlockStream, ImpossibleAck, MOVES_MAX, PipelineError, RECOVERIES_MAX, Recovery};
+use super::{BlockStream, InvalidAck, MOVES_MAX, PipelineError, RECOVERIES_MAX, Recovery};
 use crate::packet::Packet;
 use crate::replacement::{ReplaceOptions, ReplacePolicy};
 use alloc::string::String;
@@ -79,10 +79,10 @@ fn invalid_ack_is_an_error() {
     let mut stream = stream();
     stream.push(packet(0));
     assert_eq!(drain(&mut stream), [0]);
-    let never_sent = ImpossibleAck::NeverSent { offset: 5 };
+    let never_sent = InvalidAck::NeverSent { offset: 5 };
     assert_eq!(stream.handle_ack(5), Err(never_sent));
     assert_eq!(stream.acked(), 0);
-    let unexpected_end = ImpossibleAck::UnexpectedEnd { offset: 4 };
+    let unexpected_end = InvalidAck::UnexpectedEnd { offset: 4 };
     assert_eq!(stream.handle_end_ack(4), Err(unexpected_end));
     stream.push(packet(4));
     stream.finish(8);
@@ -345,16 +345,19 @@ fn node_restarts_do_not_count_toward_recovery_limit() {
 #[test]
 fn repeated_restart_announcements_keep_first_deadline() {
     let mut stream = BlockStream::new(Block::default(), vec![node(1)]);
-    stream.limit_restart(Tick(5));
-    assert!(!stream.may_still_restart(Tick(0)), "no node is restarting");
+    stream.set_restart_deadline(Tick(5));
+    assert!(
+        !stream.is_before_restart_deadline(Tick(0)),
+        "no node is restarting"
+    );
     stream.handle_established();
     for deadline in [10, 20] {
         let next = stream.handle_restarting(Some(0), None);
         assert_eq!(next, Some(Recovery::Continue));
-        stream.limit_restart(Tick(deadline));
+        stream.set_restart_deadline(Tick(deadline));
     }
-    assert!(stream.may_still_restart(Tick(9)));
-    assert!(!stream.may_still_restart(Tick(10)));
+    assert!(stream.is_before_restart_deadline(Tick(9)));
+    assert!(!stream.is_before_restart_deadline(Tick(10)));
     stream.handle_recovered();
     assert!(!stream.awaits_restart());
 }

@@ -102,7 +102,7 @@ async fn frames_arrive_in_order_and_are_acknowledged() {
             assert_eq!(frame.aux, &b"checksums"[..]);
             let expected = [pattern(n, length / 2), pattern(n + 1, length / 2)].concat();
             assert_eq!(frame.payload.concat(), expected);
-            acks.send(&Ack::of_frame(n, frame.head.offset + length as u64))
+            acks.send(&Ack::for_frame(n, frame.head.offset + length as u64))
                 .await
                 .unwrap();
         }
@@ -113,7 +113,7 @@ async fn frames_arrive_in_order_and_are_acknowledged() {
         assert_eq!(incoming.payload_bytes_copied(), 0);
     };
     let (last, ()) = futures_util::join!(sending, receiving);
-    assert_eq!(last, Ack::of_frame(frames - 1, frames * length as u64));
+    assert_eq!(last, Ack::for_frame(frames - 1, frames * length as u64));
 }
 
 /// A relay forwards the same memory that it received from the sender.
@@ -265,7 +265,7 @@ async fn fault_ack_is_delivered_after_stream_is_stopped() {
     let pair = pair().await;
     let (mut sender, mut acks) = open_append(&pair.dialer, PROTOCOL, &0u64).await.unwrap();
     let fault = Fault::new(FaultClass::Fenced, "epoch 7 was promised").with_value(7);
-    let failed = Ack::of_frame(0, 0).with_fault(fault);
+    let failed = Ack::for_frame(0, 0).with_fault(fault);
     let receiving = async {
         let (mut incoming, mut acks) = append_stream(&pair.listener).await.into_parts();
         incoming.next().await.unwrap().unwrap();

@@ -110,12 +110,12 @@ impl Pipeline {
             }
             Event::NextIsSetUp => {
                 self.receiver
-                    .handle_ack(NOW, &Ack::of_stream(0))
+                    .handle_ack(NOW, &Ack::for_stream(0))
                     .expect("the acknowledgment should carry no fault");
                 self.next_is_set_up = true;
             }
             Event::NextAcknowledges => {
-                let ack = Ack::of_frame(self.next_acked as u64, 0);
+                let ack = Ack::for_frame(self.next_acked as u64, 0);
                 self.receiver
                     .handle_ack(NOW, &ack)
                     .expect("the acknowledgment should carry no fault");
@@ -263,7 +263,7 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
     ] {
         let ack = Ack {
             bad_node: reported_node,
-            ..Ack::of_stream(0).with_fault(fault())
+            ..Ack::for_stream(0).with_fault(fault())
         };
         let pipeline_error = node
             .handle_ack(NOW, &ack)
@@ -281,7 +281,7 @@ fn the_node_that_broke_the_pipeline_is_blamed() {
 #[test]
 fn slow_node_bits_are_relative_to_the_acknowledging_node() {
     let mut node = receiver(Downstream::Ready);
-    assert_eq!(node.poll_ack(), Some(Ack::of_stream(0)));
+    assert_eq!(node.poll_ack(), Some(Ack::for_stream(0)));
     let mut reported = Vec::new();
     for (sequence, elapsed_ms, slow_nodes) in [(0, 0, 0), (1, 20, 0), (2, 19, 0b1), (3, 500, 0b10)]
     {
@@ -290,7 +290,7 @@ fn slow_node_bits_are_relative_to_the_acknowledging_node() {
         node.handle_done(sequence, elapsed_ms);
         let ack = Ack {
             slow_nodes,
-            ..Ack::of_frame(sequence, 0)
+            ..Ack::for_frame(sequence, 0)
         };
         node.handle_ack(NOW, &ack)
             .expect("the acknowledgment should carry no fault");
@@ -306,6 +306,6 @@ fn idle_writer_buffers_are_freed_once() {
     assert!(!node.handle_silence());
     node.handle_frame(NOW, &frame(KeepAlive, 0, 0), 0)
         .expect("the frame is valid");
-    assert!(!node.is_resting());
+    assert!(!node.is_paused());
     assert!(node.handle_silence());
 }

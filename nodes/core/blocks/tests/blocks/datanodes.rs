@@ -178,7 +178,7 @@ impl World {
             wants_report: vec![],
             executed: 0,
             newest: self.dns[dn].newest,
-            served_in: Epoch(0),
+            registered_epoch: Epoch(0),
             round_trips: vec![],
             set_aside: vec![],
         };
@@ -377,7 +377,7 @@ fn standby_follows_the_active_when_identities_conflict() {
     w.dns[1].uuid = w.dns[0].uuid;
     w.register(0);
     // The active NameNode accepted `dn1`, which has a copy of `dn0`'s identity.
-    w.dns[1].served_in = EPOCH;
+    w.dns[1].registered_epoch = EPOCH;
     w.register(1);
     assert_eq!(w.m.stats().live_datanodes, 1);
     let registration = w.registration(0);
@@ -437,7 +437,7 @@ fn standby_drops_the_original_when_the_active_accepted_the_clone() {
     let b = w.stored_on(1, &[0]);
     w.m.become_standby(w.now, HaState::Standby);
     w.add_clone();
-    w.dns[1].served_in = EPOCH;
+    w.dns[1].registered_epoch = EPOCH;
     w.register(1);
     w.heartbeat(1);
     w.report(1, &[b]);

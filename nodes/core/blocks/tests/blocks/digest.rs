@@ -385,7 +385,7 @@ impl NamenodePair {
             assert_eq!(one, two, "after a report from dn{dn}: {cost:?}");
         }
         for w in &self.worlds {
-            assert!(w.m.digests_hold(), "digests differ from the map");
+            assert!(w.m.digests_are_consistent(), "digests differ from the map");
         }
         cost
     }
@@ -432,7 +432,7 @@ fn unchanged_storage_is_reported_in_one_small_call() {
     let cost = digest(&mut w, 0, &disk);
     assert_eq!(cost.rounds, ["Root"]);
     assert!(cost.bytes < 256, "{} bytes", cost.bytes);
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 #[test]
@@ -527,7 +527,7 @@ fn digests_include_reports_waiting_for_edits() {
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
     disk.remove(&56);
     assert_ne!(digest(&mut w, 0, &disk).rounds, ["Root"]);
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 /// The content-stale flag is cleared only if every round of the report was generated after the
@@ -637,7 +637,7 @@ fn out_of_order_or_malformed_rounds_are_rejected() {
     ] {
         assert_eq!(send(bad), FaultClass::BadRequest);
     }
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 #[test]

@@ -124,11 +124,11 @@ fn blocks_with_one_replica_are_queued_first() {
 /// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that each
 /// node is assigned exactly `per_node` transfers, and that it gets the same number again after they
 /// time out.
-fn assert_transfer_limit(whole_copy_bytes: u64, blocks: usize, per_node: usize) {
+fn assert_transfer_limit(full_transfer_bytes: u64, blocks: usize, per_node: usize) {
     let mut w = World::active(
         BlockConfig {
             replication_work_multiplier: 10,
-            whole_copy_bytes,
+            full_transfer_bytes,
             ..config()
         },
         &[RACK; 4],

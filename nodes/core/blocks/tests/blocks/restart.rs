@@ -25,7 +25,7 @@ fn save_image(w: &World, blocks: &[(Block, u16)]) -> Image {
     };
     let blocks = blocks.iter().map(|(block, replication)| {
         let mut image_indices = Vec::new();
-        w.m.each_replica(block.id, |storage| {
+        w.m.for_each_replica(block.id, |storage| {
             if storages[storage as usize].is_some() {
                 image_indices.push(image_index(storage));
             }
@@ -120,7 +120,7 @@ fn one_small_call_confirms_a_storage_after_a_restart() {
         assert_eq!((w.safe(), w.m.unconfirmed()), ((4_000, 4_000), 0));
         assert!(!w.m.in_safe_mode());
         assert!(blocks.iter().all(|(block, _)| w.live(block.id) == 3));
-        assert!(w.m.digests_hold());
+        assert!(w.m.digests_are_consistent());
         assert_eq!(w.m.stats().unreported_storages, 0);
     }
 }
@@ -135,7 +135,7 @@ fn blocks_with_many_replicas_are_remembered() {
         assert_eq!(digest(&mut w, dn, disk).rounds, ["Root"]);
     }
     assert!(blocks.iter().all(|(block, _)| w.live(block.id) == 5));
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 /// Only the leaves that changed while the NameNode was down are transferred. The rest are confirmed
@@ -162,7 +162,7 @@ fn only_differing_leaves_are_transferred() {
     assert_eq!((w.live(lost.id), w.live(truncated.id)), (2, 2));
     assert!(!w.locations(lost.id).contains(&"dn1".to_owned()));
     assert_eq!(w.m.unconfirmed(), 0);
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 /// If everything differs, the DataNode falls back to a full report and the remembered locations are
@@ -181,7 +181,7 @@ fn full_report_replaces_remembered_locations() {
     assert_eq!(cost.rounds, ["Root", "Nodes", "Leaves", "Full"]);
     assert_eq!(w.m.unconfirmed(), 5_000);
     assert_eq!(w.safe().0, 1);
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 /// An incremental report that arrives before the digest replaces the remembered locations of its
@@ -200,7 +200,7 @@ fn incremental_reports_override_remembered_locations() {
     assert_eq!(digest(&mut w, 0, &disks[0]).rounds, ["Root"]);
     assert_eq!((w.live(deleted_block.id), w.live(re_received.id)), (0, 1));
     assert_eq!(w.safe().0, 499);
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 /// After the image is written, blocks can be removed or get a new replication factor or generation
@@ -233,7 +233,7 @@ fn later_edits_apply_to_remembered_locations() {
     }
     assert_eq!(w.live(appended.id), 2);
     assert_eq!(w.safe(), (499, 499));
-    assert!(w.m.digests_hold());
+    assert!(w.m.digests_are_consistent());
 }
 
 /// If a storage is lost or never registers, its remembered locations are never counted and are
@@ -372,7 +372,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
         let [ours, theirs] = &mut worlds;
         assert_eq!(ours.m.unconfirmed(), 0, "seed {seed}");
         assert!(
-            ours.m.digests_hold(),
+            ours.m.digests_are_consistent(),
             "seed {seed}: the digests do not match the block map"
         );
         for (ours, theirs) in map(ours, 130).iter().zip(map(theirs, 130)) {

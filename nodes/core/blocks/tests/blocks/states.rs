@@ -171,7 +171,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
         assert_eq!(w.copies(2), 1);
         assert_eq!(w.locations(open.id), ["dn0", "dn1", "dn2"]);
         assert_eq!(w.m.stats().corrupt, 0);
-        assert!(w.m.digests_hold());
+        assert!(w.m.digests_are_consistent());
     }
 }
 

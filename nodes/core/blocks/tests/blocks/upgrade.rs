@@ -78,12 +78,12 @@ fn a_datanode_that_missed_rollbacks_registers_again() {
     let rolled_back = [(9, 1_000), (20, 5_000)].map(|(upgrade, last)| RolledBack {
         upgrade: TxId(upgrade),
         last_stamp: GenerationStamp(last),
-        given_up_stamp: GenerationStamp(last + 500),
+        last_abandoned_stamp: GenerationStamp(last + 500),
     });
     let discarded = rolled_back.map(|rollback| DiscardedMetadata {
         upgrade: Some(rollback.upgrade),
         after_stamp: rollback.last_stamp,
-        last_stamp: rollback.given_up_stamp,
+        last_stamp: rollback.last_abandoned_stamp,
         ..DiscardedMetadata::default()
     });
     w.m.set_history(EPOCH, None, &discarded);

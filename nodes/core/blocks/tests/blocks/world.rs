@@ -32,7 +32,7 @@ pub(crate) struct Dn {
     pub(crate) sequence: u64,
     pub(crate) report_id: u64,
     pub(crate) newest: Newest,
-    pub(crate) served_in: Epoch,
+    pub(crate) registered_epoch: Epoch,
     pub(crate) sync_us: u32,
     pub(crate) round_trips: Vec<RoundTrip>,
     pub(crate) set_aside: Vec<TxId>,
@@ -69,7 +69,7 @@ pub(crate) fn config() -> BlockConfig {
     BlockConfig {
         safe_mode_extension_ms: 0,
         // These tests use small blocks, but each should count as a full transfer.
-        whole_copy_bytes: 1,
+        full_transfer_bytes: 1,
         ..BlockConfig::default()
     }
 }
@@ -95,7 +95,7 @@ impl World {
                 sequence: 0,
                 report_id: 0,
                 newest: Newest::default(),
-                served_in: Epoch(0),
+                registered_epoch: Epoch(0),
                 sync_us: 0,
                 round_trips: Vec::new(),
                 set_aside: Vec::new(),
@@ -146,7 +146,7 @@ impl World {
             software: "1".into(),
             storages: self.storage_reports(dn),
             newest: dn.newest,
-            served_in: dn.served_in,
+            registered_epoch: dn.registered_epoch,
         }
     }
 
@@ -190,7 +190,7 @@ impl World {
             wants_report: it.wants.clone(),
             executed: it.executed,
             newest: it.newest,
-            served_in: it.served_in,
+            registered_epoch: it.registered_epoch,
             round_trips: it.round_trips.clone(),
             set_aside: it.set_aside.clone(),
         };

@@ -207,7 +207,7 @@ fn second_standby_uploads_only_after_the_quiet_period() {
         at(23 * HOUR),
         0,
         TxId(1),
-        UploadOutcome::HasOne(TxId(90_000)),
+        UploadOutcome::UpToDate(TxId(90_000)),
     );
     assert!(!second.is_primary());
 }
@@ -218,7 +218,7 @@ fn old_or_premature_images_are_rejected() {
     let mut policy = policy(1);
     assert_eq!(
         policy.check_offer(at(0), TxId(0)),
-        Err(Unwanted::HasOne(TxId(0)))
+        Err(ImageRejection::UpToDate(TxId(0)))
     );
     assert_eq!(
         policy.check_offer(at(0), TxId(12)),
@@ -228,10 +228,10 @@ fn old_or_premature_images_are_rejected() {
     policy.handle_received(at(HOUR), TxId(12));
     assert_eq!(
         policy.check_offer(at(2 * HOUR), TxId(12)),
-        Err(Unwanted::HasOne(TxId(12)))
+        Err(ImageRejection::UpToDate(TxId(12)))
     );
     let too_soon = policy.check_offer(at(HOUR + MINUTE), TxId(13));
-    assert_eq!(too_soon, Err(Unwanted::TooFresh(44 * MINUTE)));
+    assert_eq!(too_soon, Err(ImageRejection::TooSoon(44 * MINUTE)));
     assert_eq!(
         policy.check_offer(at(HOUR + MINUTE), TxId(1_000_012)),
         Ok(())
@@ -251,7 +251,7 @@ fn rejected_upload_is_retried_later() {
         policy.poll_command(at(HOUR + 5 * MINUTE), TxId(10)),
         upload(10, &[0])
     );
-    policy.handle_uploaded(at(HOUR), 0, TxId(10), UploadOutcome::HasOne(TxId(11)));
+    policy.handle_uploaded(at(HOUR), 0, TxId(10), UploadOutcome::UpToDate(TxId(11)));
     assert_eq!(policy.poll_command(at(90 * MINUTE), TxId(10)), None);
 }
 

@@ -184,7 +184,7 @@ impl LocationSource {
                 for block in file.blocks.iter() {
                     budget = budget.saturating_sub(1);
                     let mut block_locations: SmallVec<[u32; 4]> = SmallVec::new();
-                    namesystem.blocks().each_replica(block.id, |storage| {
+                    namesystem.blocks().for_each_replica(block.id, |storage| {
                         let index = self
                             .storage_indices
                             .get(storage as usize)

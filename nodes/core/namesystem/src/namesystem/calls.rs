@@ -243,8 +243,8 @@ impl Namesystem {
             "{summary}. Name node is in safe mode.{separator}{}",
             self.blocks.safe_mode_summary()
         );
-        let ends_by_itself = u64::from(self.blocks.safe_mode_ends_by_itself());
-        let fault = Fault::new(FaultClass::SafeMode, message).with_value(ends_by_itself);
+        let ends_automatically = u64::from(self.blocks.safe_mode_ends_automatically());
+        let fault = Fault::new(FaultClass::SafeMode, message).with_value(ends_automatically);
         // Hadoop clients only handle a RetriableException when high availability is configured.
         match self.config.alone {
             true => fault.thrown_as(JavaException::SafeMode),
@@ -265,7 +265,7 @@ impl Namesystem {
         request: datanode::Request,
     ) {
         self.state.leases.set_now(now);
-        if request.makes_edit() {
+        if request.writes_edit() {
             if let Some(fault) = self.require_active().err().or_else(|| self.overloaded()) {
                 return self.barrier.send(ticket, Answer::Datanode(Err(fault)));
             }

@@ -110,7 +110,7 @@ impl Namesystem {
     /// must be committed before the reply is sent. This lets the sending threads wait for commits
     /// without waking the namespace thread. When this NameNode stops being active, the driver must
     /// replace each reply that it still holds with [`Self::outcome_unknown`].
-    pub fn let_driver_hold_answers(&mut self) {
+    pub fn hold_replies_in_driver(&mut self) {
         self.barrier.driver_holds = true;
     }
 

@@ -212,7 +212,7 @@ impl Namesystem {
             Some(checked) => Walker::with_visits(target.id, rights, checked.changed),
             None => Walker::new(target.id, rights),
         };
-        let is_complete = walker.run(checker, &mut { self.config.inodes_at_once })?;
+        let is_complete = walker.run(checker, &mut { self.config.inodes_per_step })?;
         Ok(match (is_complete, rights) {
             (true, _) if !is_large => Subtree::Small,
             (false, Some(_)) => Subtree::Unchecked(walker),

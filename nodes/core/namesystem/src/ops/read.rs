@@ -130,7 +130,7 @@ impl Namesystem {
         };
         let rights = (!checker.is_exempt()).then_some(rights);
         let mut walker = Walker::new(resolved.require_or(missing)?.id, rights);
-        if !walker.run(&checker, &mut { self.config.inodes_at_once })? {
+        if !walker.run(&checker, &mut { self.config.inodes_per_step })? {
             return Ok(Progress::Unfinished(walker));
         }
         let summary = walker.into_tally().into_summary(&self.blocks);
@@ -163,7 +163,7 @@ impl Namesystem {
             .leases
             .open_from(InodeId(after.0.saturating_add(1)));
         let (mut files, mut bytes) = (Vec::new(), 0);
-        let mut budget = self.config.inodes_at_once;
+        let mut budget = self.config.inodes_per_step;
         for (inode, holder) in open {
             if which == OpenFiles::BlockingDecommission {
                 let blocks = tree.get(inode).and_then(|entry| entry.inode.file());
@@ -217,7 +217,7 @@ impl Namesystem {
         };
         let tree = &self.state.tree;
         let after = (cookie != 0).then_some(BlockId(cookie));
-        let budget = usize::try_from(self.config.inodes_at_once).unwrap_or(usize::MAX);
+        let budget = usize::try_from(self.config.inodes_per_step).unwrap_or(usize::MAX);
         let (missing, next) = self.blocks.missing(after, CORRUPT_FILES_PAGE, budget);
         // Returning the same cookie signals the end of the list.
         let cookie = next.map_or(cookie, |next| next.0);

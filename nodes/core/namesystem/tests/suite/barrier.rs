@@ -191,7 +191,7 @@ fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
 fn driver_held_replies_carry_the_txid_to_wait_for() {
     let mut world = World::new();
     world.auto_commit = false;
-    world.ns.let_driver_hold_answers();
+    world.ns.hold_replies_in_driver();
     let before = world.ns.applied();
     let calls = [info("/"), mkdirs("/a"), info("/a"), mkdirs("/b")];
     for (ticket, request) in (1..).zip(calls) {

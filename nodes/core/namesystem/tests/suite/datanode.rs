@@ -99,7 +99,7 @@ impl Node {
             software: String::new(),
             storages: node.storages(),
             newest: node.newest.get(),
-            served_in: Epoch(0),
+            registered_epoch: Epoch(0),
         };
         let response = node.ask(world, FromNode::Register { registration });
         assert!(
@@ -120,7 +120,7 @@ impl Node {
             wants_report: vec![StorageUuid(self.id)],
             executed: self.executed.get(),
             newest: self.newest.get(),
-            served_in: Epoch(0),
+            registered_epoch: Epoch(0),
             round_trips: Vec::new(),
             set_aside: Vec::new(),
         };

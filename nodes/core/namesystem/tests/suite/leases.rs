@@ -256,7 +256,7 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
             "the call must wait for the DataNodes"
         );
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-        assert_eq!((work.locations.len(), work.awaits_others), (3, false));
+        assert_eq!((work.locations.len(), work.has_missing_member), (3, false));
         let result = FromNode::CommitBlockSynchronization {
             block: block.id,
             recovery_id: work.recovery_id,
@@ -298,7 +298,7 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     nodes.push(Node::register(3, &mut world));
     world.advance(2_000);
     let (_, work) = recoveries(&mut world, &nodes).remove(0);
-    assert_eq!((work.locations.len(), work.awaits_others), (3, false));
+    assert_eq!((work.locations.len(), work.has_missing_member), (3, false));
 }
 
 /// If a DataNode reports a replica as still being written, it has not restarted, so its replica
@@ -311,7 +311,7 @@ fn recovery_starts_once_a_member_reports_an_open_replica() {
     assert_eq!(recover_lease(&mut world), NO);
     let (_, work) = recoveries(&mut world, &[node]).remove(0);
     assert!(
-        work.awaits_others,
+        work.has_missing_member,
         "the DataNode may have restarted since its report"
     );
 }

@@ -221,7 +221,7 @@ fn parallel_load_matches_sequential_load() {
         assert_eq!(ns.memory_estimate().inodes, old.memory_estimate().inodes);
         assert_eq!(ns.blocks().unconfirmed(), storage_indices as u64);
         assert!(
-            ns.blocks().digests_hold(),
+            ns.blocks().digests_are_consistent(),
             "the digests must match the replica lists"
         );
         assert!(ImageSource::new(ns.view()).eq(ImageSource::new(old.view())));
@@ -263,7 +263,7 @@ fn parallel_load_matches_sequential_load() {
         );
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
-    assert!(world.ns.blocks().digests_hold());
+    assert!(world.ns.blocks().digests_are_consistent());
     let storages = world.ns.blocks().storages();
     let ids = (1..=u128::from(STORAGES)).map(|id| Some((DatanodeUuid(id), StorageUuid(id))));
     assert!(storages.into_iter().eq(ids));

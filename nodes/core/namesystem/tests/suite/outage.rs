@@ -16,7 +16,7 @@ fn alone() -> NamesystemConfig {
     NamesystemConfig {
         alone: true,
         // Calls that need a walk are not served during an outage, so avoid walks.
-        inodes_at_once: 1_000,
+        inodes_per_step: 1_000,
         ..config()
     }
 }

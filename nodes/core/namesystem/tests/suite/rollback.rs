@@ -103,7 +103,7 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
             (rollback.upgrade, rollback.last_stamp),
             (upgrade.txid, stamp)
         );
-        assert!(rollback.given_up_stamp > new[0].generation_stamp);
+        assert!(rollback.last_abandoned_stamp > new[0].generation_stamp);
     }
     let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
     old.iter()

@@ -40,7 +40,7 @@ pub(crate) fn config() -> NamesystemConfig {
         name: "nn1".into(),
         min_block_size: 1024,
         // Use a low limit so that even small directories exercise the code paths for large ones.
-        inodes_at_once: 4,
+        inodes_per_step: 4,
         ..NamesystemConfig::default()
     }
 }

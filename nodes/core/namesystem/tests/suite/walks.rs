@@ -168,7 +168,7 @@ fn reclaim_progress_matches_on_active_standby_and_image() {
     world.mkdirs("/big/3");
     assert_eq!(world.names("/big/3"), [""; 0]);
 
-    let batch_limit = world.ns.config().inodes_at_once;
+    let batch_limit = world.ns.config().inodes_per_step;
     let mut last = inodes(&world);
     while world.ns.namenode_stats().open_files > 0 {
         world.advance(1);

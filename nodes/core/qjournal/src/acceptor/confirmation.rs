@@ -123,7 +123,7 @@ impl Acceptor {
             return;
         };
         self.note_counts(peer, counts.incarnation, &counts.known);
-        match counts.known_of_you {
+        match counts.caller_incarnation {
             // Become a learner, with a count higher than the one the peer knows. Counts never
             // decrease, even if the disk is wiped, so peers can distinguish the new incarnation
             // from the forgotten one.
@@ -202,7 +202,7 @@ impl Acceptor {
             self.reply(ticket, Err(fault));
             return;
         }
-        let known_of_you = self.record.peer_incarnation(name);
+        let caller_incarnation = self.record.peer_incarnation(name);
         if self.record.info.is_some() {
             self.note_counts(name, incarnation, known);
         }
@@ -210,7 +210,7 @@ impl Acceptor {
         let counts = Counts {
             incarnation: self.incarnation(),
             standing: self.standing(),
-            known_of_you,
+            caller_incarnation,
             known,
             promised: self.record.promised,
         };

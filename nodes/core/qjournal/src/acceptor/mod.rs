@@ -17,7 +17,7 @@ mod sync;
 mod wait;
 mod write;
 
-pub use output::{AskId, FetchId, Output, StoreOp, StreamKey, Ticket, WriteId};
+pub use output::{FetchId, Output, QueryId, StoreOp, StreamKey, Ticket, WriteId};
 pub use record::{Accepted, AcceptorRecord};
 pub use segments::LoadedSegment;
 

@@ -22,7 +22,7 @@ pub struct FetchId(pub u64);
 
 /// Matches a request to a peer with its response.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct AskId(pub u64);
+pub struct QueryId(pub u64);
 
 /// The driver's identifier for an append stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -149,10 +149,10 @@ pub enum Output {
         segment: SegmentState,
     },
     /// Call a peer. Pass the response, or a fault if there is no response, to
-    /// [`super::Acceptor::handle_answer`].
+    /// [`super::Acceptor::handle_peer_response`].
     QueryPeer {
         /// The ID to use when reporting the response.
-        query: AskId,
+        query: QueryId,
         /// The ID of the node to call.
         peer: String,
         /// The request to send.

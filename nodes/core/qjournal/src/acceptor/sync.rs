@@ -7,7 +7,7 @@
 
 use super::recover::{PendingFetch, Purpose};
 use super::segments::Segment;
-use super::{Acceptor, AskId, FetchId, LoadedSegment, Output, StoreOp};
+use super::{Acceptor, FetchId, LoadedSegment, Output, QueryId, StoreOp};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use core::hash::{Hash, Hasher};
@@ -20,7 +20,7 @@ use hadal_types::{Tick, TxId};
 pub(super) struct SegmentSync {
     /// When to query the next peer.
     pub(super) at: Option<Tick>,
-    pending_request: Option<(AskId, usize)>,
+    pending_request: Option<(QueryId, usize)>,
     peer_index: usize,
     /// The peers that this node is in sync with. When each was last queried, this node already had
     /// all of its finalized segments.
@@ -86,7 +86,7 @@ impl Acceptor {
                 call: Call::GetState,
             },
         };
-        let query = AskId(self.next_query);
+        let query = QueryId(self.next_query);
         self.next_query += 1;
         self.sync.pending_request = Some((query, peer_index));
         self.outputs.push_back(Output::QueryPeer {
@@ -97,7 +97,12 @@ impl Acceptor {
     }
 
     /// Handles a peer's response to an [`Output::QueryPeer`], or a failure to reach the peer.
-    pub fn handle_answer(&mut self, now: Tick, query: AskId, outcome: Result<Response, Fault>) {
+    pub fn handle_peer_response(
+        &mut self,
+        now: Tick,
+        query: QueryId,
+        outcome: Result<Response, Fault>,
+    ) {
         let Some((_, peer_index)) = self
             .sync
             .pending_request

@@ -209,13 +209,13 @@ impl Acceptor {
         match self.accept_batch(head, records) {
             Ok(None) => {}
             Ok(Some(last)) => {
-                let ack = Ack::of_frame(sequence, last.0);
+                let ack = Ack::for_frame(sequence, last.0);
                 self.hold_back(HeldBack::ToWriter(head.epoch, Output::Ack { stream, ack }));
                 self.acked = true;
                 self.schedule_increment(now);
             }
             Err(fault) => {
-                let ack = Ack::of_frame(sequence, 0).with_fault(fault);
+                let ack = Ack::for_frame(sequence, 0).with_fault(fault);
                 self.hold_back(HeldBack::Output(Output::Ack { stream, ack }));
             }
         }

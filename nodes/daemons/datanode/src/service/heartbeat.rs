@@ -28,7 +28,7 @@ pub(crate) fn registration<E: Env>(service: &BlockPoolService<E>) -> Registratio
         software: config.software.clone(),
         storages: storages(service),
         newest: service.newest(),
-        served_in: service.served_in(),
+        registered_epoch: service.registered_epoch(),
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) async fn heartbeat<E: Env>(
     }
     let storages = storages(service);
     let failed_volumes = u32::try_from(service.failed_volumes().len()).unwrap_or(u32::MAX);
-    let (newest, served_in) = (service.newest(), service.served_in());
+    let (newest, registered_epoch) = (service.newest(), service.registered_epoch());
     let offer_service = service.offer_service.borrow();
     let acknowledged = offer_service.acknowledged();
     Heartbeat {
@@ -70,7 +70,7 @@ pub(crate) async fn heartbeat<E: Env>(
         wants_report,
         executed: offer_service.executed(acknowledged),
         newest,
-        served_in,
+        registered_epoch,
         round_trips: round_trips(service),
         set_aside: service
             .store()

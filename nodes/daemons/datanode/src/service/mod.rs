@@ -82,7 +82,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) epoch_record: RefCell<Option<EpochRecord<E::Disk>>>,
     /// The namespace format version recorded in the data directories.
     pub(crate) format: Cell<Option<FormatVersion>>,
-    /// The last value of [`Self::served_in`].
+    /// The last value of [`Self::registered_epoch`].
     pub(crate) last_served_in: Cell<Epoch>,
     /// The highest block ID and generation stamp seen on any replica since startup.
     newest_replica: Cell<(BlockId, GenerationStamp)>,
@@ -316,7 +316,7 @@ impl<E: Env> BlockPoolService<E> {
     }
 
     /// Returns the active NameNode's epoch, or zero if this DataNode is not registered with it.
-    pub(crate) fn served_in(&self) -> Epoch {
+    pub(crate) fn registered_epoch(&self) -> Epoch {
         let offer_service = self.offer_service.borrow();
         let actors = self.actors.borrow();
         let active = offer_service.active().and_then(|index| actors.get(&index));

@@ -48,8 +48,10 @@ pub(crate) async fn handle_outcome<E: Env>(
             .borrow_mut()
             .handle_actor_gone(slot.index);
     }
-    let served_in = service.served_in();
-    if service.last_served_in.replace(served_in) != served_in && served_in > Epoch(0) {
+    let registered_epoch = service.registered_epoch();
+    if service.last_served_in.replace(registered_epoch) != registered_epoch
+        && registered_epoch > Epoch(0)
+    {
         // The active NameNode has accepted this DataNode's registration. Another NameNode may have
         // rejected this DataNode earlier because a clone was using the same UUID. The active
         // NameNode decides which of the two is the real one, so retry the rejected registrations

@@ -65,11 +65,11 @@ async fn restore_one<E: Env>(service: &Rc<BlockPoolService<E>>, rolled_back: Rol
             let RolledBack {
                 upgrade,
                 last_stamp,
-                given_up_stamp,
+                last_abandoned_stamp,
             } = rolled_back;
             if let Ok(store) = shard.store() {
                 let count = store
-                    .restore_from_trash(upgrade, last_stamp, given_up_stamp)
+                    .restore_from_trash(upgrade, last_stamp, last_abandoned_stamp)
                     .await;
                 if count > 0 {
                     tracing::info!("upgrade {upgrade} was rolled back: restored {count} replicas");

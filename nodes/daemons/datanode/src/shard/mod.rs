@@ -23,8 +23,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_quic::ConnectionPool;
 use hadal_token::Access;
 use hadal_types::{
-    Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, LeftOut, LogLimit, Planted,
-    Principal, StorageUuid, Tick, shard_of,
+    Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, LogLimit, Planted, Principal,
+    StorageUuid, SuppressedCount, Tick, shard_of,
 };
 use notice::{Notice, NoticeSender};
 use short_circuit::LocalReads;
@@ -115,7 +115,7 @@ impl<E: Env> Shard<E> {
     /// Rate-limits log messages that clients can trigger repeatedly. Returns `None` if the message
     /// must be suppressed. Otherwise, returns a suffix for the message that says how many were
     /// suppressed.
-    pub(crate) fn may_log(&self) -> Option<LeftOut> {
+    pub(crate) fn may_log(&self) -> Option<SuppressedCount> {
         self.log_limit.admit(self.env.now())
     }
 

@@ -191,7 +191,7 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
         // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());
         let reading = match verified {
-            Ok(VerifyOutcome::Ok { .. }) => CheckResult::Sound,
+            Ok(VerifyOutcome::Ok { .. }) => CheckResult::Intact,
             Ok(VerifyOutcome::Corrupt { chunk }) => {
                 tracing::warn!(
                     "chunk {chunk} of {} failed checksum verification",
@@ -206,7 +206,9 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
                 CheckResult::Unknown
             }
         };
-        let verdict = with_scanner(shard, storage, |scanner| scanner.handle_reading(reading));
+        let verdict = with_scanner(shard, storage, |scanner| {
+            scanner.handle_check_result(reading)
+        });
         match verdict.unwrap_or(Verdict::Next) {
             Verdict::Next => return,
             Verdict::ReadAgain => {}

@@ -62,5 +62,5 @@ pub(crate) async fn close_recovery<E: Env>(
     };
     let (here, downstream) = futures_util::future::join(finish, downstream).await;
     here.and(downstream)?;
-    acks.send_ack(&Ack::of_stream(0)).await
+    acks.send_ack(&Ack::for_stream(0)).await
 }

@@ -100,7 +100,7 @@ pub(crate) async fn receive_from<E: Env>(
 async fn report(acks: &mut impl AckSink, PipelineError { bad_node, fault }: PipelineError) {
     let ack = Ack {
         bad_node,
-        ..Ack::of_stream(0).with_fault(fault)
+        ..Ack::for_stream(0).with_fault(fault)
     };
     // This only fails if the writer has disconnected.
     drop(acks.send_ack(&ack).await);
@@ -337,7 +337,7 @@ async fn frame_loop<E: Env>(
             progress.changed.changed(mark).await;
             continue;
         }
-        let wait_ms = if progress.receiver.borrow().is_resting() {
+        let wait_ms = if progress.receiver.borrow().is_paused() {
             shard.config.stream_timeout_ms
         } else {
             IDLE_MS.min(shard.config.stream_timeout_ms)
@@ -504,7 +504,7 @@ async fn ack_loop<E: Env>(
         if let Ok(None) = ack {
             return std::future::pending().await;
         }
-        shard.peers_for(header).note_answer(*address);
+        shard.peers_for(header).record_response(*address);
         progress.changed.notify();
     }
 }

@@ -303,7 +303,7 @@ fn acked_edits_survive_a_failure_of_any_disk_operation() {
                 Status::Paused => panic!("the node should not be paused"),
             }
             let disk = cluster.world.disk_of(jn1);
-            disk.forget_planned();
+            disk.cancel_planned_faults();
             cluster.world.restart(jn1);
             // Crash another node, so that the quorum has to include the node whose disk failed.
             cluster.world.crash(cluster.journalnodes[2], Crash::Power);

@@ -239,7 +239,7 @@ fn upload_is_published() {
     pair.restart(pair.remote, Crash::Power);
     assert_eq!(pair.found(pair.remote), [12]);
     assert_eq!(pair.digest(pair.remote, 12), pair.digest(pair.local, 12));
-    assert_eq!(pair.upload(12), UploadOutcome::HasOne(TxId(12)));
+    assert_eq!(pair.upload(12), UploadOutcome::UpToDate(TxId(12)));
     pair.create_image(pair.local, 20, 7);
     assert_eq!(pair.upload(20), UploadOutcome::Published);
     pair.create_image(pair.local, 21, 7);
@@ -271,7 +271,7 @@ fn unwanted_image_is_rejected_before_it_is_sent() {
     pair.restart(pair.remote, Crash::Process);
     pair.create_image(pair.local, 12, 7);
     let (seconds, outcome) = pair.seconds(|| pair.upload(12));
-    assert_eq!((seconds, outcome), (0, UploadOutcome::HasOne(TxId(30))));
+    assert_eq!((seconds, outcome), (0, UploadOutcome::UpToDate(TxId(30))));
 
     let images = {
         let mut config = config(1, 1_000);
@@ -343,7 +343,7 @@ fn crash_during_upload_leaves_no_partial_image() {
                 if found.is_empty() {
                     assert_eq!(outcome, UploadOutcome::Published, "{ms} ms");
                 } else {
-                    assert_eq!(outcome, UploadOutcome::HasOne(TxId(12)));
+                    assert_eq!(outcome, UploadOutcome::UpToDate(TxId(12)));
                 }
                 if sender && ms == 1_500 {
                     assert!(seconds < 2, "the upload started over and took {seconds} s");
@@ -382,7 +382,7 @@ fn corrupt_image_is_rejected() {
             };
             let opened = open_append(&conn, ImageProtocol::ID, &header).await;
             let (mut sender, mut acks) = opened.unwrap();
-            assert_eq!(acks.next().await.unwrap(), Some(Ack::of_stream(0)));
+            assert_eq!(acks.next().await.unwrap(), Some(Ack::for_stream(0)));
             let mut at = 0;
             for piece in bytes.chunks(1 << 18) {
                 let mut crc = crc32c_of(piece);

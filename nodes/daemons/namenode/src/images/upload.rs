@@ -4,7 +4,7 @@ use super::transfer::{self, Pace, SendError, stopped, unless_stopped};
 use super::{Images, Partial, offer_of};
 use crate::config::NamenodePeer;
 use hadal_env::{Conn, Env, Expect, Net};
-use hadal_namesystem::{Unwanted, UploadOutcome};
+use hadal_namesystem::{ImageRejection, UploadOutcome};
 use hadal_proto::frame::Ack;
 use hadal_proto::image::{ImageProtocol, PutImage};
 use hadal_proto::{Fault, FaultClass, Protocol};
@@ -38,7 +38,7 @@ pub(crate) async fn upload<E: Env>(
         None | Some(Err(Failure::Stopped)) => UploadOutcome::Cancelled,
         Some(Ok(())) => UploadOutcome::Published,
         Some(Err(Failure::Refused(fault))) => match fault.class {
-            FaultClass::AlreadyExists => UploadOutcome::HasOne(TxId(fault.value)),
+            FaultClass::AlreadyExists => UploadOutcome::UpToDate(TxId(fault.value)),
             FaultClass::Busy => UploadOutcome::Later(fault.value),
             _ => {
                 tracing::warn!("{} rejected image {txid}: {fault}", peer.name);
@@ -154,7 +154,7 @@ pub(crate) async fn receive<E: Env, C: Conn>(
             tracing::debug!("rejected an image: {fault}");
             frames.stop(hadal_quic::code::of(fault.class));
             if acks
-                .send(&Ack::of_stream(0).with_fault(fault))
+                .send(&Ack::for_stream(0).with_fault(fault))
                 .await
                 .is_ok()
             {
@@ -164,17 +164,17 @@ pub(crate) async fn receive<E: Env, C: Conn>(
         }
     };
     let start = incoming.partial().copy.offset();
-    if acks.send(&Ack::of_stream(start)).await.is_err() {
+    if acks.send(&Ack::for_stream(start)).await.is_err() {
         return None;
     }
     let outcome = incoming.take(&mut frames).await;
     let final_ack = match &outcome {
         Ok(None) => return None,
-        Ok(Some(offer)) => Ack::of_stream(offer.length),
+        Ok(Some(offer)) => Ack::for_stream(offer.length),
         Err(fault) => {
             tracing::warn!("failed to receive an image: {fault}");
             frames.stop(hadal_quic::code::of(fault.class));
-            Ack::of_stream(0).with_fault(fault.clone())
+            Ack::for_stream(0).with_fault(fault.clone())
         }
     };
     let published = outcome.ok().flatten().map(|offer| offer.txid);
@@ -220,11 +220,11 @@ async fn admit<E: Env>(
         .check_offer(images.env.now(), offer.txid);
     match verdict {
         Ok(()) => {}
-        Err(Unwanted::HasOne(txid)) => {
+        Err(ImageRejection::UpToDate(txid)) => {
             let reason = format!("image {txid} already exists");
             return Err(Fault::new(FaultClass::AlreadyExists, reason).with_value(txid.0));
         }
-        Err(Unwanted::TooFresh(ms)) => {
+        Err(ImageRejection::TooSoon(ms)) => {
             let reason = "another image was received too recently";
             return Err(Fault::new(FaultClass::Busy, reason).with_value(ms));
         }

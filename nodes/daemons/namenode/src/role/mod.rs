@@ -65,7 +65,7 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
         namesystem.count_blocks(now);
     }
     if node.calls.are_relayed.get() {
-        namesystem.let_driver_hold_answers();
+        namesystem.hold_replies_in_driver();
     }
     if let Some(helpers) = &node.config.helpers {
         namesystem.set_helpers(Arc::clone(helpers));

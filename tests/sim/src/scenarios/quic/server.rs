@@ -126,7 +126,7 @@ async fn append(ctx: Ctx, env: QuicEnv, stream: AppendReceiver<QuicConn>) {
             pause(&env, 200).await;
         }
         let ahead = u64::from(ctx.is_planted("ack-too-much"));
-        let ack = Ack::of_frame(frame.head.sequence, end + ahead);
+        let ack = Ack::for_frame(frame.head.sequence, end + ahead);
         if acks.send(&ack).await.is_err() {
             return;
         }

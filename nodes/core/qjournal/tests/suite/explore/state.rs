@@ -87,7 +87,7 @@ impl State {
                 } => {
                     let outcome = self.call_peer(jn, peer(&name), request)?;
                     let node = Rc::make_mut(&mut self.nodes[index]);
-                    node.acceptor.handle_answer(now, query, outcome);
+                    node.acceptor.handle_peer_response(now, query, outcome);
                 }
                 acceptor::Output::Exchange {
                     peer: name,

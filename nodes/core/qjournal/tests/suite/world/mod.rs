@@ -395,7 +395,7 @@ impl World {
                     };
                     let outcome = self.call_as(other, &from, request);
                     if let Some(acceptor) = self.nodes[jn].acceptor.as_mut() {
-                        acceptor.handle_answer(self.now, query, outcome);
+                        acceptor.handle_peer_response(self.now, query, outcome);
                     }
                 }
                 acceptor::Output::Exchange { peer, request } => {

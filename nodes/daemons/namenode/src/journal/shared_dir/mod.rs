@@ -138,7 +138,7 @@ impl<E: Env> SharedDirectory<E> {
         };
         outcome
             .await
-            .unwrap_or_else(|fault| vec![Ack::of_frame(sequence, 0).with_fault(fault)])
+            .unwrap_or_else(|fault| vec![Ack::for_frame(sequence, 0).with_fault(fault)])
     }
 
     fn writer(&self) -> Result<Rc<DirectoryWriter<E>>, Fault> {

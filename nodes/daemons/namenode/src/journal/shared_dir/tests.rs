@@ -441,7 +441,7 @@ fn after_a_failed_write_all_later_calls_fail() {
             assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
         }
         assert_eq!(
-            disk.forget_planned(),
+            disk.cancel_planned_faults(),
             0,
             "the fault should have been triggered"
         );
