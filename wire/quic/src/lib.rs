@@ -22,6 +22,7 @@
 
 pub mod answers;
 pub mod append;
+mod cached_stream;
 mod call_frame;
 pub mod calls;
 mod certificate;
@@ -34,7 +35,6 @@ mod driver;
 pub mod identity;
 pub mod in_process;
 mod incoming;
-mod kept_stream;
 mod lane;
 mod listen;
 mod options;
@@ -58,11 +58,11 @@ pub use append::{
     AckReceiver, AckSender, AppendReceiver, AppendSender, Frame, FrameReceiver, StreamError,
     open_append,
 };
+pub use cached_stream::CachedStream;
 pub use calls::{CallClient, CallError};
 pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError};
 pub use incoming::{Incoming, accept, admit, refused_streams};
-pub use kept_stream::CachedStream;
 pub use path_stats::PathStats;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
 pub use pool::{ConnectionPool, OpenedPipeline};

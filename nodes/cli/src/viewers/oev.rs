@@ -235,7 +235,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         Concat "OP_CONCAT_DELETE" { target "INODEID", sources "SOURCE" }
         Outcome "OP_OUTCOME" {}
         Detach "OP_DETACH" { inode "INODEID" }
-        Reclaim "OP_RECLAIM" { most "COUNT" }
+        Reclaim "OP_RECLAIM" { limit "COUNT" }
         StaleMetadata "OP_STALE_METADATA" {
             epoch "NEWEST_EPOCH", txid "NEWEST_TXID", txid_epoch "NEWEST_TXID_EPOCH", block "BLOCK_ID",
             generation_stamp "GENSTAMP"
