@@ -23,7 +23,7 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Records a latency.
+    /// Adds one sample, clamped to between 1 ns and 10 minutes.
     pub fn record(&mut self, latency: Duration) {
         let ns = u64::try_from(latency.as_nanos()).unwrap_or(LONGEST_NS);
         self.0.saturating_record(ns.clamp(1, LONGEST_NS));
@@ -36,7 +36,7 @@ impl Latencies {
             .expect("all histograms here have the same bounds");
     }
 
-    /// The number of samples.
+    /// The number of operations whose latency was recorded.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.len()
@@ -48,7 +48,7 @@ impl Latencies {
         self.0.value_at_quantile(quantile) as f64 / 1e3
     }
 
-    /// Returns the standard quantiles, or `None` if nothing was recorded.
+    /// Returns the p50, p99, p99.9 and maximum latencies, or `None` if nothing was recorded.
     #[must_use]
     pub fn quantiles(&self) -> Option<Quantiles> {
         (self.count() > 0).then(|| Quantiles {
@@ -64,15 +64,15 @@ impl Latencies {
 /// Latency quantiles in microseconds, across all measured runs.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Quantiles {
-    /// The median.
+    /// Median latency, in microseconds.
     pub p50_us: f64,
-    /// The 99th percentile.
+    /// 99th percentile latency, in microseconds.
     pub p99_us: f64,
-    /// The 99.9th percentile.
+    /// 99.9th percentile latency, in microseconds.
     pub p999_us: f64,
-    /// The maximum.
+    /// Latency of the slowest operation, in microseconds.
     pub max_us: f64,
-    /// The number of samples.
+    /// The number of operations whose latency was recorded.
     pub samples: u64,
 }
 

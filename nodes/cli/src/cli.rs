@@ -59,10 +59,10 @@ pub(crate) enum Command {
     Haadmin(Haadmin),
     /// Check files for missing or corrupt blocks
     Fsck(FsckArgs),
-    /// Inspect node internals, for tests and emergencies
+    /// Inspect the internal state of nodes, for testing and emergency recovery
     #[command(subcommand)]
     Debug(Debug),
-    /// Print the effective configuration and where it came from
+    /// Print the effective configuration and the source of each value
     Getconf(GetconfArgs),
     /// Create, renew and revoke certificates
     #[command(subcommand)]
@@ -96,7 +96,7 @@ pub(crate) enum Command {
     ClientConfig(ClientConfigArgs),
     /// Move blocks between DataNodes to even out disk usage
     Balancer(BalancerArgs),
-    /// Show the namespace stored in an image file
+    /// Show the namespace stored in an fsimage file
     Oiv(OivArgs),
     /// Show the edits stored in an edit log segment
     Oev(OevArgs),
@@ -151,29 +151,30 @@ pub(crate) struct NamenodeArgs {
     /// Create a new namespace
     #[arg(long)]
     format: bool,
-    /// Join the namespace served by another configured NameNode
+    /// Initialize this NameNode as a standby by copying the namespace from another NameNode
     #[arg(
         long = "bootstrapStandby",
         alias = "bootstrap-standby",
         conflicts_with = "format"
     )]
     bootstrap_standby: bool,
-    /// Start a new journal from this NameNode's latest image, on the configured JournalNodes or in
-    /// the shared directory
+    /// Create a new journal on the configured JournalNodes or in the shared edits directory. The
+    /// journal starts from this NameNode's latest fsimage
     #[arg(
         long = "initializeSharedEdits",
         alias = "initialize-shared-edits",
         conflicts_with_all = ["format", "bootstrap_standby"]
     )]
     initialize_shared_edits: bool,
-    /// Recover from a corrupt journal: replay it up to the first corrupt edit, then start a new
-    /// journal. Shows what will be lost and asks for confirmation first
+    /// Recover from a corrupt journal by replaying it up to the first corrupt edit and then
+    /// starting a new journal. The command first shows what will be lost and asks for confirmation
     #[arg(
         long,
         conflicts_with_all = ["format", "bootstrap_standby", "initialize_shared_edits"]
     )]
     recover: bool,
-    /// Roll the namespace back to its state at the time of `dfsadmin -rollingUpgrade prepare`
+    /// With `rollback`, restore the namespace to the state it was in when `dfsadmin -rollingUpgrade
+    /// prepare` was run, and exit. With `started`, start normally
     #[arg(
         long = "rollingUpgrade",
         alias = "rolling-upgrade",
@@ -184,8 +185,8 @@ pub(crate) struct NamenodeArgs {
     /// Name of the cluster to format
     #[arg(long = "clusterid", alias = "cluster-id", value_name = "NAME")]
     cluster_id: Option<String>,
-    /// Format or join even if the directory already holds a namespace, erasing its data. With
-    /// -recover, skip the confirmation
+    /// With -format or -bootstrapStandby, erase any namespace that the directory already holds.
+    /// With -recover, skip the confirmation prompt
     #[arg(long)]
     force: bool,
     /// Fail instead of prompting for confirmation
@@ -207,8 +208,8 @@ pub(crate) enum UpgradeStart {
 /// Startup options for a DataNode.
 #[derive(Args, Debug)]
 pub(crate) struct DatanodeArgs {
-    /// Accept an empty data directory as the replacement for a lost volume at the same path, and
-    /// exit
+    /// After replacing a failed disk, confirm that its data directory is meant to be empty, so that
+    /// the DataNode will use it as a new volume. Exits without starting the DataNode
     #[arg(long = "acceptVolume", alias = "accept-volume", value_name = "DIR")]
     accept_volume: Vec<PathBuf>,
     #[command(flatten)]
@@ -225,14 +226,14 @@ pub(crate) struct DevArgs {
     /// Number of nameservices in a new cluster, all sharing the same DataNodes [default: 1]
     #[arg(long)]
     nameservices: Option<u16>,
-    /// Number of NameNodes in a new cluster; an existing cluster keeps its count [default: 2]
+    /// Number of NameNodes in a new cluster. Ignored for an existing cluster [default: 2]
     #[arg(long)]
     namenodes: Option<u16>,
     /// Number of JournalNodes in a new cluster [default: 3]
     #[arg(long)]
     journalnodes: Option<u16>,
-    /// Number of DataNodes in a new cluster; a higher number adds nodes to an existing cluster
-    /// [default: 3]
+    /// Number of DataNodes in a new cluster. To add DataNodes to an existing cluster, pass a higher
+    /// number [default: 3]
     #[arg(long)]
     datanodes: Option<u16>,
     /// Number of threads per DataNode in a new cluster [default: 1]

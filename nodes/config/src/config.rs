@@ -83,14 +83,14 @@ pub struct ProxyUser {
 }
 
 section! {
-    /// Cluster membership and cluster-wide settings. Must be the same on every host.
+    /// Cluster membership and cluster-wide settings. This section must be the same on every host.
     pub struct Cluster {
         /// The cluster's name in URIs, as in `hdfs://NAME/path` (`dfs.nameservices`). If empty,
         /// URIs use the address of a NameNode instead.
         pub nameservice: String = String::new(),
-        /// All NameNodes.
+        /// The cluster's NameNodes, each with an `id`, an `address` and an optional `http` address.
         pub namenodes: Vec<Member> = Vec::new(),
-        /// All JournalNodes.
+        /// The cluster's JournalNodes, in the same format as `namenodes`.
         pub journalnodes: Vec<Member> = Vec::new(),
         /// Additional nameservices that store their blocks on the same DataNodes (federation). Each
         /// has a `name` and its own `namenodes` and `journalnodes`, in the same format as above. A
@@ -105,8 +105,8 @@ section! {
         pub superuser: String = "hdfs".into(),
         /// Members of this group are also superusers.
         pub supergroup: String = "supergroup".into(),
-        /// A file with lines of the form `group: user, user`, reloaded when it changes. If empty,
-        /// the operating system's groups are used.
+        /// A file that maps groups to users, with lines of the form `group: user, user`. The file
+        /// is reloaded when it changes. If no file is set, the operating system's groups are used.
         pub groups: PathBuf = PathBuf::new(),
         /// Whether clients need a token signed by a NameNode to read or write a block on a
         /// DataNode. Must be the same on all hosts (`dfs.block.access.token.enable`; off by default
@@ -118,10 +118,10 @@ section! {
         /// A connection is considered lost if nothing is received for this long. Idle connections
         /// send a keepalive after a third of this time.
         pub connection_timeout: Duration = Duration(10_000),
-        /// UDP payload size per datagram, from 1200 to 65507 bytes, for all network paths. If 0,
-        /// connections start at 1452 and probe up to 8900, except that connections within one
-        /// machine use 65000. If a path cannot carry datagrams of this size, a smaller size is
-        /// used.
+        /// Maximum UDP payload size for all connections, from 1200 to 65507 bytes. A connection
+        /// falls back to a smaller size if the network cannot carry packets this large. 0 selects
+        /// the size automatically: connections between hosts start at 1452 bytes and probe for
+        /// sizes up to 8900, and connections within a host use 65000.
         pub mtu: u16 = 0,
     }
 }
@@ -131,12 +131,13 @@ section! {
     pub struct Namenode {
         /// Directory for the node's identity and fsimages.
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
-        /// Number of threads. One thread manages the namespace, and up to 15 more handle client and
-        /// DataNode connections. If set to 1, a single thread does both jobs and also writes the
-        /// journal. If set to N greater than 1, the NameNode also starts a dedicated journal thread
-        /// and N threads that help process large block reports. In a cluster with several
-        /// NameNodes, there is always one additional thread, which maintains the lease on the
-        /// active role. 0 means one thread per CPU available to the process, up to 8.
+        /// Number of shards, which are the threads that serve requests. 0 means one per available
+        /// CPU, up to 8. The first shard manages the namespace, and the others (at most 15) handle
+        /// client and DataNode connections. With only one shard, that shard does both jobs and also
+        /// writes the journal. With more than one, the NameNode starts a separate journal thread,
+        /// plus one helper thread per shard for large block reports. In a cluster with several
+        /// NameNodes, each one also runs a thread that maintains the active lease (see
+        /// `ha.lease_ttl`).
         pub shards: u16 = 0,
         /// Whether permissions are checked.
         pub permissions_enabled: bool = true,
@@ -163,10 +164,10 @@ section! {
         pub block_size: Size = Size(128 * MIB),
         /// Minimum block size.
         pub min_block_size: Size = Size(MIB),
-        /// Data bytes per checksum (Hadal: 4 KiB; HDFS: 512 B).
+        /// Number of data bytes covered by each checksum. The HDFS default is 512 bytes.
         pub bytes_per_checksum: Size = Size(4 * KIB),
-        /// The packet size that WebHDFS reports in the server defaults. Writers use
-        /// `client.packet_size`.
+        /// The packet size that WebHDFS reports as the server default. Hadal clients use
+        /// `client.packet_size` instead.
         pub packet_size: Size = Size(64 * KIB),
         /// Soft limit for file leases. If a lease is not renewed for this long, another client can
         /// take it over.
@@ -174,8 +175,9 @@ section! {
         /// Hard limit for file leases. If a lease is not renewed for this long, the NameNode closes
         /// the file.
         pub lease_hard_limit: Duration = Duration(3_600_000),
-        /// How long results stay in the retry cache. The default is twice the maximum time that
-        /// clients retry a call (5 minutes).
+        /// How long the NameNode remembers the result of a call, so that a retried call is not
+        /// executed twice. Clients retry a call for at most 5 minutes, and the default is twice
+        /// that.
         pub retry_cache: Duration = Duration(600_000),
         /// A DataNode is marked stale after this long without a heartbeat.
         pub stale_interval: Duration = Duration(30_000),
@@ -183,7 +185,7 @@ section! {
         pub dead_interval: Duration = Duration(630_000),
         /// How often replication work is scheduled.
         pub replication_interval: Duration = Duration(3_000),
-        /// Number of block transfers scheduled in each interval, per live DataNode
+        /// Number of block transfers to schedule per live DataNode in each `replication_interval`
         /// (`dfs.namenode.replication.work.multiplier.per.iteration`).
         pub replication_work_multiplier: u32 = 2,
         /// Maximum number of concurrent outgoing block transfers per DataNode.
@@ -198,18 +200,20 @@ section! {
         pub safe_mode_extension: Duration = Duration(30_000),
         /// Maximum number of concurrent full block reports.
         pub report_slots: usize = 6,
-        /// Maximum number of edit batches in flight to the JournalNodes.
+        /// Maximum number of edit batches that can be awaiting acknowledgment from the
+        /// JournalNodes.
         pub batches_in_flight: usize = 4,
         /// Number of fsimages to retain.
         pub images_retained: usize = 2,
-        /// Number of extra edits to retain in the journal, counting back from the oldest retained
-        /// fsimage.
+        /// Number of edits to keep in the journal in addition to those needed to restart from the
+        /// oldest retained fsimage.
         pub extra_edits_retained: u64 = 1_000_000,
-        /// File that lists the DataNodes allowed to register, one per line. If empty, any DataNode
-        /// can register (`dfs.hosts`).
+        /// File that lists the DataNodes allowed to register, one per line. If no file is set, any
+        /// DataNode can register (`dfs.hosts`).
         pub hosts: PathBuf = PathBuf::new(),
-        /// File that lists the DataNodes to decommission (`dfs.hosts.exclude`). All three hosts
-        /// files are read at startup, whenever they change, and on `-refreshNodes`.
+        /// File that lists the DataNodes to decommission (`dfs.hosts.exclude`). This file, `hosts`
+        /// and `hosts_maintenance` are read at startup, whenever they change, and on
+        /// `-refreshNodes`.
         pub hosts_exclude: PathBuf = PathBuf::new(),
         /// File that lists the DataNodes in maintenance, one per line. Each entry can be followed
         /// by an expiration time in milliseconds since the Unix epoch (`IN_MAINTENANCE` and
@@ -224,8 +228,9 @@ section! {
         pub checkpoint_period: Duration = Duration(3_600_000),
         /// How often a standby checks whether it needs to write a checkpoint.
         pub checkpoint_check_period: Duration = Duration(60_000),
-        /// Maximum rate, in bytes per second, at which a standby writes an fsimage or a node sends
-        /// one to another node. 0 means no limit (`dfs.image.transfer.bandwidthPerSec`).
+        /// Bandwidth limit for fsimages, in bytes per second. It applies when a standby writes a
+        /// checkpoint and when an fsimage is sent to another node. 0 means no limit
+        /// (`dfs.image.transfer.bandwidthPerSec`).
         pub image_transfer_rate: Size = Size(64 << 20),
         /// Client calls that take longer than this are logged with a timing breakdown. 0 disables
         /// this logging.
@@ -248,15 +253,16 @@ section! {
         pub dirs: Vec<PathBuf> = vec!["/var/lib/hadal/datanode".into()],
         /// Directory where a DataNode records its list of volumes, so that it can detect an
         /// unmounted disk. Several DataNodes can share this directory. It must not be on any of the
-        /// disks in `dirs`. If empty, the list is stored on the volumes themselves.
+        /// disks in `dirs`. If no directory is set, the list is stored on the volumes themselves.
         pub state_dir: PathBuf = "/var/lib/hadal/state".into(),
-        /// QUIC address of the first shard. Shard k listens on this port plus k.
+        /// The DataNode's QUIC (UDP) address. The first shard listens on this port, and additional
+        /// shards use the ports that follow it (see `datanode.shards`).
         pub address: SocketAddr = ([127, 0, 0, 1], 9866).into(),
-        /// HTTP address.
+        /// The DataNode's HTTP address.
         pub http: SocketAddr = ([127, 0, 0, 1], 9864).into(),
-        /// Number of threads, each with its own UDP port and its own share of the blocks. 0 means
-        /// one per CPU available to the process, up to 16. Changing this setting does not move any
-        /// data.
+        /// Number of shards. Each shard is a thread that has its own UDP port and manages a subset
+        /// of the blocks. 0 means one per available CPU, up to 16. Changing this setting does not
+        /// move any data.
         pub shards: u16 = 0,
         /// Pin each shard to its own CPU. Leave this off if other programs keep the CPUs busy.
         pub pin_shards: bool = false,
@@ -277,27 +283,29 @@ section! {
         /// descriptors passed over a Unix socket (HDFS `dfs.client.read.shortcircuit`). This does
         /// not apply to small replicas, which do not have their own files.
         pub local_reads: bool = true,
-        /// Delay between handshake attempts.
+        /// How long to wait before retrying a failed handshake with a NameNode.
         pub handshake_retry: Duration = Duration(5_000),
         /// Number of volumes that can fail before the DataNode shuts down.
         pub failed_volumes_tolerated: u32 = 0,
         /// A block stream fails if it makes no progress for this long.
         pub stream_timeout: Duration = Duration(60_000),
-        /// Maximum number of concurrent block streams.
+        /// Maximum number of block streams (block reads and writes) that can be open at once.
         pub streams_max: u32 = 4096,
-        /// Total buffer memory for block streams, allocated on demand. 0 means 1 MiB times
-        /// `streams_max`, but no more than a quarter of the machine's memory and no less than 256
-        /// MiB. A stream is rejected if it cannot get a buffer in time.
+        /// Maximum memory for block stream buffers, which are allocated on demand. If 0, the limit
+        /// is 1 MiB for each of the `streams_max` streams, capped at a quarter of the machine's
+        /// memory but never less than 256 MiB. A stream is rejected if it times out waiting for a
+        /// buffer.
         pub buffer_pool: Size = Size(0),
-        /// After a DataNode is shut down for an upgrade, writers can resume writing to their open
-        /// replicas if it restarts within this time (HDFS
+        /// If a DataNode restarts within this time after being shut down for an upgrade, clients
+        /// can resume the writes that were in progress (HDFS
         /// `dfs.datanode.restart.replica.expiration`).
         pub restart_replica_expiration: Duration = Duration(50_000),
-        /// If a disk write or flush takes longer than this, the DataNode reports itself as slow to
-        /// its writers. Writers replace a DataNode that is frequently slow. 0 disables the check.
+        /// If a disk write or flush takes longer than this, the DataNode tells the clients writing
+        /// to it that it is slow. If this happens often, they replace the DataNode in their
+        /// pipelines. 0 disables the check.
         pub slow_write: Duration = Duration(0),
-        /// Bandwidth limit for balancing, in bytes per second, for sending and receiving combined.
-        /// Use `dfsadmin -setBalancerBandwidth` to change it at runtime
+        /// Bandwidth limit for balancing, in bytes per second. Sent and received data both count
+        /// toward the limit. Use `dfsadmin -setBalancerBandwidth` to change it at runtime
         /// (`dfs.datanode.balance.bandwidthPerSec`).
         pub balance_bandwidth: Size = Size(100 * MIB),
         /// Maximum number of concurrent block moves for the balancer
@@ -311,9 +319,10 @@ section! {
         /// Maximum space to use on each volume, which is useful when several DataNodes share a
         /// disk. 0 means no limit.
         pub volume_capacity: Size = Size(0),
-        /// Replicas up to this size are packed into shared extent files.
+        /// Replicas up to this size do not get their own files. They are packed together into
+        /// larger files, called extents.
         pub small_replica: Size = Size(MIB),
-        /// Every replica is verified against its checksums once per period
+        /// How often the block scanner verifies each replica against its checksums
         /// (`dfs.datanode.scan.period.hours`).
         pub scan_period: Duration = Duration(21 * 24 * 3_600_000),
         /// Block scanner read rate, in bytes per second per volume. If 0, only suspect replicas are
@@ -331,9 +340,9 @@ section! {
 section! {
     /// Access for Hadoop clients.
     pub struct Hadoop {
-        /// Whether NameNodes and DataNodes also serve the Hadoop protocols: `hdfs://` on the TCP
-        /// port with the same number as the node's QUIC port, and WebHDFS on its HTTP port. As in
-        /// HDFS without Kerberos, nodes trust the user name that a client sends.
+        /// Whether NameNodes and DataNodes also serve the Hadoop protocols. A node serves `hdfs://`
+        /// over TCP, using the same port number as for QUIC, and serves WebHDFS on its HTTP port.
+        /// As in HDFS without Kerberos, nodes trust the user name that a client sends.
         pub enabled: bool = true,
         /// The address that the Hadoop RPC and WebHDFS servers listen on. To accept clients from
         /// other hosts, use `0.0.0.0` or an address that they can reach.
@@ -351,13 +360,13 @@ section! {
         /// Whether clients on other hosts can act as the superuser.
         pub remote_superuser: bool = false,
         /// Services, such as Hive, that can impersonate other users (`hadoop.proxyuser.*`). Each
-        /// entry has a `name`, the `hosts` (addresses, networks or names) that it connects from,
-        /// and the `users` or `groups` that it can impersonate, for example
-        /// `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes read this
-        /// setting at startup.
+        /// entry gives the service's `name`, the `hosts` (addresses, networks or host names) that
+        /// the service connects from, and the `users` or `groups` that it can impersonate. For
+        /// example: `[{ name = "hive", hosts = ["10.1.0.0/16"], groups = ["*"] }]`. NameNodes read
+        /// this setting at startup.
         pub proxy_users: Vec<ProxyUser> = Vec::new(),
-        /// Whether NameNodes proxy WebHDFS file data, for clients that cannot reach the DataNodes
-        /// (HttpFS).
+        /// Whether NameNodes relay WebHDFS reads and writes, as HttpFS does. This is useful for
+        /// clients that cannot reach the DataNodes.
         pub proxy: bool = false,
         /// The Unix socket that a DataNode uses for short-circuit reads by Hadoop clients on the
         /// same host (HDFS `dfs.domain.socket.path`). `_PORT` is replaced with the DataNode's port.
@@ -379,9 +388,9 @@ impl Hadoop {
 section! {
     /// Each node's web UI, metrics and health endpoint.
     pub struct Console {
-        /// Whether to serve the console on the node's HTTP port, which it shares with WebHDFS.
-        /// `hadoop.listen` and `hadoop.networks` apply to the console even if `hadoop.enabled` is
-        /// off.
+        /// Whether to serve the console (web UI, metrics and health endpoint) on the node's HTTP
+        /// port, alongside WebHDFS. `hadoop.listen` and `hadoop.networks` apply to the console even
+        /// if `hadoop.enabled` is off.
         pub enabled: bool = true,
     }
 }
@@ -400,7 +409,7 @@ section! {
         /// With `0`, it calls msync before every read (HDFS
         /// `dfs.client.failover.observer.auto-msync-period`).
         pub auto_msync_period: Period = Period::Never,
-        /// Data bytes per packet on bulk streams.
+        /// Number of data bytes in each packet of a block stream.
         pub packet_size: Size = Size(MIB),
         /// Maximum number of unacknowledged bytes per block stream.
         pub write_window: Size = Size(8 * MIB),
@@ -413,15 +422,16 @@ section! {
         /// How long to wait for the last block's replicas to be reported when closing a file.
         pub close_timeout: Duration = Duration(60_000),
         /// Require all DataNodes in the pipeline to sync a finished block to disk before its last
-        /// packet is acknowledged (Hadal: on; HDFS: off).
+        /// packet is acknowledged. This is off by default in HDFS.
         pub sync_on_close: bool = true,
         /// When to replace a failed DataNode in a pipeline: `never`, `default` or `always`. With
         /// `default`, a node is replaced only if the replication factor is at least three and one
-        /// of these conditions holds: no more than half of the nodes remain, or readers may already
-        /// depend on the data (HDFS `dfs.client.block.write.replace-datanode-on-failure.policy`).
+        /// of these conditions holds: no more than half of the nodes remain, or the block has been
+        /// flushed or appended to (HDFS
+        /// `dfs.client.block.write.replace-datanode-on-failure.policy`).
         pub replace_datanode_policy: ReplaceDatanode = ReplaceDatanode::Default,
-        /// If no replacement is available, continue with the remaining nodes instead of failing the
-        /// write.
+        /// If a failed DataNode in a pipeline cannot be replaced, continue with the remaining nodes
+        /// instead of failing the write.
         pub replace_datanode_best_effort: bool = false,
         /// Read local blocks directly from their files if the DataNode allows it
         /// (`datanode.local_reads`).
@@ -479,7 +489,8 @@ section! {
 }
 
 section! {
-    /// The NameNode audit log, which has one line per user operation in the HDFS format.
+    /// The NameNode audit log, which records one line per user operation and uses the same format
+    /// as HDFS.
     pub struct Audit {
         /// Whether to write an audit log.
         pub enabled: bool = true,
@@ -488,7 +499,7 @@ section! {
         pub dir: PathBuf = "/var/log/hadal".into(),
         /// The log is rotated when it exceeds this size (`hdfs.audit.log.maxfilesize`).
         pub max_size: Size = Size(256 * MIB),
-        /// Number of rotated files to keep, at least one (`hdfs.audit.log.maxbackupindex`).
+        /// Number of rotated files to keep. Must be at least 1 (`hdfs.audit.log.maxbackupindex`).
         pub old_files: u32 = 20,
         /// What to do when the audit log cannot keep up with incoming calls. With `wait`, new calls
         /// block, as in HDFS. With `drop`, lines are dropped, and the next line written reports how
@@ -522,16 +533,17 @@ section! {
 section! {
     /// High availability.
     pub struct Ha {
-        /// Whether the NameNodes elect the active automatically. If off, only `haadmin` changes
-        /// which NameNode is active.
+        /// Whether failover is automatic. If off, the active NameNode changes only when you run
+        /// `haadmin`.
         pub automatic: bool = true,
-        /// Duration of the lease on the active role, which JournalNodes grant to a NameNode. Must
-        /// be the same on all hosts.
+        /// Duration of the active lease. The JournalNodes grant this lease to one NameNode at a
+        /// time, and that NameNode must keep renewing it to stay active. Must be the same on all
+        /// hosts.
         pub lease_ttl: Duration = Duration(250),
-        /// Interval between lease renewals.
+        /// How often the active NameNode renews its lease.
         pub renew_interval: Duration = Duration(50),
         /// Prevent a NameNode in safe mode from becoming active. While in safe mode, the NameNode
-        /// does not request the lease and rejects commands to become active
+        /// does not request the active lease and rejects commands to become active
         /// (`dfs.ha.nn.not-become-active-in-safemode`).
         pub not_become_active_in_safe_mode: bool = false,
     }
@@ -539,15 +551,15 @@ section! {
 
 section! {
     /// How `haadmin -failover` fences a NameNode that may still be active. With JournalNodes,
-    /// fencing is not needed for safety, because the lease and epochs stop the old active from
-    /// serving and writing.
+    /// fencing is not needed for safety, because the old active NameNode stops serving requests
+    /// when its lease expires, and the JournalNodes reject its writes.
     pub struct Fence {
-        /// Do not promote a NameNode unless the old active has stepped down or a fencing command
-        /// has succeeded.
+        /// Do not promote a NameNode unless the old active NameNode has stepped down or a fencing
+        /// command has succeeded.
         pub required: bool = false,
-        /// The fencing command, run with `sh -c` and with `HADAL_TARGET_ID`, `HADAL_TARGET_HOST`
-        /// and `HADAL_TARGET_PORT` in its environment. Exit code 0 means that the target is fenced.
-        /// Leave empty for no fencing command.
+        /// The fencing command, which is run with `sh -c`. The environment variables
+        /// `HADAL_TARGET_ID`, `HADAL_TARGET_HOST` and `HADAL_TARGET_PORT` identify the NameNode to
+        /// fence. Exit code 0 means that the target is fenced. Leave empty for no fencing command.
         pub command: String = String::new(),
         /// A fencing command that runs longer than this is killed and treated as failed.
         pub timeout: Duration = Duration(30_000),

@@ -149,7 +149,7 @@ impl Env for SimEnv {
 
     fn queue_length(&self, queue: &'static str, length: usize, limit: usize) {
         let world = self.world();
-        world.count("queue lengths told", 1);
+        world.count("queue length checks", 1);
         if length > limit {
             let name = world.name(self.node);
             let detail = format!("{length} {queue} are queued at {name}, but the limit is {limit}");

@@ -79,12 +79,12 @@ impl Fault {
             Self::Clog => "fault clog",
             Self::Loss => "fault loss",
             Self::Reset => "fault reset",
-            Self::FailDials => "fault dials",
+            Self::FailDials => "fault failed dials",
             Self::SlowDisk => "fault slow disk",
             Self::DiskErrors => "fault disk errors",
             Self::DiskFull => "fault disk full",
             Self::ClockRate => "fault clock rate",
-            Self::WallJump => "fault wall jump",
+            Self::WallJump => "fault wall clock jump",
         }
     }
 }

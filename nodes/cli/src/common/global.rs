@@ -13,16 +13,17 @@ use std::sync::Arc;
 /// Options shared by all commands.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Global {
-    /// Configuration file [default for clients: HADAL_CONFIG, ./hadal-dev/client.toml,
-    /// ~/.config/hadal/client.toml, /etc/hadal/client.toml, /etc/hadal/hadal.toml; for nodes:
-    /// HADAL_CONFIG, /etc/hadal/hadal.toml]
+    /// Configuration file. Defaults to the file named by HADAL_CONFIG. If that variable is not set,
+    /// nodes use /etc/hadal/hadal.toml, and clients use the first of these files that exists:
+    /// ./hadal-dev/client.toml, ~/.config/hadal/client.toml, /etc/hadal/client.toml,
+    /// /etc/hadal/hadal.toml
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Override a setting for this command, for example -D client.replication=2
     #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
-    /// Default file system: a nameservice or NameNode in the configured cluster, or file:/// for
-    /// `dfs`
+    /// URI of the default file system, which must be a nameservice or NameNode in the configured
+    /// cluster. `hadal dfs` also accepts file:///
     #[arg(long, global = true, value_name = "URI")]
     pub(crate) fs: Option<String>,
     /// Print results as JSON

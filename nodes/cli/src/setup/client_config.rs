@@ -14,15 +14,15 @@ use std::path::PathBuf;
 /// Options for `client-config`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClientConfigArgs {
-    /// Generate configuration for Hadoop clients (the only supported kind)
+    /// Generate configuration for Hadoop clients (currently the only supported format)
     #[arg(long, required = true)]
     hadoop: bool,
     /// Write core-site.xml and hdfs-site.xml to this directory for use as HADOOP_CONF_DIR, instead
     /// of printing a single combined file
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Let short-circuit readers cache replicas until the DataNode invalidates them. Each client's
-    /// libhadoop.so must match its JARs
+    /// Let short-circuit readers cache replicas until the DataNode invalidates them. On each
+    /// client, libhadoop.so must be the same version as the Hadoop JARs
     #[arg(long)]
     shared_memory: bool,
 }

@@ -21,9 +21,9 @@ pub(crate) enum Tls {
         #[arg(long, default_value = "hadal")]
         cluster: String,
     },
-    /// Issue a certificate, written to NAME.pem and NAME-key.pem
+    /// Issue a certificate, and write it to NAME.pem and its key to NAME-key.pem
     Issue {
-        /// Role of the holder: namenode, journalnode, datanode, client or admin
+        /// Role that the certificate grants: namenode, journalnode, datanode, client or admin
         #[arg(long, value_parser = parse_role)]
         role: Role,
         /// Node ID or user name
@@ -31,7 +31,7 @@ pub(crate) enum Tls {
         name: String,
         /// Directory of the certificate authority
         dir: PathBuf,
-        /// Write the certificate to this directory instead of the authority's
+        /// Write the certificate to this directory instead of the certificate authority's directory
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
         /// Validity period, in days
@@ -41,14 +41,16 @@ pub(crate) enum Tls {
         #[arg(long = "san", value_name = "NAME")]
         sans: Vec<String>,
     },
-    /// Reissue certificates in place with new keys; running nodes pick them up within a minute
+    /// Replace existing certificates and their keys with new ones. Running nodes load the new
+    /// certificates within a minute
     Renew {
         /// Directory of the certificate authority
         dir: PathBuf,
         /// Names of the certificates to renew [default: all that have not been revoked]
         #[arg(long = "name", value_name = "NAME")]
         names: Vec<String>,
-        /// Directory that holds the certificates, if not the authority's
+        /// Directory that holds the certificates, if they are not in the certificate authority's
+        /// directory
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
         /// Validity period, in days [default: same as the old certificates]

@@ -25,18 +25,18 @@ pub(crate) struct OivArgs {
     /// Output format
     #[arg(short = 'p', long, value_enum, ignore_case = true, default_value_t = Processor::Xml)]
     processor: Processor,
-    /// Delimited: column separator, as a single ASCII character [default: tab]. Values that contain
-    /// the separator, quotes or newlines are quoted as in CSV
+    /// Column separator for the Delimited processor, which must be a single ASCII character. Values
+    /// that contain the separator, quotes or newlines are quoted as in CSV [default: tab]
     #[arg(long, default_value = "\t", hide_default_value = true, value_parser = delimiter)]
     delimiter: u8,
-    /// FileDistribution: largest file size to break down, in bytes; larger files are counted
-    /// together
+    /// Upper limit of the size ranges that the FileDistribution processor reports, in bytes. All
+    /// larger files are counted together
     #[arg(long = "maxSize", alias = "max-size", value_name = "BYTES", default_value_t = 128 << 30)]
     max_size: u64,
-    /// FileDistribution: width of each size bucket, in bytes
+    /// Width of each size range that the FileDistribution processor reports, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 2 << 20)]
     step: u64,
-    /// FileDistribution: print human-readable sizes
+    /// Print human-readable sizes in the output of the FileDistribution processor
     #[arg(long)]
     format: bool,
 }

@@ -121,7 +121,7 @@ impl MetricWriter<'_> {
         let rows = cpu_time
             .iter()
             .map(|(name, seconds)| (name.as_str(), *seconds));
-        let help = "CPU time per thread. Each shard is one thread, and its calls start to queue as the rate approaches 1";
+        let help = "CPU time used by each thread. As the rate for a shard's thread approaches 1, the shard is saturated and calls start to queue";
         self.counters("thread_cpu", Some(Unit::Seconds), help, "thread", rows)
     }
 
@@ -149,7 +149,7 @@ impl Collector for NamenodeMetrics {
             HaState::Observer,
         ];
         let states = states.map(|known| (known.to_string(), flag(known == state)));
-        let help = "1 for this NameNode's current state";
+        let help = "HA state of this NameNode. The series for the current state is 1, and the others are 0";
         let rows = states.iter().map(|(name, is_set)| (name.as_str(), *is_set));
         out.family("namenode_state", None, help, "state", rows)?;
         let no_problems = snapshot
@@ -168,7 +168,7 @@ impl Collector for NamenodeMetrics {
             MetricType::Counter,
             "namenode_lost_audit_lines",
             None,
-            "Lines lost from the audit log",
+            "Audit log lines that could not be written",
             local.stats.lost_audit_lines as f64,
         )?;
         calls(out, &local.stats.calls)
@@ -192,7 +192,7 @@ fn namespace_metrics(
     )?;
     out.gauge(
         "namenode_safe_blocks",
-        "Blocks with enough reported replicas",
+        "Blocks that have enough reported replicas to count toward the safe mode threshold",
         stats.safe_blocks,
     )?;
     out.gauge(
@@ -200,7 +200,7 @@ fn namespace_metrics(
         "Blocks that have been completely written",
         stats.total_blocks,
     )?;
-    out.gauge("namenode_blocks", "Blocks", fs.blocks)?;
+    out.gauge("namenode_blocks", "Total number of blocks", fs.blocks)?;
     out.gauge(
         "namenode_missing_blocks",
         "Blocks with no valid replica",
@@ -226,7 +226,7 @@ fn namespace_metrics(
         "Replicas pending deletion",
         stats.pending_deletion,
     )?;
-    out.gauge("namenode_inodes", "Files and directories", stats.inodes)?;
+    out.gauge("namenode_inodes", "Total number of files and directories", stats.inodes)?;
     out.gauge(
         "namenode_open_files",
         "Files open for writing",
@@ -238,7 +238,7 @@ fn namespace_metrics(
         .collect();
     let rows = requests.iter().map(|(shard, count)| (&**shard, *count));
     let help =
-        "Client and DataNode calls, by the shard that accepted them (0 is the namespace shard)";
+        "Client and DataNode calls received by each shard (thread). Shard 0 manages the namespace";
     out.counters("namenode_requests", None, help, "shard", rows)?;
     out.gauge(
         "namenode_leases_in_recovery",
@@ -277,7 +277,7 @@ fn namespace_metrics(
     out.family(
         "namenode_datanodes",
         None,
-        "DataNodes by state",
+        "Number of DataNodes in each state",
         "state",
         rows,
     )?;
@@ -311,22 +311,22 @@ fn journal(
 ) -> Result<(), Error> {
     out.gauge(
         "namenode_epoch",
-        "Epoch that this NameNode is writing in or following, which increases with every failover",
+        "Current journal epoch as seen by this NameNode. The epoch increases with every failover",
         stats.epoch.0,
     )?;
     out.gauge(
         "namenode_applied_txid",
-        "Last applied edit",
+        "Transaction ID of the last edit applied to the namespace",
         stats.last_applied.0,
     )?;
     out.gauge(
         "namenode_committed_txid",
-        "Last edit known to be on a majority of JournalNodes",
+        "Highest transaction ID known to be stored on a majority of JournalNodes",
         stats.committed.0,
     )?;
     out.gauge(
         "namenode_image_txid",
-        "Last edit in the newest image",
+        "Transaction ID of the last edit in the newest fsimage",
         stats.last_checkpoint.0,
     )?;
     out.gauge(
@@ -354,7 +354,7 @@ fn journal(
         let remaining = remaining_ms as f64 / 1000.0;
         out.seconds(
             "namenode_lease_remaining",
-            "Time remaining on the active lease, or 0 if this NameNode does not hold it",
+            "Time remaining on the lease that allows this NameNode to be active, or 0 if it does not hold the lease",
             remaining,
         )?;
     }
@@ -411,7 +411,7 @@ impl Collector for DatanodeMetrics {
         out.build(&info.software)?;
         out.gauge(
             "datanode_streams",
-            "Open block streams",
+            "Block reads and writes in progress",
             info.streams.into(),
         )?;
         out.gauge(
@@ -497,22 +497,22 @@ impl Collector for JournalnodeMetrics {
         };
         out.gauge(
             "journalnode_votes",
-            "1 if this JournalNode counts toward majorities, 0 while it is catching up from its peers",
+            "1 if this JournalNode counts toward the quorum, 0 while it is catching up from its peers",
             (state.standing == Standing::Voter).into(),
         )?;
         out.gauge(
             "journalnode_promised_epoch",
-            "Promised epoch, below which writers are rejected",
+            "Highest epoch that this JournalNode has promised. It rejects writes from lower epochs",
             state.promised.0,
         )?;
         out.gauge(
             "journalnode_written_txid",
-            "Last edit on this JournalNode's disk",
+            "Transaction ID of the last edit written to this JournalNode's disk",
             state.last.0,
         )?;
         out.gauge(
             "journalnode_committed_txid",
-            "Last edit known to be on a majority of JournalNodes",
+            "Highest transaction ID known to be stored on a majority of JournalNodes",
             state.committed.txid.0,
         )
     }
@@ -550,7 +550,7 @@ impl Collector for TransportMetrics {
         let help = "Smoothed round-trip time to another node";
         let rows = self.by_peer(|path| path.round_trip.as_secs_f64());
         out.family("peer_round_trip", Some(Unit::Seconds), help, "peer", rows)?;
-        let help = "Bytes allowed in flight to another node";
+        let help = "Congestion window, which limits the unacknowledged bytes sent to another node";
         let rows = self.by_peer(|path| path.congestion_window as f64);
         out.family(
             "peer_congestion_window",
@@ -565,7 +565,7 @@ impl Collector for TransportMetrics {
         let help = "Packets sent to another node";
         let rows = self.by_peer(|path| path.sent_packets as f64);
         out.counters("peer_sent_packets", None, help, "peer", rows)?;
-        let help = "Packets sent to another node that were declared lost";
+        let help = "Packets lost on the way to another node";
         let rows = self.by_peer(|path| path.lost_packets as f64);
         out.counters("peer_lost_packets", None, help, "peer", rows)
     }
@@ -605,7 +605,7 @@ impl Collector for ProcessMetrics {
         if let Some(limit) = usage.open_files_max {
             out.gauge("max_fds", "Maximum number of open file descriptors", limit)?;
         }
-        out.gauge("threads", "Threads", usage.threads)?;
+        out.gauge("threads", "Number of threads", usage.threads)?;
         out.threads(&Threads::now())?;
         out.seconds(
             "start_time",

@@ -210,7 +210,7 @@ impl Scene {
                 "cannot list the root directory after healing",
             );
         };
-        handle.count("directories found again", created_dirs.len() as u64);
+        handle.count("directories still present", created_dirs.len() as u64);
         if let Some(lost) = created_dirs.difference(listed).next() {
             handle.violate(
                 Invariant::P2,
@@ -270,21 +270,21 @@ impl Scenario for Duel {
 
     fn floors(&self) -> &'static [&'static str] {
         &[
-            "queue lengths told",
-            "directories made",
-            "directories found again",
-            "reads of a pair",
-            "acknowledged edits found at a majority",
+            "queue length checks",
+            "directories created",
+            "directories still present",
+            "reads checked for staleness",
+            "acknowledged edits found on a majority",
             "finalized edits compared",
             "schedule acceptance",
             "schedule equal length",
             "schedule longer tail",
             "schedule late records",
             "schedule random",
-            "schedule deaf candidate",
+            "schedule cut-off candidate",
             "schedule paused actives",
-            "claims taken up",
-            "tails left",
+            "epoch claims accepted",
+            "uncommitted tails written",
         ]
     }
 

@@ -174,17 +174,17 @@ impl Scenario for QuicInTheLoop {
         &[
             "operations acknowledged",
             "bytes read back",
-            "calls failed by name",
+            "calls failed with an expected error",
             "streams ended early",
-            "strangers refused",
+            "untrusted peers rejected",
             "server killed",
             "server paused",
             "client moved",
-            "path sized down",
+            "path MTU reduced",
             "cuts",
             "datagrams lost",
             "datagrams duplicated",
-            "datagrams overtook",
+            "datagrams reordered",
             "datagrams too large",
         ]
     }
@@ -227,7 +227,7 @@ impl Scenario for QuicInTheLoop {
         for (name, count) in [
             ("datagrams lost", datagrams.lost),
             ("datagrams duplicated", datagrams.duplicated),
-            ("datagrams overtook", datagrams.reordered),
+            ("datagrams reordered", datagrams.reordered),
             ("datagrams too large", datagrams.too_large),
             ("datagrams sent", datagrams.sent),
         ] {
@@ -275,7 +275,7 @@ async fn faults(ctx: Ctx, server: NodeId, until: Duration) {
                 ctx.net.heal();
             }
             5 => {
-                handle.count("path sized down", 1);
+                handle.count("path MTU reduced", 1);
                 ctx.net.set_mtu(rng.range(1_452, 4_000) as usize);
                 wait(&mut rng, 500, 8_000).await;
                 ctx.net.set_mtu(8_972);

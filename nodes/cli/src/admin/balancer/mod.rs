@@ -49,13 +49,16 @@ pub(crate) enum BalancePolicy {
 /// Options for `balancer`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BalancerArgs {
-    /// Allowed deviation from the average usage, as a percentage of a DataNode's capacity (1 to 100)
+    /// How far a DataNode's disk usage can differ from the cluster average, as a percentage of its
+    /// capacity (1 to 100)
     #[arg(long, default_value_t = 10.0, value_name = "PERCENT")]
     threshold: f64,
-    /// How to measure usage
+    /// Whether disk usage counts all data on a DataNode (`datanode`) or only this block pool's data
+    /// (`blockpool`)
     #[arg(long, value_enum, default_value_t)]
     policy: BalancePolicy,
-    /// Exclude these DataNodes: a comma-separated list of IDs, hosts or addresses, or -f FILE
+    /// Exclude these DataNodes. Pass a comma-separated list of IDs, hosts or addresses, or use -f
+    /// FILE to read the list from a file
     #[arg(long, value_name = "LIST")]
     exclude: Option<String>,
     /// Balance only these DataNodes
@@ -64,7 +67,7 @@ pub(crate) struct BalancerArgs {
     /// Move blocks only from these DataNodes
     #[arg(long, value_name = "LIST")]
     source: Option<String>,
-    /// Exit after this many consecutive iterations without a move (-1 for no limit)
+    /// Exit after this many consecutive iterations in which no blocks are moved (-1 for no limit)
     #[arg(
         long = "idleiterations",
         default_value_t = 5,

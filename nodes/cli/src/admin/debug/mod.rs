@@ -34,7 +34,7 @@ pub(crate) enum Debug {
         #[arg(long)]
         id: Option<String>,
     },
-    /// Show a JournalNode's segments and epochs
+    /// Show a JournalNode's edit log segments and epochs
     #[command(name = "jn-stats")]
     JnStats {
         /// Node ID
@@ -55,14 +55,14 @@ pub(crate) enum Debug {
         #[arg(long)]
         id: String,
     },
-    /// Show the digest of a NameNode's namespace and its current txid
+    /// Show a hash of a NameNode's namespace, along with its current transaction ID
     #[command(name = "namespace-digest")]
     NamespaceDigest {
         /// Node ID (defaults to the active NameNode)
         #[arg(long)]
         id: Option<String>,
     },
-    /// Close a file that its writer abandoned
+    /// Recover the lease on a file that a client left open, and close the file
     #[command(name = "recover-lease", alias = "recoverLease")]
     RecoverLease {
         /// Path of the file

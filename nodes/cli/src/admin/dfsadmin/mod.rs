@@ -49,14 +49,14 @@ pub(crate) enum Dfsadmin {
         #[arg(long = "slownodes")]
         slow: bool,
     },
-    /// Enter, leave or query safe mode, or wait for it to end; forceExit discards data that is
-    /// newer than the metadata
+    /// Enter, leave or query safe mode, or wait for it to end. Use forceExit to leave safe mode and
+    /// discard any block data that is newer than the NameNode's metadata
     Safemode {
         /// The action to perform
         #[arg(ignore_case = true)]
         action: SafemodeAction,
     },
-    /// Save an image now (requires safe mode)
+    /// Save the namespace to a new fsimage. The NameNode must be in safe mode
     #[command(alias = "saveNamespace")]
     SaveNamespace {
         /// Save only if the last image is out of date
@@ -66,7 +66,8 @@ pub(crate) enum Dfsadmin {
     /// Finalize the current edit log segment and start a new one
     #[command(alias = "rollEdits")]
     RollEdits,
-    /// Upgrade nodes one at a time, with the option to roll back until you finalize
+    /// Manage a rolling upgrade, in which nodes are upgraded one at a time. You can roll back until
+    /// the upgrade is finalized
     #[command(alias = "rollingUpgrade")]
     RollingUpgrade {
         /// Query, start or finalize the upgrade
@@ -85,7 +86,7 @@ pub(crate) enum Dfsadmin {
     /// Trigger a full block report from a DataNode
     #[command(alias = "triggerBlockReport")]
     TriggerBlockReport {
-        /// Report only changes
+        /// Send an incremental block report instead of a full one (not supported in this version)
         #[arg(long)]
         incremental: bool,
         /// Report only to this NameNode (not supported in this version)
@@ -100,20 +101,20 @@ pub(crate) enum Dfsadmin {
         /// Node ID or address of the DataNode
         id: String,
     },
-    /// Set the balancing bandwidth of every live DataNode; the setting lasts until the DataNode
-    /// restarts
+    /// Set the bandwidth that each live DataNode can use for balancing. The new limit applies until
+    /// the DataNode restarts
     #[command(alias = "setBalancerBandwidth")]
     SetBalancerBandwidth {
         /// Bytes per second, such as 10m or 104857600
         bandwidth: hadal_config::Size,
     },
-    /// Show a DataNode's balancing bandwidth
+    /// Show the bandwidth that a DataNode can use for balancing
     #[command(alias = "getBalancerBandwidth")]
     GetBalancerBandwidth {
         /// Node ID or address of the DataNode
         id: String,
     },
-    /// Shut down a DataNode and wait for it to exit; with `upgrade`, notify writers that it will
+    /// Shut down a DataNode and wait for it to exit. With `upgrade`, notify writers that it will
     /// restart
     #[command(alias = "shutdownDatanode")]
     ShutdownDatanode {
@@ -146,10 +147,10 @@ pub(crate) enum Dfsadmin {
         #[arg(value_name = "FILENAME")]
         file: String,
     },
-    /// Download the latest image from the active NameNode
+    /// Download the latest fsimage from the active NameNode
     #[command(alias = "fetchImage")]
     FetchImage {
-        /// Local directory to save the image in
+        /// Local directory to save the fsimage in
         dir: PathBuf,
     },
     /// List files that are open for writing

@@ -29,10 +29,11 @@ pub(crate) struct FsckArgs {
     /// Copy the readable parts of corrupt files to /lost+found
     #[arg(long = "move")]
     pub(super) move_corrupt: bool,
-    /// Delete corrupt files (with -move, after copying their readable parts)
+    /// Delete corrupt files. If -move is also given, their readable parts are copied first
     #[arg(long)]
     pub(super) delete: bool,
-    /// Print the file and replica locations for each of these blocks
+    /// Look up each block ID, and print which file the block belongs to and where its replicas are
+    /// stored
     #[arg(long = "blockId", value_name = "BLK_ID", num_args = 1..)]
     pub(super) block_ids: Vec<String>,
     /// Has no effect, because the NameNode spreads replicas across racks automatically

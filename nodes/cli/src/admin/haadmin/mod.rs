@@ -35,7 +35,7 @@ pub(crate) enum Haadmin {
     /// Print the state of every NameNode
     #[command(alias = "getAllServiceState")]
     GetAllServiceState,
-    /// Check a NameNode's health, and exit with 0 if it is healthy
+    /// Check a NameNode's health, and exit with status 0 if it is healthy
     #[command(alias = "checkHealth")]
     CheckHealth {
         /// Node ID of the NameNode

@@ -310,7 +310,7 @@ impl Audit {
 
     /// Checks that a promise reported by a JournalNode is durable on its disk.
     pub(in crate::scenarios) fn check_reported_promise(&mut self, index: usize, promised: u64) {
-        self.handle.count("promises asked for", 1);
+        self.handle.count("reported promises checked", 1);
         self.refresh(index);
         let durable = self.record(index).promised.0;
         if durable < promised && !self.journals[index].lost_data {
@@ -354,7 +354,7 @@ impl Audit {
     }
 
     fn check(&mut self, indices: &[usize]) {
-        self.handle.count("looks at the journals", 1);
+        self.handle.count("journal checks", 1);
         self.check_promises();
         self.refresh_purgeable();
         let mut new_records: BTreeMap<(u64, u64), Vec<usize>> = BTreeMap::new();
@@ -544,7 +544,7 @@ impl Audit {
                 return self.violate(Invariant::P2, detail);
             }
             self.handle
-                .count("acknowledged edits found at a majority", 1);
+                .count("acknowledged edits found on a majority", 1);
             self.acknowledged.insert(txid, edit);
         }
     }
@@ -627,5 +627,5 @@ pub(super) async fn watch(handle: Handle, audit: Rc<RefCell<Audit>>, mut rng: Rn
         audit.borrow_mut().check_all();
     }
     let epochs = audit.borrow().epochs();
-    handle.count("epochs of writers during faults", epochs);
+    handle.count("writer epochs during faults", epochs);
 }

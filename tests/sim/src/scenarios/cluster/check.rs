@@ -75,7 +75,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     // Only the active NameNode serves files, so the only way to check the standby's state is to
     // fail over to it.
     if up.len() > 1 && world.rng(Stream::Faults, 3).chance(1, 2) {
-        world.count("last failovers", 1);
+        world.count("final failovers", 1);
         world.crash(cluster.namenodes[active], Crash::Process);
         up.retain(|index| *index != active);
         if wait_until_healthy(world, ctx, cluster, &dfs, &up).is_none() {
@@ -276,13 +276,13 @@ fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
     };
     match rng.below(3) {
         0 => {
-            world.count("final fault: DataNode gone", 1);
+            world.count("final fault: DataNode lost", 1);
             world.crash(node, Crash::Power);
             fault.dead = Some(node);
         }
         1 => {
             fault.corrupted = Some(node);
-            world.count("final fault: DataNode rots", 1);
+            world.count("final fault: DataNode corrupted", 1);
             let disk = world.disk_of(node);
             for (path, length) in disk.files() {
                 for page in 0..length / BIT_FLIP_INTERVAL {
@@ -586,7 +586,7 @@ async fn read_recovered(
                 return world.violate(Invariant::P1, detail);
             }
             Ok(read) if read >= guaranteed => {
-                let counter_names = ["flushed bytes excused", "flushed files kept"];
+                let counter_names = ["permitted losses of flushed bytes", "flushed files kept"];
                 return world.count(counter_names[usize::from(guaranteed >= file.flushed)], 1);
             }
             Ok(read) => {

@@ -283,7 +283,7 @@ async fn forget(
             disk.put_back(&image);
         }
         _ => {
-            handle.count("JournalNode rots", 1);
+            handle.count("JournalNode corrupted", 1);
             for (path, length) in disk.files() {
                 if is_finalized_segment(&path) && rng.chance(1, 2) {
                     disk.flip_bit(&path, rng.below(length * 8));

@@ -254,12 +254,12 @@ impl Operator {
         };
         let restarts = self.restarts && self.rng.chance(1, 2);
         match saved {
-            Some(Ok(Response::AtTxid { .. })) => handle.count("images saved by order", 1),
-            Some(_) => handle.count("images refused", 1),
+            Some(Ok(Response::AtTxid { .. })) => handle.count("images saved by saveNamespace", 1),
+            Some(_) => handle.count("saveNamespace calls rejected", 1),
             None => {}
         }
         if restarts && handle.incarnation(node) == incarnation && matches!(saved, Some(Ok(_))) {
-            handle.count("NameNode ended behind an image", 1);
+            handle.count("NameNode stopped after saveNamespace", 1);
             let wait = Duration::from_millis(self.rng.below(3_000));
             handle.sleep(wait).await;
             let crash = if self.rng.chance(1, 2) {
@@ -309,7 +309,7 @@ impl Operator {
                     continue;
                 }
                 *gap_counts = 0;
-                self.handle.count("NameNodes that lacked purged edits", 1);
+                self.handle.count("NameNodes that needed purged edits", 1);
                 images.require_bootstrap(index);
                 let node = self.namenodes[index];
                 self.handle.crash(node, Crash::Process);

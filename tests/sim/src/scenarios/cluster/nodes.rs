@@ -166,7 +166,7 @@ pub(in crate::scenarios) async fn namenode(
     while images.is_behind(index) {
         match hadal_namenode::bootstrap_standby(env.clone(), &config, true).await {
             Ok(_) => {
-                env.world().count("bootstraps behind a purge", 1);
+                env.world().count("bootstraps after a purge", 1);
                 images.caught_up(index);
             }
             Err(BootstrapError::Run(error)) => return env.stop(EXIT_FAILED, &error.to_string()),

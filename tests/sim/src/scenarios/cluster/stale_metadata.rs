@@ -94,12 +94,12 @@ impl Scenario for StaleMetadata {
     fn floors(&self) -> &'static [&'static str] {
         &[
             "files read back",
-            "replicas found again",
+            "replicas still present",
             "old backups restored on one node",
             "old backups restored on all nodes",
             "failovers with old metadata",
-            "newer metadata given up",
-            "newer metadata brought back",
+            "newer metadata discarded",
+            "newer metadata restored",
         ]
     }
 
@@ -202,7 +202,7 @@ impl Script {
         self.stop(&metadata(&self.cluster));
         self.put_back(&newest);
         repair_all(&self.handle, &self.cluster.daemons());
-        self.handle.count("newer metadata brought back", 1);
+        self.handle.count("newer metadata restored", 1);
         self.read_back("after restoring the newer metadata").await;
         if !abandons {
             self.check_writable("after restoring the newer metadata")
@@ -347,7 +347,7 @@ impl Script {
             let count = |all: &Replicas| all.iter().filter(|(_, it)| it == block).count();
             let (count_before, count_after) = (count(before), count(&now));
             self.handle
-                .count("replicas found again", count_after as u64);
+                .count("replicas still present", count_after as u64);
             if count_after < count_before.min(usize::from(REPLICATION)) {
                 let detail = format!(
                     "acknowledged block {block} had {count_before} replicas but now has {count_after}"
@@ -361,7 +361,7 @@ impl Script {
     async fn check_no_replica_deleted(&self, before: &Replicas) {
         let now = self.replicas().await;
         self.handle.count(
-            "replicas found again",
+            "replicas still present",
             before.intersection(&now).count() as u64,
         );
         if let Some((datanode, block)) = before.difference(&now).next() {
@@ -410,7 +410,7 @@ impl Script {
 
     /// Runs `dfsadmin -safemode forceExit` repeatedly until a file can be written.
     async fn abandon_newer_metadata(&self) {
-        self.handle.count("newer metadata given up", 1);
+        self.handle.count("newer metadata discarded", 1);
         let end = self.handle.now() + TIMEOUT;
         loop {
             for index in 0..self.cluster.namenodes.len() {

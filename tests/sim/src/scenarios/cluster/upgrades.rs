@@ -51,7 +51,7 @@ impl Operator {
         if !self.send_command(Request::RollingUpgrade { action }).await {
             return;
         }
-        self.handle.count("upgrades begun", 1);
+        self.handle.count("upgrades started", 1);
         self.rng.shuffle(&mut nodes);
         for node in nodes {
             self.pause().await;
@@ -76,7 +76,7 @@ impl Operator {
             if !self.send_command(Request::SetNote { text }).await {
                 return;
             }
-            self.handle.count("edits of the next version", 1);
+            self.handle.count("edits in the new format", 1);
         }
     }
 

@@ -256,7 +256,7 @@ impl Client {
         }
         let result = result.map_err(OpError::from);
         if let Err(OpError::Unknown) = &result {
-            self.ctx.handle.count("operations unknown", 1);
+            self.ctx.handle.count("operations with unknown outcome", 1);
         }
         result
     }
@@ -287,7 +287,7 @@ impl Client {
         match self.operation(description.clone(), work).await.map(drop) {
             Err(OpError::Unknown) => {}
             Err(OpError::Rejected(FaultClass::AccessDenied, _)) => {
-                self.ctx.handle.count("trespasses refused", 1);
+                self.ctx.handle.count("unauthorized operations rejected", 1);
             }
             outcome => self.violate(
                 Invariant::P8,
@@ -509,7 +509,7 @@ impl Client {
 
     fn write_failed(&self, path: &str, description: &str, result: Result<(), ClientError>) -> bool {
         let Err(error) = result else { return false };
-        self.ctx.handle.count("writes given up", 1);
+        self.ctx.handle.count("writes abandoned", 1);
         tracing::info!("cannot {description} {path}: {error}");
         self.check_error(&error);
         true

@@ -199,9 +199,9 @@ impl Scenario for Year {
             "DataNodes decommissioned",
             "certificates renewed",
             "certificates revoked",
-            "clocks set wrong",
-            "upgrades begun",
-            "nodes with other software",
+            "clocks skewed",
+            "upgrades started",
+            "node version changes",
             "upgrades finalized",
         ]
     }
@@ -572,7 +572,7 @@ impl YearRun {
                 self.set_clock(*node, offset_ms);
             }
         }
-        self.world.count("clocks set wrong", 1);
+        self.world.count("clocks skewed", 1);
         self.run_for_up_to(MAX_OUTAGE_MS);
         self.set_clocks();
     }
@@ -603,7 +603,7 @@ impl YearRun {
             let status = self.upgrade(UpgradeAction::Query);
             status.is_some_and(|status| status.has_image)
         });
-        self.world.count("upgrades begun", 1);
+        self.world.count("upgrades started", 1);
     }
 
     /// Installs the new or the old version on a daemon. The change takes effect when the daemon
@@ -630,7 +630,7 @@ impl YearRun {
             self.world.crash(node, Crash::Process);
             self.install_version(node, is_new);
             self.world.restart(node);
-            self.world.count("nodes with other software", 1);
+            self.world.count("node version changes", 1);
             self.run_for_up_to(STEP_MS);
         }
     }

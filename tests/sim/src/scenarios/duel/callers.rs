@@ -136,7 +136,7 @@ impl Caller {
             match self.call(client, request).await {
                 Some(Ok(reply)) => {
                     let handle = &self.scene.handle;
-                    handle.count("directories made", 1);
+                    handle.count("directories created", 1);
                     handle.trace_note("made at txid", reply.txid.0);
                     if reply.txid.0 <= before {
                         let detail = format!(
@@ -170,7 +170,7 @@ impl Caller {
             match self.call(client, request).await {
                 Some(Ok(reply)) => {
                     let handle = &self.scene.handle;
-                    handle.count("reads of a pair", 1);
+                    handle.count("reads checked for staleness", 1);
                     if reply.txid.0 < before {
                         let detail = format!(
                             "{} served a read at txid {}, but txid {before} was acknowledged by {} before the read began",

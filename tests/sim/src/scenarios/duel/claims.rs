@@ -120,7 +120,7 @@ impl Claims {
             .await;
         let epoch = self.promised();
         claimed.then(|| {
-            handle.count("claims taken up", 1);
+            handle.count("epoch claims accepted", 1);
             epoch
         })
     }
@@ -163,7 +163,7 @@ impl Claims {
             .await;
         self.scene
             .handle
-            .count("tails left", u64::from(tail_written));
+            .count("uncommitted tails written", u64::from(tail_written));
         self.silence(writer);
     }
 

@@ -53,7 +53,7 @@ impl Roles {
     async fn cut_off_candidate(&mut self) {
         let (active, other) = self.pair();
         let scene = self.scene.clone();
-        scene.handle.count("schedule deaf candidate", 1);
+        scene.handle.count("schedule cut-off candidate", 1);
         // Direct writes away from the active NameNode. Otherwise, a rejected write would tell it
         // that it was deposed.
         self.write_to(other);

@@ -144,7 +144,7 @@ async fn calls(ctx: &Ctx, env: &QuicEnv, conn: &QuicConn, next: &Cell<u64>) -> b
                     );
                     ctx.handle.violate(Invariant::P1, detail);
                 }
-                ctx.handle.count("calls failed by name", 1);
+                ctx.handle.count("calls failed with an expected error", 1);
                 matches!(error, CallError::Fault(_))
             }
             None => false,
@@ -270,7 +270,7 @@ pub(super) async fn dial_untrusted(ctx: Ctx, env: SimEnv, addr: SocketAddr, unti
                     ctx.handle.violate(Invariant::P8, detail);
                 }
                 Err(error) if error.kind == NetErrorKind::Untrusted => {
-                    ctx.handle.count("strangers refused", 1);
+                    ctx.handle.count("untrusted peers rejected", 1);
                 }
                 Err(_) => {}
             }

@@ -31,7 +31,7 @@ impl Client {
         if is_done || self.await_close(&path).await {
             let number = self.fresh_number();
             self.file(id, |file| file.finish_resize(length, number));
-            let counter = ["truncates with recovery", "truncates between blocks"];
+            let counter = ["truncates with recovery", "truncates at a block boundary"];
             self.ctx.handle.count(counter[usize::from(is_done)], 1);
             self.read_file(id).await;
         }
