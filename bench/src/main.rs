@@ -15,8 +15,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// We use mimalloc because RPCs make many small allocations. Together with link-time optimization,
-/// it cut the CPU time per mkdirs call by 12%.
+/// The same allocator as in the `hadal` binary, so that in-process benchmarks are representative.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -66,7 +66,9 @@ impl Client {
         let mut nodes = nodes.iter().filter_map(|name| self.ctx.handle.node(name));
         let cut = nodes.next().zip(nodes.next());
         if let Some((first, second)) = cut {
-            self.ctx.handle.count("pipelines cut after the first node", 1);
+            self.ctx
+                .handle
+                .count("pipelines cut after the first node", 1);
             self.ctx.handle.cut(first, second);
         }
         cut
@@ -127,7 +129,9 @@ impl Client {
         let Ok((true, bytes)) = read.await else {
             return;
         };
-        self.ctx.handle.count("abandoned files recovered immediately", 1);
+        self.ctx
+            .handle
+            .count("abandoned files recovered immediately", 1);
         let file = self.file(id, |file| file.clone());
         if let Err(message) = check_bytes(path, &file, &bytes) {
             self.violate(Invariant::P5, &message);

@@ -43,7 +43,9 @@ impl Client {
             return;
         };
         if keep.is_some() && !stream.pipeline_nodes().is_empty() {
-            self.ctx.handle.count("appends that keep the generation stamp", 1);
+            self.ctx
+                .handle
+                .count("appends that keep the generation stamp", 1);
         }
         // The checks for open files expect every block except the last to be full, so always close
         // a file that has short blocks.
