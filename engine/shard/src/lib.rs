@@ -37,7 +37,7 @@ pub use cores::Cores;
 pub use disk::{DirLock, ShardDisk};
 pub use env::ShardEnv;
 pub use file::ShardFile;
-pub use panic::PANIC_EXIT_CODE;
+pub use panic::{PANIC_EXIT_CODE, exit_within};
 pub use pool::{Pool, ShardBuf, pool_bytes_for};
 pub use shared_words::SharedWords;
 pub use start::StartError;

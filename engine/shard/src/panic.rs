@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The process's exit code after a panic on a shard (`EX_SOFTWARE` in sysexits.h).
 pub const PANIC_EXIT_CODE: i32 = 70;
 
-/// How long logging may delay the exit after a panic.
+/// How long logging may delay the exit after a panic or a fatal error.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
 
 thread_local! {
@@ -40,8 +40,13 @@ impl ShardMark {
         HOOK.call_once(|| {
             let previous_hook = std::panic::take_hook();
             std::panic::set_hook(Box::new(move |info| {
+                let is_on_shard = ON_SHARD.try_with(Cell::get).unwrap_or(false);
+                if is_on_shard {
+                    // The previous hook prints to standard error, which may be blocked.
+                    exit_within(LOG_TIMEOUT, PANIC_EXIT_CODE);
+                }
                 previous_hook(info);
-                if ON_SHARD.try_with(Cell::get).unwrap_or(false) {
+                if is_on_shard {
                     on_panic(info);
                 }
             }));
@@ -83,26 +88,31 @@ fn exit_after_panic(description: &str) -> ! {
         "shard {} task {task} {description}",
         thread.name().unwrap_or("unnamed")
     );
-    // The panic may have come from the logger while it held its locks. The process must exit even
-    // if logging hangs.
-    drop(
-        std::thread::Builder::new()
-            .name("exit-timeout".to_owned())
-            .spawn(|| {
-                std::thread::sleep(LOG_TIMEOUT);
-                std::process::exit(PANIC_EXIT_CODE);
-            }),
-    );
     stop_process(PANIC_EXIT_CODE, &text)
+}
+
+/// Makes the process exit with `exit_code` if it is still running after `timeout`. Call this before
+/// a shutdown step that could block, for example on a hung disk.
+pub fn exit_within(timeout: Duration, exit_code: i32) {
+    let thread = std::thread::Builder::new().name("exit timeout".to_owned());
+    drop(thread.spawn(move || {
+        std::thread::sleep(timeout);
+        std::process::exit(exit_code);
+    }));
 }
 
 /// Logs the reason and exits. Also writes it to standard error, in case no logger is installed.
 pub(crate) fn stop_process(exit_code: i32, reason: &str) -> ! {
+    // Standard error may be blocked, or the logger may have panicked while it held its locks.
+    exit_within(LOG_TIMEOUT, exit_code);
+    // Write the earlier lines first, so that the log stays in order.
+    hadal_trace::flush_log();
     drop(writeln!(
         std::io::stderr(),
         "hadal is exiting with exit code {exit_code}: {reason}"
     ));
     tracing::error!(exit_code, reason, "exiting");
+    hadal_trace::flush_log();
     std::process::exit(exit_code)
 }
 

@@ -5,7 +5,10 @@ use sd_notify::NotifyState;
 
 /// Reports that the process is ready to serve, which lets `systemctl start` return.
 pub(crate) fn notify_ready() {
-    send_state(NotifyState::Ready);
+    // Sending blocks while systemd's queue is full, and the caller is a shard.
+    drop(tokio::task::spawn_blocking(|| {
+        send_state(NotifyState::Ready)
+    }));
 }
 
 /// Reports that no shard is stuck. If the unit sets `WatchdogSec`, systemd restarts the process

@@ -13,12 +13,14 @@ mod export;
 mod logging;
 #[cfg(feature = "subscriber")]
 mod recent_log;
+mod stderr;
 
 pub use hadal_types::TraceContext;
+pub use stderr::{LogStatus, QueuedStderr, flush_log, log_status};
 #[cfg(feature = "subscriber")]
 pub use {
     export::Exporter,
-    logging::init_logging,
+    logging::{LogMode, Logging, init_logging},
     recent_log::{LogLine, recent_log},
 };
 

@@ -25,6 +25,7 @@ use crate::{admin, pages, shell};
 use anyhow::Result;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use hadal_launcher::FormatArgs;
+use hadal_trace::LogMode;
 use std::path::PathBuf;
 
 /// HDFS with high availability, rebuilt.
@@ -294,15 +295,13 @@ pub(crate) struct DemoCommand {
 pub(crate) fn run(cli: Cli) -> Result<i32> {
     let Cli { global, command } = cli;
     let console = global.console();
-    let (level, service) = match command {
-        Command::Namenode(_) => ("info", "hadal-namenode"),
-        Command::Journalnode(_) => ("info", "hadal-journalnode"),
-        Command::Datanode(_) => ("info", "hadal-datanode"),
-        // Other commands print their own messages, so they log only errors. Set `HADAL_LOG` for
-        // more detail.
-        _ => ("error", "hadal"),
+    let (mode, service) = match command {
+        Command::Namenode(_) => (LogMode::Daemon, "hadal-namenode"),
+        Command::Journalnode(_) => (LogMode::Daemon, "hadal-journalnode"),
+        Command::Datanode(_) => (LogMode::Daemon, "hadal-datanode"),
+        _ => (LogMode::Command, "hadal"),
     };
-    let _exporter = hadal_trace::init_logging(level, service);
+    let _logging = hadal_trace::init_logging(mode, service);
     match command {
         Command::Dfs(args) => {
             hadal_trace::span!(None, "hadal dfs").in_scope(|| shell::run(&global, console, args))

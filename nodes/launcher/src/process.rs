@@ -6,7 +6,9 @@ use anyhow::{Context, Result, bail};
 use hadal_config::config::{Cluster, Config, Member};
 use hadal_env::Net;
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions};
-use hadal_shard::{Shard, ShardEnv, ShardOptions, run_on_this_thread, udp};
+use hadal_shard::{
+    Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
+};
 use hadal_types::Role;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
@@ -304,6 +306,10 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
 /// How long to wait after a signal for a daemon that is already shutting down.
 const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
 
+/// How long a daemon may take to exit once it has stopped serving. Its threads normally end within
+/// milliseconds, but one that is waiting for a hung disk or directory service never does.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Runs a daemon's future on a shard until it completes or the process receives SIGTERM or SIGINT.
 /// If `is_shutting_down` returns true when the signal arrives, the daemon gets time to finish
 /// first.
@@ -318,7 +324,7 @@ where
     F: Future<Output = Result<()>>,
 {
     raise_open_file_limit();
-    let outcome = run_on_this_thread(shard, |shard| async move {
+    let serve = async move |shard: ShardHandle| {
         let name = shard.name().to_owned();
         let net = endpoint()?;
         let env = shard.env(net.clone());
@@ -344,6 +350,11 @@ where
         }
         close_connections(&net).await;
         Ok(())
+    };
+    let outcome = run_on_this_thread(shard, async |shard| {
+        let outcome = serve(shard).await;
+        exit_within(EXIT_TIMEOUT, i32::from(outcome.is_err()));
+        outcome
     })?;
     outcome.map(|()| 0)
 }
