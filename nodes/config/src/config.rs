@@ -502,8 +502,9 @@ section! {
         /// Number of rotated files to keep. Must be at least 1 (`hdfs.audit.log.maxbackupindex`).
         pub old_files: u32 = 20,
         /// What to do when the audit log cannot keep up with incoming calls. With `wait`, new calls
-        /// block, as in HDFS. With `drop`, lines are dropped, and the next line written reports how
-        /// many were lost.
+        /// block, as in HDFS. If the log makes no progress at all, the NameNode hands over to a
+        /// healthy standby, or starts dropping lines after 10 seconds if there is none. With
+        /// `drop`, lines are dropped at once. The next line written reports how many were lost.
         pub on_full: OnFull = OnFull::Wait,
     }
 }

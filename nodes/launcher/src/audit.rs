@@ -82,6 +82,12 @@ impl AuditLines {
             }
             return false;
         };
+        if self.text.count() == 0 {
+            // Opening the file blocks if its disk is frozen, so that even an idle standby notices.
+            // Errors are reported once there is a line to lose.
+            drop(self.files.open());
+            return true;
+        }
         for (at_ms, time) in self.text.times() {
             time.copy_from_slice(self.timestamps.text(at_ms));
         }

@@ -99,6 +99,8 @@ wire_enum! {
         24 => RollingUpgrade { action: UpgradeAction },
         /// DataNode: send a full block report now, but only to the NameNode at this address.
         25 => TriggerBlockReportTo { namenode: SocketAddr },
+        /// NameNode or JournalNode: list everything that keeps it from doing its job.
+        26 => Diagnose,
         /// Active NameNode: attach a note to the namespace, which `NamenodeStats` then shows. This
         /// call exists only in the next format version, for use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))
@@ -182,6 +184,49 @@ wire_enum! {
         13 => BlockOf { path: String },
         /// Response to `RollingUpgrade`.
         14 => RollingUpgrade { status: UpgradeStatus },
+        /// Response to `Diagnose`.
+        15 => Diagnosis { diagnosis: Diagnosis },
+    }
+}
+
+wire_struct! {
+    /// The results of a node's self-checks.
+    #[derive(Default)]
+    pub struct Diagnosis {
+        /// The checks that failed, most serious first. Empty if the node is healthy.
+        pub problems: Vec<Problem>,
+        /// Why a NameNode that is not active would be refused a handover. Empty if it could take
+        /// over, if it is active, or if the node is not a NameNode.
+        pub not_ready: String,
+    }
+}
+
+impl Diagnosis {
+    /// Returns the details of all problems on one line, or `None` if the node is healthy.
+    #[must_use]
+    pub fn summary(&self) -> Option<String> {
+        let details: Vec<&str> = self.problems.iter().map(|it| it.detail.as_str()).collect();
+        (!details.is_empty()).then(|| details.join("; "))
+    }
+}
+
+wire_struct! {
+    /// A failed self-check.
+    pub struct Problem {
+        /// The name of the check, such as `audit_log`. It is used as a metric label.
+        pub cause: String,
+        /// What is wrong, in words for an operator.
+        pub detail: String,
+    }
+}
+
+impl Problem {
+    /// Creates a problem found by the check named `cause`.
+    pub fn new(cause: &str, detail: impl Into<String>) -> Self {
+        Self {
+            cause: cause.into(),
+            detail: detail.into(),
+        }
     }
 }
 

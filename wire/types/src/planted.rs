@@ -76,6 +76,8 @@ faults! {
     IgnoreOrder,
     /// A NameNode keeps serving during a handover, after it has released its lease.
     ServeWhileReleasing,
+    /// An active NameNode keeps its role even though it is unhealthy and a peer is ready.
+    NeverYield,
 
     // The namespace.
     /// Responses to clients are sent before the edits they depend on are committed.

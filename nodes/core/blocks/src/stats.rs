@@ -139,6 +139,17 @@ impl BlockManager {
         self.is_active() && !self.safe_mode.is_startup()
     }
 
+    /// Returns the number of known DataNodes if every one of them is stale or dead, and 0 otherwise.
+    #[must_use]
+    pub fn datanodes_if_all_silent(&self) -> usize {
+        let mut live = self.nodes.alive.iter();
+        if live.all(|node| self.nodes.node(*node).stale) {
+            self.nodes.alive.len() + self.dead_nodes().len()
+        } else {
+            0
+        }
+    }
+
     /// Returns counters summed over all partitions and DataNodes.
     #[must_use]
     pub fn stats(&self) -> BlockStats {

@@ -16,9 +16,11 @@ extern crate alloc;
 pub mod controller;
 pub mod fence;
 mod grantor;
+mod timing;
 
 pub use controller::{
-    ActiveHint, Command, CommandError, CommandId, Controller, ControllerConfig, LEASE_TTL_MS,
-    Output, RENEW_INTERVAL_MS, StepDownReason,
+    ActiveHint, Command, CommandError, CommandId, Condition, Controller, ControllerConfig,
+    LEASE_TTL_MS, Output, RENEW_INTERVAL_MS, StepDownReason, takeover_obstacle,
 };
 pub use grantor::{Grantor, GrantorConfig, Voter};
+pub use timing::{LeaseFit, LeaseTiming};

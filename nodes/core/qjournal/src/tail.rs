@@ -260,6 +260,13 @@ impl Tail {
         caught_up_nodes >= crate::majority(self.at_end.len())
     }
 
+    /// Returns whether [`Output::Missing`] was emitted and no JournalNode has continued the log
+    /// since.
+    #[must_use]
+    pub fn is_missing_edits(&self) -> bool {
+        self.missing_reported
+    }
+
     fn note_end(&mut self, jn: usize, committed: CommitMark, held: TxId) {
         let end = self.ends[jn].map_or(held, |end| end.min(held));
         self.ends[jn] = Some(end);
@@ -285,6 +292,7 @@ impl Tail {
                 return self.skip(now, jn, skip_reason);
             }
             self.note_end(jn, edits.committed, edits.held);
+            self.missing_reported = false;
             // This node has nothing new, but another one may.
             self.nodes[jn] = NodeState::default();
             self.next_node = (jn + 1) % self.nodes.len();

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use hadal_env::Env;
-use hadal_proto::admin::{JournalStats, NodeStatus, Request, Response, SegmentStatus};
+use hadal_proto::admin::{Diagnosis, JournalStats, NodeStatus, Request, Response, SegmentStatus};
 use hadal_proto::qjournal::Standing;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::HaState;
@@ -40,6 +40,12 @@ pub(crate) fn answer<E: Env>(node: &Rc<Node<E>>, request: &Request) -> Result<Re
                 },
             })
         }
+        Request::Diagnose => Ok(Response::Diagnosis {
+            diagnosis: Diagnosis {
+                problems: node.stuck_disk().into_iter().collect(),
+                ..Diagnosis::default()
+            },
+        }),
         other => Err(Fault::new(
             FaultClass::Unsupported,
             format!("JournalNodes do not support {}", other.name()),

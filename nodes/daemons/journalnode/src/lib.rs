@@ -53,6 +53,7 @@ pub async fn run<E: Env>(env: E, config: JournalnodeConfig) -> Result<(), RunErr
     let node = Rc::new(Node::new(env.clone(), config, opened));
     env.spawn("journalnode store", store::run(Rc::clone(&node)));
     env.spawn("journalnode timers", node::run_timers(Rc::clone(&node)));
+    env.spawn("journalnode disk watch", node::watch_disk(Rc::clone(&node)));
     for peer in 0..node.peers.len() {
         env.spawn("journalnode peer", peers::run(Rc::clone(&node), peer));
     }

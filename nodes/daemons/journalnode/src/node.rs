@@ -9,6 +9,7 @@ use futures_util::future::{Either, select};
 use hadal_env::Notify;
 use hadal_env::{Env, Net, Runtime};
 use hadal_failover::{Grantor, GrantorConfig};
+use hadal_proto::admin::Problem;
 use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::QjournalProtocol;
 use hadal_proto::{Fault, FaultClass};
@@ -30,6 +31,11 @@ pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 const WRITES_MAX: usize = 64;
 /// The maximum number of queued acks per append stream: the newest ack and a rejection.
 const ACKS_MAX: usize = 2;
+/// The disk counts as stuck after this long without finishing a write. This must be well below the
+/// writer's `slow_quorum_ms`, after which the active NameNode asks why it is not being answered.
+const STUCK_AFTER_MS: u64 = 5_000;
+/// The interval between checks for a stuck disk.
+const DISK_CHECK_MS: u64 = 1_000;
 
 /// The queued acks for one append stream. Acks are cumulative, so the queue keeps only the newest
 /// one, plus any rejection that ends the stream.
@@ -72,6 +78,10 @@ pub(crate) struct Node<E: Env> {
     /// in-flight frames are bounded.
     pub(crate) writes: RefCell<VecDeque<(WriteId, StoreOp)>>,
     pub(crate) write_wake: Notify,
+    /// The number of writes that are queued or in progress.
+    unfinished_writes: Cell<usize>,
+    /// When a write last finished, or when the disk last went from idle to busy.
+    write_progress_at: Cell<Tick>,
     pub(crate) responders: RefCell<BTreeMap<Ticket, Responder<QjournalProtocol>>>,
     pub(crate) streams: RefCell<BTreeMap<StreamKey, Rc<AckQueue>>>,
     pub(crate) next_stream: Cell<u64>,
@@ -108,6 +118,8 @@ impl<E: Env> Node<E> {
             .map(|(name, address)| peers::Peer::new(name.clone(), *address))
             .collect();
         Self {
+            unfinished_writes: Cell::new(0),
+            write_progress_at: Cell::new(env.now()),
             env,
             config,
             acceptor: RefCell::new(acceptor),
@@ -134,6 +146,10 @@ impl<E: Env> Node<E> {
             };
             match output {
                 Output::Store { write, op } => {
+                    if self.unfinished_writes.get() == 0 {
+                        self.write_progress_at.set(self.env.now());
+                    }
+                    self.unfinished_writes.update(|count| count + 1);
                     let mut writes = self.writes.borrow_mut();
                     writes.push_back((write, op));
                     self.env
@@ -203,6 +219,23 @@ impl<E: Env> Node<E> {
         }
     }
 
+    /// Records that a write has finished, whether or not it succeeded.
+    pub(crate) fn note_stored(&self) {
+        self.unfinished_writes.update(|count| count - 1);
+        self.write_progress_at.set(self.env.now());
+    }
+
+    /// Returns the problem if writes are waiting and none has finished for several seconds.
+    pub(crate) fn stuck_disk(&self) -> Option<Problem> {
+        let waited_ms = self.env.now().ms_since(self.write_progress_at.get());
+        (self.unfinished_writes.get() > 0 && waited_ms >= STUCK_AFTER_MS).then(|| {
+            let (dir, seconds) = (self.config.dir.display(), waited_ms / 1_000);
+            let detail =
+                format!("the disk that holds {dir} has not finished a write for {seconds} s");
+            Problem::new("disk", detail)
+        })
+    }
+
     fn acknowledge(&self, stream: StreamKey, ack: Ack) {
         let Some(queue) = self.streams.borrow().get(&stream).cloned() else {
             return;
@@ -246,6 +279,23 @@ pub(crate) async fn run_timers<E: Env>(node: Rc<Node<E>>) {
                 node.pump();
             }
         }
+    }
+}
+
+/// Logs when the disk becomes stuck and when it recovers.
+pub(crate) async fn watch_disk<E: Env>(node: Rc<Node<E>>) {
+    let mut was_stuck = false;
+    loop {
+        node.env
+            .sleep_until(node.env.now().after_ms(DISK_CHECK_MS))
+            .await;
+        let problem = node.stuck_disk();
+        match (&problem, was_stuck) {
+            (Some(problem), false) => tracing::error!("unhealthy: {}", problem.detail),
+            (None, true) => tracing::info!("the disk is finishing writes again"),
+            _ => {}
+        }
+        was_stuck = problem.is_some();
     }
 }
 

@@ -47,6 +47,7 @@ async fn sweep<E: Env>(node: Rc<Node<E>>) {
 }
 
 fn stored<E: Env>(node: &Rc<Node<E>>, write: WriteId, outcome: Result<(), String>) {
+    node.note_stored();
     node.acceptor.borrow_mut().handle_stored(write, outcome);
     node.pump();
 }

@@ -3,7 +3,7 @@
 
 use crate::error::RunError;
 use bytes::Bytes;
-use hadal_env::{Disk, Env, Net};
+use hadal_env::{Disk, DiskError, Env, Net, OpenOptions};
 use hadal_proto::codec::peek_version;
 use hadal_proto::{DecodeError, decode_versioned, encode_versioned};
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
@@ -14,10 +14,22 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("VERSION")
 }
 
+fn lock_path(dir: &Path) -> PathBuf {
+    dir.join("in_use.lock")
+}
+
+/// Checks that the directory accepts writes, without changing anything. Opening a file with
+/// `O_CREAT` blocks on a frozen file system, and fails on one that has been remounted read-only.
+pub(crate) async fn check_writable<D: Disk>(disk: &D, dir: &Path) -> Result<(), DiskError> {
+    disk.open(&lock_path(dir), OpenOptions::create())
+        .await
+        .map(drop)
+}
+
 /// Locks the directory so that no other process can use it.
 pub(crate) async fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<D::Lock, RunError> {
     disk.create_dir_all(dir).await?;
-    match disk.lock(&dir.join("in_use.lock")).await {
+    match disk.lock(&lock_path(dir)).await {
         Ok(lock) => Ok(lock),
         Err(error) if error.is_locked() => Err(RunError::Locked {
             dir: dir.display().to_string(),

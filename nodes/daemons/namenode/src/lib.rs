@@ -14,8 +14,8 @@
 //! * `start`: assembles the components and starts their threads.
 //! * `frontends`: accepts calls over QUIC and from the Hadoop front ends.
 //! * `role`: the role loop, including tailing the journal and catching up.
-//! * `checkpoint`: loads the namespace at startup, and saves checkpoints and the rollback image.
-//! * `node`: the first shard's state, call dispatch, and the turn that executes outputs.
+//! * `checkpoint`: loads the namespace at startup, and saves and fetches images.
+//! * `node`: the first shard's state, health checks, call dispatch, and event loop.
 //! * `journal`: writes the edit log to JournalNodes or to a shared directory.
 //! * `election`: the failover controller and the thread that renews the lease.
 //! * `calls`: tracks outstanding calls, and logs and sends their responses.
@@ -61,6 +61,7 @@ pub use frontends::local::LocalStream;
 pub use frontends::local::StartFrontEnd;
 pub use frontends::quic::Arrival;
 pub use frontends::quic::receive;
+pub use hadal_config::config::OnFull;
 pub use images::fetch::Description;
 pub use images::fetch::Fetched;
 pub use images::fetch::describe;

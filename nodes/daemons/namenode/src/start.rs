@@ -1,6 +1,6 @@
 //! Assembles a NameNode's components and starts the threads they run on.
 
-use crate::checkpoint::{checkpointer, upgrade};
+use crate::checkpoint::{checkpointer, refetch, upgrade};
 use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
 use crate::election::lease_keeper::LeaseKeeper;
@@ -10,7 +10,7 @@ use crate::frontends::quic::{self, Arrival};
 use crate::identity::{self, Identity};
 use crate::images::rollback::require_finished;
 use crate::journal::keeper::JournalKeeper;
-use crate::node::{Node, election};
+use crate::node::{Node, election, health};
 use crate::role::{links, run_roles};
 use futures_util::future::{Either, select};
 use hadal_env::{Conn, Env, Net};
@@ -79,6 +79,11 @@ pub async fn run_with<E: Env>(
     env.spawn("namenode checkpoints", checkpointer::run(Rc::clone(&node)));
     env.spawn("namenode upgrade", upgrade::run(Rc::clone(&node)));
     env.spawn("namenode health", election::probe(Rc::clone(&node)));
+    env.spawn("namenode refetch", refetch::run(Rc::clone(&node)));
+    env.spawn(
+        "namenode directory",
+        health::watch_directory(Rc::clone(&node)),
+    );
     let shared = Rc::clone(&node);
     env.spawn("namenode rounds", async move {
         shared.calls.share.begin_rounds(&shared.env).await;
@@ -113,7 +118,7 @@ async fn watch_hosts<E: Env>(node: Rc<Node<E>>, changed: Arc<dyn Fn() -> bool + 
         let next = node.env.now().after_ms(HOSTS_CHECK_MS);
         node.env.sleep_until(next).await;
         if changed() {
-            match node.refresh_nodes() {
+            match node.refresh_nodes().await {
                 Ok(_) => tracing::info!("the include and exclude lists changed and were reloaded"),
                 Err(error) => tracing::error!("{error}; keeping the previous lists"),
             }

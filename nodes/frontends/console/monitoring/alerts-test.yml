@@ -57,3 +57,15 @@ tests:
             exp_annotations:
               summary: The certificate for dn1 expires in 9d 23h 55m 0s
               description: Once it expires, clients and other nodes will reject this node. Run `hadal tls renew` to issue a new certificate. No restart is needed.
+  - name: a failed self-check fires an alert that names the cause
+    interval: 15s
+    input_series:
+      - {series: 'hadal_namenode_problem{instance="nn1",cause="audit_log"}', values: 1x40}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: HadalNamenodeProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: nn1, cause: audit_log}
+            exp_annotations:
+              summary: nn1 is failing its audit_log check
+              description: Check the NameNode's /healthz endpoint for details.

@@ -25,6 +25,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is unhealthy"
           description: Check the node's /healthz endpoint for the reason.
+      - alert: HadalNamenodeProblem
+        expr: hadal_namenode_problem == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is failing its {{ $labels.cause }} check"
+          description: Check the NameNode's /healthz endpoint for details.
+      - alert: HadalStandbyNotReady
+        expr: hadal_namenode_ready == 0 and on(instance) hadal_namenode_state{state="standby"} == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready to take over"
+          description: Check the NameNode's /readyz endpoint for the reason.
+      - alert: HadalLogBlocked
+        expr: hadal_log_blocked == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Nothing is reading the log of {{ $labels.instance }}"
+          description: The node keeps running, but it drops log lines once 4 MiB are waiting. Check journald or the container runtime.
       - alert: HadalDatanodeDead
         expr: hadal_namenode_datanode_up == 0 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 1m

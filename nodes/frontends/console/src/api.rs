@@ -29,7 +29,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         "name": snapshot.member.name,
         "hasWebhdfs": has_webhdfs,
         "absent": snapshot.local.as_ref().err().map(|absent| absent.reason()),
-        "trouble": local.map(|local| &local.trouble),
+        "trouble": local.and_then(|local| local.diagnosis.summary()),
         "software": status.map(|status| &status.software),
         "cluster": status.map(|status| status.info.cluster_id.to_string()),
         "pool": status.map(|status| status.info.block_pool_id.to_string()),

@@ -4,6 +4,7 @@ use crate::snapshot::{LocalState, Unavailable};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hadal_client::ClientError;
+use hadal_proto::admin::Diagnosis;
 use hadal_types::HaState;
 
 /// Returns 200 on the active NameNode and 405 on the others, as HDFS does. Load balancers use this
@@ -28,10 +29,36 @@ pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
 /// because a restart would only make it start over.
 pub(crate) fn namenode_health(local: &Result<LocalState, Unavailable>) -> Response {
     match local {
-        Ok(local) if local.trouble.is_empty() => "ok\n".into_response(),
-        Ok(local) => unhealthy(&local.trouble),
+        Ok(local) => of(&local.diagnosis),
         Err(Unavailable::Starting(reason)) => format!("starting: {reason}\n").into_response(),
         Err(Unavailable::Unresponsive(reason)) => unhealthy(reason),
+    }
+}
+
+/// Returns 200 if the NameNode is active or could take over right now. During a rolling restart,
+/// wait for this before stopping the next NameNode.
+pub(crate) fn namenode_readiness(local: &Result<LocalState, Unavailable>) -> Response {
+    match local {
+        Ok(local) if local.diagnosis.not_ready.is_empty() => "ready\n".into_response(),
+        Ok(local) => unhealthy(&local.diagnosis.not_ready),
+        Err(unavailable) => unhealthy(unavailable.reason()),
+    }
+}
+
+/// Reports the results of a node's self-checks.
+pub(crate) fn of(diagnosis: &Diagnosis) -> Response {
+    diagnosis
+        .summary()
+        .map_or_else(healthy, |reason| unhealthy(&reason))
+}
+
+/// Reports a healthy node. A blocked log is mentioned but does not fail the check: the node still
+/// serves, and one stuck log collector would otherwise get every node restarted.
+pub(crate) fn healthy() -> Response {
+    if hadal_trace::log_status().is_blocked {
+        "ok, but the log is blocked: nothing is reading standard error\n".into_response()
+    } else {
+        "ok\n".into_response()
     }
 }
 

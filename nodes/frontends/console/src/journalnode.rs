@@ -7,10 +7,13 @@ use crate::options::{Member, Options};
 use crate::{assets, health, jmx};
 use axum::Router;
 use axum::extract::{Query, State};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::get;
 use hadal_client::ClientError;
+use hadal_env::Expect;
+use hadal_proto::admin::{self, Diagnosis};
 use hadal_proto::qjournal::{JournalState, Standing};
+use hadal_types::Role;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -24,6 +27,23 @@ impl Console {
     async fn fetch_state(&self) -> Result<JournalState, ClientError> {
         let Member { name, address, .. } = &self.node.member;
         self.node.dfs.journal_state(*address, name).await
+    }
+
+    async fn diagnose(&self) -> Result<Diagnosis, ClientError> {
+        let Member { name, address, .. } = &self.node.member;
+        let expect = Expect::node(Role::Journalnode, name.clone());
+        match self
+            .node
+            .dfs
+            .admin(*address, &expect, &admin::Request::Diagnose)
+            .await?
+        {
+            admin::Response::Diagnosis { diagnosis } => Ok(diagnosis),
+            other => Err(ClientError::Protocol(format!(
+                "unexpected response: {}",
+                other.name()
+            ))),
+        }
     }
 }
 
@@ -81,7 +101,13 @@ fn of(state: &JournalState) -> Value {
 
 async fn serve_metrics(State(console): State<Arc<Console>>) -> Response {
     metrics::reply(
-        JournalnodeMetrics(console.fetch_state().await.ok()),
+        JournalnodeMetrics {
+            state: console.fetch_state().await.ok(),
+            is_healthy: console
+                .diagnose()
+                .await
+                .is_ok_and(|it| it.problems.is_empty()),
+        },
         metrics::TransportMetrics::of(&console.node.identity),
     )
 }
@@ -98,8 +124,8 @@ async fn beans(
 /// Reports the JournalNode's health. A JournalNode that cannot vote yet counts as healthy, because
 /// restarting it would not help.
 async fn is_healthy(State(console): State<Arc<Console>>) -> Response {
-    match console.fetch_state().await {
-        Ok(_) => "ok\n".into_response(),
+    match console.diagnose().await {
+        Ok(diagnosis) => health::of(&diagnosis),
         Err(error) => health::unhealthy(&error.to_string()),
     }
 }

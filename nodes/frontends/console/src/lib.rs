@@ -11,6 +11,7 @@
 //! | `/jmx` | metrics under their HDFS names |
 //! | `/isActive` | 200 on the active NameNode, 405 on the others |
 //! | `/healthz` | 200 if the node is healthy, 503 if it is not |
+//! | `/readyz` | 200 if the NameNode is active or could take over, 503 if it could not |
 //! | `/api/…` | the data for the web UI, which may change in any version |
 #![forbid(unsafe_code)]
 

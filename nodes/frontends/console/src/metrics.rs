@@ -24,6 +24,7 @@ pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Respon
     let mut local = Registry::with_prefix("hadal");
     local.register_collector(Box::new(node));
     local.register_collector(Box::new(transport));
+    local.register_collector(Box::new(LogMetrics(hadal_trace::log_status())));
     let mut process = Registry::with_prefix("process");
     process.register_collector(Box::new(ProcessMetrics(Usage::now())));
     let mut text = String::new();
@@ -155,12 +156,22 @@ impl Collector for NamenodeMetrics {
         let no_problems = snapshot
             .local
             .as_ref()
-            .is_ok_and(|local| local.trouble.is_empty());
+            .is_ok_and(|local| local.diagnosis.problems.is_empty());
         let help = "1 if this NameNode is responding and reports no problems";
         out.gauge("namenode_healthy", help, no_problems.into())?;
         let Ok(local) = &snapshot.local else {
             return Ok(());
         };
+        let problems = local.diagnosis.problems.iter();
+        let rows = problems.map(|problem| (problem.cause.as_str(), 1.0));
+        let help = "1 for each self-check that this NameNode is failing. See /healthz for details";
+        out.family("namenode_problem", None, help, "cause", rows)?;
+        let help = "1 if this NameNode is active or could take over now. See /readyz for details";
+        out.gauge(
+            "namenode_ready",
+            help,
+            local.diagnosis.not_ready.is_empty().into(),
+        )?;
         out.build(&local.status.software)?;
         namespace_metrics(out, snapshot, &local.stats)?;
         journal(out, snapshot, &local.stats)?;
@@ -226,7 +237,11 @@ fn namespace_metrics(
         "Replicas pending deletion",
         stats.pending_deletion,
     )?;
-    out.gauge("namenode_inodes", "Total number of files and directories", stats.inodes)?;
+    out.gauge(
+        "namenode_inodes",
+        "Total number of files and directories",
+        stats.inodes,
+    )?;
     out.gauge(
         "namenode_open_files",
         "Files open for writing",
@@ -484,15 +499,19 @@ impl Collector for DatanodeMetrics {
 
 /// JournalNode metrics.
 #[derive(Debug)]
-pub(crate) struct JournalnodeMetrics(pub(crate) Option<JournalState>);
+pub(crate) struct JournalnodeMetrics {
+    /// `None` if the JournalNode is not responding.
+    pub(crate) state: Option<JournalState>,
+    pub(crate) is_healthy: bool,
+}
 
 impl Collector for JournalnodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let out = &mut MetricWriter(encoder);
-        let help = "1 if this JournalNode is responding";
-        out.gauge("journalnode_healthy", help, self.0.is_some().into())?;
+        let help = "1 if this JournalNode is responding and its disk is not stuck";
+        out.gauge("journalnode_healthy", help, self.is_healthy.into())?;
         out.build(env!("CARGO_PKG_VERSION"))?;
-        let Some(state) = &self.0 else {
+        let Some(state) = &self.state else {
             return Ok(());
         };
         out.gauge(
@@ -568,6 +587,26 @@ impl Collector for TransportMetrics {
         let help = "Packets lost on the way to another node";
         let rows = self.by_peer(|path| path.lost_packets as f64);
         out.counters("peer_lost_packets", None, help, "peer", rows)
+    }
+}
+
+#[derive(Debug)]
+struct LogMetrics(hadal_trace::LogStatus);
+
+impl Collector for LogMetrics {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
+        let out = &mut MetricWriter(encoder);
+        let help = "1 while nothing is reading this node's standard error";
+        out.gauge("log_blocked", help, self.0.is_blocked.into())?;
+        let help = "Log lines that were dropped because standard error was blocked";
+        let dropped = self.0.dropped_lines as f64;
+        out.scalar(
+            MetricType::Counter,
+            "log_dropped_lines",
+            None,
+            help,
+            dropped,
+        )
     }
 }
 

@@ -65,6 +65,7 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/jmx", get(beans::<S>))
         .route("/isActive", get(is_active::<S>))
         .route("/healthz", get(is_healthy::<S>))
+        .route("/readyz", get(is_ready::<S>))
         .layer(middleware::from_fn_with_state(access_control, guard))
         .with_state(Arc::new(console))
 }
@@ -214,6 +215,10 @@ async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {
 async fn is_healthy<S: Source>(State(console): ConsoleState<S>) -> Response {
     let local = console.source.snapshot().await.local;
     health::namenode_health(&local)
+}
+
+async fn is_ready<S: Source>(State(console): ConsoleState<S>) -> Response {
+    health::namenode_readiness(&console.source.snapshot().await.local)
 }
 
 #[cfg(test)]

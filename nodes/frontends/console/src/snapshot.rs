@@ -2,7 +2,9 @@
 
 use crate::history::Change;
 use crate::options::Member;
-use hadal_proto::admin::{DatanodeState, DatanodeStatus, JournalStats, NamenodeStats, NodeStatus};
+use hadal_proto::admin::{
+    DatanodeState, DatanodeStatus, Diagnosis, JournalStats, NamenodeStats, NodeStatus,
+};
 use hadal_proto::client::FsStats;
 use hadal_types::HaState;
 use std::sync::Arc;
@@ -15,8 +17,7 @@ pub(crate) struct LocalState {
     pub(crate) stats: NamenodeStats,
     /// What safe mode is waiting for, or empty if safe mode is off.
     pub(crate) safe_mode: String,
-    /// The reason the NameNode is unhealthy, or empty if it is healthy.
-    pub(crate) trouble: String,
+    pub(crate) diagnosis: Diagnosis,
 }
 
 /// The NameNode's view of the DataNodes.

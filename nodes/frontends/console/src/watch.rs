@@ -224,8 +224,8 @@ impl Watch {
             Response::NamenodeStats { stats } => *stats,
             other => return Err(unexpected_response(other)),
         };
-        let trouble = match self.local(&Request::CheckHealth).await.map_err(absent)? {
-            Response::Health { reason, .. } => reason,
+        let diagnosis = match self.local(&Request::Diagnose).await.map_err(absent)? {
+            Response::Diagnosis { diagnosis } => diagnosis,
             other => return Err(unexpected_response(other)),
         };
         let safe_mode = if stats.safe_mode {
@@ -243,7 +243,7 @@ impl Watch {
             status,
             stats,
             safe_mode,
-            trouble,
+            diagnosis,
         })
     }
 

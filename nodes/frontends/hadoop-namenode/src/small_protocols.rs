@@ -18,12 +18,18 @@ const REQUEST_BY_USER_FORCED: u32 = 1;
 impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_service_status(&self) -> CallResult {
         let state = self.service_state().await?;
-        let is_ready = matches!(state, HaState::Active | HaState::Standby);
-        let reason = (!is_ready).then(|| format!("the NameNode is {state}"));
+        // Any user may ask for the status, so this skips the superuser check of `admin_call`.
+        let diagnosed = self
+            .front_end
+            .namenode
+            .admin(admin::Request::Diagnose)
+            .await?;
+        let obstacle =
+            parts!(diagnosed, admin::Response::Diagnosis { diagnosis } => diagnosis.not_ready);
         response(&GetServiceStatusResponseProto {
             state: ha_state(state).into(),
-            ready_to_become_active: Some(is_ready),
-            not_ready_reason: reason,
+            ready_to_become_active: Some(obstacle.is_empty()),
+            not_ready_reason: Some(obstacle).filter(|it| !it.is_empty()),
         })
     }
 

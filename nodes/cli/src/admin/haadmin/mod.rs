@@ -287,7 +287,7 @@ async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), 
     let mut failover = Failover::new(plan);
     loop {
         match failover.step().clone() {
-            Step::CheckTarget => failover.handle_ready(ready(operator, target).await?),
+            Step::CheckTarget => failover.handle_ready(ready(operator, source, target).await?),
             Step::Demote => demote(operator, &mut failover, source, target, force_active).await?,
             Step::Fence => failover.handle_fenced(fence_namenode(operator, source).await),
             Step::Promote => failover.handle_promoted(promote(operator, target).await?),
@@ -331,14 +331,36 @@ fn uses_shared_edits_dir(operator: &Operator) -> bool {
 }
 
 /// Checks whether the target can take over. The inner error explains why it cannot.
-async fn ready(operator: &Operator, target: &Member) -> Result<Result<(), String>> {
+async fn ready(
+    operator: &Operator,
+    source: &Member,
+    target: &Member,
+) -> Result<Result<(), String>> {
     match operator.status(target).await.1 {
-        Err(reason) => Ok(Err(reason)),
+        Err(reason) => return Ok(Err(reason)),
         Ok(status) if status.state != HaState::Standby => {
-            Ok(Err(format!("its state is {}", status.state)))
+            return Ok(Err(format!("its state is {}", status.state)));
         }
-        Ok(_) => Ok(health(operator, target).await?),
+        Ok(_) => {}
     }
+    let diagnosis = match operator.ask_namenode(target, &Request::Diagnose).await {
+        Ok(Response::Diagnosis { diagnosis }) => diagnosis,
+        Ok(other) => return Err(unexpected(&other)),
+        // The target runs an older version.
+        Err(ClientError::Fault(_)) => return Ok(health(operator, target).await?),
+        Err(error) => return Err(error.into()),
+    };
+    if diagnosis.not_ready.is_empty() {
+        return Ok(Ok(()));
+    }
+    // If the source is not serving, a healthy target in safe mode is better than no active NameNode.
+    let source_status = operator.status(source).await.1;
+    let is_serving = source_status.is_ok_and(|status| status.state == HaState::Active);
+    Ok(if is_serving || !diagnosis.problems.is_empty() {
+        Err(diagnosis.not_ready)
+    } else {
+        Ok(())
+    })
 }
 
 /// Asks the source to hand over the active role. Demotion fails if the source is unreachable, and

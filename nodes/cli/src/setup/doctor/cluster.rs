@@ -1,4 +1,5 @@
-//! Checks that the cluster's nodes respond, run the same version and have synchronized clocks.
+//! Checks that the cluster's nodes respond and are healthy, that they run the same version and have
+//! synchronized clocks, and that the active lease suits the network.
 
 use super::finding::{Finding, Verdict};
 use crate::common::session;
@@ -8,15 +9,18 @@ use hadal_client::{ClientError, Dfs};
 use hadal_config::Config;
 use hadal_config::config::Member;
 use hadal_env::Expect;
+use hadal_failover::{LeaseFit, LeaseTiming};
 use hadal_proto::admin::{DatanodeState, Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::{HaState, Role};
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// How long to wait for a node to respond, in milliseconds.
 const RESPONSE_TIMEOUT_MS: u64 = 3_000;
+/// The number of calls from which the shortest round trip is taken.
+const ROUND_TRIP_SAMPLES: usize = 3;
 /// Clock skew above this many milliseconds is reported as a warning.
 const SKEW_WARNING_MS: u64 = 1_000;
 /// Clock skew above this many milliseconds is reported as an error, because certificates and tokens
@@ -57,6 +61,10 @@ pub(super) struct Cluster {
     /// The result of checking the block pools on this host's DataNode. Present only if there are
     /// several nameservices and the DataNode responds.
     pools: Option<Finding>,
+    /// The NameNodes and JournalNodes that report problems.
+    unhealthy: Vec<Finding>,
+    /// How well the active lease suits the round trip from this host to the JournalNodes.
+    lease: Option<Finding>,
     /// The reason no nodes could be queried, if any.
     problem: Option<String>,
 }
@@ -156,11 +164,15 @@ impl Cluster {
             } else {
                 dfs.datanode_info(address, None).await.ok()
             };
+            let unhealthy = join_all(queried.iter().map(|node| diagnose(&dfs, node))).await;
+            let lease = lease_timing(&dfs, config, &queried).await.map(lease);
             dfs.close().await;
             anyhow::Ok(Self {
                 queried,
                 datanodes,
                 pools: pools.map(|info| block_pools(&nodes.nameservice_names(), &info)),
+                unhealthy: unhealthy.into_iter().flatten().collect(),
+                lease,
                 problem: None,
             })
         });
@@ -191,6 +203,8 @@ impl Cluster {
             .iter()
             .filter(|queried| queried.role != Role::Datanode);
         let mut findings: Vec<Finding> = members.map(|queried| node(queried, is_up)).collect();
+        findings.extend(self.unhealthy.clone());
+        findings.extend(self.lease.clone());
         findings.extend(self.pools.clone());
         findings.extend(self.versions());
         findings.extend(self.clocks());
@@ -281,6 +295,68 @@ async fn datanodes(dfs: &Dfs, queried: &[QueriedNode]) -> Vec<(String, String)> 
             .collect(),
         _ => Vec::new(),
     }
+}
+
+/// Returns a finding if the node reports problems.
+async fn diagnose(dfs: &Dfs, node: &QueriedNode) -> Option<Finding> {
+    let QueryResult::Status { name, .. } = &node.result else {
+        return None;
+    };
+    let expect = Expect::node(node.role, name.clone());
+    let response = dfs.admin(node.address, &expect, &Request::Diagnose).await;
+    let Ok(Response::Diagnosis { diagnosis }) = response else {
+        return None;
+    };
+    Some(Finding::new(
+        format!("health of {}/{name}", node.role),
+        Verdict::Bad,
+        diagnosis.summary()?,
+        "see the handbook's page on failure modes",
+    ))
+}
+
+/// Measures the round trip to a majority of the first nameservice's JournalNodes. Returns `None` if
+/// the cluster needs no lease or no majority responds.
+async fn lease_timing(dfs: &Dfs, config: &Config, queried: &[QueriedNode]) -> Option<LeaseTiming> {
+    let cluster = &config.cluster;
+    if cluster.namenodes.len() < 2 {
+        return None;
+    }
+    let round_trip_ms = async |node: &QueriedNode| {
+        let expect = Expect::node(node.role, node.name.clone());
+        let mut shortest = u64::MAX;
+        // The connection is already open, so no handshake is measured.
+        for _ in 0..ROUND_TRIP_SAMPLES {
+            let started = Instant::now();
+            status(dfs, node.address, &expect).await;
+            shortest = shortest.min(started.elapsed().as_millis() as u64);
+        }
+        shortest
+    };
+    let responding = queried.iter().filter(|node| {
+        cluster
+            .journalnodes
+            .iter()
+            .any(|it| it.address == node.address)
+            && !matches!(node.result, QueryResult::NoResponse(_))
+    });
+    let mut round_trips = join_all(responding.map(|node| round_trip_ms(node))).await;
+    round_trips.sort_unstable();
+    Some(LeaseTiming {
+        ttl_ms: config.ha.lease_ttl.0,
+        round_trip_ms: *round_trips.get(cluster.journalnodes.len() / 2)?,
+    })
+}
+
+fn lease(timing: LeaseTiming) -> Finding {
+    let check = "active lease";
+    let verdict = match timing.fit() {
+        LeaseFit::Ample => return Finding::good(check, timing.to_string()),
+        LeaseFit::Tight => Verdict::Poor,
+        LeaseFit::TooShort => Verdict::Bad,
+    };
+    let remedy = "if this host runs a NameNode, change ha.lease_ttl on the JournalNodes first, then on the NameNodes";
+    Finding::new(check, verdict, timing.to_string(), remedy)
 }
 
 /// Checks that the DataNode serves all of the given nameservices.
@@ -374,6 +450,21 @@ mod tests {
             Verdict::Bad
         );
         assert_eq!(verdict_of(vec![silent(), silent()]), Verdict::Poor);
+    }
+
+    #[test]
+    fn long_round_trip_is_reported_before_elections_start_to_fail() {
+        let verdict_at = |round_trip_ms| {
+            lease(LeaseTiming {
+                ttl_ms: 250,
+                round_trip_ms,
+            })
+            .verdict
+        };
+        assert_eq!(
+            [1, 70, 220].map(verdict_at),
+            [Verdict::Good, Verdict::Poor, Verdict::Bad]
+        );
     }
 
     #[test]

@@ -74,7 +74,7 @@ impl Controller {
             let message = format!("{name} cannot take over from {from}: {reason}");
             return Err(Fault::new(FaultClass::Retry, message));
         }
-        if !self.is_healthy() {
+        if !self.is_able() {
             let message = format!(
                 "{name} is unhealthy and cannot take over from {from}: {}",
                 self.reason
@@ -167,7 +167,7 @@ impl Controller {
                 return Err(CommandError::Automatic);
             }
             (_, Some(reason)) => return not_ready(reason),
-            _ if !self.is_healthy() && !force => return not_ready(&self.reason),
+            _ if !self.is_able() && !force => return not_ready(&self.reason),
             _ => {}
         }
         self.activate(now, Some(id));

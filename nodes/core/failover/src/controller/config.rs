@@ -12,6 +12,10 @@ pub const LEASE_TTL_MS: u32 = 250;
 /// messages.
 pub const RENEW_INTERVAL_MS: u64 = 50;
 
+/// The shortest timeout for a call to a JournalNode. A response that is too late to renew the lease
+/// still reveals the round-trip time, which the operator needs to know.
+const CALL_TIMEOUT_MIN_MS: u64 = 2_000;
+
 /// Settings for a [`super::Controller`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ControllerConfig {
@@ -37,8 +41,8 @@ pub struct ControllerConfig {
     pub starts: u64,
     /// The lease duration, as measured by the JournalNodes' clocks.
     pub lease_ttl_ms: u32,
-    /// The interval between lease renewals. A standby polls for the current active at the same
-    /// interval.
+    /// The longest interval between lease renewals. It is shortened if the round trip takes up much
+    /// of the lease. A standby polls for the current active at this interval.
     pub renew_interval_ms: u64,
     /// The interval between health probes of a peer.
     pub probe_interval_ms: u64,
@@ -49,9 +53,10 @@ pub struct ControllerConfig {
     /// NameNode steps down. The lease alone would not reveal a hang, because a different thread
     /// renews it.
     pub hang_ms: u64,
-    /// The maximum time by which a peer may lag behind the journal and still be eligible to take
-    /// over.
-    pub peer_lag_ms: u64,
+    /// How long a peer must have been healthy before an unhealthy active yields to it. When a fault
+    /// that both NameNodes share ends, one of them recovers slightly earlier than the other, and
+    /// that must not cause a failover.
+    pub peer_settle_ms: u64,
     /// How long a NameNode that stepped down because it was unhealthy waits before standing for
     /// election again. The delay doubles each time this happens.
     pub rejoin_ms: u64,
@@ -66,6 +71,12 @@ impl ControllerConfig {
     /// Returns whether this NameNode serves without a lease.
     pub(super) fn leaseless(&self) -> bool {
         self.alone || self.shared_directory
+    }
+
+    /// Returns how long the driver should wait for a JournalNode's response.
+    #[must_use]
+    pub fn call_timeout_ms(&self) -> u64 {
+        u64::from(self.lease_ttl_ms).max(CALL_TIMEOUT_MIN_MS)
     }
 
     /// Creates a configuration with default settings. `alone` is set if there are no peers.
@@ -85,7 +96,7 @@ impl ControllerConfig {
             probe_interval_ms: 1_000,
             bad_probes: 3,
             hang_ms: 10_000,
-            peer_lag_ms: 2_000,
+            peer_settle_ms: 10_000,
             rejoin_ms: 10_000,
             rejoin_max_ms: 60_000,
             command_timeout_ms: 13_000,

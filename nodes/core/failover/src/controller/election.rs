@@ -1,10 +1,13 @@
 //! Acquires, renews and releases the lease, and detects when it has expired.
 
 use super::command::Pending;
-use super::lease::Sent;
+use super::lease::{Link, Sent};
 use super::output::{CallTag, Jn, Output, StepDownReason};
 use super::{Controller, Phase};
-use alloc::string::ToString;
+use crate::timing::LeaseFit;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use hadal_proto::election::{Call, LeaseRequest, Request};
 use hadal_types::{Epoch, Planted, Tick};
 
@@ -33,7 +36,7 @@ impl Controller {
         *times += 1;
         let reason = StepDownReason::LeaseLapsed {
             times: *times,
-            ttl_ms: self.config.lease_ttl_ms,
+            timing: self.timing(now),
         };
         self.step_down(now, epoch, reason);
     }
@@ -137,7 +140,8 @@ impl Controller {
 
     /// Returns whether this NameNode should stand for election.
     fn wants_role(&self, now: Tick) -> bool {
-        if !self.ready || self.barred.is_some() {
+        // A NameNode whose serving thread is hung would hold the lease without ever using it.
+        if !self.ready || self.barred.is_some() || self.is_hung(now) {
             return false;
         }
         match &self.pending {
@@ -157,7 +161,8 @@ impl Controller {
         if !self.config.automatic {
             return self.manually_activated;
         }
-        self.is_healthy() && (self.yielded_until <= now || self.is_vacant(now))
+        let is_first_choice = self.is_healthy() && self.yielded_until <= now;
+        is_first_choice || self.is_able() && self.is_vacant(now)
     }
 
     /// Returns when a majority is expected to grant the lease, or [`Tick::NEVER`] if no majority is
@@ -175,7 +180,7 @@ impl Controller {
         };
         let has_priority =
             promised <= self.last_epoch || self.lease.fresh(now, self.ttl()).any(reserved);
-        let mut free: alloc::vec::Vec<Tick> = self
+        let mut free: Vec<Tick> = self
             .lease
             .fresh(now, self.ttl())
             .map(|(at, view)| {
@@ -204,7 +209,7 @@ impl Controller {
         }
         self.next_term_above(self.term);
         self.phase = Phase::Asking {
-            until: now.after_ms(self.ttl() / 2),
+            until: now.after_ms(self.timing(now).election_timeout_ms()),
         };
         self.send_leases(now);
     }
@@ -228,8 +233,34 @@ impl Controller {
             // backoff would only prolong the failover. The responses say when to retry.
             self.release(now, None);
             self.phase = Phase::Follower;
-        } else if majority_impossible || until <= now || !self.wants_role(now) {
+        } else if !self.wants_role(now) {
             self.stop_requesting_lease(now);
+        } else if majority_impossible || until <= now {
+            let reason = self.election_summary(now);
+            self.outputs.push_back(Output::ElectionFailed { reason });
+            self.stop_requesting_lease(now);
+        }
+    }
+
+    /// Describes how each JournalNode answered the current term's lease requests.
+    fn election_summary(&self, now: Tick) -> String {
+        let answer = |(name, link): (&String, &Link)| {
+            let holder = link.last_response.as_ref().map(|(_, view)| &view.holder);
+            match (&link.last_error, holder) {
+                _ if link.acked.is_some() => format!("{name} granted it"),
+                (Some(error), _) => format!("{name} failed ({error})"),
+                (None, Some(holder)) if link.refused && !holder.is_empty() => {
+                    format!("{name} has granted it to {holder}")
+                }
+                _ if link.refused => format!("{name} refused"),
+                _ => format!("{name} did not respond in time"),
+            }
+        };
+        let links = self.config.journalnodes.iter().zip(&self.lease.links);
+        let answers = links.map(answer).collect::<Vec<_>>().join(", ");
+        match self.timing(now) {
+            timing if timing.fit() == LeaseFit::Ample => answers,
+            timing => format!("{answers}; {timing}"),
         }
     }
 
@@ -250,7 +281,8 @@ impl Controller {
     }
 
     fn send_leases(&mut self, now: Tick) {
-        self.renew_at = now.after_ms(self.config.renew_interval_ms);
+        let timing = self.timing(now);
+        self.renew_at = now.after_ms(timing.renew_interval_ms(self.config.renew_interval_ms));
         let (epoch, serving) = match self.phase {
             Phase::Claiming { epoch, .. } => (epoch, false),
             Phase::Serving { epoch, .. } => (epoch, true),

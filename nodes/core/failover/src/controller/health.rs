@@ -7,7 +7,42 @@ use super::{Controller, Phase};
 use alloc::string::{String, ToString};
 use hadal_proto::Fault;
 use hadal_proto::ha::{Health, Request, Response};
-use hadal_types::{HaState, Tick};
+use hadal_types::{HaState, Planted, Tick};
+
+/// The maximum time by which a standby may lag behind the journal and still accept a handover.
+const LAG_MAX_MS: u64 = 2_000;
+
+/// The result of a NameNode's health check, with the reason if it failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Condition {
+    /// Nothing is wrong that a failover would fix.
+    Healthy,
+    /// The NameNode would serve badly, or might not be able to. It yields to a healthy peer, and
+    /// takes the active role only if no other NameNode wants it.
+    Impaired(String),
+    /// The NameNode cannot serve. It yields to a healthy peer and does not stand for election.
+    Failed(String),
+}
+
+/// Returns why the NameNode that reported `health` must not be handed the active role, or `None` if
+/// it is ready. Automatic and manual failovers both use this rule, whatever stores the journal.
+#[must_use]
+pub fn takeover_obstacle(health: &Health) -> Option<String> {
+    if health.state != HaState::Standby {
+        Some(alloc::format!("it is {}", health.state))
+    } else if !health.healthy {
+        Some(health.reason.clone())
+    } else if !health.ready {
+        Some(health.not_ready.clone())
+    } else if health.lag_ms > LAG_MAX_MS {
+        let (lag_ms, applied) = (health.lag_ms, health.applied);
+        Some(alloc::format!(
+            "it is {lag_ms} ms behind the journal, at txid {applied}"
+        ))
+    } else {
+        None
+    }
+}
 
 /// Another NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,6 +50,8 @@ pub(super) struct Peer {
     pub(super) name: String,
     /// The peer's last health response and when it arrived.
     health: Option<(Tick, Health)>,
+    /// When the peer last reported that it was unhealthy.
+    unhealthy_at: Option<Tick>,
     /// Why there is no health response.
     last_error: String,
     /// The probe in flight and its deadline.
@@ -27,6 +64,7 @@ impl Peer {
         Self {
             name,
             health: None,
+            unhealthy_at: None,
             last_error: "no response yet".to_string(),
             pending_probe: None,
             probe_at: Tick(0),
@@ -39,15 +77,19 @@ impl Controller {
     /// Failures count only while a majority of JournalNodes is reachable. Every NameNode looks
     /// unhealthy during a JournalNode outage, and the outage must not affect which NameNode is
     /// active afterward.
-    pub fn handle_health(&mut self, now: Tick, outcome: Result<(), String>) {
+    pub fn handle_health(&mut self, now: Tick, condition: Condition) {
         self.check_lease_expiry(now);
         self.probed_at = now;
-        match outcome {
-            Ok(()) => {
+        self.can_serve = !matches!(condition, Condition::Failed(_));
+        match condition {
+            Condition::Healthy => {
                 self.bad_probes = 0;
                 self.reason.clear();
             }
-            Err(reason) => {
+            Condition::Impaired(reason) | Condition::Failed(reason) => {
+                if self.is_healthy() {
+                    self.unhealthy_since = now;
+                }
                 if self.config.leaseless() || self.journal_reachable(now) {
                     self.bad_probes = self.bad_probes.saturating_add(1);
                 }
@@ -83,6 +125,17 @@ impl Controller {
         self.bad_probes < self.config.bad_probes
     }
 
+    /// Returns whether this NameNode is healthy or merely [impaired](Condition::Impaired).
+    pub(super) fn is_able(&self) -> bool {
+        self.is_healthy() || self.can_serve
+    }
+
+    /// Returns whether the driver has stopped reporting its health. Without a lease, nothing acts
+    /// on a hang, so it is ignored.
+    pub(super) fn is_hung(&self, now: Tick) -> bool {
+        !self.config.leaseless() && now >= self.probed_at.after_ms(self.config.hang_ms)
+    }
+
     /// Why the last health check failed, or an empty string if it passed.
     #[must_use]
     pub fn health_reason(&self) -> &str {
@@ -107,6 +160,9 @@ impl Controller {
                 {
                     it.pending_probe = None;
                     if let Response::Health { health } = response {
+                        if !health.healthy && health.state != HaState::Initializing {
+                            it.unhealthy_at = Some(now);
+                        }
                         it.health = Some((now, health));
                         it.last_error.clear();
                     }
@@ -150,30 +206,10 @@ impl Controller {
     pub(super) fn ineligibility_reason(&self, now: Tick, peer: usize) -> Option<String> {
         let it = &self.peers[peer];
         let window = 3 * self.config.probe_interval_ms;
-        let Some((_, health)) = it
-            .health
-            .as_ref()
-            .filter(|(at, _)| now < at.after_ms(window))
-        else {
-            return Some(it.last_error.clone());
-        };
-        if health.state != HaState::Standby {
-            return Some(alloc::format!("it is {}", health.state));
+        match &it.health {
+            Some((at, health)) if now < at.after_ms(window) => takeover_obstacle(health),
+            _ => Some(it.last_error.clone()),
         }
-        if !health.healthy {
-            return Some(health.reason.clone());
-        }
-        if !health.ready {
-            return Some(health.not_ready.clone());
-        }
-        if health.lag_ms > self.config.peer_lag_ms {
-            return Some(alloc::format!(
-                "it is {} ms behind the journal, at txid {}",
-                health.lag_ms,
-                health.applied
-            ));
-        }
-        None
     }
 
     /// Sends a health probe to a peer and returns the call's tag.
@@ -205,9 +241,8 @@ impl Controller {
     }
 
     pub(super) fn advance_health(&mut self, now: Tick) {
-        if let Phase::Serving { epoch, .. } = self.phase
-            && !self.config.leaseless()
-            && now >= self.probed_at.after_ms(self.config.hang_ms)
+        if let Phase::Claiming { epoch, .. } | Phase::Serving { epoch, .. } = self.phase
+            && self.is_hung(now)
         {
             self.step_down(now, epoch, StepDownReason::Hung);
         }
@@ -228,18 +263,35 @@ impl Controller {
         if let Phase::Serving { .. } = self.phase
             && !self.is_healthy()
             && self.pending.is_none()
-            && let Some(peer) = self.eligible_peer(now)
+            && !Planted::NeverYield.is_on()
+            && let Some(peer) = self
+                .eligible_peers(now)
+                .find(|peer| self.is_spared(now, *peer))
         {
             let reason = alloc::format!("unhealthy: {}", self.reason);
             self.start_handover(now, None, peer, reason);
         }
     }
 
-    /// Returns a peer that can take over without an operator command. In manual mode, this is
-    /// always `None`.
-    fn eligible_peer(&self, now: Tick) -> Option<usize> {
-        (0..self.peers.len())
-            .find(|peer| self.config.automatic && self.ineligibility_reason(now, *peer).is_none())
+    /// Returns the peers that can take over without an operator command. In manual mode, there are
+    /// none.
+    fn eligible_peers(&self, now: Tick) -> impl Iterator<Item = usize> {
+        (0..self.peers.len()).filter(move |peer| {
+            self.config.automatic && self.ineligibility_reason(now, *peer).is_none()
+        })
+    }
+
+    /// Returns whether the peer evidently does not share the fault that made this NameNode
+    /// unhealthy. It must have responded since then, and must not just have recovered itself.
+    fn is_spared(&self, now: Tick, peer: usize) -> bool {
+        let it = &self.peers[peer];
+        let settled_at = it
+            .unhealthy_at
+            .map(|at| at.after_ms(self.config.peer_settle_ms));
+        it.health
+            .as_ref()
+            .is_some_and(|(at, _)| *at > self.unhealthy_since)
+            && settled_at.is_none_or(|at| at <= now)
     }
 
     /// Handles a stalled journal: the JournalNodes keep renewing the lease, but no edit has been
@@ -254,7 +306,7 @@ impl Controller {
             // While this NameNode is serving, the only command that can be pending is a handover
             // that has not started.
             self.cancel_check();
-            let peer = self.eligible_peer(now);
+            let peer = self.eligible_peers(now).next();
             self.step_down(now, epoch, StepDownReason::JournalStalled);
             if let Some(peer) = peer {
                 self.hand_over_to(now, None, peer, epoch);

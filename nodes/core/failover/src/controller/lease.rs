@@ -2,6 +2,7 @@
 //! lease can be relied on.
 
 use super::output::{CallTag, Jn};
+use crate::timing::VALIDITY_PERCENT;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,8 +10,40 @@ use hadal_proto::election::ActiveView;
 use hadal_types::{Epoch, Planted, Tick};
 
 /// Maximum number of calls in flight to one JournalNode. Beyond this limit, the oldest call is
-/// forgotten and its response is ignored.
-const CALLS_MAX: usize = 8;
+/// forgotten and its response is ignored. At the default intervals, the limit covers a round trip
+/// of more than a second.
+const CALLS_MAX: usize = 128;
+/// The length of the windows in which the shortest round trip is tracked.
+const ROUND_TRIP_WINDOW_MS: u64 = 1_000;
+
+/// The shortest round trip in the last one or two windows. Unlike an average, this is not inflated
+/// by the late responses that arrive after a process has been paused.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct RoundTrip {
+    window_start: Tick,
+    current_ms: u64,
+    previous_ms: u64,
+}
+
+impl RoundTrip {
+    fn with_sample(known: Option<Self>, now: Tick, sample_ms: u64) -> Self {
+        match known {
+            Some(known) if now < known.window_start.after_ms(ROUND_TRIP_WINDOW_MS) => Self {
+                current_ms: known.current_ms.min(sample_ms),
+                ..known
+            },
+            _ => Self {
+                window_start: now,
+                current_ms: sample_ms,
+                previous_ms: known.map_or(sample_ms, |known| known.current_ms),
+            },
+        }
+    }
+
+    fn ms(self) -> u64 {
+        self.current_ms.min(self.previous_ms)
+    }
+}
 
 /// The controller's view of one JournalNode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -29,6 +62,15 @@ pub(super) struct Link {
     pub(super) last_response: Option<(Tick, ActiveView)>,
     /// Why the last call to the node failed.
     pub(super) last_error: Option<String>,
+    round_trip: Option<RoundTrip>,
+}
+
+impl Link {
+    /// Records that the response to a call sent at `sent_at` has arrived.
+    pub(super) fn note_round_trip(&mut self, now: Tick, sent_at: Tick) {
+        let sample_ms = now.ms_since(sent_at);
+        self.round_trip = Some(RoundTrip::with_sample(self.round_trip, now, sample_ms));
+    }
 }
 
 /// A call in flight.
@@ -47,15 +89,17 @@ pub(super) struct Sent {
 pub(super) struct Lease {
     pub(super) links: Vec<Link>,
     sent: BTreeMap<CallTag, Sent>,
-    /// How long the holder treats a grant as valid, in nanoseconds. This is 90% of the lease
-    /// duration. If the local clock runs 5% slow and the JournalNode's runs 5% fast, the safe limit
-    /// is 0.95 / 1.05 = 90.5%.
+    /// How long the holder treats a grant as valid, in nanoseconds.
     validity_ns: u64,
 }
 
 impl Lease {
     pub(super) fn new(nodes: usize, ttl_ms: u32) -> Self {
-        let percent = if Planted::WholeTtl.is_on() { 100 } else { 90 };
+        let percent = if Planted::WholeTtl.is_on() {
+            100
+        } else {
+            VALIDITY_PERCENT
+        };
         Self {
             links: (0..nodes).map(|_| Link::default()).collect(),
             sent: BTreeMap::new(),
@@ -143,6 +187,23 @@ impl Lease {
             let (at, view) = link.last_response.as_ref()?;
             (now < at.after_ms(window_ms)).then_some((*at, view))
         })
+    }
+
+    /// Returns the time until a majority has responded to a call, or `None` if no majority has
+    /// responded within the last `window_ms`.
+    pub(super) fn round_trip_ms(&self, now: Tick, window_ms: u64) -> Option<u64> {
+        let measured = |link: &Link| {
+            let (at, _) = link.last_response.as_ref()?;
+            link.round_trip.filter(|_| now < at.after_ms(window_ms))
+        };
+        let mut all: Vec<u64> = self
+            .links
+            .iter()
+            .filter_map(measured)
+            .map(RoundTrip::ms)
+            .collect();
+        all.sort_unstable();
+        all.get(self.majority() - 1).copied()
     }
 
     /// Returns the highest promised epoch in any response.

@@ -24,10 +24,12 @@ mod lease;
 mod output;
 
 pub use config::{ControllerConfig, LEASE_TTL_MS, RENEW_INTERVAL_MS};
+pub use health::{Condition, takeover_obstacle};
 pub use output::{
     ActiveHint, CallTag, Command, CommandError, CommandId, Jn, Output, StepDownReason,
 };
 
+use crate::timing::LeaseTiming;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -85,6 +87,10 @@ pub struct Controller {
     peers: Vec<Peer>,
     /// The number of consecutive failed health checks.
     bad_probes: u32,
+    /// When this NameNode last went from healthy to unhealthy.
+    unhealthy_since: Tick,
+    /// Whether the last health check found that this NameNode could serve if it had to.
+    can_serve: bool,
     /// When the driver last reported this NameNode's health.
     probed_at: Tick,
     /// Why the last health check failed, or an empty string if it passed.
@@ -143,6 +149,8 @@ impl Controller {
             last_epoch: Epoch(0),
             peers,
             bad_probes: 0,
+            unhealthy_since: now,
+            can_serve: true,
             probed_at: now,
             reason: String::new(),
             yielded_until: Tick(0),
@@ -190,6 +198,7 @@ impl Controller {
                 if is_current_request {
                     link.too_early = too_early;
                 }
+                link.note_round_trip(now, sent.at);
                 link.last_response = Some((now, view));
                 link.last_error = None;
                 if granted && is_current_request && self.wants_renewal(now) {
@@ -486,6 +495,22 @@ impl Controller {
     #[must_use]
     pub fn journal_reachable(&self, now: Tick) -> bool {
         self.lease.fresh(now, self.ttl()).count() >= self.lease.majority()
+    }
+
+    /// Returns the lease duration and the measured round-trip time. The round-trip time is 0 while
+    /// no majority of JournalNodes is responding.
+    #[must_use]
+    pub fn timing(&self, now: Tick) -> LeaseTiming {
+        LeaseTiming {
+            ttl_ms: self.ttl(),
+            round_trip_ms: self.lease.round_trip_ms(now, self.ttl()).unwrap_or(0),
+        }
+    }
+
+    /// Returns the settings that this controller was created with.
+    #[must_use]
+    pub fn config(&self) -> &ControllerConfig {
+        &self.config
     }
 
     /// Returns the name of each JournalNode that has not responded within the last lease duration,

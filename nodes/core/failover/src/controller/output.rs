@@ -1,5 +1,6 @@
 //! The controller's outputs to its driver, and the commands that it accepts.
 
+use crate::timing::{LeaseFit, LeaseTiming};
 use alloc::string::String;
 use core::fmt;
 use hadal_proto::{election, ha};
@@ -22,7 +23,7 @@ pub struct CommandId(pub u64);
 pub enum Output {
     /// Call a JournalNode, then pass the outcome to [`super::Controller::handle_reply`] or
     /// [`super::Controller::handle_call_failed`] with the same ID. Calls may be reordered. Each
-    /// call should time out after one lease duration.
+    /// call should time out after [`super::ControllerConfig::call_timeout_ms`].
     Call {
         /// The JournalNode to call.
         jn: Jn,
@@ -46,6 +47,12 @@ pub enum Output {
     /// promise, followed by `handle_claimed` and `handle_serving`. On failure, call
     /// `handle_claim_failed`.
     StartClaim,
+    /// An attempt to acquire the lease failed. The controller tries again by itself, so the driver
+    /// only needs to log this.
+    ElectionFailed {
+        /// What each JournalNode answered, and the remedy if one is known.
+        reason: String,
+    },
     /// Stop serving or claiming immediately, and do not respond to any more calls. Then call
     /// [`super::Controller::handle_resigned`].
     StepDown {
@@ -83,8 +90,8 @@ pub enum StepDownReason {
     LeaseLapsed {
         /// The number of lease expirations in the current ten-minute window.
         times: u32,
-        /// The lease duration in milliseconds.
-        ttl_ms: u32,
+        /// The lease duration and the round-trip time when the lease expired.
+        timing: LeaseTiming,
     },
     /// An operator told this NameNode to become standby, or a requested activation timed out.
     Ordered,
@@ -101,7 +108,11 @@ const FREQUENT_LAPSES: u32 = 3;
 impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::LeaseLapsed { times, ttl_ms } if *times >= FREQUENT_LAPSES => {
+            Self::LeaseLapsed { timing, .. } if timing.fit() != LeaseFit::Ample => {
+                return write!(f, "the active lease expired; {timing}");
+            }
+            Self::LeaseLapsed { times, timing } if *times >= FREQUENT_LAPSES => {
+                let ttl_ms = timing.ttl_ms;
                 return write!(
                     f,
                     "the active lease expired {times} times within ten minutes: give the NameNode and JournalNode hosts more CPU, or raise ha.lease_ttl above {ttl_ms} ms"

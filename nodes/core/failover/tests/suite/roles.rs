@@ -780,3 +780,87 @@ fn a_barred_namenode_never_becomes_active() {
     world.run_for(5_000);
     assert_eq!(world.serving(), [other]);
 }
+
+/// Each NameNode notices the start and the end of a shared fault at a slightly different time.
+#[test]
+fn a_fault_that_both_namenodes_share_causes_no_failover() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        let active = run_until_elected(&mut world);
+        world.impaired[active] = true;
+        world.run_for(1_500);
+        world.impaired[1 - active] = true;
+        world.run_for(20_000);
+        world.impaired[1 - active] = false;
+        world.run_for(5_000);
+        world.impaired[active] = false;
+        world.run_for(20_000);
+        assert_eq!(
+            (world.handovers, world.serving()),
+            (0, vec![active]),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn an_impaired_namenode_yields_but_serves_as_a_last_resort() {
+    let mut world = world(30);
+    let impaired = run_until_elected(&mut world);
+    world.impaired[impaired] = true;
+    run_until_serving(&mut world, 1 - impaired);
+    world.run_for(70_000);
+    assert_eq!(world.serving(), [1 - impaired]);
+    world.crash(1 - impaired);
+    run_until_serving(&mut world, impaired);
+}
+
+/// The thread that requests the lease keeps running when the serving thread hangs.
+#[test]
+fn a_hung_standby_does_not_keep_the_lease() {
+    for hung_for_ms in [1_000, 12_000] {
+        let mut world = world(31);
+        let active = run_until_elected(&mut world);
+        (world.stuck[1 - active], world.claims_hang[1 - active]) = (true, true);
+        world.run_for(hung_for_ms);
+        world.crash(active);
+        world.run_for(2_000);
+        world.start(active);
+        run_until_serving(&mut world, active);
+    }
+}
+
+#[test]
+fn elections_succeed_when_the_round_trip_takes_most_of_the_lease() {
+    for seed in 0..20 {
+        let mut world = world(seed);
+        world.extra_reply_delay_ms = [u64::from(TTL) * 2 / 3; 2];
+        assert!(
+            world.run_until(60_000, |world| !world.serving().is_empty()),
+            "seed {seed}"
+        );
+        let active = world.serving()[0];
+        world.run_for(30_000);
+        assert_eq!(
+            (world.lapses, world.serving()),
+            (0, vec![active]),
+            "seed {seed}"
+        );
+        world.crash(active);
+        run_until_serving(&mut world, 1 - active);
+    }
+}
+
+#[test]
+fn failed_election_names_the_round_trip_and_the_remedy() {
+    let mut world = world(32);
+    world.extra_reply_delay_ms = [u64::from(TTL) + 100; 2];
+    world.run_for(10_000);
+    assert!(world.serving().is_empty());
+    let reason = world
+        .last_failed_election
+        .expect("a failed election is reported");
+    for text in ["the round trip", "raise ha.lease_ttl to at least"] {
+        assert!(reason.contains(text), "{reason}");
+    }
+}

@@ -77,6 +77,7 @@ impl Namesystem {
             | Request::MetaSave { .. }
             | Request::Transition { .. }
             | Request::Failover { .. }
+            | Request::Diagnose
             | Request::CheckHealth => Err(unsupported(request.name())),
             Request::JournalStats
             | Request::Replicas { .. }

@@ -11,6 +11,15 @@ use std::time::Duration;
 /// to wake the writer, which costs much more than queuing an event.
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 
+/// How often an idle writer is released from [`AuditLog::take`] so that it can check its disk.
+const IDLE_CHECK: Duration = Duration::from_millis(500);
+/// The writer counts as stuck after this many [progress checks](AuditLog::check_progress) without
+/// progress. Counting checks instead of seconds avoids a false alarm after the process was paused.
+const STUCK_CHECKS: u32 = 3;
+/// After this many checks without progress, calls stop waiting for the writer, and their lines are
+/// dropped. By then, the active role has moved if there is a NameNode that can take it.
+const GIVE_UP_CHECKS: u32 = 10;
+
 /// The maximum capacity that a text buffer retains after it is cleared.
 const TEXT_CAPACITY_MAX: usize = 4 << 20;
 
@@ -81,7 +90,8 @@ struct Inner {
     filled: Condvar,
     /// Wakes calls that are waiting for room.
     emptied: Notify,
-    is_full: AtomicBool,
+    /// Whether calls must wait for room.
+    is_blocking: AtomicBool,
     on_full: OnFull,
     capacity: usize,
     /// The number of events lost since startup.
@@ -96,6 +106,10 @@ struct Queue {
     /// Whether the writer found the queue empty and is waiting for the next event.
     writer_is_waiting: bool,
     has_ended: bool,
+    /// The number of progress checks since the writer last returned for more lines.
+    idle_checks: u32,
+    /// Whether events that do not fit are dropped even with [`OnFull::Wait`].
+    has_given_up: bool,
 }
 
 impl AuditLog {
@@ -106,7 +120,7 @@ impl AuditLog {
             queue: Mutex::default(),
             filled: Condvar::new(),
             emptied: Notify::new(),
-            is_full: AtomicBool::new(false),
+            is_blocking: AtomicBool::new(false),
             on_full,
             capacity,
             lost: AtomicU64::new(0),
@@ -125,16 +139,17 @@ impl AuditLog {
         let shared = &*self.shared;
         let mut queue = self.queue();
         let length = queue.lines.count();
-        // With `OnFull::Wait`, events are never dropped. Calls that were already in progress when
-        // the queue filled up can therefore push it past its capacity.
-        if length >= shared.capacity && shared.on_full == OnFull::Drop {
+        // Calls that were already in progress when the queue filled up can push it past its
+        // capacity while calls wait.
+        let calls_wait = self.blocks_calls() && !queue.has_given_up;
+        if length >= shared.capacity && !calls_wait {
             queue.dropped += 1;
             shared.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
         queue.lines.push(event);
-        if length + 1 == shared.capacity {
-            shared.is_full.store(true, Ordering::Relaxed);
+        if length + 1 >= shared.capacity && calls_wait {
+            shared.is_blocking.store(true, Ordering::Relaxed);
         }
         let writer_is_waiting = std::mem::take(&mut queue.writer_is_waiting);
         drop(queue);
@@ -143,10 +158,45 @@ impl AuditLog {
         }
     }
 
-    /// Returns whether calls may proceed, which is the case if the queue is not full or is
-    /// configured to drop excess events.
+    /// Returns whether calls may proceed, which is the case if the queue is not full or excess
+    /// events are dropped.
     pub(crate) fn has_room(&self) -> bool {
-        self.shared.on_full != OnFull::Wait || !self.shared.is_full.load(Ordering::Relaxed)
+        !self.shared.is_blocking.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether calls are configured to wait for a full queue.
+    pub(crate) fn blocks_calls(&self) -> bool {
+        self.shared.on_full == OnFull::Wait
+    }
+
+    /// Checks that the writer is making progress. Call this once a second. Waiting calls are
+    /// released if the writer has been stuck for too long, or if it is stuck and this NameNode is
+    /// not active, since the calls would then only be redirected.
+    pub(crate) fn check_progress(&self, is_active: bool) {
+        let mut queue = self.queue();
+        queue.idle_checks = queue.idle_checks.saturating_add(1);
+        let limit = if is_active {
+            GIVE_UP_CHECKS
+        } else {
+            STUCK_CHECKS
+        };
+        if queue.idle_checks > limit {
+            queue.has_given_up = true;
+            self.release_calls(queue);
+        }
+    }
+
+    /// Returns whether the writer has not returned for more lines in several seconds.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.queue().idle_checks > STUCK_CHECKS
+    }
+
+    fn release_calls(&self, queue: MutexGuard<'_, Queue>) {
+        let was_blocking = self.shared.is_blocking.swap(false, Ordering::Relaxed);
+        drop(queue);
+        if was_blocking {
+            self.shared.emptied.notify();
+        }
     }
 
     /// Resolves once the queue [has room](Self::has_room).
@@ -160,11 +210,9 @@ impl AuditLog {
         }
     }
 
-    /// Waits for events and swaps them into `written`, whose memory the queue then reuses. Called
-    /// by the writer thread. Returns the number of events that were dropped since the previous
-    /// call, or `None` once [`Self::end`] has been called and the queue is empty.
+    /// Like [`Self::take_now`], but first waits up to half a second for events. Called by the writer
+    /// thread. Returns `None` once [`Self::end`] has been called and the queue is empty.
     pub fn take(&self, written: &mut AuditText) -> Option<u64> {
-        written.clear();
         let shared = &*self.shared;
         let keep_batching =
             |queue: &mut Queue| queue.lines.count() <= shared.capacity / 2 && !queue.has_ended;
@@ -172,22 +220,30 @@ impl AuditLog {
             .filled
             .wait_timeout_while(self.queue(), BATCH_DELAY, keep_batching);
         let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let waited = shared.filled.wait_while(queue, |queue| {
-            queue.writer_is_waiting = queue.lines.count() == 0 && !queue.has_ended;
-            queue.writer_is_waiting
-        });
-        let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
-        if queue.lines.count() == 0 {
-            return None;
-        }
-        std::mem::swap(&mut queue.lines, written);
-        let dropped = std::mem::take(&mut queue.dropped);
-        let was_full = shared.is_full.swap(false, Ordering::Relaxed);
+        let waited = shared
+            .filled
+            .wait_timeout_while(queue, IDLE_CHECK, |queue| {
+                queue.writer_is_waiting = queue.lines.count() == 0 && !queue.has_ended;
+                queue.writer_is_waiting
+            });
+        let (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let is_done = queue.has_ended && queue.lines.count() == 0;
         drop(queue);
-        if was_full {
-            shared.emptied.notify();
-        }
-        Some(dropped)
+        (!is_done).then(|| self.take_now(written))
+    }
+
+    /// Swaps the queued events into `written`, whose memory the queue then reuses. Returns the
+    /// number of events that were dropped since the previous call.
+    ///
+    /// The writer must call this at least once a second, or it counts as stuck.
+    pub fn take_now(&self, written: &mut AuditText) -> u64 {
+        written.clear();
+        let mut queue = self.queue();
+        std::mem::swap(&mut queue.lines, written);
+        (queue.idle_checks, queue.has_given_up) = (0, false);
+        let dropped = std::mem::take(&mut queue.dropped);
+        self.release_calls(queue);
+        dropped
     }
 
     /// Signals that there will be no more events. The writer exits after writing the remaining
@@ -242,6 +298,31 @@ mod tests {
         assert_eq!(log.take(&mut batch), Some(0));
         assert_eq!(times(&mut batch), [5]);
         assert_eq!(log.take(&mut batch), None);
+    }
+
+    #[test]
+    fn calls_stop_waiting_for_a_stuck_writer() {
+        for (is_active, limit) in [(true, GIVE_UP_CHECKS), (false, STUCK_CHECKS)] {
+            let log = AuditLog::new(1, OnFull::Wait);
+            log.push(&event(0));
+            (0..limit).for_each(|_| log.check_progress(is_active));
+            assert!(!log.has_room());
+            log.check_progress(is_active);
+            log.push(&event(1));
+            assert!(log.has_room() && log.is_stuck());
+            let mut batch = AuditText::default();
+            assert_eq!(
+                log.take_now(&mut batch),
+                1,
+                "the lost line should be counted"
+            );
+            assert_eq!((times(&mut batch), log.is_stuck()), (vec![0], false));
+            log.push(&event(2));
+            assert!(
+                !log.has_room(),
+                "calls should wait again once the writer is back"
+            );
+        }
     }
 
     #[test]

@@ -18,6 +18,8 @@ const FRESH_MS: u64 = 1_000;
 /// [`REFRESH_TIMEOUT_MS`] for fresh groups.
 const IDLE_MS: u64 = 10_000;
 const REFRESH_TIMEOUT_MS: u64 = 1_000;
+/// How long a call from a user with unknown groups waits for the lookup before it is told to retry.
+pub(crate) const LOOKUP_TIMEOUT_MS: u64 = 30_000;
 /// The age in milliseconds at which cached groups expire, no matter how slow the directory service
 /// is. HDFS caches groups for the same time (`hadoop.security.groups.cache.secs`).
 const EXPIRY_MS: u64 = 300_000;
@@ -72,6 +74,8 @@ pub(crate) struct Groups {
     /// Users that are being looked up and have no cached groups.
     new: RefCell<Vec<String>>,
     lookups_in_progress: Cell<usize>,
+    /// When a lookup last finished, or when one started while no others were in progress.
+    progress_at: Cell<Tick>,
     /// The number of calls waiting for a lookup.
     waiting: Cell<usize>,
     /// Notified when a lookup completes.
@@ -94,6 +98,7 @@ impl Groups {
             older_users: RefCell::default(),
             new: RefCell::default(),
             lookups_in_progress: Cell::new(0),
+            progress_at: Cell::default(),
             waiting: Cell::new(0),
             lookup_done: Notify::new(),
         }
@@ -109,6 +114,14 @@ impl Groups {
     /// triggering a refresh.
     pub(crate) fn are_fresh(&self, user: &str, arrived: Tick) -> bool {
         self.with(user, |cached| arrived.ms_since(cached.looked_up) < FRESH_MS) == Some(true)
+    }
+
+    /// Returns how long lookups have been in progress without any of them finishing.
+    pub(crate) fn stalled_ms(&self, now: Tick) -> u64 {
+        match self.lookups_in_progress.get() {
+            0 => 0,
+            _ => now.ms_since(self.progress_at.get()),
+        }
     }
 
     /// Decides what a call that arrived at the given time must do. Expired groups are evicted.
@@ -169,6 +182,7 @@ impl Groups {
     fn finish_lookup(&self, user: String, groups: Vec<String>, now: Tick) {
         self.lookups_in_progress
             .set(self.lookups_in_progress.get() - 1);
+        self.progress_at.set(now);
         self.new.borrow_mut().retain(|new| *new != user);
         let caller = Caller {
             superuser: user == self.superuser || groups.contains(&self.supergroup),
@@ -206,7 +220,8 @@ impl Drop for WaitSlot<'_> {
 }
 
 /// Resolves once the user's cached groups are recent enough for a call that `arrived` at the given
-/// time, which is usually immediately. Also resolves if too many calls are already waiting.
+/// time, which is usually immediately. Also resolves if too many calls are already waiting, or
+/// after [`LOOKUP_TIMEOUT_MS`].
 pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &str, arrived: Tick) {
     let mut slot = None;
     loop {
@@ -237,11 +252,20 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
             look_up(env, groups, user);
         }
         // Lookups complete on this thread, so none can have completed since the check above.
-        groups.lookup_done.changed(groups.lookup_done.mark()).await;
+        let lookup_done = groups.lookup_done.changed(groups.lookup_done.mark());
+        if until(env, arrived.after_ms(LOOKUP_TIMEOUT_MS), lookup_done)
+            .await
+            .is_none()
+        {
+            return;
+        }
     }
 }
 
 fn look_up<E: Env>(env: &E, groups: &Rc<Groups>, user: &str) {
+    if groups.lookups_in_progress.get() == 0 {
+        groups.progress_at.set(env.now());
+    }
     groups
         .lookups_in_progress
         .set(groups.lookups_in_progress.get() + 1);

@@ -1,4 +1,5 @@
-//! Loads the newest image at startup, and saves checkpoints and the rollback image.
+//! Loads the newest image at startup, saves checkpoints and the rollback image, and fetches an image
+//! when the journal has been purged.
 //!
 //! Each section of the image file holds namesystem chunks. The file format does not preserve chunk
 //! boundaries, so each chunk is prefixed with its length (`u32`, little-endian). Section 0 holds
@@ -6,6 +7,7 @@
 //! belong to the same log as the image.
 
 pub(crate) mod checkpointer;
+pub(crate) mod refetch;
 pub(crate) mod upgrade;
 
 use crate::error::RunError;

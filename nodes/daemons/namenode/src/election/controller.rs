@@ -17,8 +17,8 @@ pub(crate) const ROLE_COMMANDS_MAX: usize = 8;
 
 struct ControllerState {
     controller: Controller,
-    /// Calls to JournalNodes and peers, for the lease keeper to make.
-    calls: VecDeque<Output>,
+    /// Outputs for the lease keeper: calls to JournalNodes and peers, and failed elections.
+    for_keeper: VecDeque<Output>,
     /// All other outputs, for the serving shard to execute.
     commands: VecDeque<Output>,
     /// Whether this NameNode was a candidate when the controller was last used. A change wakes the
@@ -40,7 +40,7 @@ impl SharedController {
     pub(crate) fn new(controller: Controller, server: Notify) -> Self {
         let state = ControllerState {
             controller,
-            calls: VecDeque::new(),
+            for_keeper: VecDeque::new(),
             commands: VecDeque::new(),
             was_candidate: false,
         };
@@ -73,9 +73,9 @@ impl SharedController {
         }
     }
 
-    /// Takes the next call for the lease keeper.
-    pub(crate) fn next_call(&self) -> Option<Output> {
-        self.lock().calls.pop_front()
+    /// Takes the next output for the lease keeper.
+    pub(crate) fn next_keeper_output(&self) -> Option<Output> {
+        self.lock().for_keeper.pop_front()
     }
 
     /// Takes the next command for the serving shard. Also returns the queue length, including that
@@ -134,7 +134,9 @@ impl Drop for WriteGuard<'_> {
         let state = &mut *guard;
         while let Some(output) = state.controller.poll_output() {
             match output {
-                Output::Call { .. } | Output::CallPeer { .. } => state.calls.push_back(output),
+                Output::Call { .. } | Output::CallPeer { .. } | Output::ElectionFailed { .. } => {
+                    state.for_keeper.push_back(output)
+                }
                 command => state.commands.push_back(command),
             }
         }

@@ -16,7 +16,7 @@ use hadal_failover::controller::{CallTag, Jn};
 use hadal_proto::Fault;
 use hadal_proto::election::{ElectionProtocol, Request, Response};
 use hadal_quic::{CallClient, CallError};
-use hadal_types::NamespaceInfo;
+use hadal_types::{LogLimit, NamespaceInfo};
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -32,7 +32,6 @@ pub struct LeaseKeeper {
     journalnodes: Vec<JournalnodePeer>,
     peers: Vec<Peer>,
     info: NamespaceInfo,
-    ttl_ms: u64,
 }
 
 /// State shared by the tasks of a running lease keeper.
@@ -45,7 +44,8 @@ struct Keeper<E> {
     )>,
     peers: Vec<Peer>,
     info: NamespaceInfo,
-    ttl_ms: u64,
+    call_timeout_ms: u64,
+    log_limit: LogLimit,
 }
 
 impl LeaseKeeper {
@@ -64,20 +64,21 @@ impl LeaseKeeper {
             },
             peers: config.peers.iter().cloned().map(Peer::new).collect(),
             info,
-            ttl_ms: u64::from(config.ha.lease_ttl_ms),
         }
     }
 
     /// Maintains the lease for as long as the future is polled.
     pub async fn run<E: Env>(self, env: E) {
         let journalnodes = self.journalnodes.into_iter();
+        let call_timeout_ms = self.controller.read().config().call_timeout_ms();
         let keeper = Rc::new(Keeper {
             env: env.clone(),
             controller: self.controller,
             journalnodes: journalnodes.map(|it| (it, RefCell::default())).collect(),
             peers: self.peers,
             info: self.info,
-            ttl_ms: self.ttl_ms,
+            call_timeout_ms,
+            log_limit: LogLimit::default(),
         });
         for jn in 0..keeper.journalnodes.len() {
             let link = keep_link(Rc::clone(&keeper), jn);
@@ -96,10 +97,10 @@ impl LeaseKeeper {
                 controller.update().handle_timeout(now);
             }
             let mark = controller.keeper.mark();
-            while let Some(call) = controller.next_call() {
+            while let Some(output) = controller.next_keeper_output() {
                 env.spawn(
                     "namenode election call",
-                    make_call(Rc::clone(&keeper), call),
+                    execute(Rc::clone(&keeper), output),
                 );
             }
             let due = controller.read().poll_timeout();
@@ -110,9 +111,9 @@ impl LeaseKeeper {
     }
 }
 
-/// Makes one call and passes its outcome to the controller.
-async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
-    match call {
+/// Executes one output. The outcome of a call goes back to the controller.
+async fn execute<E: Env>(keeper: Rc<Keeper<E>>, output: Output) {
+    match output {
         Output::Call { jn, id, request } => call_journalnode(&keeper, jn, id, &request).await,
         Output::CallPeer { peer, id, request } => {
             let outcome = peers::ask(&keeper.peers, &peer, &request).await;
@@ -123,7 +124,12 @@ async fn make_call<E: Env>(keeper: Rc<Keeper<E>>, call: Output) {
                 Err(reason) => controller.handle_peer_failed(now, &peer, id, &reason),
             }
         }
-        other => unreachable!("`next_call` only returns calls: {other:?}"),
+        Output::ElectionFailed { reason } => {
+            if let Some(suppressed) = keeper.log_limit.admit(keeper.env.now()) {
+                tracing::warn!("failed to win the active lease: {reason}{suppressed}");
+            }
+        }
+        other => unreachable!("the serving shard executes {other:?}"),
     }
 }
 
@@ -145,12 +151,12 @@ async fn ask<E: Env>(
 ) -> Result<Result<Response, Fault>, String> {
     let client = keeper.journalnodes[jn].1.borrow().clone();
     let client = client.ok_or("not connected")?;
-    let deadline = keeper.env.now().after_ms(keeper.ttl_ms);
+    let deadline = keeper.env.now().after_ms(keeper.call_timeout_ms);
     match until(&keeper.env, deadline, client.call(request)).await {
         Some(Ok(response)) => Ok(Ok(response)),
         Some(Err(CallError::Fault(fault))) => Ok(Err(fault)),
         Some(Err(error)) => Err(error.to_string()),
-        None => Err(format!("no response within {} ms", keeper.ttl_ms)),
+        None => Err(format!("no response within {} ms", keeper.call_timeout_ms)),
     }
 }
 

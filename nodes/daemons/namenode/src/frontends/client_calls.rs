@@ -8,7 +8,7 @@ use crate::calls::log::ClientPeer;
 use crate::calls::open_call::OpenCall;
 use crate::node::Node;
 use hadal_env::{Clock, Conn, Env};
-use hadal_proto::client::{ClientCall, ClientProtocol};
+use hadal_proto::client::{ClientCall, ClientProtocol, Request};
 use hadal_quic::CallRequests;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -65,7 +65,7 @@ impl<C: Conn> ClientStream<C> {
         while let Some((call, open)) = self.next(&node.env).await {
             count.set(count.get() + 1);
             if !has_turn(&node, &open) {
-                wait_for_turn(&node, &open).await;
+                wait_for_turn(&node, &call, &open).await;
             }
             reads.count(&call);
             node.client_call(0, call, open);
@@ -105,8 +105,11 @@ fn has_turn<E: Env>(node: &Node<E>, open: &OpenCall) -> bool {
         && node.calls.share.has_turn(open.user())
 }
 
-async fn wait_for_turn<E: Env>(node: &Rc<Node<E>>, open: &OpenCall) {
-    if let Some(audit) = &node.config.audit {
+async fn wait_for_turn<E: Env>(node: &Rc<Node<E>>, call: &ClientCall, open: &OpenCall) {
+    // Clients and load balancers find the active NameNode with this call, and it is not audited.
+    if let Some(audit) = &node.config.audit
+        && !matches!(call.request, Request::GetServiceState)
+    {
         audit.room().await;
     }
     groups::ensure_known(
@@ -174,7 +177,7 @@ async fn drain_backlog<E: Env>(
     while let Some(Posted { call, receipt, .. }) = next() {
         let (call, open) = call;
         reads.yield_if_needed(&node.env).await;
-        wait_for_turn(&node, &open).await;
+        wait_for_turn(&node, &call, &open).await;
         reads.count(&call);
         node.client_call(shard, call, open);
         drop(receipt);

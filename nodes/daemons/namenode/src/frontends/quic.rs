@@ -17,7 +17,7 @@ use hadal_env::{Conn, Env, Net};
 use hadal_failover::Command;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
 use hadal_proto::datanode::{self, DatanodeProtocol};
-use hadal_proto::ha::{HaProtocol, Health};
+use hadal_proto::ha::HaProtocol;
 use hadal_proto::image::{self, ImageProtocol};
 use hadal_proto::{FaultClass, Protocol, ProtocolId};
 use hadal_quic::{
@@ -375,10 +375,15 @@ fn admin_call<E: Env>(
             });
         }
         Request::CheckHealth => {
-            let Health {
-                healthy, reason, ..
-            } = node.health();
-            responder.answer(Ok(Response::Health { healthy, reason }));
+            let reason = node.diagnosis().summary();
+            responder.answer(Ok(Response::Health {
+                healthy: reason.is_none(),
+                reason: reason.unwrap_or_default(),
+            }));
+        }
+        Request::Diagnose => {
+            let diagnosis = node.diagnosis();
+            responder.answer(Ok(Response::Diagnosis { diagnosis }));
         }
         Request::Transition { to, force } => {
             let command = match to {
@@ -397,8 +402,16 @@ fn admin_call<E: Env>(
             };
             election::command(node, command, Requester::Operator(responder));
         }
-        Request::RefreshNodes => responder.answer(node.refresh_nodes()),
-        Request::RefreshUserToGroupsMappings => responder.answer(node.refresh_groups()),
+        Request::RefreshNodes => {
+            let task_node = Rc::clone(node);
+            let refreshed = async move { responder.answer(task_node.refresh_nodes().await) };
+            node.env.spawn("namenode refresh", refreshed);
+        }
+        Request::RefreshUserToGroupsMappings => {
+            let task_node = Rc::clone(node);
+            let refreshed = async move { responder.answer(task_node.refresh_groups().await) };
+            node.env.spawn("namenode refresh", refreshed);
+        }
         Request::RollingUpgrade { action } => upgrade::command(node, shard, action, responder),
         Request::MetaSave { file } => {
             let saved = metasave::run(Rc::clone(node), file);

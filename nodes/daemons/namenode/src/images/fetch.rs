@@ -27,6 +27,8 @@ const ATTEMPTS: u32 = 10;
 const RETRY_MS: u64 = 500;
 /// The longest delay that a busy NameNode may request.
 const PAUSE_MAX_MS: u64 = 10_000;
+/// How long to wait for the first response. The other NameNode verifies the whole image first.
+const OPEN_TIMEOUT_MS: u64 = 600_000;
 
 /// Serves one fetch.
 pub(crate) async fn serve<E: Env, C: Conn>(images: Rc<Images<E>>, stream: ReadResponder<C>) {
@@ -202,7 +204,26 @@ pub async fn fetch_image<E: Env>(
     from: &NamenodePeer,
     namespace_id: u64,
 ) -> Result<Fetched, FetchError> {
-    fetch(env, dir, from, namespace_id, TxId(0)).await
+    fetch(env, dir, from, namespace_id, Wanted::Newest).await
+}
+
+/// Like [`fetch_image`], but returns no image unless the newest one includes edits after `txid`.
+pub(crate) async fn fetch_image_after<E: Env>(
+    env: &E,
+    dir: &Path,
+    from: &NamenodePeer,
+    namespace_id: u64,
+    txid: TxId,
+) -> Result<Fetched, FetchError> {
+    fetch(env, dir, from, namespace_id, Wanted::NewestAfter(txid)).await
+}
+
+/// Selects the image to fetch.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Newest,
+    NewestAfter(TxId),
+    Exactly(TxId),
 }
 
 /// Fetches the rollback image for the rolling upgrade that started at edit `txid`. Does nothing if
@@ -214,7 +235,7 @@ pub(crate) async fn fetch_rollback_image<E: Env>(
     namespace_id: u64,
     txid: TxId,
 ) -> Result<(), FetchError> {
-    match fetch(env, dir, from, namespace_id, txid).await {
+    match fetch(env, dir, from, namespace_id, Wanted::Exactly(txid)).await {
         Err(FetchError::Refused { fault, .. }) if fault.class == FaultClass::NotFound => {
             return Ok(());
         }
@@ -232,13 +253,12 @@ pub(crate) async fn fetch_rollback_image<E: Env>(
     })
 }
 
-/// Fetches the image at `txid`, or the newest image if `txid` is 0.
 async fn fetch<E: Env>(
     env: &E,
     dir: &Path,
     from: &NamenodePeer,
     namespace_id: u64,
-    txid: TxId,
+    wanted: Wanted,
 ) -> Result<Fetched, FetchError> {
     let mut partial: Option<(ImageOffer, ImageCopy<E::Disk>)> = None;
     let mut reason = String::new();
@@ -248,7 +268,7 @@ async fn fetch<E: Env>(
             let pause_ms = std::mem::replace(&mut pause_ms, RETRY_MS);
             env.sleep_until(env.now().after_ms(pause_ms)).await;
         }
-        match attempt_fetch(env, dir, from, namespace_id, txid, &mut partial).await {
+        match attempt_fetch(env, dir, from, namespace_id, wanted, &mut partial).await {
             Ok(Some(fetched)) => return Ok(fetched),
             Ok(None) => reason = "the stream ended prematurely".into(),
             Err(CallError::Fault(fault)) if !fault.is_retriable() => {
@@ -286,7 +306,7 @@ async fn attempt_fetch<E: Env>(
     dir: &Path,
     from: &NamenodePeer,
     namespace_id: u64,
-    txid: TxId,
+    wanted: Wanted,
     partial: &mut Option<(ImageOffer, ImageCopy<E::Disk>)>,
 ) -> Result<Option<Fetched>, CallError> {
     let local = |error: store_fsimage::ImageError| {
@@ -295,13 +315,20 @@ async fn attempt_fetch<E: Env>(
     let expect = Expect::node(Role::Namenode, from.name.clone());
     let conn = env.net().connect(from.address, &expect).await?;
     let in_progress = partial.as_ref();
+    let txid = match wanted {
+        Wanted::Exactly(txid) => txid,
+        Wanted::Newest | Wanted::NewestAfter(_) => TxId(0),
+    };
     let request = GetImage {
         namespace_id,
         txid: in_progress.map_or(txid, |(offer, _)| offer.txid),
         offset: in_progress.map_or(0, |(_, copy)| copy.offset()),
     };
     let protocol = ImageProtocol::ID;
-    let opened = open_read::<_, _, ImageReply>(&conn, protocol, &request).await;
+    let opening = open_read::<_, _, ImageReply>(&conn, protocol, &request);
+    let Some(opened) = within(env, OPEN_TIMEOUT_MS, opening).await else {
+        return Ok(None);
+    };
     let (reply, mut frames) = match opened {
         // The source deleted the partially fetched image after saving a newer one, so start over
         // with the newest.
@@ -315,7 +342,9 @@ async fn attempt_fetch<E: Env>(
         }
         opened => opened?,
     };
-    let Some(offer) = reply.offer else {
+    let is_wanted =
+        |offer: &ImageOffer| !matches!(wanted, Wanted::NewestAfter(txid) if offer.txid <= txid);
+    let Some(offer) = reply.offer.filter(is_wanted) else {
         return Ok(Some(Fetched {
             info: reply.info,
             image: None,

@@ -63,6 +63,8 @@ pub(crate) struct Images<E: Env> {
     /// Whether an upload is being received. A concurrent upload is rejected.
     pub(crate) receiving: Cell<bool>,
     pub(crate) partial: RefCell<Option<Partial<E>>>,
+    /// The txid of an image that was fetched because edits are missing, until the role loop takes it.
+    pub(crate) fetched: Cell<Option<TxId>>,
     /// The number of fetches being served.
     pub(crate) serving: Cell<usize>,
     /// Wakes the checkpointer when an image is published or the role changes.
@@ -87,6 +89,7 @@ impl<E: Env> Images<E> {
             saving: Cell::new(false),
             receiving: Cell::new(false),
             partial: RefCell::new(None),
+            fetched: Cell::new(None),
             serving: Cell::new(0),
             wake: Notify::new(),
             oldest_kept: Cell::new(None),

@@ -5,6 +5,7 @@ use super::member::Member;
 use super::shared_dir::SharedDirectory;
 use super::writer::SharedWriter;
 use crate::config::NamenodeConfig;
+use futures_util::future::join_all;
 use hadal_env::{Env, Notify};
 use hadal_proto::qjournal::{Request, Response};
 use hadal_proto::{Fault, FaultClass};
@@ -30,6 +31,10 @@ pub(crate) struct EditLog<E: Env> {
     /// The number of committed edits that this standby knows about but has not applied, and the
     /// time it started lagging.
     behind: Cell<(u64, Option<Tick>)>,
+    /// When the journal last responded to this NameNode's tail, or `None` if it is not tailing.
+    tail_heard_at: Cell<Option<Tick>>,
+    /// Why the next edit cannot be read, if the journal has moved past it.
+    missing: RefCell<Option<String>>,
     /// The first txid of the current segment, while this NameNode is active.
     pub(crate) segment: Cell<TxId>,
     /// Wakes tasks that are waiting for edits to commit. Also notified when the in-memory namespace
@@ -53,6 +58,8 @@ impl<E: Env> EditLog<E> {
             foreign: RefCell::default(),
             silent: RefCell::default(),
             behind: Cell::default(),
+            tail_heard_at: Cell::new(None),
+            missing: RefCell::default(),
             segment: Cell::new(TxId(0)),
             committed: Notify::new(),
             watchers: Cell::new(0),
@@ -113,13 +120,23 @@ impl<E: Env> EditLog<E> {
             let members = self.names.iter().zip(&self.members);
             members.filter(|(_, member)| !member.is_connected())
         };
-        let tolerated = (self.members.len() - 1) / 2;
         // This runs for every mutation, so only collect the names when they are needed.
-        if disconnected().count() <= tolerated {
+        if disconnected().count() <= self.failures_tolerated() {
             return None;
         }
         let disconnected: Vec<&str> = disconnected().map(|(name, _)| name.as_str()).collect();
         Some(no_majority(&disconnected.join(", ")))
+    }
+
+    /// Returns whether so many JournalNodes report a stuck disk that no NameNode could commit an
+    /// edit.
+    pub(crate) async fn is_majority_stuck(&self, env: &E) -> bool {
+        let stuck = join_all(self.members.iter().map(|it| it.reports_stuck_disk(env))).await;
+        stuck.into_iter().filter(|is_stuck| *is_stuck).count() > self.failures_tolerated()
+    }
+
+    fn failures_tolerated(&self) -> usize {
+        (self.members.len() - 1) / 2
     }
 
     /// Records the number of committed edits that have not been applied yet.
@@ -127,6 +144,32 @@ impl<E: Env> EditLog<E> {
         let (_, since) = self.behind.get();
         let since = (edits > 0).then_some(since.unwrap_or(now));
         self.behind.set((edits, since));
+    }
+
+    /// Records that the tail has started or received a response.
+    pub(crate) fn note_tail_heard(&self, now: Tick) {
+        self.tail_heard_at.set(Some(now));
+    }
+
+    /// Records that this NameNode has stopped tailing the journal.
+    pub(crate) fn note_tail_stopped(&self) {
+        self.tail_heard_at.set(None);
+        self.behind.take();
+    }
+
+    /// Returns how long the tail has been waiting for a response, in milliseconds.
+    pub(crate) fn tail_silence_ms(&self, now: Tick) -> u64 {
+        self.tail_heard_at.get().map_or(0, |at| now.ms_since(at))
+    }
+
+    /// Records why the next edit cannot be read. Pass `None` once it can.
+    pub(crate) fn set_missing(&self, reason: Option<String>) {
+        *self.missing.borrow_mut() = reason;
+    }
+
+    /// Returns why the next edit cannot be read, if the journal has moved past it.
+    pub(crate) fn missing(&self) -> Option<String> {
+        self.missing.borrow().clone()
     }
 
     /// Returns the number of committed edits that this standby knows about but has not applied.

@@ -6,10 +6,10 @@ use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::connection::{self, Change, NetConn};
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hadal_env::{Conn, Env, Notify};
+use hadal_env::{Conn, Env, Notify, within};
 use hadal_proto::frame::{Ack, FrameKind};
 use hadal_proto::qjournal::{JournalStream, QjournalProtocol, Request, Response, TracedHead};
-use hadal_proto::{Fault, FaultClass, Protocol, encode};
+use hadal_proto::{Fault, FaultClass, Protocol, admin, encode};
 use hadal_qjournal::writer::BATCHES_MAX;
 use hadal_quic::{AckReceiver, AppendSender, CallClient, CallError, open_append};
 use hadal_types::FormatVersion;
@@ -21,6 +21,8 @@ use std::rc::Rc;
 /// The maximum number of batches and commit marks queued for one append stream. This covers the
 /// writer's in-flight batches and a mark after each.
 const WAITING_MAX: usize = 2 * BATCHES_MAX + 1;
+/// How long a JournalNode may take to report its own problems.
+const DIAGNOSE_TIMEOUT_MS: u64 = 1_000;
 
 /// A location that stores the journal. Each thread that talks to a member has its own `Member`
 /// value.
@@ -107,6 +109,21 @@ impl<E: Env> Member<E> {
             Self::Journalnode(_) => None,
             Self::Directory(directory) => directory.trouble(),
         }
+    }
+
+    /// Asks a JournalNode whether its disk is stuck. Returns `false` if there is no answer.
+    pub(crate) async fn reports_stuck_disk(&self, env: &E) -> bool {
+        let Self::Journalnode(node) = self else {
+            return false;
+        };
+        let Some(conn) = node.connected.borrow().as_ref().map(|it| it.0.clone()) else {
+            return false;
+        };
+        let call = CallClient::<admin::AdminProtocol>::call_once(&conn, &admin::Request::Diagnose);
+        matches!(
+            within(env, DIAGNOSE_TIMEOUT_MS, call).await,
+            Some(Ok(admin::Response::Diagnosis { diagnosis })) if !diagnosis.problems.is_empty()
+        )
     }
 
     /// Releases the member after this NameNode stops writing. A directory is closed so that the

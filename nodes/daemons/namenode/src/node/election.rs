@@ -2,12 +2,15 @@
 //! and role change requests from operators and peers go to the controller.
 
 use super::Node;
+use super::health::{LOADING, ProblemLog};
 use crate::election::active_role::{Requester, RoleCommand};
 use crate::election::controller::ROLE_COMMANDS_MAX;
 use hadal_env::Env;
-use hadal_failover::{Command, CommandError, CommandId, Output};
+use hadal_failover::{Command, CommandError, CommandId, Condition, Output};
+use hadal_namesystem::Namesystem;
 use hadal_proto::{Fault, FaultClass, admin, ha};
 use hadal_quic::Responder;
+use hadal_types::HaState;
 use std::rc::Rc;
 
 /// How long checkpoints are blocked after a claim starts (HDFS's `preventCheckpointsUntil`). This
@@ -43,8 +46,10 @@ pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
             Output::Handover { to, reason } => push(node, RoleCommand::Handover { to, reason }),
             Output::Follow { state } => push(node, RoleCommand::Follow(state)),
             Output::CommandDone { command, outcome } => finish(node, command, outcome),
-            call @ (Output::Call { .. } | Output::CallPeer { .. }) => {
-                unreachable!("the lease keeper makes the calls: {call:?}")
+            output @ (Output::Call { .. }
+            | Output::CallPeer { .. }
+            | Output::ElectionFailed { .. }) => {
+                unreachable!("the lease keeper executes {output:?}")
             }
         }
     }
@@ -103,15 +108,21 @@ fn class(error: &CommandError) -> FaultClass {
 /// Reports this NameNode's health to the controller forever. If the reports stop, the controller
 /// assumes that the shard is hung.
 pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
+    let mut log = ProblemLog::default();
     loop {
         let now = node.env.now();
-        let health = node.health();
-        let outcome = if health.healthy {
-            Ok(())
-        } else {
-            Err(health.reason)
+        node.note_commits();
+        let state = node.namesystem.borrow().as_ref().map(Namesystem::state);
+        if let Some(audit) = &node.config.audit {
+            audit.check_progress(state == Some(HaState::Active));
+        }
+        let findings = node.findings();
+        log.update(&findings);
+        let condition = match state {
+            Some(_) => findings.condition(),
+            None => Condition::Failed(LOADING.into()),
         };
-        node.role.controller.update().handle_health(now, outcome);
+        node.role.controller.update().handle_health(now, condition);
         report_barred(&node);
         node.kick();
         node.env.sleep_until(now.after_ms(PROBE_INTERVAL_MS)).await;

@@ -1,40 +1,159 @@
-//! Reports this NameNode's health to its controller and peers.
+//! The NameNode's self-checks. Their results go to the failover controller, to the other NameNodes,
+//! to the log, and to operators.
+//!
+//! A standby runs the same checks as the active NameNode. That is what keeps a fault that both
+//! share from causing a failover.
 
 use super::Node;
+use crate::calls::groups;
+use crate::identity;
 use crate::journal::member::Member;
-use hadal_env::Env;
+use hadal_env::{Env, within};
+use hadal_failover::{Condition, LeaseFit, takeover_obstacle};
 use hadal_namesystem::Namesystem;
+use hadal_proto::admin::{Diagnosis, Problem};
 use hadal_proto::ha::Health;
 use hadal_types::HaState;
+use std::pin::pin;
+use std::rc::Rc;
+
+/// Why a NameNode without a namespace is not ready.
+pub(crate) const LOADING: &str = "the namespace is being loaded";
+/// A standby that has had no response from the journal for this long is impaired. A JournalNode
+/// responds four times a second even when there are no new edits.
+const TAIL_SILENCE_MS: u64 = 10_000;
+/// The interval between checks of `namenode.dir`, and the time that a check may take.
+const DIRECTORY_CHECK_MS: u64 = 5_000;
+
+/// What a failed check means for the active role.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Severity {
+    /// See [`Condition::Failed`].
+    Failed,
+    /// See [`Condition::Impaired`].
+    Impaired,
+    /// An operator should know, but a failover would not help.
+    Reported,
+}
+
+/// The failed checks, most serious first.
+pub(crate) struct Findings(Vec<(Severity, Problem)>);
+
+impl Findings {
+    /// Returns what the failover controller needs to know.
+    pub(crate) fn condition(&self) -> Condition {
+        match self.0.first() {
+            Some((Severity::Failed, problem)) => Condition::Failed(problem.detail.clone()),
+            Some((Severity::Impaired, problem)) => Condition::Impaired(problem.detail.clone()),
+            Some((Severity::Reported, _)) | None => Condition::Healthy,
+        }
+    }
+
+    fn problems(&self) -> impl Iterator<Item = &Problem> {
+        self.0.iter().map(|(_, problem)| problem)
+    }
+}
 
 impl<E: Env> Node<E> {
-    /// Returns this NameNode's health, as reported to its controller and peers.
+    /// Runs all checks. None of them waits for anything.
+    pub(crate) fn findings(&self) -> Findings {
+        use Severity::{Failed, Impaired, Reported};
+        let (now, edit_log) = (self.env.now(), &self.edit_log);
+        let mut found = Vec::new();
+        let mut check = |severity, cause, detail: Option<String>| {
+            found.extend(detail.map(|detail| (severity, Problem::new(cause, detail))));
+        };
+        let (is_reachable, timing) = {
+            let controller = self.role.controller.read();
+            (controller.journal_reachable(now), controller.timing(now))
+        };
+
+        // Lease renewal would continue, but clients could not connect or edits could not be sent.
+        let stuck = self.env.stuck_shard();
+        check(
+            Failed,
+            "stuck_shard",
+            stuck.map(|shard| format!("its shard {shard} is stuck")),
+        );
+
+        let lost = edit_log.majority_lost().filter(|_| !is_reachable);
+        let lost = lost.map(|fault| fault.message);
+        let unreadable = || edit_log.members.iter().find_map(Member::trouble);
+        match lost.or_else(unreadable) {
+            Some(detail) => check(Failed, "journal", Some(detail)),
+            None => {
+                // The controller learns of a stalled journal directly, and decides what to do.
+                let stalled = edit_log.unavailable().map(|fault| fault.message);
+                check(Reported, "journal", stalled);
+                let is_silent = edit_log.tail_silence_ms(now) >= TAIL_SILENCE_MS
+                    && edit_log.missing().is_none();
+                let silent = is_silent.then(|| "it cannot read new edits from the journal".into());
+                check(Impaired, "journal", silent);
+            }
+        }
+
+        // Not `Failed`, because only a claim can reveal that the edits are available again when
+        // there is no active NameNode.
+        check(Impaired, "missing_edits", edit_log.missing());
+
+        let is_too_far = timing.fit() == LeaseFit::TooShort && timing.round_trip_ms > 0;
+        check(
+            Impaired,
+            "round_trip",
+            is_too_far.then(|| timing.to_string()),
+        );
+
+        if let Some(audit) = self.config.audit.as_ref().filter(|audit| audit.is_stuck()) {
+            let severity = if audit.blocks_calls() {
+                Impaired
+            } else {
+                Reported
+            };
+            let detail = "writes to the audit log (audit.dir) are stuck".into();
+            check(severity, "audit_log", Some(detail));
+        }
+
+        let slot = self.namesystem.borrow();
+        let silent = slot
+            .as_ref()
+            .map_or(0, |it| it.blocks().datanodes_if_all_silent());
+        // With a single DataNode, the DataNode itself is the likelier culprit.
+        let detail = || format!("it hears no heartbeats from any of the {silent} DataNodes");
+        check(Impaired, "datanodes", (silent > 1).then(detail));
+
+        // The active NameNode does not need its directory in order to serve, and as a standby it
+        // would be the one that has to write checkpoints.
+        check(
+            Reported,
+            "directory",
+            self.directory_problem.borrow().clone(),
+        );
+
+        // A standby looks up no groups, so it could not tell whether it shares this fault.
+        let is_stuck = self.calls.groups.stalled_ms(now) >= groups::LOOKUP_TIMEOUT_MS;
+        let detail = || "lookups of users' groups are stuck".into();
+        check(Reported, "groups", is_stuck.then(detail));
+
+        found.sort_by_key(|(severity, _)| *severity);
+        Findings(found)
+    }
+
+    /// Returns this NameNode's health, as reported to its peers.
     pub(crate) fn health(&self) -> Health {
         self.note_commits();
-        let is_reachable = self
-            .role
-            .controller
-            .read()
-            .journal_reachable(self.env.now());
         let slot = self.namesystem.borrow();
         let Some(namesystem) = slot.as_ref() else {
-            let reason = "the namespace is being loaded".to_owned();
             return Health {
                 state: HaState::Initializing,
-                not_ready: reason.clone(),
-                reason,
+                not_ready: LOADING.into(),
+                reason: LOADING.into(),
                 ..Health::default()
             };
         };
-        // Report a stuck shard as unhealthy. Lease renewal would continue, but clients could not
-        // connect or edits could not be sent.
-        let stuck = self.env.stuck_shard();
-        let stuck = stuck.map(|shard| format!("its shard {shard} is stuck"));
-        let journal_fault = self.edit_log.majority_lost().filter(|_| !is_reachable);
-        let reason = stuck
-            .or(journal_fault.map(|fault| fault.message))
-            .or_else(|| self.edit_log.members.iter().find_map(Member::trouble))
-            .unwrap_or_default();
+        let reason = match self.findings().condition() {
+            Condition::Healthy => String::new(),
+            Condition::Impaired(reason) | Condition::Failed(reason) => reason,
+        };
         let not_ready = if namesystem.in_safe_mode() {
             in_safe_mode(namesystem)
         } else if !namesystem.blocks().ready_to_become_active() {
@@ -55,6 +174,22 @@ impl<E: Env> Node<E> {
             committed: namesystem.committed(),
             lag_ms: self.edit_log.behind_ms(self.env.now()),
             epoch: namesystem.epoch(),
+        }
+    }
+
+    /// Returns this NameNode's health, as reported to operators.
+    pub(crate) fn diagnosis(&self) -> Diagnosis {
+        let health = self.health();
+        let loading = health.state == HaState::Initializing;
+        let loading = loading.then(|| Problem::new("loading", LOADING));
+        let findings = self.findings();
+        let obstacle = takeover_obstacle(&health).filter(|_| health.state != HaState::Active);
+        Diagnosis {
+            problems: loading
+                .into_iter()
+                .chain(findings.problems().cloned())
+                .collect(),
+            not_ready: obstacle.unwrap_or_default(),
         }
     }
 
@@ -81,4 +216,52 @@ impl<E: Env> Node<E> {
 fn in_safe_mode(namesystem: &Namesystem) -> String {
     let message = namesystem.blocks().safe_mode_message();
     format!("it is in safe mode. {message}")
+}
+
+/// Logs each problem once it has outlasted one round of checks, and again when it ends.
+#[derive(Default)]
+pub(crate) struct ProblemLog {
+    /// The causes found in the previous round, and whether each has been logged.
+    causes: Vec<(String, bool)>,
+}
+
+impl ProblemLog {
+    pub(crate) fn update(&mut self, findings: &Findings) {
+        let mut previous = std::mem::take(&mut self.causes);
+        for Problem { cause, detail } in findings.problems() {
+            let known = previous.iter().position(|(known, _)| known == cause);
+            let was_logged = known.map(|at| previous.swap_remove(at).1);
+            if was_logged == Some(false) {
+                tracing::error!("unhealthy ({cause}): {detail}");
+            }
+            self.causes.push((cause.clone(), was_logged.is_some()));
+        }
+        for (cause, _) in previous.iter().filter(|(_, was_logged)| *was_logged) {
+            tracing::info!("no longer unhealthy ({cause})");
+        }
+    }
+}
+
+/// Checks forever that `namenode.dir` is writable. Otherwise, a fault would only show at the next
+/// checkpoint, up to an hour later.
+pub(crate) async fn watch_directory<E: Env>(node: Rc<Node<E>>) {
+    let (env, dir) = (&node.env, &node.config.dir);
+    let report = |reason: Option<String>| {
+        let detail = reason.map(|reason| format!("cannot write to {}: {reason}", dir.display()));
+        *node.directory_problem.borrow_mut() = detail;
+    };
+    loop {
+        env.sleep_until(env.now().after_ms(DIRECTORY_CHECK_MS))
+            .await;
+        let mut check = pin!(identity::check_writable(env.disk(), dir));
+        let outcome = match within(env, DIRECTORY_CHECK_MS, check.as_mut()).await {
+            Some(outcome) => outcome,
+            None => {
+                report(Some("the disk is stuck".into()));
+                // Starting another check would only pile up more stuck operations.
+                check.await
+            }
+        };
+        report(outcome.err().map(|error| error.to_string()));
+    }
 }

@@ -16,7 +16,8 @@ use crate::images::Images;
 use crate::images::rollback::Upgrade;
 use crate::journal::edit_log::{EditLog, Watch};
 use crate::journal::writer::SharedWriter;
-use hadal_env::{Env, Notify};
+use hadal_blocks::HostLists;
+use hadal_env::{Env, Notify, within};
 use hadal_failover::Controller;
 use hadal_namesystem::Namesystem;
 use hadal_proto::{Fault, FaultClass, admin, image};
@@ -24,6 +25,10 @@ use hadal_qjournal::writer::Writer;
 use hadal_types::{HaState, LogLimit, TxId};
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
+
+/// The timeout for reading a configuration file.
+const FILE_TIMEOUT_MS: u64 = 10_000;
 
 /// State shared by all tasks on a NameNode's first shard. Other threads only see the parts that are
 /// protected by locks: the controller, the journal writer, and the response outboxes.
@@ -39,6 +44,8 @@ pub(crate) struct Node<E: Env> {
     pub(crate) images: Rc<Images<E>>,
     pub(crate) calls: Calls,
     pub(crate) upgrade: Upgrade,
+    /// Why `namenode.dir` is not writable, if its last check failed.
+    pub(crate) directory_problem: RefCell<Option<String>>,
     /// Rate-limits log messages for events that clients can trigger repeatedly.
     pub(crate) event_limit: LogLimit,
 }
@@ -59,6 +66,7 @@ impl<E: Env> Node<E> {
             images: Rc::new(Images::new(env.clone(), &config)),
             calls: Calls::new(&env, &config),
             upgrade: Upgrade::default(),
+            directory_problem: RefCell::default(),
             event_limit: LogLimit::default(),
             wake,
             env,
@@ -94,7 +102,7 @@ impl<E: Env> Node<E> {
         namesystem.state() != HaState::Active || self.may_serve(namesystem)
     }
 
-    /// Drops the namespace because it may contain uncommitted edits.
+    /// Drops the namespace so that it can be reloaded.
     pub(crate) fn discard_namespace(&self) {
         let dropped = self.namesystem.borrow_mut().take();
         // Freeing millions of inodes is slow, so do it on another core.
@@ -102,13 +110,33 @@ impl<E: Env> Node<E> {
         self.edit_log.note_loss();
     }
 
+    /// Reads a configuration file on another thread, since the file system that holds it may hang.
+    async fn read_file<T: Send + 'static>(
+        &self,
+        name: &str,
+        read: impl FnOnce() -> Result<T, String> + Send + 'static,
+    ) -> Result<T, String> {
+        let outcome = within(&self.env, FILE_TIMEOUT_MS, self.env.compute(read)).await;
+        outcome.unwrap_or_else(|| {
+            Err(format!(
+                "reading {name} timed out after {FILE_TIMEOUT_MS} ms"
+            ))
+        })
+    }
+
+    /// Reads the include and exclude lists.
+    pub(crate) async fn read_hosts(&self) -> Result<HostLists, String> {
+        let read = Arc::clone(&self.config.hosts);
+        self.read_file("the hosts files", move || read()).await
+    }
+
     /// Reloads the include and exclude lists (`dfsadmin -refreshNodes`). On error, the old lists
     /// remain in effect.
-    pub(crate) fn refresh_nodes(&self) -> Result<admin::Response, Fault> {
+    pub(crate) async fn refresh_nodes(&self) -> Result<admin::Response, Fault> {
+        let hosts = self.read_hosts().await;
+        let hosts = hosts.map_err(|reason| Fault::new(FaultClass::InvalidArgument, reason))?;
         let mut slot = self.namesystem.borrow_mut();
         let namesystem = slot.as_mut().ok_or_else(|| self.starting())?;
-        let hosts = (self.config.hosts)()
-            .map_err(|reason| Fault::new(FaultClass::InvalidArgument, reason))?;
         namesystem.set_hosts(self.env.now(), hosts);
         drop(slot);
         self.kick();
@@ -116,9 +144,10 @@ impl<E: Env> Node<E> {
     }
 
     /// Reloads the user-to-group mappings (`dfsadmin -refreshUserToGroupsMappings`).
-    pub(crate) fn refresh_groups(&self) -> Result<admin::Response, Fault> {
-        if let Some(refresh) = &self.config.refreshes.groups {
-            refresh().map_err(|reason| Fault::new(FaultClass::InvalidArgument, reason))?;
+    pub(crate) async fn refresh_groups(&self) -> Result<admin::Response, Fault> {
+        if let Some(refresh) = self.config.refreshes.groups.clone() {
+            let refreshed = self.read_file("cluster.groups", move || refresh()).await;
+            refreshed.map_err(|reason| Fault::new(FaultClass::InvalidArgument, reason))?;
         }
         self.calls.groups.forget();
         Ok(admin::Response::Done)

@@ -176,7 +176,7 @@ fn log_block_event(event: &BlockEvent) {
             name,
             replicas,
         } => {
-            tracing::info!("DataNode {name} ({datanode}) is dead; replicas lost: {replicas}");
+            tracing::warn!("DataNode {name} ({datanode}) is dead; replicas lost: {replicas}");
         }
         BlockEvent::Decommissioned { datanode, name } => {
             tracing::info!("DataNode {name} ({datanode}) is decommissioned and can be stopped");

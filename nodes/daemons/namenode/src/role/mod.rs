@@ -16,7 +16,8 @@ use hadal_namesystem::Namesystem;
 use hadal_proto::admin::Promotion;
 use hadal_proto::qjournal::{CommitMark, LogDigest};
 use hadal_qjournal::writer::Event;
-use hadal_types::{Epoch, Tick};
+use hadal_types::{Epoch, HaState, Tick};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -25,13 +26,18 @@ use std::sync::Arc;
 /// can report which NameNode is active.
 const HINT_MS: u64 = 2_000;
 
-/// The state of the in-memory namespace after leaving the active role.
+/// The interval between checks of why the journal is stalled.
+const STALL_CHECK_MS: u64 = 1_000;
+
+/// The state of the in-memory namespace when a role ends.
 enum NamespaceState {
     /// All applied edits are committed, so the NameNode continues as a standby from this state.
     Clean,
     /// Some applied edits may not be committed, and the next active NameNode may write different
     /// edits with the same txids. The tree must be dropped and reloaded.
     Dirty,
+    /// The next edit has been purged from the journal. The tree must be reloaded from a newer image.
+    Outdated,
 }
 
 /// Cycles between following and serving forever. Returns only on error.
@@ -70,7 +76,10 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     if let Some(helpers) = &node.config.helpers {
         namesystem.set_helpers(Arc::clone(helpers));
     }
-    match (node.config.hosts)() {
+    if node.role.controller.read().state() == HaState::Observer {
+        namesystem.follow_as(now, HaState::Observer);
+    }
+    match node.read_hosts().await {
         Ok(hosts) => namesystem.set_hosts(node.env.now(), hosts),
         Err(reason) => tracing::error!("cannot read the include and exclude lists: {reason}"),
     }
@@ -85,7 +94,14 @@ async fn follow_then_serve<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
 ) -> Result<NamespaceState, RunError> {
-    follow_until_claim(node, digest).await?;
+    let followed = follow_until_claim(node, digest).await;
+    node.edit_log.note_tail_stopped();
+    if let ControlFlow::Break(()) = followed? {
+        tracing::warn!("reloading the namespace from the fetched image");
+        node.edit_log.set_missing(None);
+        node.calls.fail_clients(&node.starting());
+        return Ok(NamespaceState::Outdated);
+    }
     let lease_won = node.env.now();
     let Some((epoch, end)) = claim(node).await else {
         return Ok(NamespaceState::Clean);
@@ -126,25 +142,23 @@ async fn follow_then_serve<E: Env>(
     Ok(tree)
 }
 
-/// Applies committed edits until the controller requests a claim.
+/// Applies committed edits until the controller requests a claim. Breaks off if the namespace must
+/// be reloaded first.
 async fn follow_until_claim<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
-) -> Result<(), RunError> {
+) -> Result<ControlFlow<()>, RunError> {
     loop {
         let command = {
             let following = pin!(tail::follow(node, digest));
             let commanded = pin!(next_role_command(node));
             match drive(node, select(following, commanded)).await {
-                Either::Left((error, _)) => return Err(error),
+                Either::Left((ended, _)) => return ended.map(ControlFlow::Break),
                 Either::Right((command, _)) => command,
             }
         };
         match command {
-            RoleCommand::Claim => {
-                node.edit_log.set_behind(0, node.env.now());
-                return Ok(());
-            }
+            RoleCommand::Claim => return Ok(ControlFlow::Continue(())),
             // This NameNode was not serving, so there is nothing to finish, but the controller
             // still expects a confirmation.
             RoleCommand::StepDown(_) | RoleCommand::Handover { .. } => {
@@ -226,6 +240,7 @@ fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> b
     if !node.role.controller.update().handle_serving(now, epoch) {
         return false;
     }
+    node.edit_log.set_missing(None);
     node.edit_log.writer.start_log(end.digest);
     node.edit_log
         .writer
@@ -378,8 +393,8 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
             );
             node.edit_log.set_silent(Some(silent));
             node.fail_waiting_calls();
-            let mut controller = node.role.controller.update();
-            controller.handle_journal_stalled(node.env.now());
+            node.env
+                .spawn("namenode stalled journal", resolve_stall(Rc::clone(node)));
             None
         }
         Event::QuorumBack => {
@@ -395,6 +410,32 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
         | Event::ClaimFailed { .. }
         | Event::Committed { .. }
         | Event::Finished { .. } => None,
+    }
+}
+
+/// Gives up the active role because the journal is stalled, unless the JournalNodes' own disks are
+/// to blame. No other NameNode could write either in that case, and staying active keeps reads
+/// available.
+async fn resolve_stall<E: Env>(node: Rc<Node<E>>) {
+    let (env, edit_log) = (&node.env, &node.edit_log);
+    let epoch = || node.role.controller.read().serving_epoch();
+    let stalled_epoch = epoch();
+    let mut was_stuck = false;
+    loop {
+        let is_stuck = edit_log.is_majority_stuck(env).await;
+        if edit_log.unavailable().is_none() || epoch() != stalled_epoch {
+            return;
+        }
+        // After the disks have recovered, allow one more interval for the acks to arrive.
+        if !is_stuck && !was_stuck {
+            return node
+                .role
+                .controller
+                .update()
+                .handle_journal_stalled(env.now());
+        }
+        was_stuck = is_stuck;
+        env.sleep_until(env.now().after_ms(STALL_CHECK_MS)).await;
     }
 }
 

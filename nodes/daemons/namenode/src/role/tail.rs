@@ -19,9 +19,13 @@ use std::rc::Rc;
 /// NameNode more in per-response overhead than the edits themselves do.
 const BATCH_DELAY_MS: u64 = 10;
 
-/// Applies committed edits forever. `digest` is the journal's running digest at the last applied
-/// edit. Returns only on an error that retrying cannot fix.
-pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -> RunError {
+/// Applies committed edits as they appear. `digest` is the journal's running digest at the last applied
+/// edit. Returns `Ok` if the next edit has been purged and a newer image is ready to be loaded.
+/// Fails only on an error that retrying cannot fix.
+pub(crate) async fn follow<E: Env>(
+    node: &Rc<Node<E>>,
+    digest: &mut LogDigest,
+) -> Result<(), RunError> {
     let names = node.config.journalnodes.iter();
     let config = TailConfig::new(
         names.map(|peer| peer.name.clone()).collect(),
@@ -35,6 +39,7 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
     let mut tail = Tail::new(config, position);
     let mut call: Pin<Box<dyn Future<Output = _>>> = Box::pin(pending());
     let mut has_caught_up = false;
+    node.edit_log.note_tail_heard(node.env.now());
     loop {
         while let Some(output) = tail.poll_output() {
             match output {
@@ -50,19 +55,23 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
                     });
                 }
                 Output::Edits(edits) => {
-                    if let Err(error) = apply(node, edits, digest) {
-                        return error;
-                    }
+                    apply(node, edits, digest)?;
                     node.kick();
                 }
-                Output::Missing { from, asked } => tracing::error!(
-                    "edit {from} is missing from the reachable JournalNodes ({}): if it was purged, this NameNode needs a newer image (`hadal namenode -bootstrapStandby -force`)",
+                Output::Missing { from, asked } => node.edit_log.set_missing(Some(format!(
+                    "edit {from} is missing from the reachable JournalNodes ({}); this NameNode is fetching a newer image from another NameNode",
                     asked.join("; ")
-                ),
+                ))),
             }
         }
-        let missing = tail.committed().0.saturating_sub(tail.position().txid.0);
-        node.edit_log.set_behind(missing, node.env.now());
+        let fetched = node.images.fetched.take();
+        if fetched.is_some_and(|image| image > tail.position().txid) {
+            return Ok(());
+        }
+        let behind = tail.committed().0.saturating_sub(tail.position().txid.0);
+        // A JournalNode that has purged the next edit does not say where its log ends.
+        let behind = behind.max(tail.is_missing_edits().into());
+        node.edit_log.set_behind(behind, node.env.now());
         if tail.is_caught_up() && !has_caught_up {
             has_caught_up = true;
             if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
@@ -75,7 +84,14 @@ pub(crate) async fn follow<E: Env>(node: &Rc<Node<E>>, digest: &mut LogDigest) -
         match completed {
             Some((id, outcome)) => {
                 call = Box::pin(pending());
+                let has_responded = outcome.is_ok();
                 tail.handle_reply(node.env.now(), id, outcome);
+                if has_responded {
+                    node.edit_log.note_tail_heard(node.env.now());
+                }
+                if has_responded && !tail.is_missing_edits() {
+                    node.edit_log.set_missing(None);
+                }
             }
             None => tail.handle_timeout(node.env.now()),
         }

@@ -10,13 +10,13 @@ use expect_test::expect_file;
 use hadal_client::{Fault, FaultClass, ProxiedUser};
 use hadal_hadoop::access::{Access, Origin};
 use hadal_proto::admin::{
-    CALL_TIME_BUCKETS, CallTimes, DatanodeState, DatanodeStatus, JournalLag, JournalStats,
-    NamenodeStats, NodeStatus,
+    CALL_TIME_BUCKETS, CallTimes, DatanodeState, DatanodeStatus, Diagnosis, JournalLag,
+    JournalStats, NamenodeStats, NodeStatus, Problem,
 };
 use hadal_proto::client::{FsStats, OpenFile};
 use hadal_proto::datanode::{HttpAddress, StorageReport};
 use hadal_proto::transfer::DatanodeInfo;
-use hadal_trace::{init_logging, recent_log};
+use hadal_trace::{LogMode, init_logging, recent_log};
 use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
 use hadal_webhdfs::{Hosts, Peer};
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ fn snapshot(state: HaState) -> Snapshot {
         },
         stats: stats(),
         safe_mode: String::new(),
-        trouble: String::new(),
+        diagnosis: Diagnosis::default(),
     };
     let report = Report {
         stats: FsStats {
@@ -263,6 +263,37 @@ async fn healthz_passes_while_starting_and_fails_when_unresponsive() {
 }
 
 #[tokio::test]
+async fn health_checks_and_metrics_name_the_cause() {
+    let diagnosed = |diagnosis| {
+        let mut snapshot = snapshot(HaState::Standby);
+        snapshot.local.as_mut().unwrap().diagnosis = diagnosis;
+        snapshot
+    };
+    let waiting = diagnosed(Diagnosis {
+        problems: Vec::new(),
+        not_ready: "it is in safe mode".into(),
+    });
+    assert_eq!(fetch(waiting.clone(), "/healthz").await.0, 200);
+    let (status, text) = fetch(waiting, "/readyz").await;
+    assert_eq!((status, text.trim()), (503, "it is in safe mode"));
+
+    let sick = diagnosed(Diagnosis {
+        problems: vec![Problem::new("audit_log", "the audit log is stuck")],
+        not_ready: "the audit log is stuck".into(),
+    });
+    let (status, text) = fetch(sick.clone(), "/healthz").await;
+    assert_eq!((status, text.trim()), (503, "the audit log is stuck"));
+    let (_, metrics) = fetch(sick, "/metrics").await;
+    for line in [
+        "hadal_namenode_problem{cause=\"audit_log\"} 1.0",
+        "hadal_namenode_healthy 0",
+        "hadal_namenode_ready 0",
+    ] {
+        assert!(metrics.contains(line), "{line} is missing from {metrics}");
+    }
+}
+
+#[tokio::test]
 async fn metrics_use_the_prometheus_format() {
     let (_, text) = fetch(snapshot(HaState::Active), "/metrics").await;
     for line in [
@@ -323,7 +354,10 @@ async fn the_handbook_lists_every_metric() {
         namenodes: Vec::new(),
         pools: Vec::new(),
     };
-    let journalnode = JournalnodeMetrics(Some(journalnode::tests::state()));
+    let journalnode = JournalnodeMetrics {
+        state: Some(journalnode::tests::state()),
+        is_healthy: true,
+    };
     for reply in [
         metrics::reply(DatanodeMetrics(Some(datanode)), transport()),
         metrics::reply(journalnode, transport()),
@@ -336,6 +370,7 @@ async fn the_handbook_lists_every_metric() {
     let common_prefixes = [
         "hadal_build",
         "hadal_certificate_",
+        "hadal_log_",
         "hadal_peer_",
         "process_",
     ];
@@ -455,7 +490,7 @@ async fn disallowed_clients_are_rejected_on_every_route() {
 #[tokio::test]
 async fn rejections_do_not_flood_the_log() {
     const ATTEMPTS: usize = 1_000;
-    init_logging("info", "test");
+    let _logging = init_logging(LogMode::Daemon, "test");
     // Another test may have hit the log statement before logging was set up for all threads, in
     // which case `tracing` has cached it as disabled.
     tracing::callsite::rebuild_interest_cache();

@@ -9,7 +9,7 @@ use claim::Claim;
 use event::Event;
 use hadal_failover::controller::{CallTag, Jn};
 use hadal_failover::{
-    Command, CommandId, Controller, ControllerConfig, Grantor, GrantorConfig, Output,
+    Command, CommandId, Condition, Controller, ControllerConfig, Grantor, GrantorConfig, Output,
     StepDownReason, Voter,
 };
 use hadal_proto::ha;
@@ -172,6 +172,10 @@ pub struct World {
     pub outcomes: Vec<(CommandId, Result<(), String>)>,
     pub ready: [Result<(), &'static str>; 2],
     pub healthy: [bool; 2],
+    /// Whether each NameNode reports itself as impaired, unless it has failed altogether.
+    pub impaired: [bool; 2],
+    /// The reason for the most recent failed election.
+    pub last_failed_election: Option<String>,
     /// Whether each NameNode's driver is hung while its lease is still being renewed.
     pub stuck: [bool; 2],
     pub claims_fail: [bool; 2],
@@ -234,6 +238,8 @@ impl World {
             outcomes: Vec::new(),
             ready: [Ok(()); 2],
             healthy: [true; 2],
+            impaired: [false; 2],
+            last_failed_election: None,
             stuck: [false; 2],
             claims_fail: [false; 2],
             claims_hang: [false; 2],
@@ -505,6 +511,7 @@ impl World {
                     let after = self.rng.below(200) * MS;
                     self.at(after, Event::Resigned { nn, process });
                 }
+                Output::ElectionFailed { reason } => self.last_failed_election = Some(reason),
                 Output::Follow { .. } => {}
                 Output::CommandDone { command, outcome } => {
                     let outcome = outcome.map_err(|error| error.to_string());
@@ -677,11 +684,13 @@ impl World {
                 self.with(nn, |it, now| it.handle_peer_reply(now, peer, id, outcome));
             }
             Event::Probe { nn } => {
-                let healthy = self.healthy[nn];
+                let condition = match (self.healthy[nn], self.impaired[nn]) {
+                    (true, false) => Condition::Healthy,
+                    (true, true) => Condition::Impaired("the audit log is stuck".into()),
+                    (false, _) => Condition::Failed("disk full".into()),
+                };
                 if !self.stuck[nn] {
-                    self.with(nn, |it, now| {
-                        it.handle_health(now, healthy.then_some(()).ok_or("disk full".into()));
-                    });
+                    self.with(nn, |it, now| it.handle_health(now, condition));
                 }
                 self.at(1000 * MS, Event::Probe { nn });
             }
@@ -705,7 +714,7 @@ impl World {
             ha::Request::GetHealth => Ok(ha::Response::Health {
                 health: ha::Health {
                     state: controller.state(),
-                    healthy: controller.is_healthy(),
+                    healthy: controller.is_healthy() && !self.impaired[nn],
                     reason: controller.health_reason().into(),
                     ready: self.ready[nn].is_ok(),
                     not_ready: self.ready[nn].err().unwrap_or_default().into(),
