@@ -27,6 +27,8 @@ pub enum Invariant {
     P9,
     /// Failures are reported as errors. Any panic violates this invariant.
     P10,
+    /// While a healthy majority exists, calls succeed in bounded time.
+    P11,
 }
 
 impl fmt::Display for Invariant {

@@ -224,6 +224,21 @@ fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
     }
 }
 
+#[test]
+fn calls_succeed_while_one_node_is_dead_or_sick() {
+    let liveness = find(Some("liveness")).expect("the liveness scenario exists");
+    let summary = sweep(liveness, 0..12, 4, None, false, 2, &|failure| {
+        eprintln!("{}: {}", failure.seed, failure.violation)
+    });
+    assert!(summary.failures.is_empty());
+    for name in liveness.floors() {
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
+    }
+}
+
 /// The cluster upholds its invariants, and the sweep triggers the events that the checks depend on.
 #[test]
 fn cluster_upholds_invariants() {

@@ -45,7 +45,13 @@ pub(crate) fn http_request(
 }
 
 /// Polls `path` until the response has this status and its body contains `text`.
-fn expect(cluster: &TestCluster, id: &str, path: &str, status: u16, text: &str) -> String {
+pub(crate) fn expect(
+    cluster: &TestCluster,
+    id: &str,
+    path: &str,
+    status: u16,
+    text: &str,
+) -> String {
     eventually(&format!("{path} on {id}"), WAIT_LIMIT, || {
         let (code, body) = http_request(cluster, id, &format!("GET {path}"), "")?;
         let is_expected = code == status && body.contains(text);

@@ -41,6 +41,7 @@ mod shell;
 mod shell_arguments;
 mod shell_races;
 mod short_circuit;
+mod sick_nodes;
 mod stale_metadata;
 mod startup;
 mod tail;

@@ -1,6 +1,7 @@
 //! Tests two NameNodes that store their edits in a shared directory. Roles only change through
 //! `haadmin`, which activates a NameNode only after the other one has stepped down or been fenced.
 
+use crate::sick_nodes::check_failover_needs_a_ready_standby;
 use harness::{Output, Ports, WAIT_LIMIT, eventually, run, take_turn, without_settings};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -228,6 +229,8 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
             .any(|name| name.starts_with("edits_inprogress")),
         "{names:?}"
     );
+
+    check_failover_needs_a_ready_standby(|args| cluster.run(args), "nn1", "nn2");
 
     // A NameNode that steps down gracefully is not fenced.
     cluster.run(&["haadmin", "-failover", "nn1", "nn2"]).ok();

@@ -33,8 +33,9 @@ pub(crate) const HIDDEN_DIR: &str = "/away";
 /// The checkpoint period for tests that need images, in milliseconds.
 pub(crate) const PERIOD_MS: u64 = 20_000;
 
-pub(crate) async fn journalnode(env: SimEnv, index: usize) {
-    let config = journalnode_config(index, JOURNALNODES);
+pub(crate) async fn journalnode(env: SimEnv, index: usize, lease_ttl_ms: u32) {
+    let mut config = journalnode_config(index, JOURNALNODES);
+    config.lease_ttl_ms = lease_ttl_ms;
     let result = hadal_journalnode::run(env.clone(), config).await;
     env.stop(1, &format!("{result:?}"));
 }
@@ -49,6 +50,10 @@ pub(crate) struct Setup {
     pub(crate) image_bytes_per_second: u64,
     /// Prevents a NameNode in safe mode from becoming active.
     pub(crate) not_become_active_in_safe_mode: bool,
+    /// The duration of the active lease.
+    pub(crate) lease_ttl_ms: u32,
+    /// Whether edits are purged as soon as a single image covers them.
+    pub(crate) purges_eagerly: bool,
     /// If a rollback is requested here, the next NameNode to start rolls back the current upgrade
     /// instead of serving.
     pub(crate) rollback: Rc<Rollback>,
@@ -65,6 +70,10 @@ pub(crate) fn namenode_config(index: usize, setup: &Setup) -> NamenodeConfig {
     let mut config = daemons::namenode_config(index, setup.namenodes, JOURNALNODES);
     config.ha.automatic = setup.automatic;
     config.ha.not_become_active_in_safe_mode = setup.not_become_active_in_safe_mode;
+    config.ha.lease_ttl_ms = setup.lease_ttl_ms;
+    if setup.purges_eagerly {
+        (config.images_retained, config.extra_edits_retained) = (1, 0);
+    }
     config.namesystem.alone = false;
     config.blocks = Default::default();
     config.checkpoint = setup.checkpoint.clone();
@@ -119,7 +128,8 @@ impl Cluster {
     pub(crate) fn start(seed: u64, setup: &Setup) -> Self {
         let world = World::new(seed);
         let journalnodes = (0..JOURNALNODES).map(|index| {
-            let start = move |env: SimEnv| -> Task { Box::pin(journalnode(env, index)) };
+            let ttl_ms = setup.lease_ttl_ms;
+            let start = move |env: SimEnv| -> Task { Box::pin(journalnode(env, index, ttl_ms)) };
             let (name, address) = (journalnode_name(index), journalnode_address(index));
             world.add_node(&name, Role::Journalnode, address, start)
         });
@@ -354,6 +364,8 @@ pub(crate) fn manual() -> Setup {
         checkpoint: CheckpointConfig::default(),
         image_bytes_per_second: 0,
         not_become_active_in_safe_mode: false,
+        lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
+        purges_eagerly: false,
         rollback: Rc::default(),
     }
 }

@@ -7,6 +7,7 @@ mod cluster;
 mod election;
 mod promotion;
 mod roles;
+mod sickness;
 // Release builds have no newer version to upgrade to.
 #[cfg(debug_assertions)]
 mod versions;

@@ -241,19 +241,6 @@ impl Audit {
         self.purgers = (namenodes.to_vec(), extra);
     }
 
-    /// Returns whether the last check found a gap after `txid`: no JournalNode had the next edit,
-    /// but later edits existed.
-    pub(super) fn has_gap_after(&self, txid: u64) -> bool {
-        let mut segments = self.journals.iter().flat_map(|j| j.segments.values());
-        let has_later_edit =
-            segments.any(|(_, segment)| segment.last().is_some_and(|last| last > txid));
-        let next = self
-            .journals
-            .iter()
-            .any(|j| j.edits(txid + 1).next().is_some());
-        has_later_edit && !next
-    }
-
     fn refresh_purgeable(&mut self) {
         let (namenodes, extra) = &self.purgers;
         let images = namenodes.iter().filter_map(|node| {

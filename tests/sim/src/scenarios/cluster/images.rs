@@ -4,8 +4,8 @@
 //! the DataNodes' digests.
 //!
 //! In half of the seeds with frequent images, the journal is purged almost up to the oldest
-//! retained image. A NameNode that has been down may then need edits that no longer exist. In that
-//! case, the operator bootstraps it from its peer's image (`namenode -bootstrapStandby -force`).
+//! retained image. A NameNode that has been down may then need edits that no longer exist. It must then
+//! fetch its peer's image by itself.
 
 use super::audit::Audit;
 use super::nodes::{Cluster, Dfs, NAMENODE_DIR, namenode_address, namenode_name};
@@ -39,11 +39,6 @@ const LEAVE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// silent for longer than this is closed.
 const MAX_REQUEST_DELAY: Duration = Duration::from_secs(15);
 
-/// How often to check for NameNodes that need purged edits.
-const GAP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How many consecutive checks, [`GAP_CHECK_INTERVAL`] apart, must find a gap before the operator
-/// intervenes.
-const GAP_CHECKS: u32 = 3;
 /// An edit count that no run reaches. Retaining this many edits disables purging.
 const ALL_EDITS: u64 = 1_000_000;
 
@@ -158,7 +153,7 @@ pub(super) fn start(
     cluster: &Cluster,
     images: &Images,
     audit: &Rc<RefCell<Audit>>,
-    mut rng: Rng,
+    rng: Rng,
     end: Duration,
 ) {
     if images.checkpoint == CheckpointConfig::default() {
@@ -166,18 +161,9 @@ pub(super) fn start(
     }
     let namenodes = cluster.namenodes.clone();
     if images.purges() {
-        let operator = Operator {
-            handle: world.clone(),
-            dfs: cluster.admin_dfs(world),
-            namenodes: namenodes.clone(),
-            restarts: false,
-            rng: rng.fork(),
-        };
         audit
             .borrow_mut()
             .allow_purges(&namenodes, images.extra_edits);
-        let task = operator.find_gaps(images.clone(), Rc::clone(audit));
-        world.spawn_on(cluster.admin, "gaps", task);
     }
     world.spawn("count images", count(world.clone(), namenodes.clone(), end));
     if images.on_demand || namenodes.len() == 1 {
@@ -282,39 +268,6 @@ impl Operator {
                     handle.sleep(MAX_REQUEST_DELAY).await;
                 }
                 _ => handle.sleep(LEAVE_RETRY_INTERVAL).await,
-            }
-        }
-    }
-
-    /// Restarts standbys that need purged edits, so that they copy a newer image. This continues
-    /// after the faults have stopped, because the cluster must become healthy.
-    async fn find_gaps(mut self, images: Images, audit: Rc<RefCell<Audit>>) {
-        let mut gap_counts = vec![0; self.namenodes.len()];
-        loop {
-            self.handle.sleep(GAP_CHECK_INTERVAL).await;
-            for (index, gap_counts) in gap_counts.iter_mut().enumerate() {
-                let stats = self.send_command(index, &Request::NamenodeStats).await;
-                let has_gap = match stats {
-                    Some(Ok(Response::NamenodeStats { stats }))
-                        if stats.state == HaState::Standby =>
-                    {
-                        let mut audit = audit.borrow_mut();
-                        audit.check_all();
-                        audit.has_gap_after(stats.last_applied.0)
-                    }
-                    _ => false,
-                };
-                *gap_counts = if has_gap { *gap_counts + 1 } else { 0 };
-                if *gap_counts < GAP_CHECKS {
-                    continue;
-                }
-                *gap_counts = 0;
-                self.handle.count("NameNodes that needed purged edits", 1);
-                images.require_bootstrap(index);
-                let node = self.namenodes[index];
-                self.handle.crash(node, Crash::Process);
-                let wait = Duration::from_millis(self.rng.range(10, 1_000));
-                self.handle.at(wait, move |handle| handle.restart(node));
             }
         }
     }

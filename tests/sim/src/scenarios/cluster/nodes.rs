@@ -1,6 +1,7 @@
 //! Configures and starts the cluster's daemons.
 
 use super::images::{self, Images};
+use super::liveness::HungLogs;
 use super::tempo::Intervals;
 use crate::daemons;
 pub(in crate::scenarios) use crate::daemons::{
@@ -18,7 +19,10 @@ use hadal_client::{ClientOptions, DistributedFileSystem};
 use hadal_datanode::DatanodeConfig;
 use hadal_env::{Clock, Env, Random};
 use hadal_journalnode::JournalnodeConfig;
-use hadal_namenode::{BootstrapError, FormatError, FormatOptions, NamenodeConfig, RunError};
+use hadal_namenode::{
+    AuditLog, AuditText, BootstrapError, FormatError, FormatOptions, NamenodeConfig, OnFull,
+    RunError,
+};
 use hadal_types::{Planted, Role};
 use std::collections::BTreeSet;
 use std::future::{Future, pending};
@@ -32,6 +36,8 @@ pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 pub(super) const GROUPS: [&str; 3] = ["dev", "ops", "staff"];
 /// The maximum number of shards per DataNode.
 const DATANODE_SHARDS: u16 = 3;
+/// The capacity of the audit log's queue, kept small so that a hung log blocks calls at once.
+const AUDIT_LINES_MAX: usize = 4;
 /// The exit code of a daemon that fails at startup or while running.
 const EXIT_FAILED: i32 = 1;
 
@@ -48,6 +54,8 @@ pub(in crate::scenarios) struct Settings {
     /// The names of the DataNodes to decommission. NameNodes treat this set like the
     /// `dfs.hosts.exclude` file.
     pub(super) excluded: Arc<Mutex<BTreeSet<String>>>,
+    /// If set, NameNodes keep an audit log, and this selects the one whose log hangs.
+    pub(super) hung_logs: Option<HungLogs>,
 }
 
 impl Settings {
@@ -57,6 +65,7 @@ impl Settings {
             images,
             tempo,
             excluded: Arc::default(),
+            hung_logs: None,
         }
     }
 }
@@ -159,6 +168,12 @@ pub(in crate::scenarios) async fn namenode(
     env.world()
         .count("namenode starts from an image", u64::from(image.is_some()));
     let mut serving_config = config.clone();
+    if let Some(hung_logs) = settings.hung_logs.clone() {
+        let log = AuditLog::new(AUDIT_LINES_MAX, OnFull::Wait);
+        serving_config.audit = Some(log.clone());
+        let writer = drain_audit_log(env.clone(), config.name.clone(), log, hung_logs);
+        env.spawn("audit log writer", writer);
+    }
     if alone {
         serving_config.peers.clear();
         serving_config.namesystem.alone = true;
@@ -166,7 +181,7 @@ pub(in crate::scenarios) async fn namenode(
     while images.is_behind(index) {
         match hadal_namenode::bootstrap_standby(env.clone(), &config, true).await {
             Ok(_) => {
-                env.world().count("bootstraps after a purge", 1);
+                env.world().count("bootstraps of a replaced NameNode", 1);
                 images.caught_up(index);
             }
             Err(BootstrapError::Run(error)) => return env.stop(EXIT_FAILED, &error.to_string()),
@@ -199,6 +214,17 @@ pub(in crate::scenarios) async fn namenode(
             Err(FormatError::Exists { .. }) => {}
             Err(FormatError::Journalnode { .. }) => env.sleep_until(env.now().after_ms(500)).await,
             Err(error) => return env.stop(EXIT_FAILED, &error.to_string()),
+        }
+    }
+}
+
+/// Stands in for the thread that writes NameNode `name`'s audit log.
+async fn drain_audit_log(env: SimEnv, name: String, log: AuditLog, hung_logs: HungLogs) {
+    let mut lines = AuditText::default();
+    loop {
+        wait_ms(&env, 100).await;
+        if hung_logs.borrow().as_ref() != Some(&name) {
+            log.take_now(&mut lines);
         }
     }
 }

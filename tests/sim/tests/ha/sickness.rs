@@ -1,0 +1,178 @@
+//! Tests nodes that are alive but cannot do their job. In each case, service returns without an
+//! operator, and the node's diagnosis and log name the cause.
+
+use crate::cluster::{Cluster, Setup, automatic, journalnode_address, journalnode_name};
+use hadal_env::Expect;
+use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
+use hadal_types::{HaState, Role};
+use sim::{Crash, Hang, logged};
+use std::time::Duration;
+
+fn diagnosis(cluster: &Cluster, nn: usize) -> Diagnosis {
+    match cluster.send_admin(nn, Request::Diagnose) {
+        Ok(Response::Diagnosis { diagnosis }) => diagnosis,
+        other => panic!("cannot diagnose nn{}: {other:?}", nn + 1),
+    }
+}
+
+fn reports(cluster: &Cluster, nn: usize, cause: &str) -> bool {
+    diagnosis(cluster, nn)
+        .problems
+        .iter()
+        .any(|problem| problem.cause == cause)
+}
+
+/// Starts a cluster and returns it along with its active NameNode.
+fn start(seed: u64, setup: &Setup) -> (Cluster, usize) {
+    let cluster = Cluster::start(seed, setup);
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
+    let active = cluster.active().expect("a NameNode is active");
+    (cluster, active)
+}
+
+#[test]
+fn standby_behind_purged_edits_says_so_and_fetches_an_image() {
+    let setup = Setup {
+        purges_eagerly: true,
+        ..automatic()
+    };
+    let ((), log) = logged(|| {
+        let (cluster, active) = start(71, &setup);
+        let nodes = &cluster.namenodes;
+        cluster.world.crash(nodes[1 - active], Crash::Process);
+        for round in 0..3 {
+            cluster.mkdirs(&format!("/{round}"));
+            let safe_mode = |action| Request::SafeMode { action };
+            for request in [
+                safe_mode(SafeModeAction::Enter),
+                Request::SaveNamespace,
+                safe_mode(SafeModeAction::Leave),
+            ] {
+                cluster
+                    .send_admin(active, request)
+                    .expect("the command succeeds");
+            }
+            cluster.world.run_for(Duration::from_secs(1));
+        }
+        cluster.world.cut(nodes[0], nodes[1]);
+        cluster.world.restart(nodes[1 - active]);
+        cluster.world.run_for(Duration::from_secs(5));
+        assert!(reports(&cluster, 1 - active, "missing_edits"));
+        assert!(
+            diagnosis(&cluster, 1 - active)
+                .not_ready
+                .contains("is missing")
+        );
+        assert!(cluster.stats(1 - active).behind_ms > 0);
+
+        cluster.world.heal();
+        cluster.until("the standby is ready", |cluster| {
+            diagnosis(cluster, 1 - active) == Diagnosis::default()
+        });
+        cluster.world.crash(nodes[active], Crash::Process);
+        assert!(cluster.exists("/0") && cluster.exists("/2"));
+    });
+    assert!(log.contains("unhealthy (missing_edits)"), "{log}");
+}
+
+/// No NameNode could write, so moving the role would only interrupt reads as well.
+#[test]
+fn hung_journal_disks_are_named_and_cause_no_failover() {
+    let (cluster, active) = start(72, &automatic());
+    cluster.mkdirs("/before");
+    let epoch = cluster.stats(active).epoch;
+    let hung = &cluster.journalnodes[..2];
+    hung.iter()
+        .for_each(|jn| cluster.world.disk_of(*jn).hang("/", Hang::Writes));
+    let dfs = cluster.dfs.clone();
+    cluster.begin(cluster.admin, async move {
+        dfs.mkdirs("/stuck", 0o755, true).await
+    });
+    cluster.world.run_for(Duration::from_secs(40));
+    assert!(reports(&cluster, active, "journal"));
+    assert!(cluster.exists("/before"), "reads should continue");
+    let dfs = cluster.dfs.clone();
+    let response = cluster.world.block_on(cluster.admin, async move {
+        let expect = Expect::node(Role::Journalnode, journalnode_name(0));
+        dfs.admin(journalnode_address(0), &expect, &Request::Diagnose)
+            .await
+    });
+    assert!(
+        matches!(&response, Ok(Response::Diagnosis { diagnosis }) if diagnosis.problems.len() == 1),
+        "{response:?}"
+    );
+
+    hung.iter()
+        .for_each(|jn| cluster.world.disk_of(*jn).end_hangs());
+    cluster.mkdirs("/after");
+    cluster.world.run_for(Duration::from_secs(5));
+    assert_eq!(cluster.state(active), Some(HaState::Active));
+    assert_eq!(cluster.stats(active).epoch, epoch);
+}
+
+#[test]
+fn hung_namenode_directory_is_reported_while_calls_continue() {
+    let (cluster, active) = start(73, &automatic());
+    let disk = cluster.world.disk_of(cluster.namenodes[active]);
+    disk.hang("/", Hang::Writes);
+    cluster.until("the hang is reported", |cluster| {
+        reports(cluster, active, "directory")
+    });
+    cluster.mkdirs("/served");
+    disk.end_hangs();
+    cluster.until("the report is withdrawn", |cluster| {
+        !reports(cluster, active, "directory")
+    });
+    assert_eq!(cluster.active(), Some(active));
+}
+
+/// Delays all traffic between NameNodes and JournalNodes.
+fn set_round_trip(cluster: &Cluster, round_trip_ms: u64) {
+    let one_way = Duration::from_millis(round_trip_ms / 2);
+    for nn in &cluster.namenodes {
+        for jn in &cluster.journalnodes {
+            cluster.world.clog(*nn, *jn, one_way);
+            cluster.world.clog(*jn, *nn, one_way);
+        }
+    }
+}
+
+#[test]
+fn failover_works_over_a_long_round_trip() {
+    for (lease_ttl_ms, round_trip_ms) in [(250, 130), (250, 160), (3_000, 260), (3_000, 700)] {
+        let setup = Setup {
+            lease_ttl_ms,
+            ..automatic()
+        };
+        let (cluster, _) = start(74, &setup);
+        set_round_trip(&cluster, round_trip_ms);
+        cluster.world.run_for(Duration::from_secs(10));
+        cluster.mkdirs("/before");
+        let active = cluster.active().expect("a NameNode is active");
+        cluster
+            .world
+            .crash(cluster.namenodes[active], Crash::Process);
+        cluster.until("the standby has taken over", |cluster| {
+            cluster.state(1 - active) == Some(HaState::Active)
+        });
+        assert!(cluster.exists("/before"));
+    }
+}
+
+#[test]
+fn round_trip_longer_than_the_lease_is_named() {
+    let ((), log) = logged(|| {
+        let (cluster, _) = start(75, &automatic());
+        set_round_trip(&cluster, 300);
+        cluster.world.run_for(Duration::from_secs(10));
+        assert!(reports(&cluster, 0, "round_trip"));
+        set_round_trip(&cluster, 0);
+        cluster.mkdirs("/after");
+    });
+    for text in [
+        "failed to win the active lease",
+        "raise ha.lease_ttl to at least 1300 ms",
+    ] {
+        assert!(log.contains(text), "{log}");
+    }
+}
