@@ -1,5 +1,6 @@
 //! Files and directories: owned buffers, positional I/O, explicit durability.
 
+use crate::DiskHealth;
 use core::future::Future;
 use core::ops::Range;
 use std::fmt;
@@ -276,6 +277,12 @@ pub trait Disk: Clone + 'static {
     /// held until the returned guard is dropped or the process exits. Fails immediately
     /// ([`DiskError::is_locked`]) if another process holds the lock.
     fn lock(&self, path: &Path) -> impl Future<Output = Result<Self::Lock, DiskError>>;
+
+    /// Returns whether the disk that holds `path` is completing its operations. Only a
+    /// [`WatchedDisk`](crate::WatchedDisk) can tell that it is not.
+    fn health(&self, _path: &Path) -> DiskHealth {
+        DiskHealth::Responsive
+    }
 }
 
 /// An open file. Operations may run concurrently, in which case they reach the disk in an

@@ -12,22 +12,26 @@
 mod compute;
 mod disk;
 mod formats;
+mod io_watch;
 mod net;
 mod notify;
 mod sockets;
 mod uptime;
 mod waiting;
+mod watched_disk;
 
 pub use compute::Compute;
 pub use disk::{
     ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space,
 };
 pub use formats::formats;
+pub use io_watch::{DiskHealth, IoWatch};
 pub use net::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
 pub use notify::Notify;
 pub use sockets::{ACCEPT_PAUSE_MS, Sockets, TcpStream, linger, next_connection, write_all};
 pub use uptime::uptime;
 pub use waiting::{pause, until, within};
+pub use watched_disk::{WatchedDisk, WatchedFile};
 
 use bytes::Bytes;
 use core::future::{Future, poll_fn, ready};

@@ -19,8 +19,8 @@ use std::rc::Rc;
 /// thread.
 ///
 /// Open, rename, unlink, read and write operations use the ring, unless the kernel can serve them
-/// from its caches. Truncation, locking and directory operations run on blocking threads. Queries
-/// for existence, free space or length are quick, so they use ordinary system calls.
+/// from its caches. Truncation, locking, directory operations and queries for free space run on
+/// blocking threads. Queries for existence or length are quick, so they use ordinary system calls.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,
@@ -141,7 +141,10 @@ impl Disk for ShardDisk {
     }
 
     async fn space(&self, path: &Path) -> Result<Space, DiskError> {
-        let stat = nix::sys::statvfs::statvfs(path)
+        // On a network or FUSE file system, this call waits for the server.
+        let owned = path.to_owned();
+        let stat = blocking(move || nix::sys::statvfs::statvfs(&owned))
+            .await
             .map_err(|errno| DiskError::new(DiskOp::Directory, path, errno.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
         Ok(Space {

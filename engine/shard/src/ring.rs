@@ -14,6 +14,19 @@ pub(crate) const SUBMISSION_ENTRIES: u32 = 4;
 /// reaps them. The ring is large to avoid overflow, which the kernel handles correctly but slowly.
 pub(crate) const COMPLETION_ENTRIES: u32 = 4096;
 
+/// The maximum number of kernel threads that run a shard's blocking file operations, such as syncs.
+const WORKERS_MAX: u32 = 512;
+
+/// Lets this thread's file operations use up to [`WORKERS_MAX`] kernel threads. The kernel's
+/// default is [`SUBMISSION_ENTRIES`], so that many operations stuck on one disk would block all
+/// other disks. Threads are started only when all the existing ones are blocked.
+pub(crate) fn raise_worker_limit() -> std::io::Result<()> {
+    // The limit belongs to the thread, so any ring can set it. tokio-uring does not expose its own.
+    let ring = tokio_uring::uring_builder().build(1)?;
+    let submitter = ring.submitter();
+    submitter.register_iowq_max_workers(&mut [WORKERS_MAX, 0])
+}
+
 /// Runs one operation, and submits it to the kernel right after its first poll.
 pub(crate) async fn submitted<F: Future>(operation: F) -> F::Output {
     let mut operation = pin!(operation);

@@ -1,7 +1,7 @@
 //! Starts and runs a shard's thread.
 
 use crate::panic::ShardMark;
-use crate::ring::{COMPLETION_ENTRIES, SUBMISSION_ENTRIES};
+use crate::ring::{COMPLETION_ENTRIES, SUBMISSION_ENTRIES, raise_worker_limit};
 use crate::watchdog;
 use crate::{Cores, Pool, ShardClock, ShardDisk, ShardEnv, StartError};
 use hadal_env::Net;
@@ -218,5 +218,11 @@ fn runtime() -> Result<tokio_uring::Runtime, StartError> {
     ring.setup_cqsize(COMPLETION_ENTRIES);
     let mut builder = tokio_uring::builder();
     builder.entries(SUBMISSION_ENTRIES).uring_builder(&ring);
-    tokio_uring::Runtime::new(&builder).map_err(StartError::from_ring)
+    let runtime = tokio_uring::Runtime::new(&builder).map_err(StartError::from_ring)?;
+    if let Err(error) = raise_worker_limit() {
+        tracing::warn!(
+            "cannot raise the limit on io_uring workers, so a hung disk may block other disks: {error}"
+        );
+    }
+    Ok(runtime)
 }

@@ -28,7 +28,7 @@
 //!   even if a later sync succeeds. Reads of those pages may also start returning the old bytes
 //!   immediately.
 //! * **Whole-disk faults**: The disk can be full ([`SimDisk::set_capacity`]), slow
-//!   ([`SimDisk::set_slow`]) or dead ([`SimDisk::set_dead`]).
+//!   ([`SimDisk::set_slow`]), dead ([`SimDisk::set_dead`]) or hung ([`SimDisk::hang`]).
 //! * **No preallocation** ([`SimDisk::refuse_reservations`]): The disk can reject space
 //!   reservations, as many network file systems do.
 //!
@@ -51,7 +51,7 @@ mod tree;
 
 pub use buf::SimBuf;
 pub use control::DiskImage;
-pub use faults::{DiskConfig, DiskCounters, DiskFault, FaultRates, Omissions};
+pub use faults::{DiskConfig, DiskCounters, DiskFault, FaultRates, Hang, Omissions};
 pub(crate) use op::OpKey;
 
 use crate::node::NodeId;

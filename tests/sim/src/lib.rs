@@ -56,7 +56,7 @@ mod trace;
 mod world;
 
 pub use disk::{
-    DiskConfig, DiskCounters, DiskFault, DiskImage, FaultRates, Omissions, SimBuf, SimDisk,
+    DiskConfig, DiskCounters, DiskFault, DiskImage, FaultRates, Hang, Omissions, SimBuf, SimDisk,
     SimFile, SimLock,
 };
 pub use env::SimEnv;

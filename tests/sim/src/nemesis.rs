@@ -1,7 +1,7 @@
 //! Injects faults into nodes on a schedule derived from the seed. Each seed enables a random subset
 //! of the fault kinds, so faults that would mask each other also get tested in isolation.
 
-use crate::disk::{DiskFault, FaultRates};
+use crate::disk::{DiskFault, FaultRates, Hang};
 use crate::node::{Crash, NodeId, Status};
 use crate::rng::{Rng, Stream};
 use crate::world::Handle;
@@ -34,6 +34,8 @@ pub enum Fault {
     FailDials,
     /// A disk becomes up to 100 times slower.
     SlowDisk,
+    /// A disk's writes, its reads or all of its operations hang without an error.
+    HungDisk,
     /// A disk's reads, writes and syncs fail intermittently.
     DiskErrors,
     /// A disk is full.
@@ -46,7 +48,7 @@ pub enum Fault {
 
 impl Fault {
     /// Every kind of fault.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Kill,
         Self::PowerFailure,
         Self::Pause,
@@ -59,6 +61,7 @@ impl Fault {
         Self::Reset,
         Self::FailDials,
         Self::SlowDisk,
+        Self::HungDisk,
         Self::DiskErrors,
         Self::DiskFull,
         Self::ClockRate,
@@ -81,6 +84,7 @@ impl Fault {
             Self::Reset => "fault reset",
             Self::FailDials => "fault failed dials",
             Self::SlowDisk => "fault slow disk",
+            Self::HungDisk => "fault hung disk",
             Self::DiskErrors => "fault disk errors",
             Self::DiskFull => "fault disk full",
             Self::ClockRate => "fault clock rate",
@@ -276,6 +280,12 @@ impl Nemesis {
                 handle.disk_of(node).set_slow(self.rng.range(10, 100));
                 self.schedule(500, 20_000, move |handle| handle.disk_of(node).set_slow(1));
             }
+            Fault::HungDisk => {
+                let hang =
+                    [Hang::Writes, Hang::Reads, Hang::Everything][self.rng.below(3) as usize];
+                handle.disk_of(node).hang("/", hang);
+                self.schedule(500, 20_000, move |handle| handle.disk_of(node).end_hangs());
+            }
             Fault::DiskErrors => {
                 let rate = self.rng.range(1000, 100_000) as u32;
                 let rates = FaultRates {
@@ -319,6 +329,7 @@ pub fn repair_all(handle: &Handle, nodes: &[NodeId]) {
         disk.set_rates(FaultRates::default());
         disk.set_slow(1);
         disk.set_dead(false);
+        disk.end_hangs();
         disk.set_capacity(u64::MAX / 2);
         disk.cancel_planned_faults();
         handle.fail_dials(*node, 0);

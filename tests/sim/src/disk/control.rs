@@ -2,11 +2,13 @@
 //! inspection for checkers.
 
 use super::SimDisk;
-use super::faults::{DiskCounters, DiskFault, FaultRates, Omissions};
+use super::faults::{DiskCounters, DiskFault, FaultRates, Hang, Omissions};
 use super::inode::Inode;
 use super::names::{Entry, Names, clean};
+use crate::world::Fire;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 /// A snapshot of a disk's durable contents.
 #[derive(Clone, Debug)]
@@ -87,6 +89,23 @@ impl SimDisk {
     /// Sets whether the disk is dead. Every operation on a dead disk fails.
     pub fn set_dead(&self, dead: bool) {
         self.cell.state.borrow_mut().dead = dead;
+    }
+
+    /// Makes operations under `dir` hang until [`Self::end_hangs`], including those already in
+    /// flight. Pass `/` for the whole disk. The hang outlasts restarts of the node.
+    pub fn hang(&self, dir: impl Into<PathBuf>, hang: Hang) {
+        self.cell.state.borrow_mut().hangs.insert(dir.into(), hang);
+    }
+
+    /// Ends all hangs. The stuck operations complete in random order, even those whose callers have
+    /// stopped waiting.
+    pub fn end_hangs(&self) {
+        let mut state = self.cell.state.borrow_mut();
+        state.hangs.clear();
+        for op in std::mem::take(&mut state.stuck) {
+            let (cell, delay_ns) = (Rc::clone(&self.cell), state.rng.range(1_000, 1_000_000));
+            self.shared.arm_in(delay_ns, Fire::Disk { cell, op });
+        }
     }
 
     /// Makes all subsequent space reservations fail.

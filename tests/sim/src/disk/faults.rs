@@ -70,6 +70,17 @@ pub enum DiskFault {
     CrashAfter(crate::Crash),
 }
 
+/// The operations that hang on a hung disk. They neither take effect nor fail until it recovers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hang {
+    /// Everything that changes the disk, including syncs, as on a frozen file system.
+    Writes,
+    /// Reads of file contents.
+    Reads,
+    /// Every operation, as on an unresponsive network file system.
+    Everything,
+}
+
 /// Rates of random faults, per million operations.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct FaultRates {

@@ -3,10 +3,10 @@
 
 use super::buf::SimBuf;
 use super::content::{PAGE, WriteOp};
-use super::faults::{DiskFault, applicable_faults};
+use super::faults::{DiskFault, Hang, applicable_faults};
 use super::state::DiskState;
 use crate::node::NodeId;
-use hadal_env::{DirEntry, DiskError, DiskOp, OpenOptions, Space};
+use hadal_env::{Create, DirEntry, DiskError, DiskOp, OpenOptions, Space};
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -96,6 +96,16 @@ impl Request {
             Self::Write { .. } => DiskOp::Write,
             Self::Allocate { .. } => DiskOp::Allocate,
             Self::Truncate { .. } => DiskOp::Truncate,
+        }
+    }
+
+    fn is_affected_by(&self, hang: Hang) -> bool {
+        match (hang, self) {
+            (Hang::Everything, _) => true,
+            (Hang::Reads, request) => matches!(request, Self::Read { .. }),
+            (Hang::Writes, Self::Open { options, .. }) => options.create != Create::No,
+            (Hang::Writes, Self::Read { .. } | Self::ReadDir { .. }) => false,
+            (Hang::Writes, request) => request.is_fault_eligible(),
         }
     }
 
@@ -307,9 +317,18 @@ impl DiskState {
         }
     }
 
-    /// Completes an operation whose latency has elapsed.
+    /// Completes an operation whose latency has elapsed, unless the disk is hung.
     pub(super) fn complete(&mut self, key: OpKey) -> Option<Completed> {
         let op = self.ops.get(key)?;
+        let pending = op.request.as_ref()?;
+        if self
+            .hangs
+            .iter()
+            .any(|(dir, hang)| op.path.starts_with(dir) && pending.is_affected_by(*hang))
+        {
+            self.stuck.push(key);
+            return None;
+        }
         let request = op.request.take()?;
         let (fault, node, incarnation) = (op.fault, op.node, op.incarnation);
         let mut buf = op.buf.take();

@@ -2,10 +2,10 @@
 
 use super::buf::{Pool, SimBuf};
 use super::content::{PAGE, WriteOp};
-use super::faults::{DiskConfig, DiskCounters, DiskFault, FaultRates, Omissions};
+use super::faults::{DiskConfig, DiskCounters, DiskFault, FaultRates, Hang, Omissions};
 use super::inode::{Decision, Inode, Loss, LossTally};
 use super::names::{Names, clean};
-use super::op::{Ops, Reply, Request};
+use super::op::{OpKey, Ops, Reply, Request};
 use crate::node::NodeId;
 use crate::rng::Rng;
 use hadal_env::Space;
@@ -35,6 +35,10 @@ pub(super) struct DiskState {
     pub(super) slow: u64,
     /// Whether every operation fails.
     pub(super) dead: bool,
+    /// The directories in which operations hang.
+    pub(super) hangs: BTreeMap<PathBuf, Hang>,
+    /// The operations that are waiting for a hang to end, oldest first.
+    pub(super) stuck: Vec<OpKey>,
     /// Whether the disk supports space reservations.
     pub(super) reserves: bool,
     pub(super) used: u64,
@@ -75,6 +79,8 @@ impl DiskState {
             chosen_loss: None,
             slow: 1,
             dead: false,
+            hangs: BTreeMap::new(),
+            stuck: Vec::new(),
             reserves: true,
             used: 0,
             removals: 0,

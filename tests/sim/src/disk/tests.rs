@@ -1,9 +1,9 @@
 //! Tests for the simulated disk's guarantees and the faults it can produce.
 
-use super::{DiskFault, Omissions};
+use super::{DiskFault, Hang, Omissions};
 use crate::world::on;
 use crate::{Crash, NodeId, SimDisk, SimEnv, SimFile, World};
-use hadal_env::{ALIGN, Disk, DiskError, Env, File, OpenOptions};
+use hadal_env::{ALIGN, Disk, DiskError, Env, File, OpenOptions, within};
 use hadal_types::Role;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -610,4 +610,22 @@ fn crash_during_a_write_can_tear_it() {
         });
     }
     assert_eq!(seen.len(), 3, "{seen:?}");
+}
+
+#[test]
+fn hung_write_takes_effect_only_after_the_hang_ends() {
+    let (world, node) = world(1);
+    let env = world.env_of(node);
+    world.block_on(node, async move {
+        let (disk, file) = (env.disk(), create(&env, OpenOptions::create()).await);
+        disk.hang("/d", Hang::Writes);
+        let written = within(&env, 60_000, write(disk, &file, b"late", 0)).await;
+        assert!(written.is_none());
+        assert_eq!(file.length().await.expect("queries still work"), 0);
+        let elsewhere = disk.create_dir_all(Path::new("/other")).await;
+        elsewhere.expect("other directories still work");
+        disk.end_hangs();
+        within(&env, 1_000, std::future::pending::<()>()).await;
+        assert_eq!(disk.peek(Path::new(FILE)), Some(b"late".to_vec()));
+    });
 }

@@ -1,0 +1,275 @@
+//! Detects I/O that hangs without returning an error, while it is still hanging.
+
+use crate::Notify;
+use core::future::{Future, poll_fn};
+use core::pin::pin;
+use core::task::{Context, Waker};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Wake;
+
+/// A disk is stalled after this many ticks without progress.
+const STALLED_TICKS: u64 = IoWatch::TICKS_PER_TIMEOUT / 5;
+/// A single operation that takes this many ticks counts as hung, even if others complete. This
+/// catches a disk that hangs only on some sectors or files.
+const OPERATION_TICKS_MAX: u64 = 6 * IoWatch::TICKS_PER_TIMEOUT;
+
+/// Whether a disk is completing its operations, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum DiskHealth {
+    /// The disk is idle or making progress, however slowly.
+    #[default]
+    Responsive,
+    /// The disk has made no progress for a fifth of the timeout. Prefer other disks for new work.
+    Stalled,
+    /// Writes or syncs hang, but reads work, as on a frozen file system.
+    WritesHang,
+    /// Reads hang. Writes may hang as well.
+    ReadsHang,
+}
+
+impl DiskHealth {
+    /// Returns whether any kind of operation hangs.
+    #[must_use]
+    pub fn is_hung(self) -> bool {
+        self >= Self::WritesHang
+    }
+}
+
+/// Operations that hang together. Progress is tracked per class, because a frozen file system still
+/// completes reads and syncs, and a hung device still accepts writes into the page cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum IoClass {
+    Read,
+    Write,
+    Sync,
+}
+
+#[derive(Debug, Default)]
+struct Operations {
+    ticks: u64,
+    next_id: u64,
+    /// The class and starting tick of each operation that is waiting for the disk.
+    waiting: BTreeMap<u64, (IoClass, u64)>,
+    /// For each class, the last tick in which the disk showed progress.
+    progress: [u64; 3],
+    health: DiskHealth,
+}
+
+impl Operations {
+    fn assess(&self) -> DiskHealth {
+        let assess = |&(class, started): &(IoClass, u64)| {
+            let silent_ticks = self.ticks - started.max(self.progress[class as usize]);
+            let is_hung = silent_ticks > IoWatch::TICKS_PER_TIMEOUT
+                || self.ticks - started > OPERATION_TICKS_MAX;
+            match class {
+                IoClass::Read if is_hung => DiskHealth::ReadsHang,
+                _ if is_hung => DiskHealth::WritesHang,
+                _ if silent_ticks > STALLED_TICKS => DiskHealth::Stalled,
+                _ => DiskHealth::Responsive,
+            }
+        };
+        self.waiting.values().map(assess).max().unwrap_or_default()
+    }
+}
+
+/// Tracks the operations in flight on one disk. Clones share the state, also across threads.
+///
+/// The disk is hung if an operation has waited for the whole timeout and no operation of the same
+/// class has completed in that time, so a disk with a long queue is not mistaken for a hung one.
+///
+/// The watch has no clock. Its owner calls [`Self::tick`] at regular intervals, so time during
+/// which the process was paused does not count against the disk. A [`WatchedDisk`](crate::WatchedDisk)
+/// reports the operations.
+#[derive(Clone, Default)]
+pub struct IoWatch(Arc<WatchInner>);
+
+#[derive(Default)]
+struct WatchInner {
+    operations: Mutex<Operations>,
+    health_changed: Notify,
+}
+
+impl IoWatch {
+    /// The number of calls to [`Self::tick`] that make up the timeout.
+    pub const TICKS_PER_TIMEOUT: u64 = 10;
+
+    fn operations(&self) -> MutexGuard<'_, Operations> {
+        let operations = self.0.operations.lock();
+        operations.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Advances time by one tick, and returns the disk's health.
+    pub fn tick(&self) -> DiskHealth {
+        let mut operations = self.operations();
+        operations.ticks += 1;
+        let health = operations.assess();
+        let before = std::mem::replace(&mut operations.health, health);
+        drop(operations);
+        if health != before {
+            self.0.health_changed.notify();
+        }
+        health
+    }
+
+    /// Returns the disk's health as of the last tick.
+    #[must_use]
+    pub fn health(&self) -> DiskHealth {
+        self.operations().health
+    }
+
+    /// Resolves once the disk's health is `threshold` or worse. Cancel-safe.
+    pub async fn reaches(&self, threshold: DiskHealth) {
+        loop {
+            let mark = self.0.health_changed.mark();
+            if self.health() >= threshold {
+                return;
+            }
+            self.0.health_changed.changed(mark).await;
+        }
+    }
+
+    /// Runs `operation` and counts the time that it waits for the disk. `is_direct` means that it
+    /// bypasses the page cache. If the future is dropped, the operation is no longer tracked.
+    pub(crate) async fn track<T>(
+        &self,
+        class: IoClass,
+        is_direct: bool,
+        operation: impl Future<Output = T>,
+    ) -> T {
+        let mut operation = pin!(operation);
+        let (id, started) = {
+            let mut operations = self.operations();
+            operations.next_id += 1;
+            (operations.next_id, operations.ticks)
+        };
+        let tracked = Tracked(Arc::new(OperationWaker {
+            watch: self.clone(),
+            id,
+            task: Mutex::new(Waker::noop().clone()),
+        }));
+        let waker = Waker::from(Arc::clone(&tracked.0));
+        let output = poll_fn(|context| {
+            tracked.0.task().clone_from(context.waker());
+            // Register before polling, because another thread may wake the operation at once.
+            self.operations().waiting.insert(id, (class, started));
+            operation.as_mut().poll(&mut Context::from_waker(&waker))
+        })
+        .await;
+        let mut operations = self.operations();
+        let now = operations.ticks;
+        // A quick buffered read may have come from the page cache, which proves nothing.
+        if class != IoClass::Read || is_direct || started < now {
+            operations.progress[class as usize] = now;
+        }
+        // A sync can take long if there is much to write back. As long as the device completes
+        // direct writes, it is only busy.
+        if class == IoClass::Write && is_direct {
+            operations.progress[IoClass::Sync as usize] = now;
+        }
+        drop(operations);
+        output
+    }
+}
+
+/// Ends an operation's wait when the disk wakes it, not when it is next polled. Callers leave
+/// futures unpolled for a long time, for example a read-ahead while the reader is idle.
+struct OperationWaker {
+    watch: IoWatch,
+    id: u64,
+    task: Mutex<Waker>,
+}
+
+impl OperationWaker {
+    fn task(&self) -> MutexGuard<'_, Waker> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end_wait(&self) {
+        self.watch.operations().waiting.remove(&self.id);
+    }
+}
+
+impl Wake for OperationWaker {
+    fn wake(self: Arc<Self>) {
+        self.end_wait();
+        let task = self.task().clone();
+        task.wake();
+    }
+}
+
+/// Stops tracking an operation on drop.
+struct Tracked(Arc<OperationWaker>);
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        self.0.end_wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use core::future::{pending, ready};
+    use core::pin::Pin;
+
+    const TIMEOUT: u64 = IoWatch::TICKS_PER_TIMEOUT;
+
+    /// Polls an operation once, which submits it.
+    fn start<F: Future>(operation: F) -> Pin<Box<F>> {
+        let mut operation = Box::pin(operation);
+        let context = &mut Context::from_waker(Waker::noop());
+        let _ = operation.as_mut().poll(context);
+        operation
+    }
+
+    /// Completes one operation in each of `ticks` ticks, and returns the health afterward.
+    fn run(watch: &IoWatch, ticks: u64, class: IoClass, is_direct: bool) -> DiskHealth {
+        for _ in 0..ticks {
+            start(watch.track(class, is_direct, ready(())));
+            watch.tick();
+        }
+        watch.health()
+    }
+
+    #[test]
+    fn stuck_write_is_detected_while_reads_complete() {
+        let watch = IoWatch::default();
+        let write = start(watch.track(IoClass::Write, true, pending::<()>()));
+        let after = |ticks| run(&watch, ticks, IoClass::Read, true);
+        assert_eq!(after(TIMEOUT), DiskHealth::Stalled);
+        assert_eq!(after(1), DiskHealth::WritesHang);
+        drop(write);
+        assert_eq!(after(1), DiskHealth::Responsive);
+    }
+
+    #[test]
+    fn page_cache_does_not_hide_a_hung_device() {
+        for (stuck, cached, expected) in [
+            (IoClass::Read, IoClass::Read, DiskHealth::ReadsHang),
+            (IoClass::Sync, IoClass::Write, DiskHealth::WritesHang),
+        ] {
+            let watch = IoWatch::default();
+            let _stuck = start(watch.track(stuck, false, pending::<()>()));
+            assert_eq!(run(&watch, TIMEOUT + 1, cached, false), expected);
+        }
+    }
+
+    #[test]
+    fn slow_operation_on_a_busy_disk_gets_six_timeouts() {
+        let watch = IoWatch::default();
+        let _sync = start(watch.track(IoClass::Sync, false, pending::<()>()));
+        let after = |ticks| run(&watch, ticks, IoClass::Write, true);
+        assert_eq!(after(6 * TIMEOUT), DiskHealth::Responsive);
+        assert_eq!(after(1), DiskHealth::WritesHang);
+    }
+
+    #[test]
+    fn completed_operation_that_is_not_polled_again_is_not_stuck() {
+        let (watch, disk) = (IoWatch::default(), Notify::new());
+        let _read = start(watch.track(IoClass::Read, true, disk.changed(disk.mark())));
+        disk.notify();
+        let health = run(&watch, 10 * TIMEOUT, IoClass::Sync, false);
+        assert_eq!(health, DiskHealth::Responsive);
+    }
+}
