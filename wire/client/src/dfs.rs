@@ -2,7 +2,7 @@
 
 use crate::background::{Background, OPEN_QUEUE};
 use crate::error::ClientError;
-use crate::input::DfsInputStream;
+use crate::input::{DfsInputStream, SharedHedging};
 use crate::local::SkipList;
 use crate::namenode::Namenodes;
 use crate::options::{ClientOptions, CreateOptions};
@@ -40,6 +40,7 @@ pub(crate) struct ClientInner<R: Runtime> {
     pub(crate) peers: Peers<R>,
     /// Local DataNodes that do not allow short-circuit reads.
     pub(crate) skip_list: SkipList,
+    pub(crate) hedging: SharedHedging,
     defaults: OnceLock<ServerDefaults>,
     pub(crate) writers: Arc<Writers>,
     /// Held while a task reclaims a file from a dropped or failed stream.
@@ -123,6 +124,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             ),
             peers: Peers::new(runtime.clone(), opens),
             skip_list: SkipList::default(),
+            hedging: SharedHedging::default(),
             runtime: runtime.clone(),
             options,
             defaults: OnceLock::new(),

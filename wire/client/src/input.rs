@@ -1,7 +1,10 @@
 //! Reads a file, trying each replica of a block in turn until one returns valid data.
 
+mod fetch;
 mod source;
 mod visible_length;
+
+pub(crate) use fetch::SharedHedging;
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
@@ -9,12 +12,13 @@ use crate::file_handle::FileHandle;
 use crate::local::LocalReads;
 use crate::polled::Polled;
 use bytes::{Buf, Bytes};
+use fetch::Fetch;
 use hadal_datastream::{ReplicaChoice, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
 use hadal_proto::{Fault, FaultClass, inode_path};
 use hadal_types::{InodeId, Planted};
-use source::{ReadFailure, Source};
+use source::{ReadFailure, Source, Verified};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -314,22 +318,31 @@ impl<R: Runtime> DfsInputStream<R> {
             }
         }
         while self.ready.is_empty() {
-            let outcome = match self.source.take() {
-                Some(source) if !source.is_at_end() => self.read_from_source(source).await,
-                _ => match self.local.take_suspect(&block).or_else(|| {
-                    let nodes = block.locations.iter().map(|node| node.datanode);
-                    self.choice.choose(nodes)
-                }) {
-                    Some(index) => self.dial(&block, block.locations[index].clone()).await,
-                    None => {
-                        return self
-                            .retry_all_replicas(&block, "every replica failed")
-                            .await;
-                    }
+            // Ignore any bytes that were appended after the file was opened.
+            let end = block.block.length.min(self.length - block.offset);
+            let fetch = Fetch {
+                shared: &self.dfs.shared,
+                pool: &self.located.pool,
+                block: &block,
+                range: self.position - block.offset..end,
+                choice: &self.choice,
+            };
+            let source = self.source.take().filter(|source| !source.is_at_end());
+            let node = match &source {
+                Some(source) => Some(&source.node),
+                None => match self.local.take_suspect(&block) {
+                    Some(index) => Some(&block.locations[index]),
+                    None => fetch.choose(&[]),
                 },
             };
-            if let Err((node, failure)) = outcome {
-                return self.replica_failed(&block, &node, failure).await;
+            let Some(node) = node.cloned() else {
+                return self
+                    .retry_all_replicas(&block, "every replica failed")
+                    .await;
+            };
+            match fetch.run(&node, source).await {
+                Ok((source, verified)) => self.accept(source, verified).await,
+                Err(failure) => return self.replica_failed(&block, &node, failure).await,
             }
         }
         self.choice.handle_progress();
@@ -394,35 +407,9 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(())
     }
 
-    /// Opens a stream from the replica on `node`.
-    async fn dial(
-        &mut self,
-        block: &LocatedBlock,
-        node: ReplicaTarget,
-    ) -> Result<(), (ReplicaTarget, ReadFailure)> {
-        // Ignore any bytes that were appended after the file was opened.
-        let end = block.block.length.min(self.length - block.offset);
-        let range_in_block = self.position - block.offset..end;
-        let (shared, pool) = (&self.dfs.shared, &self.located.pool);
-        match Source::open(shared, pool, block, &node, range_in_block).await {
-            Ok(source) => {
-                self.chunk = Some(source.bytes_per_checksum);
-                self.source = Some(source);
-                Ok(())
-            }
-            Err(failure) => Err((node, failure)),
-        }
-    }
-
-    /// Reads the next bytes from the current replica stream.
-    async fn read_from_source(
-        &mut self,
-        mut source: Source<R>,
-    ) -> Result<(), (ReplicaTarget, ReadFailure)> {
-        let verified = match source.next(&self.dfs.shared).await {
-            Ok(verified) => verified,
-            Err(failure) => return Err((source.node, failure)),
-        };
+    /// Buffers the bytes that `source` has sent, and keeps it for the bytes after them.
+    async fn accept(&mut self, source: Source<R>, verified: Verified) {
+        self.chunk = Some(source.bytes_per_checksum);
         // A replica may send more than was requested, so trim both ends.
         let first = self.position.saturating_sub(source.block.offset);
         let mut at = verified.range.start;
@@ -446,7 +433,6 @@ impl<R: Runtime> DfsInputStream<R> {
             self.source = Some(source);
         }
         self.report_bad_replicas(bad).await;
-        Ok(())
     }
 
     /// Reports corrupt replicas to the NameNode.

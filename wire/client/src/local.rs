@@ -24,6 +24,8 @@ use std::sync::{Mutex, PoisonError};
 /// The minimum size of a short-circuit read. Smaller reads are not worth the two extra round trips,
 /// and small replicas do not have their own file anyway.
 const MIN_READ_BYTES: u64 = 1 << 20;
+/// How many hedging thresholds a short-circuit read may take if there are other replicas.
+const HEDGE_THRESHOLDS: u64 = 10;
 /// How long to skip a DataNode that does not allow short-circuit reads.
 const SKIP_DURATION_MS: u64 = 600_000;
 /// The maximum number of DataNodes in the skip list. When the list is full, expired entries are
@@ -114,10 +116,7 @@ impl LocalReads {
             self.failed = Some(id);
             return None;
         };
-        let deadline = shared
-            .runtime
-            .now()
-            .after_ms(shared.options.stream_timeout_ms);
+        let deadline = deadline(shared, block);
         let read = until(&shared.runtime, deadline, replica.read(at)).await;
         match read.unwrap_or_else(|| Err("timed out waiting for data".into())) {
             Ok(bytes) => {
@@ -134,6 +133,22 @@ impl LocalReads {
     }
 }
 
+/// Returns when to give up on a local file. If there are other replicas, a hung disk must not hold
+/// up the reader for the whole stream timeout, so it soon switches to the network, where it hedges.
+fn deadline<R: Runtime>(shared: &ClientInner<R>, block: &LocatedBlock) -> Tick {
+    let options = &shared.options;
+    let timeout_ms = match options.hedged_read_threshold_ms {
+        Some(threshold_ms) if block.locations.len() > 1 => {
+            threshold_ms.saturating_mul(HEDGE_THRESHOLDS)
+        }
+        _ => u64::MAX,
+    };
+    shared
+        .runtime
+        .now()
+        .after_ms(timeout_ms.min(options.stream_timeout_ms))
+}
+
 async fn open<R: Runtime>(
     shared: &ClientInner<R>,
     pool: &BlockPoolId,
@@ -148,10 +163,7 @@ async fn open<R: Runtime>(
         {
             continue;
         }
-        let deadline = shared
-            .runtime
-            .now()
-            .after_ms(shared.options.stream_timeout_ms);
+        let deadline = deadline(shared, block);
         let pending = open_on(shared, pool, block, node, address);
         match until(&shared.runtime, deadline, pending).await {
             Some(Ok(replica)) => return Some(replica),

@@ -38,6 +38,11 @@ pub struct ClientOptions {
     /// How long a block stream may go without an acknowledgment before it is considered failed, in
     /// milliseconds. Defaults to 30 seconds.
     pub stream_timeout_ms: u64,
+    /// How long a reader waits for a replica before it also requests the data from another one, in
+    /// milliseconds. `None` disables hedged reads. Defaults to 200 ms.
+    ///
+    /// Corresponds to `dfs.client.hedged.read.threshold.millis` in HDFS.
+    pub hedged_read_threshold_ms: Option<u64>,
     /// How long a writer waits for a DataNode that has announced a restart, in milliseconds.
     /// Defaults to 30 seconds.
     ///
@@ -90,6 +95,7 @@ impl ClientOptions {
             packet_bytes: 1 << 20,
             write_window_bytes: 8 << 20,
             stream_timeout_ms: 30_000,
+            hedged_read_threshold_ms: Some(200),
             datanode_restart_timeout_ms: 30_000,
             host: None,
             close_timeout_ms: 60_000,

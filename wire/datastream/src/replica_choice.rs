@@ -23,7 +23,13 @@ impl ReplicaChoice {
     pub fn choose(&self, locations: impl IntoIterator<Item = DatanodeUuid>) -> Option<usize> {
         locations
             .into_iter()
-            .position(|node| !self.dead.contains(&node))
+            .position(|node| !self.has_failed(node))
+    }
+
+    /// Returns whether `node` has failed in the current round.
+    #[must_use]
+    pub fn has_failed(&self, node: DatanodeUuid) -> bool {
+        self.dead.contains(&node)
     }
 
     /// Records that a node failed, because it was unreachable, had no replica or returned corrupt
