@@ -271,6 +271,7 @@ impl Heartbeats {
                     executed: 0,
                     round_trips: Vec::new(),
                     set_aside: Vec::new(),
+                    impairments: Vec::new(),
                 };
                 let start = Instant::now();
                 client.call(&Request::Heartbeat { heartbeat }).await?;

@@ -226,7 +226,7 @@ mod tests {
     /// Completes one operation in each of `ticks` ticks, and returns the health afterward.
     fn run(watch: &IoWatch, ticks: u64, class: IoClass, is_direct: bool) -> DiskHealth {
         for _ in 0..ticks {
-            start(watch.track(class, is_direct, ready(())));
+            drop(start(watch.track(class, is_direct, ready(()))));
             watch.tick();
         }
         watch.health()

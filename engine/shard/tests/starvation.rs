@@ -1,10 +1,10 @@
-//! Checks that a shard that is never idle still completes its disk operations. See
-//! `shard/src/ring.rs` for why this needs special handling.
+//! Checks that a shard still completes its disk operations if it is never idle, or if other
+//! operations are stuck. See `shard/src/ring.rs` for why this needs special handling.
 
 mod common;
 
 use common::{dir, on_shard};
-use hadal_env::{Disk, File, OpenOptions};
+use hadal_env::{Create, Disk, File, OpenOptions};
 use nix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -70,5 +70,34 @@ fn writes_complete_while_another_task_is_always_ready() {
         );
         busy.abort();
         assert_eq!(file.length().await.unwrap(), 4_096_000);
+    });
+}
+
+#[test]
+fn syncs_complete_while_many_other_operations_are_stuck() {
+    let dir = dir();
+    let fifo = dir.path().join("fifo");
+    nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    on_shard(async |shard| {
+        // Opening a FIFO blocks a kernel worker until the other end is opened.
+        let options = OpenOptions {
+            create: Create::IfMissing,
+            ..OpenOptions::read()
+        };
+        let disk = shard.disk();
+        let stuck = futures_util::future::join_all((0..32).map(|_| disk.open(&fifo, options)));
+        let other = async {
+            let sync = async {
+                let file = disk
+                    .open(&dir.path().join("data"), OpenOptions::create())
+                    .await;
+                file.unwrap().sync_data().await.unwrap();
+            };
+            let synced = tokio::time::timeout(WRITE_TIMEOUT, sync).await;
+            let other_end = std::fs::File::options().read(true).write(true).open(&fifo);
+            (synced, other_end.unwrap())
+        };
+        let (_, (synced, _)) = futures_util::future::join(stuck, other).await;
+        synced.expect("the sync should not wait for the stuck operations");
     });
 }

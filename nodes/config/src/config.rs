@@ -287,6 +287,14 @@ section! {
         pub handshake_retry: Duration = Duration(5_000),
         /// Number of volumes that can fail before the DataNode shuts down.
         pub failed_volumes_tolerated: u32 = 0,
+        /// A volume counts as hung if its disk completes no reads, no writes or no syncs for this
+        /// long, or if one operation takes six times as long. A hung volume gets no new replicas,
+        /// and its writers continue on other DataNodes. It returns to service by itself, and does
+        /// not count as failed. 0 disables the check.
+        pub disk_timeout: Duration = Duration(5_000),
+        /// Interval between checks that other DataNodes are reachable. A DataNode that reaches none
+        /// of them gets no new replicas until it does. 0 disables the check.
+        pub peer_check_interval: Duration = Duration(3_000),
         /// A block stream fails if it makes no progress for this long.
         pub stream_timeout: Duration = Duration(60_000),
         /// Maximum number of block streams (block reads and writes) that can be open at once.
@@ -415,6 +423,10 @@ section! {
         pub write_window: Size = Size(8 * MIB),
         /// A block stream fails if it receives no acknowledgment for this long.
         pub stream_timeout: Duration = Duration(60_000),
+        /// If a replica sends no data for this long, a reader also requests the data from another
+        /// replica and uses the first response. 0 disables hedged reads (HDFS
+        /// `dfs.client.hedged.read.threshold.millis`).
+        pub hedged_read_threshold: Duration = Duration(200),
         /// How long a client waits for a DataNode that has announced a restart. Applies only if the
         /// DataNode is on this host or is the only one in the pipeline (HDFS
         /// `dfs.client.datanode-restart.timeout`).

@@ -38,6 +38,7 @@ pub fn client_options(config: &Config) -> Result<ClientOptions> {
     options.write_window_bytes =
         usize::try_from(client.write_window.0).context("client.write_window is out of range")?;
     options.stream_timeout_ms = client.stream_timeout.0;
+    options.hedged_read_threshold_ms = Some(client.hedged_read_threshold.0).filter(|ms| *ms > 0);
     options.datanode_restart_timeout_ms = client.datanode_restart_timeout.0;
     options.close_timeout_ms = client.close_timeout.0;
     options.sync_on_close = client.sync_on_close;

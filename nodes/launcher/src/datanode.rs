@@ -216,6 +216,8 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
             ..scanner
         },
         failed_volumes_tolerated: section.failed_volumes_tolerated,
+        disk_timeout_ms: section.disk_timeout.0,
+        peer_check_interval_ms: section.peer_check_interval.0,
         stream_timeout_ms: section.stream_timeout.0.max(1),
         streams_max: section.streams_max,
         restart_replica_expiration_ms: section.restart_replica_expiration.0,

@@ -2,7 +2,7 @@
 
 use crate::client::{Audit, FsStats, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
-use crate::datanode::{HttpAddress, StorageReport};
+use crate::datanode::{HttpAddress, Impairment, StorageReport};
 use crate::protocol::{Protocol, ProtocolId};
 use crate::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
 use crate::{wire_enum, wire_struct};
@@ -407,6 +407,9 @@ wire_struct! {
         /// The number of replicas that the block map records for this DataNode. The counts in
         /// `storages` can lag by up to one heartbeat.
         pub replicas: u64,
+        /// What currently keeps the DataNode from doing all of its work.
+        @since(2, Vec::new())
+        pub impairments: Vec<Impairment>,
     }
 }
 

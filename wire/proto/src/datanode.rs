@@ -25,6 +25,9 @@ pub const REPORT_PART_MAX: usize = 100_000;
 /// The maximum number of round-trip times in a heartbeat.
 pub const ROUND_TRIPS_MAX: usize = 32;
 
+/// The maximum number of peers that a DataNode probes to test its network.
+pub const PROBED_PEERS_MAX: usize = 4;
+
 /// The protocol between DataNodes and NameNodes.
 pub struct DatanodeProtocol;
 
@@ -143,6 +146,10 @@ wire_enum! {
             keys: Vec<BlockKey>,
             /// See `Registered`.
             format: FormatVersion,
+            /// A sample of the other live DataNodes, followed by those that are isolated. The
+            /// DataNode probes the first [`PROBED_PEERS_MAX`].
+            @since(2, Vec::new())
+            peers: Vec<Peer>,
         },
         /// Response to full and incremental reports.
         3 => Reported {
@@ -318,6 +325,57 @@ wire_struct! {
         pub round_trips: Vec<RoundTrip>,
         /// The upgrades for which the DataNode is retaining deleted replicas.
         pub set_aside: Vec<TxId>,
+        /// What currently keeps the DataNode from doing all of its work.
+        @since(2, Vec::new())
+        pub impairments: Vec<Impairment>,
+    }
+}
+
+wire_enum! {
+    /// A condition that keeps a running DataNode from doing part of its work. It clears by itself
+    /// once the cause is gone.
+    pub enum Impairment {
+        /// Writes to a volume hang, and so do reads if `reads_hang` is set. The storage also
+        /// reports no remaining space, so that no NameNode of any version places replicas on it.
+        0 => HungVolume { storage: StorageUuid, dir: String, reads_hang: bool },
+        /// The DataNode cannot reach any other DataNode, although the named `peers` are alive.
+        1 => Isolated { peers: Vec<String> },
+    }
+}
+
+impl fmt::Display for Impairment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HungVolume {
+                dir, reads_hang, ..
+            } => {
+                let stuck = if *reads_hang { "reads" } else { "writes" };
+                write!(f, "volume {dir} is hung: {stuck} do not complete")
+            }
+            Self::Isolated { peers } => write!(
+                f,
+                "this DataNode is isolated: it cannot reach any other DataNode, although the NameNode can reach {}",
+                peers.join(", ")
+            ),
+        }
+    }
+}
+
+wire_struct! {
+    /// Another DataNode, as a NameNode sees it.
+    pub struct Peer {
+        /// The DataNode's persistent identity.
+        pub uuid: DatanodeUuid,
+        /// The node ID, which matches the name in the DataNode's certificate.
+        pub name: String,
+        /// The address of shard 0.
+        pub address: SocketAddr,
+        /// Milliseconds since its last heartbeat.
+        pub silent_ms: u64,
+        /// Whether it reports [`Impairment::Isolated`].
+        pub is_isolated: bool,
+        /// Whether it reports [`Impairment::HungVolume`].
+        pub has_hung_volume: bool,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The DataNode protocol: block stream headers and the control calls that are used alongside them.
 
 use crate::client::{BlockToken, ReplicaTarget};
-use crate::datanode::StorageReport;
+use crate::datanode::{Impairment, StorageReport};
 use crate::frame::STREAM_HEADER_CAP;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
@@ -287,6 +287,9 @@ wire_struct! {
         pub namenodes: Vec<ServedNamenode>,
         /// One block pool for each nameservice that the DataNode has contacted.
         pub pools: Vec<PoolInfo>,
+        /// What currently keeps the DataNode from doing all of its work.
+        @since(2, Vec::new())
+        pub impairments: Vec<Impairment>,
     }
 }
 

@@ -139,7 +139,8 @@ fn newer_version_is_rejected_with_clear_error() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("version 2") && error.contains("run a newer release"),
+        error.contains(&format!("version {}", readable.newest.0 + 1))
+            && error.contains("run a newer release"),
         "{error}"
     );
 }

@@ -220,6 +220,19 @@ pub enum StoreError {
         /// The error that first caused the volume to fail.
         reason: String,
     },
+    /// The only volumes with room are hung.
+    #[error("volume {} is hung", .dir.display())]
+    VolumeHung {
+        /// The directory of one such volume.
+        dir: PathBuf,
+    },
+    /// The replica was on a volume that has failed. Its data may be intact, and may be available
+    /// again after a restart.
+    #[error("{id}: the replica is on a failed volume")]
+    OnFailedVolume {
+        /// The replica's block ID.
+        id: BlockId,
+    },
     /// No volume is usable.
     #[error("no usable volume")]
     NoVolume,

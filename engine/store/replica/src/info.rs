@@ -1,6 +1,7 @@
 //! Types that the store uses to report on replicas and volumes.
 
 use crate::{Geometry, StoreError};
+use hadal_env::DiskHealth;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid, WriterCrc};
 use std::path::PathBuf;
 
@@ -86,6 +87,8 @@ pub struct VolumeStatus {
     pub replicas: usize,
     /// The cause of the failure, if the volume has failed. Failure is permanent.
     pub failed: Option<String>,
+    /// Whether the disk is completing its operations. A hung volume has no remaining space.
+    pub health: DiskHealth,
 }
 
 /// A summary of what the store found at startup.

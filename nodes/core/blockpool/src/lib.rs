@@ -9,6 +9,7 @@ mod ack_tracker;
 pub mod actor;
 pub mod background;
 mod error_reports;
+pub mod isolation;
 pub mod offer_service;
 pub mod opened;
 pub mod pending_reports;
@@ -20,6 +21,7 @@ pub mod schedule;
 
 pub use actor::{Actor, ActorConfig, ActorOutput, Failure};
 pub use background::{DiskTime, WorkClass};
+pub use isolation::Isolation;
 pub use offer_service::{Admission, ClaimOutcome, IdentityError, OfferService};
 pub use opened::OpenedBlocks;
 pub use pending_reports::PendingReports;

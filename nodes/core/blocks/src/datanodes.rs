@@ -316,6 +316,7 @@ impl BlockManager {
                     report_slot: None,
                     keys: Vec::new(),
                     format: self.upgrades.format_at(committed),
+                    peers: Vec::new(),
                 });
             }
         };
@@ -333,7 +334,8 @@ impl BlockManager {
             .outbox
             .acknowledge(heartbeat.acknowledged, heartbeat.executed);
         self.newer.note(&heartbeat.newest);
-        self.with_first_step(|this| this.note_storages(node, &heartbeat.storages))?;
+        let storages = self.note_impairments(node, heartbeat);
+        self.with_first_step(|this| this.note_storages(node, &storages))?;
         let finalized = self.upgrades.finalized_upgrade(heartbeat, committed);
         let commands = self.commands(node, committed, finalized);
         let report_slot = self.offer_slot(node, heartbeat);
@@ -344,6 +346,7 @@ impl BlockManager {
             report_slot,
             keys: Vec::new(),
             format: self.upgrades.format_at(committed),
+            peers: self.peers_for(node),
         })
     }
 
@@ -411,6 +414,10 @@ impl BlockManager {
             let Some(storage) = self.nodes.find_storage(node, *wanted) else {
                 continue;
             };
+            // The DataNode keeps asking, so it reports the storage as soon as it is usable again.
+            if self.nodes.storage(storage).lost {
+                continue;
+            }
             let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
             // A DataNode that requests a slot is not sending a report, so any report it had started
             // was aborted.

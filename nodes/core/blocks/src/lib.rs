@@ -41,6 +41,7 @@ mod digests;
 mod entry;
 mod failed_copies;
 mod helpers;
+mod impairments;
 mod loading;
 mod manager;
 mod merge;

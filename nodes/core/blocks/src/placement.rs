@@ -25,6 +25,8 @@ enum Scope<'a> {
 struct Constraints {
     /// Whether to skip stale and overloaded nodes.
     healthy: bool,
+    /// Whether to skip nodes that cannot reach other DataNodes.
+    connected: bool,
     /// Maximum number of replicas per rack.
     rack_max: usize,
 }
@@ -46,6 +48,7 @@ impl BlockManager {
     /// The first replica goes on the writer's host if a DataNode runs there, the second on a
     /// different rack, and the third on the same rack as the second. The rest go anywhere, with at
     /// most two per rack where possible. Stale and busy DataNodes are used only as a last resort.
+    /// An isolated DataNode is used only alone, if no other node can take a new block.
     /// The result may have fewer than `count` targets.
     ///
     /// # Errors
@@ -69,6 +72,9 @@ impl BlockManager {
         } = self.favored(request, &existing, &excluded);
         let count = request.count - storages.len();
         storages.extend(self.place(count, request.block_size, &writers, &nodes, &excluded));
+        if existing.is_empty() && storages.is_empty() && !self.nodes.isolated.is_empty() {
+            storages.extend(self.lone_storage(request.block_size, &excluded));
+        }
         let found = existing.len() + storages.len();
         if storages.is_empty() || found < usize::from(self.config.min_replication) {
             return Err(self.refusal(request, &storages));
@@ -77,6 +83,23 @@ impl BlockManager {
             self.nodes.note_scheduled(*storage, request.block_size);
         }
         Ok(self.nodes.targets(&storages))
+    }
+
+    /// Picks a storage for a pipeline of one node, which works even if that node is isolated.
+    fn lone_storage(&self, bytes: u64, excluded: &[u32]) -> Option<u32> {
+        let selection = Selection {
+            nodes: Vec::new(),
+            storages: Vec::new(),
+            excluded,
+            bytes,
+        };
+        let constraints = Constraints {
+            healthy: false,
+            connected: false,
+            rack_max: usize::MAX,
+        };
+        let (_, storage) = self.pick(Scope::Any, constraints, &selection)?;
+        Some(storage)
     }
 
     /// Chooses the favored DataNodes that can accept the block, in the order that the client listed
@@ -95,6 +118,7 @@ impl BlockManager {
         };
         let constraints = Constraints {
             healthy: true,
+            connected: true,
             rack_max: usize::MAX,
         };
         for address in request.favored {
@@ -140,14 +164,17 @@ impl BlockManager {
         let steps = [
             Constraints {
                 healthy: true,
+                connected: true,
                 rack_max,
             },
             Constraints {
                 healthy: false,
+                connected: true,
                 rack_max,
             },
             Constraints {
                 healthy: false,
+                connected: true,
                 rack_max: usize::MAX,
             },
         ];
@@ -225,6 +252,7 @@ impl BlockManager {
         let entry = self.nodes.node(node);
         if !entry.alive
             || entry.is_leaving()
+            || (constraints.connected && entry.is_isolated())
             || selection.nodes.contains(&node)
             || selection.excluded.contains(&node)
         {
@@ -283,8 +311,9 @@ impl BlockManager {
     }
 
     /// Returns a block and its readable replicas. Replicas on `reader_host` come first, then those
-    /// on the same rack, then the rest in random order. Stale DataNodes follow, and nodes that are
-    /// leaving service come last. For an open block, the locations are the nodes in its pipeline.
+    /// on the same rack, then the rest in random order. Stale and isolated DataNodes follow, then
+    /// nodes that are leaving service, and last the storages whose reads hang. For an open block,
+    /// the locations are the nodes in its pipeline.
     /// If all replicas are corrupt, they are returned with `corrupt` set. The caller fills in
     /// `offset` and the token.
     #[must_use]
@@ -342,7 +371,13 @@ impl BlockManager {
                 Some(rack) if rack == entry.rack => 1,
                 _ => 2u8,
             };
-            (entry.is_leaving(), entry.stale, distance)
+            let is_unreadable = self.nodes.is_unreadable(*storage);
+            (
+                is_unreadable,
+                entry.is_leaving(),
+                entry.stale || entry.is_isolated(),
+                distance,
+            )
         });
         Some(LocatedBlock {
             block: entry.block(),

@@ -17,6 +17,10 @@ pub enum Reason {
     NoRoom,
     /// Every volume has failed, or none has been reported.
     NoVolume,
+    /// A volume is hung, and no other volume has room.
+    Hung,
+    /// The node cannot reach other DataNodes.
+    Isolated,
     /// The caller excluded the node.
     Excluded,
     /// The node is decommissioning or decommissioned.
@@ -32,6 +36,8 @@ impl Reason {
         match self {
             Self::NoRoom => "no room for a whole block",
             Self::NoVolume => "no working volume",
+            Self::Hung => "hung volume",
+            Self::Isolated => "cannot reach other DataNodes",
             Self::Excluded => "excluded by the client",
             Self::Decommission => "decommissioning or decommissioned",
             Self::Maintenance => "in or entering maintenance",
@@ -82,6 +88,14 @@ pub struct NotEnoughTargets {
     pub block_size: u64,
     /// The DataNodes that were not chosen, grouped by reason.
     pub skipped: Vec<SkippedNodes>,
+}
+
+impl NotEnoughTargets {
+    /// Returns whether waiting may help, because a hung volume may recover at any moment.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        self.skipped.iter().any(|it| it.reason == Reason::Hung)
+    }
 }
 
 impl Display for NotEnoughTargets {
@@ -156,6 +170,8 @@ impl BlockManager {
                 (AdminState::EnteringMaintenance { .. } | AdminState::InMaintenance { .. }, _) => {
                     Reason::Maintenance
                 }
+                _ if node.has_hung_volume() => Reason::Hung,
+                _ if node.is_isolated() => Reason::Isolated,
                 (AdminState::Normal, None) => Reason::NoVolume,
                 (AdminState::Normal, Some(_)) => Reason::NoRoom,
             };

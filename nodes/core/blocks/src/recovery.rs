@@ -97,8 +97,12 @@ impl BlockManager {
         // lose. HDFS does not wait.
         let has_all_data = |replica: &OpenReported| entry.is_final() && replica.block == known;
         let usable = || reported().filter(|replica| self.nodes.is_usable(replica.storage));
-        let has_missing_member =
-            lacks_member && self.expects_datanodes() && !usable().any(has_all_data);
+        // A hung disk still has its data, however long it has been hanging.
+        let has_hung_member = pipeline
+            .iter()
+            .any(|it| self.nodes.has_written_off_storage(it));
+        let has_missing_member = (has_hung_member || lacks_member && self.expects_datanodes())
+            && !usable().any(has_all_data);
         if has_missing_member
             && usable().all(|replica| replica.state == ReplicaState::Rwr)
             && !finalized.iter().any(|it| self.nodes.is_usable(*it))
@@ -188,7 +192,7 @@ impl BlockManager {
                 let entry = self.nodes.node(*node);
                 (
                     tried.contains(node),
-                    entry.stale,
+                    entry.stale || entry.is_isolated(),
                     core::cmp::Reverse(entry.last_heartbeat),
                     *node,
                 )

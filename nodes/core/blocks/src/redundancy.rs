@@ -288,6 +288,11 @@ impl Partition {
 /// another. Among those replicas, one on a stale DataNode is preferred, followed by the one whose
 /// storage has the least free space.
 fn choose_replica_to_delete(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
+    // Never delete a readable replica in favor of one that may not come back.
+    let mut storages = candidates.iter().copied();
+    if let Some(unreadable) = storages.find(|storage| view.nodes.is_unreadable(*storage)) {
+        return Some(unreadable);
+    }
     let mut racks: BTreeMap<u32, usize> = BTreeMap::new();
     for storage in candidates {
         *racks.entry(view.nodes.rack_of(*storage)).or_default() += 1;
@@ -315,7 +320,7 @@ fn choose_replica_to_delete(candidates: &[u32], hint: Option<u32>, view: &View<'
     pool.iter().copied().min_by_key(|storage| {
         let node = view.nodes.owner(*storage);
         (
-            !node.stale,
+            !node.stale && !node.is_isolated(),
             view.nodes.storage(*storage).report.remaining,
             *storage,
         )

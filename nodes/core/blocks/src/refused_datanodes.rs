@@ -65,6 +65,7 @@ impl Refusals {
             held_up: [fault.message.clone()].into(),
             shards: registration.shards,
             slow: Vec::new(),
+            impairments: Vec::new(),
             replicas: 0,
         };
         let previous = refusals.insert(from.to_string(), Refusal { status, at: now });

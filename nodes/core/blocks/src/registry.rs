@@ -4,12 +4,12 @@ use crate::commands::{Deletions, Outbox};
 use crate::decommission::{AdminState, Recount, Standing};
 use crate::entry::STORAGES_MAX;
 use crate::session::{DigestSession, RecentChanges, ReportSession};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
-use hadal_proto::datanode::{HttpAddress, Registration, StorageReport};
+use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 
 /// The times of the first and latest attempts by another process to register under a live
@@ -54,6 +54,8 @@ pub(crate) struct Datanode {
     pub(crate) last_heartbeat: Tick,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
+    /// The impairments in the last heartbeat.
+    pub(crate) impairments: Vec<Impairment>,
     /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
     pub(crate) round_trips: Vec<(u32, u32)>,
     /// The load from this node's outstanding transfers, in sixteenths of a full transfer. A
@@ -129,6 +131,8 @@ pub(crate) struct Storage {
     /// Whether the storage was removed or has failed. No replicas are placed or tracked on a lost
     /// storage.
     pub(crate) lost: bool,
+    /// When the DataNode first reported that reads from this storage hang, if they still do.
+    pub(crate) unreadable_since: Option<Tick>,
     /// The storage's index in the loaded image's storage list. This is set only while the locations
     /// loaded from that image are unconfirmed.
     pub(crate) remembered: Option<u32>,
@@ -148,6 +152,8 @@ pub(crate) struct Registry {
     pub(crate) storages: Vec<Storage>,
     /// Live nodes, in index order.
     pub(crate) alive: Vec<u32>,
+    /// The nodes whose last heartbeat said that they are isolated, including dead ones.
+    pub(crate) isolated: BTreeSet<u32>,
     /// The live nodes on each rack.
     pub(crate) rack_nodes: Vec<Vec<u32>>,
     pub(crate) racks: Vec<String>,
@@ -295,6 +301,7 @@ impl Registry {
                     last_heartbeat: now,
                     streams: 0,
                     failed_volumes: 0,
+                    impairments: Vec::new(),
                     round_trips: Vec::new(),
                     assigned: 0,
                     incremental: 0,
@@ -411,6 +418,7 @@ impl Registry {
             scheduled: 0,
             scheduled_blocks: 0,
             lost: false,
+            unreadable_since: None,
             remembered,
         });
         self.node_mut(node).storages.push(storage);

@@ -259,6 +259,9 @@ impl BlockManager {
             let reason = "its previous replicas are still being removed";
             return Err(self.retry_fault(storage, reason.into()));
         }
+        if self.nodes.storage(storage).lost && self.nodes.is_unreadable(storage) {
+            return Err(self.retry_fault(storage, "its disk is hung".into()));
+        }
         let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
         if !self.admission.grant(self.now, storage, slots, length) {
             return Err(Fault::new(

@@ -312,6 +312,7 @@ impl BlockManager {
         let limit = limit.saturating_mul(COPY_PARTS);
         let sources: Vec<u32> = live
             .iter()
+            .filter(|storage| self.nodes.can_be_source(**storage))
             .map(|storage| self.nodes.node_of(*storage))
             .filter(|node| {
                 let entry = self.nodes.node(*node);

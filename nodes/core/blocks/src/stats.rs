@@ -310,6 +310,11 @@ impl BlockManager {
                     software: node.software.clone(),
                     held_up: Vec::new(),
                     shards: node.shards,
+                    impairments: if node.alive {
+                        node.impairments.clone()
+                    } else {
+                        Vec::new()
+                    },
                     slow: slow.remove(&at).unwrap_or_default(),
                     replicas: node.storages.iter().map(|at| replicas[*at as usize]).sum(),
                 }

@@ -1,6 +1,7 @@
 //! DataNode settings, which `nodes/launcher` builds from the configuration file.
 
 use hadal_blockpool::{ActorConfig, ScannerConfig};
+use hadal_env::IoWatch;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use store_replica::StoreOptions;
@@ -50,6 +51,12 @@ pub struct DatanodeConfig {
     /// `dfs.datanode.failed.volumes.tolerated`, default 0). The process always exits when the last
     /// volume fails.
     pub failed_volumes_tolerated: u32,
+    /// How long a disk may make no progress before its volume counts as hung, in milliseconds. 0
+    /// disables the check.
+    pub disk_timeout_ms: u64,
+    /// The interval between checks that other DataNodes are reachable, in milliseconds. 0 disables
+    /// the check.
+    pub peer_check_interval_ms: u64,
     /// How long to wait for the peer on a block stream to respond before considering it failed.
     pub stream_timeout_ms: u64,
     /// The maximum number of open block streams (writes, reads, and transfers). Additional streams
@@ -74,6 +81,13 @@ pub struct DatanodeConfig {
     pub block_tokens: bool,
     /// The software version shown by `dfsadmin -report`.
     pub software: String,
+}
+
+impl DatanodeConfig {
+    /// Returns the interval between ticks of a disk's [`IoWatch`], in milliseconds.
+    pub(crate) fn disk_tick_ms(&self) -> u64 {
+        self.disk_timeout_ms.div_ceil(IoWatch::TICKS_PER_TIMEOUT)
+    }
 }
 
 /// Returns the replica store's directory inside a data directory.

@@ -16,7 +16,7 @@
 //! * `transfer`: the data path, which receives, serves, copies, and recovers blocks.
 //! * `shard`: one thread's replica store, scanners, and other state.
 //! * `volumes`: inspects the data directories, and records known volumes and restart metadata.
-//! * `common`: the counters, budgets, and block token keys that all shards share.
+//! * `common`: the counters, budgets, health, and block token keys that all shards share.
 //! * `config`: DataNode settings.
 //! * `error`: fatal errors, and the faults sent to peers.
 #![forbid(unsafe_code)]

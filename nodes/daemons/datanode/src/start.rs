@@ -5,7 +5,9 @@ use crate::config::{DatanodeConfig, NamenodeList};
 use crate::error::RunError;
 use crate::frontends::local::LocalShard;
 use crate::frontends::quic;
-use crate::service::{BlockPoolService, actors, admin, failed_volumes, notices};
+use crate::service::{
+    BlockPoolService, actors, admin, failed_volumes, hung_volumes, notices, peer_probes,
+};
 use crate::shard::jobs::{JobReceiver, JobSender, jobs};
 use crate::shard::notice::{NoticeReceiver, NoticeSender, notices};
 use crate::shard::pools::Pools;
@@ -165,7 +167,11 @@ impl<E: Env> FirstShard<E> {
     ) -> Result<(), RunError> {
         let configs: Vec<&DatanodeConfig> = self.parts.iter().map(|part| &part.config).collect();
         configs.iter().try_for_each(|config| check(config))?;
-        let found = volumes::find(env.disk(), &configs).await?;
+        let Some(first) = self.parts.first() else {
+            return Err(RunError::Config("no nameservice is configured".into()));
+        };
+        let disk = first.common.watched(env.disk(), configs.iter().copied());
+        let found = volumes::find(&disk, &configs).await?;
         let random_uuid = (u128::from(env.random_u64()) << 64) | u128::from(env.random_u64());
         let existing_uuid = found.iter().find_map(|found| found.datanode);
         let uuid = existing_uuid.unwrap_or(DatanodeUuid(random_uuid));
@@ -197,9 +203,13 @@ impl<E: Env> FirstShard<E> {
                 failed_volumes::watch(Rc::clone(service)),
             );
             env.spawn("datanode scanners", start_scanners(Rc::clone(service)));
+            if service.config.peer_check_interval_ms > 0 {
+                env.spawn("datanode peer probes", peer_probes::run(Rc::clone(service)));
+            }
         }
         if let Some(first) = services.first() {
             env.spawn("datanode admin", admin::serve_forwarded(Rc::clone(first)));
+            hung_volumes::start(first);
         }
         let pools = Pools::new(shards);
         front_end(LocalShard::new(pools.clone()));

@@ -34,6 +34,28 @@ tests:
             exp_annotations:
               summary: No NameNode is active
               description: Files cannot be read or written. Check that a majority of JournalNodes are responding.
+  - name: a DataNode with a hung disk and one that is isolated
+    interval: 15s
+    input_series:
+      - {series: 'hadal_datanode_hung_volumes{instance="dn1"}', values: 1x40}
+      - {series: 'hadal_datanode_isolated{instance="dn1"}', values: 0x40}
+      - {series: 'hadal_datanode_hung_volumes{instance="dn2"}', values: 0x40}
+      - {series: 'hadal_datanode_isolated{instance="dn2"}', values: 1x40}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: HadalVolumeHung
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: dn1}
+            exp_annotations:
+              summary: A disk on dn1 is not responding
+              description: The volume gets no new replicas until the disk responds. The DataNode's /healthz endpoint names the volume.
+      - eval_time: 1m
+        alertname: HadalDatanodeIsolated
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: dn2}
+            exp_annotations:
+              summary: dn2 cannot reach any other DataNode
+              description: It gets no new replicas. Check that firewalls and routes allow UDP between the DataNodes' ports in both directions.
   - name: a cluster that reports no metrics
     interval: 15s
     alert_rule_test:

@@ -73,6 +73,20 @@ groups:
         annotations:
           summary: "{{ $value }} volumes have failed on {{ $labels.instance }}"
           description: The DataNode keeps running without them. Replace the disks and restart the DataNode.
+      - alert: HadalVolumeHung
+        expr: hadal_datanode_hung_volumes > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk on {{ $labels.instance }} is not responding"
+          description: The volume gets no new replicas until the disk responds. The DataNode's /healthz endpoint names the volume.
+      - alert: HadalDatanodeIsolated
+        expr: hadal_datanode_isolated == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach any other DataNode"
+          description: It gets no new replicas. Check that firewalls and routes allow UDP between the DataNodes' ports in both directions.
       - alert: HadalSafeMode
         expr: hadal_namenode_safe_mode == 1 and on(instance) hadal_namenode_state{state="active"} == 1
         for: 10m

@@ -5,6 +5,7 @@ use crate::snapshot::{Snapshot, count_dead, count_in};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats};
+use hadal_proto::datanode::Impairment;
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
 use hadal_quic::{Identity, PathStats};
@@ -418,8 +419,13 @@ pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>);
 impl Collector for DatanodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let out = &mut MetricWriter(encoder);
-        let help = "1 if this DataNode is responding and serving a namespace";
-        out.gauge("datanode_healthy", help, self.0.is_some().into())?;
+        let help =
+            "1 if this DataNode is serving a namespace, has no hung volume and is not isolated";
+        let is_healthy = self
+            .0
+            .as_ref()
+            .is_some_and(|info| info.impairments.is_empty());
+        out.gauge("datanode_healthy", help, is_healthy.into())?;
         let Some(info) = &self.0 else {
             return Ok(());
         };
@@ -438,6 +444,19 @@ impl Collector for DatanodeMetrics {
             "datanode_failed_volumes",
             "Failed data directories",
             info.failed.len() as u64,
+        )?;
+        let count = |is_kind: fn(&&Impairment) -> bool| {
+            info.impairments.iter().filter(is_kind).count() as u64
+        };
+        out.gauge(
+            "datanode_hung_volumes",
+            "Data directories whose disk does not complete operations",
+            count(|it| matches!(it, Impairment::HungVolume { .. })),
+        )?;
+        out.gauge(
+            "datanode_isolated",
+            "1 if this DataNode cannot reach any other DataNode",
+            count(|it| matches!(it, Impairment::Isolated { .. })),
         )?;
         let volumes = |value: fn(&hadal_proto::datanode::StorageReport) -> u64| {
             let volumes = info.volumes.iter();

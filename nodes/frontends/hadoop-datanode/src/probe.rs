@@ -7,15 +7,22 @@
 
 use crate::status::Failure;
 use futures_util::future::join_all;
+use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
 use hadal_proto::{Fault, FaultClass};
+use hadal_types::BlockPoolId;
 use std::net::SocketAddr;
 
 /// How long a pipeline may be silent before its nodes are probed, and the interval between probes.
 pub(crate) const PROBE_INTERVAL_MS: u64 = 1_000;
 
-/// Probes a pipeline's `targets` once and returns the first dead one.
-pub(crate) async fn find_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Option<Failure> {
+/// Probes a pipeline's `targets` once and blames the first dead one.
+pub(crate) async fn find_dead(
+    shard: &LocalShard<impl Sockets>,
+    pool: &BlockPoolId,
+    targets: &[SocketAddr],
+) -> Option<Failure> {
+    let env = shard.env();
     let closed = join_all(
         targets
             .iter()
@@ -23,6 +30,10 @@ pub(crate) async fn find_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Opt
     )
     .await;
     let index = closed.iter().position(|is_closed| *is_closed)?;
+    // A firewall that rejects this host's packets sends the same ICMP error.
+    if let Some(fault) = shard.diagnose_links(pool).await {
+        return Some(Failure::here(fault));
+    }
     let message = format!("no DataNode is listening on {}", targets[index]);
     Some(Failure::of(
         index + 1,
@@ -31,10 +42,15 @@ pub(crate) async fn find_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Opt
 }
 
 /// Probes a pipeline's `targets` periodically until one of them is found dead.
-pub(crate) async fn first_dead(env: &impl Sockets, targets: &[SocketAddr]) -> Failure {
+pub(crate) async fn first_dead(
+    shard: &LocalShard<impl Sockets>,
+    pool: &BlockPoolId,
+    targets: &[SocketAddr],
+) -> Failure {
+    let env = shard.env();
     loop {
         env.sleep_until(env.now().after_ms(PROBE_INTERVAL_MS)).await;
-        if let Some(failure) = find_dead(env, targets).await {
+        if let Some(failure) = find_dead(shard, pool, targets).await {
             return failure;
         }
     }

@@ -5,7 +5,7 @@ use crate::parts::Parts;
 use crate::status::status_of;
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_datanode::{BlockRead, LocalShard};
-use hadal_env::{Sockets, within};
+use hadal_env::{Sockets, WatchedDisk, within};
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, ClientReadStatusProto, DataChecksum, OpReadBlockProto, PacketHeaderProto,
     ReadOpChecksumInfoProto, Status, put_message, put_packet_head, take_message,
@@ -167,7 +167,7 @@ async fn send_parts<E: Sockets>(
 async fn send_cached<E: Sockets>(
     client: &Client<E>,
     packets: &mut PacketBuilder,
-    part: &CachedPart<E::Disk>,
+    part: &CachedPart<WatchedDisk<E::Disk>>,
 ) -> io::Result<()> {
     let (env, timeout_ms) = (client.env(), client.front_end.options().client_timeout_ms);
     debug_assert_eq!(packets.position, part.range.start);
@@ -177,7 +177,7 @@ async fn send_cached<E: Sockets>(
             checksums.len() * packets.chunk,
         );
         let head = packets.head(length, checksums);
-        let sending = env.send_file(&client.stream, head, &part.file, rest, length);
+        let sending = env.send_file(&client.stream, head, part.file.get_ref(), rest, length);
         within(env, timeout_ms, sending)
             .await
             .ok_or(io::ErrorKind::TimedOut)??;

@@ -66,7 +66,7 @@ pub(crate) async fn targets_of<E: Sockets>(
         .check_token(pool, base.block.block(), &token)
         .await
         .map_err(Failure::here)?;
-    let addresses: Vec<_> = targets.iter().map(|(_, address)| *address).collect();
+    let (unnamed, addresses): (Vec<_>, Vec<_>) = targets.iter().cloned().unzip();
     let timeout_ms = front_end.options().stream_timeout_ms;
     let named = targets
         .into_iter()
@@ -85,7 +85,10 @@ pub(crate) async fn targets_of<E: Sockets>(
     tokio::select! {
         biased;
         targets = try_join_all(named) => targets,
-        failure = first_dead(shard.env(), &addresses) => Err(failure),
+        failure = first_dead(shard, pool, &addresses) => Err(failure),
+        error = shard.broken_link(pool, &unnamed) => {
+            Err(Failure::of(error.bad_node.unwrap_or(0).into(), error.fault))
+        }
     }
 }
 

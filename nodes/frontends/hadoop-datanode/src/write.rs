@@ -143,7 +143,9 @@ impl<E: Sockets> Pipeline<'_, E> {
                 silent_ms = 0;
                 continue;
             }
-            if let Some(failure) = find_dead(env, &targets).await {
+            if let Some(failure) =
+                find_dead(&self.client.front_end.shard, &header.pool, &targets).await
+            {
                 return failure;
             }
             // Count intervals instead of elapsed time, so that a pause of this process cannot cause

@@ -172,6 +172,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            impairments: Vec::new(),
             replicas: 0,
         }
     }

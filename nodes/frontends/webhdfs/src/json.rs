@@ -324,6 +324,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            impairments: Vec::new(),
             replicas: 0,
         }
     }

@@ -52,7 +52,7 @@ pub(crate) use year::Year;
 pub(crate) struct WholeCluster;
 
 /// The faults under which every invariant must hold.
-const FAULTS: [Fault; 16] = [
+const FAULTS: [Fault; 17] = [
     Fault::Kill,
     Fault::PowerFailure,
     Fault::Pause,
@@ -65,6 +65,7 @@ const FAULTS: [Fault; 16] = [
     Fault::Reset,
     Fault::FailDials,
     Fault::SlowDisk,
+    Fault::HungDisk,
     Fault::ClockRate,
     Fault::WallJump,
     Fault::DiskFull,

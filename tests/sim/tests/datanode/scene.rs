@@ -197,6 +197,7 @@ impl Namenode {
                     report_slot: heartbeat.wants_report.first().copied(),
                     keys: self.keys.borrow().clone(),
                     format: FormatVersion::OLDEST,
+                    peers: Vec::new(),
                 }
             }
             Request::IncrementalReport { report } => Response::Reported {

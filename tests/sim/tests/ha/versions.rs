@@ -121,7 +121,7 @@ fn cluster_upgrades_one_node_at_a_time() {
     replace_software(&cluster, standby, FormatRange::default());
     cluster.until("the old version exits", |cluster| {
         matches!(cluster.world.status(standby), Status::Exited { reason, .. }
-            if reason.contains("uses format version 2"))
+            if reason.contains(&format!("uses format version {}", FormatVersion::NEXT)))
     });
     assert!(cluster.exists("/before") && cluster.exists("/during-nn1"));
 }

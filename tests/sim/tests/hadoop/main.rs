@@ -1,9 +1,11 @@
 //! Tests the front ends for Hadoop's protocols, using real daemons in a simulated world.
 
 mod rpc;
+mod sick_nodes;
 mod transfer;
 
 use hadal_client::{ClientOptions, DistributedFileSystem};
+use hadal_datanode::DatanodeConfig;
 use hadal_env::Env;
 use hadal_namenode::RunError;
 use hadal_types::Role;
@@ -63,6 +65,16 @@ fn run_with(
     options: hadal_hadoop_namenode::Options,
     test: impl AsyncFn(Scene) + Clone + 'static,
 ) {
+    run_configured(datanodes, options, |_| {}, test);
+}
+
+/// Like [`run_with`], but lets `configure` adjust each DataNode's settings.
+fn run_configured(
+    datanodes: usize,
+    options: hadal_hadoop_namenode::Options,
+    configure: fn(&mut DatanodeConfig),
+    test: impl AsyncFn(Scene) + Clone + 'static,
+) {
     for seed in 0..3 {
         let world = World::new(seed);
         let start = |env| -> Task { Box::pin(run_single_journalnode(env)) };
@@ -85,7 +97,9 @@ fn run_with(
             let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
             spec.endpoints
                 .push(SocketAddr::new(address.ip(), address.port() + 1));
-            world.add_node_with(&spec, move |env| -> Task { Box::pin(datanode(env, index)) });
+            world.add_node_with(&spec, move |env| -> Task {
+                Box::pin(datanode(env, index, configure))
+            });
         }
         let spec = NodeSpec::new(SUPERUSER, Role::Admin, ([10, 0, 3, 1], 40_000).into());
         let admin = world.add_node_with(&spec, |_| -> Task { Box::pin(std::future::pending()) });
@@ -115,9 +129,10 @@ async fn namenode(env: SimEnv, options: hadal_hadoop_namenode::Options) {
     run_or_format(&env, &config, run).await;
 }
 
-async fn datanode(env: SimEnv, index: usize) {
+async fn datanode(env: SimEnv, index: usize, configure: fn(&mut DatanodeConfig)) {
     let mut config = datanode_config(index, 1);
     config.shards = 2;
+    configure(&mut config);
     let mut options = hadal_hadoop_datanode::Options::default();
     options.access.remote_superuser = true;
     options.is_superuser = Some(Arc::new(|user| Ok(user == SUPERUSER)));

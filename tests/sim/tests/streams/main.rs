@@ -10,6 +10,7 @@ mod pipelines;
 mod production_timers;
 mod reads;
 mod restarts;
+mod sick_nodes;
 mod syncs;
 mod tokens;
 

@@ -20,7 +20,7 @@ use futures_util::lock::Mutex;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
 use std::cell::{Cell, Ref, RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut, RangeInclusive};
 use std::rc::Rc;
 
@@ -265,12 +265,15 @@ impl<D: Disk> Replica<D> {
 /// All replicas in a store.
 pub(crate) struct ReplicaMap<D: Disk> {
     by_key: BTreeMap<u64, Rc<Replica<D>>>,
+    /// The replicas that were removed because their volume failed.
+    pub(crate) on_failed_volumes: BTreeSet<BlockId>,
 }
 
 impl<D: Disk> ReplicaMap<D> {
     pub(crate) fn new() -> Self {
         Self {
             by_key: BTreeMap::new(),
+            on_failed_volumes: BTreeSet::new(),
         }
     }
 
@@ -305,6 +308,7 @@ impl<D: Disk> ReplicaMap<D> {
         self.by_key.retain(|_, replica| {
             let keep = !replica.volume.is_failed();
             if !keep {
+                self.on_failed_volumes.insert(replica.id);
                 replica.meta.borrow_mut().gone = true;
                 replica.meta.set_listed(false);
             }

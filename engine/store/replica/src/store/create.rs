@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 impl<D: Disk> ReplicaStore<D> {
     /// Chooses the volume for a new replica: either the requested one, or the next one in
-    /// round-robin order that has room.
+    /// round-robin order that has room. A stalled disk is used only as a last resort.
     fn choose_volume(&self, spec: &CreateSpec) -> Result<Rc<Volume<D>>, StoreError> {
         let volumes = &self.inner.volumes;
         let wanted = spec.expected_length.max(1);
@@ -29,14 +29,18 @@ impl<D: Disk> ReplicaStore<D> {
         if volumes.iter().all(|volume| volume.is_failed()) {
             return Err(StoreError::NoVolume);
         }
-        for step in 0..volumes.len() {
-            let index = (self.inner.next_volume.get() + step) % volumes.len();
-            if !volumes[index].is_failed() && volumes[index].remaining() >= wanted {
-                self.inner.next_volume.set(index + 1);
-                return Ok(volumes[index].clone());
-            }
+        let (index, volume) = (0..volumes.len())
+            .map(|step| (self.inner.next_volume.get() + step) % volumes.len())
+            .map(|index| (index, &volumes[index]))
+            .filter(|(_, volume)| !volume.is_failed() && volume.remaining() >= wanted)
+            .min_by_key(|(_, volume)| volume.health())
+            .ok_or(StoreError::OutOfSpace { wanted })?;
+        if volume.health().is_hung() {
+            let dir = volume.dir.clone();
+            return Err(StoreError::VolumeHung { dir });
         }
-        Err(StoreError::OutOfSpace { wanted })
+        self.inner.next_volume.set(index + 1);
+        Ok(volume.clone())
     }
 
     fn create(

@@ -22,7 +22,7 @@ use crate::{
     Deleted, LocalReplicaFile, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus,
 };
 use futures_util::lock::Mutex;
-use hadal_env::Disk;
+use hadal_env::{Disk, DiskHealth};
 use hadal_types::{
     Block, BlockId, DigestTree, FormatVersion, GenerationStamp, ReplicaState, StorageUuid, TxId,
     shard_of,
@@ -278,10 +278,10 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Queries each file system for its free space. Call this before each heartbeat. A volume is
-    /// marked as failed if the query fails.
+    /// marked as failed if the query fails. Disks that are not responding are skipped.
     pub async fn refresh_space(&self) {
         for volume in &self.inner.volumes {
-            if volume.refresh_space().await.is_err() {
+            if volume.health() == DiskHealth::Responsive && volume.refresh_space().await.is_err() {
                 self.forget_failed();
             }
         }

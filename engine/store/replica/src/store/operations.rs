@@ -385,7 +385,8 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Starts block recovery: stops any writer, flushes the data it received, and puts the replica
-    /// under recovery (RUR). Returns `None` if there is no replica of the block.
+    /// under recovery (RUR). Returns `None` if there is no replica of the block, and
+    /// [`StoreError::OnFailedVolume`] if there was one until its volume failed.
     ///
     /// The result includes the replica's previous state, which the primary uses to choose among the
     /// replicas. A replica with a checksum mismatch is rejected, because the primary might
@@ -399,13 +400,27 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         recovery_id: GenerationStamp,
     ) -> Result<Option<RecoveryInfo>, StoreError> {
-        let Ok(replica) = self.find(id) else {
-            return Ok(None);
-        };
-        let mut guard = match self.lock(&replica).await {
-            Err(StoreError::NotFound { .. }) => return Ok(None),
-            other => other?,
-        };
+        match self.freeze(id, stamp, recovery_id).await {
+            Ok(info) => Ok(Some(info)),
+            // Denying a replica that exists could make the primary discard acknowledged data.
+            Err(_) if self.is_on_failed_volume(id) => Err(StoreError::OnFailedVolume { id }),
+            Err(StoreError::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn is_on_failed_volume(&self, id: BlockId) -> bool {
+        self.find(id).is_err() && self.inner.map.borrow().on_failed_volumes.contains(&id)
+    }
+
+    async fn freeze(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        recovery_id: GenerationStamp,
+    ) -> Result<RecoveryInfo, StoreError> {
+        let replica = self.find(id)?;
+        let mut guard = self.lock(&replica).await?;
         let (state, running) = {
             let meta = replica.meta.borrow();
             (meta.state, meta.recovery)
@@ -460,10 +475,10 @@ impl<D: Disk> ReplicaStore<D> {
         };
         drop(guard);
         self.check_frozen(replica).await?;
-        Ok(Some(RecoveryInfo {
+        Ok(RecoveryInfo {
             block,
             original_state: state,
-        }))
+        })
     }
 
     /// Completes block recovery `recovery_id`. Before this returns, the replica is durably

@@ -748,6 +748,14 @@ fn volume_can_be_taken_out_of_service() {
         );
         assert_eq!(store.finalized(StorageUuid(1)), []);
         assert_eq!(store.finalized(StorageUuid(2)).len(), 2);
+        // Block recovery must be able to tell a lost replica from one that never existed.
+        let lost = (1..=4).find(|n| store.get(id(*n)).is_none()).unwrap();
+        let outcome = store.init_recovery(id(lost), gs(1), gs(2)).await;
+        assert!(matches!(outcome, Err(StoreError::OnFailedVolume { .. })));
+        assert!(matches!(
+            store.init_recovery(id(9), gs(1), gs(2)).await,
+            Ok(None)
+        ));
         put(&store, 5, 1, &content(5, 5000), chunk(512)).await;
         assert_eq!(store.finalized(StorageUuid(2)).len(), 3);
     });

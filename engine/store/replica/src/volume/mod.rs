@@ -15,7 +15,7 @@ use counters::Counters;
 use extent::Extent;
 use futures_util::lock::Mutex;
 use group_sync::GroupSync;
-use hadal_env::{Disk, DiskError, DiskOp, File};
+use hadal_env::{Disk, DiskError, DiskHealth, DiskOp, File};
 use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid};
 use loans::Loans;
 use shared::SharedVolumeState;
@@ -206,6 +206,10 @@ impl<D: Disk> Volume<D> {
         self.shared.failure().is_some()
     }
 
+    pub(crate) fn health(&self) -> DiskHealth {
+        self.disk.health(&self.dir)
+    }
+
     /// Returns an error if the volume has failed.
     pub(crate) fn alive(&self) -> Result<(), StoreError> {
         match self.shared.failure() {
@@ -314,7 +318,7 @@ impl<D: Disk> Volume<D> {
     }
 
     pub(crate) fn status(&self) -> VolumeStatus {
-        let failed = self.failure();
+        let (failed, health) = (self.failure(), self.health());
         let space = self.shared.space();
         VolumeStatus {
             storage: self.storage,
@@ -325,7 +329,7 @@ impl<D: Disk> Volume<D> {
                 .min(self.options.capacity_bytes),
             used: space.used(),
             pool_used: self.shared.used(),
-            remaining: if failed.is_some() {
+            remaining: if failed.is_some() || health.is_hung() {
                 0
             } else {
                 self.remaining()
@@ -333,6 +337,7 @@ impl<D: Disk> Volume<D> {
             reserved: space.reserved(),
             replicas: self.shared.listed(),
             failed,
+            health,
         }
     }
 }

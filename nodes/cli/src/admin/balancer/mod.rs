@@ -402,6 +402,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            impairments: Vec::new(),
             replicas: 0,
         };
         let names = NodeList::read(Some("dn1, 10.0.0.2,10.0.0.3:9866")).unwrap();

@@ -215,6 +215,7 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
             .iter()
             .map(|reason| format!("{label}: {reason}")),
     );
+    lines.extend(node.impairments.iter().map(|it| format!("Unhealthy: {it}")));
     lines.extend(node.slow.iter().map(|slow| format!("Slow {slow}")));
     lines
 }
@@ -233,6 +234,7 @@ fn node_json(node: &DatanodeStatus) -> Value {
         "software": node.software,
         "held_up": node.held_up,
         "slow": node.slow,
+        "unhealthy": node.impairments.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "storages": node.storages.iter().map(storage_json).collect::<Vec<_>>(),
     })
 }
@@ -280,6 +282,7 @@ mod tests {
             held_up: Vec::new(),
             shards: 1,
             slow: Vec::new(),
+            impairments: Vec::new(),
             replicas: 0,
         }
     }

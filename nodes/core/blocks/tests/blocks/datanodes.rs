@@ -181,6 +181,7 @@ impl World {
             registered_epoch: Epoch(0),
             round_trips: vec![],
             set_aside: vec![],
+            impairments: Vec::new(),
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap();
     }

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use hadal_blocks::{BlockConfig, BlockManager, HostLists};
 use hadal_proto::datanode::{
-    Action, BlockReport, ChangeKind, Command, Heartbeat, IncrementalReport, Newest, OpenReplica,
-    Registration, ReplicaChange, ReportEntries, Request, Response, RoundTrip, StorageReport,
+    Action, BlockReport, ChangeKind, Command, Heartbeat, Impairment, IncrementalReport, Newest,
+    OpenReplica, Registration, ReplicaChange, ReportEntries, Request, Response, RoundTrip,
+    StorageReport,
 };
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{
@@ -35,6 +36,7 @@ pub(crate) struct Dn {
     pub(crate) registered_epoch: Epoch,
     pub(crate) sync_us: u32,
     pub(crate) round_trips: Vec<RoundTrip>,
+    pub(crate) impairments: Vec<Impairment>,
     pub(crate) set_aside: Vec<TxId>,
 }
 
@@ -98,6 +100,7 @@ impl World {
                 registered_epoch: Epoch(0),
                 sync_us: 0,
                 round_trips: Vec::new(),
+                impairments: Vec::new(),
                 set_aside: Vec::new(),
             })
             .collect();
@@ -193,6 +196,7 @@ impl World {
             registered_epoch: it.registered_epoch,
             round_trips: it.round_trips.clone(),
             set_aside: it.set_aside.clone(),
+            impairments: it.impairments.clone(),
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap()
     }

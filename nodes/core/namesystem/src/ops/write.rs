@@ -353,7 +353,14 @@ impl Namesystem {
                 exclude: preferences.exclude,
                 favored: preferences.favored,
             })
-            .map_err(|error| Fault::new(FaultClass::NoDatanodes, format!("File {path} {error}")))
+            .map_err(|error| {
+                let class = if error.is_transient() {
+                    FaultClass::Retry
+                } else {
+                    FaultClass::NoDatanodes
+                };
+                Fault::new(class, format!("File {path} {error}"))
+            })
     }
 
     /// Returns a file's last block and its pipeline when the writer repeats a request for that

@@ -3,11 +3,14 @@
 pub(crate) mod background;
 pub(crate) mod balance;
 pub(crate) mod eviction;
+pub(crate) mod links;
 pub(crate) mod tokens;
 
 use crate::config::DatanodeConfig;
 use background::Background;
 use balance::BalanceBudget;
+use hadal_env::{Disk, IoWatch, WatchedDisk};
+use links::Links;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -30,6 +33,9 @@ pub(crate) struct Common {
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
     pub(crate) keys: Keys,
+    /// The watch for each disk, in configuration order.
+    pub(crate) disks: Arc<[IoWatch]>,
+    pub(crate) links: Links,
     /// Set once the process starts shutting down.
     pub(crate) shutdown: Arc<OnceLock<Shutdown>>,
 }
@@ -45,12 +51,15 @@ impl Common {
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
             background: Arc::new(Background::new(config.background_percent)),
             keys: Keys::new(config.block_tokens),
+            disks: config.dirs.iter().map(|_| IoWatch::default()).collect(),
+            links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
             shutdown: Arc::default(),
         })
     }
 
-    /// Creates the state for another nameservice, sharing everything except the keys. Tokens do not
-    /// identify the block pool, so one nameservice's key must not grant access to another's blocks.
+    /// Creates the state for another nameservice, sharing everything except the keys and the links.
+    /// Tokens do not identify the block pool, so one nameservice's key must not grant access to
+    /// another's blocks.
     pub(crate) fn for_other_nameservice(&self, config: &DatanodeConfig) -> Arc<Self> {
         Arc::new(Self {
             streams: self.streams.clone(),
@@ -61,8 +70,24 @@ impl Common {
             balance: Arc::clone(&self.balance),
             background: Arc::clone(&self.background),
             keys: Keys::new(config.block_tokens),
+            disks: Arc::clone(&self.disks),
+            links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
             shutdown: Arc::clone(&self.shutdown),
         })
+    }
+
+    /// Returns a disk that reports the operations in each data directory to that directory's watch.
+    pub(crate) fn watched<'a, D: Disk>(
+        &self,
+        disk: &D,
+        configs: impl IntoIterator<Item = &'a DatanodeConfig>,
+    ) -> WatchedDisk<D> {
+        let dirs = configs
+            .into_iter()
+            .filter(|config| config.disk_timeout_ms > 0);
+        let watches =
+            dirs.flat_map(|config| config.dirs.iter().cloned().zip(self.disks.iter().cloned()));
+        WatchedDisk::new(disk.clone(), watches)
     }
 }
 

@@ -7,8 +7,9 @@ use crate::transfer::downstream::redial;
 use crate::transfer::read::{self, BlockRead};
 use crate::transfer::receive::receive_from;
 use crate::transfer::upstream::{AckSink, FrameSource};
+use hadal_blockpool::PipelineError;
 use hadal_env::{Conn, Env, Expect, NetError};
-use hadal_proto::client::BlockToken;
+use hadal_proto::client::{BlockToken, ReplicaTarget};
 use hadal_proto::transfer::{ReadBlock, Request, Response, WriteBlock};
 use hadal_proto::{Fault, admin};
 use hadal_token::Access;
@@ -191,6 +192,22 @@ impl<E: Env> LocalShard<E> {
         };
         let conn = redial(self.env(), &expect, || peers.connect(address, &expect)).await?;
         Ok(conn.peer().name.clone())
+    }
+
+    /// Resolves once this DataNode or one of the downstream `targets` is known to be isolated.
+    pub async fn broken_link(
+        &self,
+        pool: &BlockPoolId,
+        targets: &[ReplicaTarget],
+    ) -> PipelineError {
+        let links = &self.pools.of(pool).common.links;
+        links.broken(self.env(), targets).await
+    }
+
+    /// Returns a fault if this DataNode is isolated. Call this before blaming a peer that seems
+    /// dead. It may take several seconds if no other peer responds either.
+    pub async fn diagnose_links(&self, pool: &BlockPoolId) -> Option<Fault> {
+        self.pools.of(pool).common.links.diagnose(self.env()).await
     }
 
     /// Forces the next [`Self::peer_name`] call to redial, because the address may now belong to

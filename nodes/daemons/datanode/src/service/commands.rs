@@ -1,12 +1,12 @@
 //! Executes NameNode commands.
 
 use super::{ActorSlot, BlockPoolService, trash};
-use crate::shard::{Shard, scanner};
+use crate::shard::{Shard, VolumeDisk, scanner};
 use crate::transfer::{copy, recovery};
 use futures_util::StreamExt;
 use futures_util::lock::Mutex;
 use hadal_blockpool::Admission;
-use hadal_env::Env;
+use hadal_env::{DiskHealth, Env};
 use hadal_proto::datanode::{Action, ChangeKind, Command};
 use hadal_types::{Block, TxId};
 use std::future::ready;
@@ -131,7 +131,7 @@ async fn invalidate<E: Env>(shard: Rc<Shard<E>>, blocks: Vec<Block>, upgrade: Op
 
 async fn invalidate_one<E: Env>(
     shard: &Rc<Shard<E>>,
-    store: &ReplicaStore<E::Disk>,
+    store: &ReplicaStore<VolumeDisk<E>>,
     removal_lock: &Mutex<()>,
     block: Block,
     upgrade: Option<TxId>,
@@ -141,6 +141,10 @@ async fn invalidate_one<E: Env>(
         generation_stamp: stamp,
         ..
     } = block;
+    if shard.disk_of(id).check(DiskHealth::WritesHang).is_err() {
+        // The deletion would block those on other volumes. The NameNode repeats the command.
+        return shard.end_deletion(&block);
+    }
     let deleted = match upgrade {
         Some(upgrade) => store.set_aside(id, stamp, upgrade).await,
         None => store.delete(id, stamp).await,

@@ -21,8 +21,8 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
     let mut known = BTreeSet::new();
     loop {
         let mark = service.volumes_suspected.mark();
-        if let Ok(store) = service.store() {
-            store.refresh_space().await;
+        if service.first.is_open() {
+            service.refresh_space().await;
             let failed = service.failed_volumes();
             let new = take_new(&mut known, &failed);
             if !new.is_empty() {

@@ -1,6 +1,7 @@
 //! Builds the registrations and heartbeats sent to NameNodes, including the state of the volumes.
 
-use super::BlockPoolService;
+use super::{BlockPoolService, hung_volumes};
+use hadal_blockpool::Isolation;
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::datanode::{
     Heartbeat, HttpAddress, ROUND_TRIPS_MAX, Registration, RoundTrip, StorageReport,
@@ -52,17 +53,18 @@ pub(crate) async fn heartbeat<E: Env>(
     service: &BlockPoolService<E>,
     wants_report: Vec<StorageUuid>,
 ) -> Heartbeat {
-    if let Ok(store) = service.store() {
-        store.refresh_space().await;
-    }
+    service.refresh_space().await;
     let storages = storages(service);
     let failed_volumes = u32::try_from(service.failed_volumes().len()).unwrap_or(u32::MAX);
+    let mut impairments = hung_volumes::impairments(service);
+    impairments.extend(service.common.links.get(Isolation::impairment));
     let (newest, registered_epoch) = (service.newest(), service.registered_epoch());
     let offer_service = service.offer_service.borrow();
     let acknowledged = offer_service.acknowledged();
     Heartbeat {
         uuid: service.uuid,
         failed_volumes,
+        impairments,
         storages,
         transfers: service.common.copies.get(),
         streams: service.common.streams.get(),

@@ -1,8 +1,9 @@
 //! Builds the GetDatanodeInfo response, which describes this DataNode's volumes, block pools,
 //! NameNodes, and load.
 
-use super::BlockPoolService;
 use super::heartbeat::report;
+use super::{BlockPoolService, hung_volumes};
+use hadal_blockpool::Isolation;
 use hadal_env::Env;
 use hadal_proto::Fault;
 use hadal_proto::transfer::{DatanodeInfo, FailedVolume, PoolInfo, ServedNamenode, VolumeInfo};
@@ -36,6 +37,9 @@ pub(crate) fn datanode_info<E: Env>(
     // Omit disks that have failed for any nameservice, because the other nameservices may not have
     // noticed the failure yet.
     volumes.retain(|disk, _| !failed.contains_key(disk));
+    let mut impairments = hung_volumes::impairments(first);
+    let mut links = all.iter().map(|service| &service.common.links);
+    impairments.extend(links.find_map(|links| links.get(Isolation::impairment)));
     Ok(DatanodeInfo {
         uuid: service.uuid,
         namespace: first
@@ -52,6 +56,7 @@ pub(crate) fn datanode_info<E: Env>(
         failed: failed.into_values().collect(),
         namenodes,
         pools,
+        impairments,
     })
 }
 

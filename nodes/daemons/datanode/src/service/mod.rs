@@ -4,11 +4,14 @@
 pub(crate) mod actors;
 pub(crate) mod admin;
 pub(crate) mod commands;
+mod epoch_record;
 pub(crate) mod failed_volumes;
 pub(crate) mod heartbeat;
+pub(crate) mod hung_volumes;
 pub(crate) mod info;
 pub(crate) mod notices;
 mod opening;
+pub(crate) mod peer_probes;
 pub(crate) mod reports;
 pub(crate) mod responses;
 pub(crate) mod shutdown;
@@ -16,13 +19,14 @@ pub(crate) mod trash;
 
 use crate::common::Common;
 use crate::config::{DatanodeConfig, NamenodeList, NamenodePeer, volume_dir};
-use crate::shard::Shard;
 use crate::shard::jobs::JobSender;
 use crate::shard::notice::{AdminCall, NoticeReceiver};
 use crate::shard::short_circuit::LocalReads;
+use crate::shard::{Shard, VolumeDisk};
+use crate::volumes::DataDirs;
 use crate::volumes::known::KnownVolumes;
-use crate::volumes::{DataDirs, EpochRecord};
 use async_channel::{Receiver, Sender};
+use epoch_record::EpochRecord;
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
 use hadal_blockpool::{Actor, OfferService};
@@ -41,6 +45,9 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use store_replica::{DiskSpace, ReplicaStore};
+
+/// How long heartbeats may wait for a disk. They must continue while it hangs.
+const DISK_WAIT_MS: u64 = 1_000;
 
 /// A NameNode and the state that this DataNode keeps for it.
 pub(crate) struct ActorSlot {
@@ -78,8 +85,8 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) offer_service: RefCell<OfferService>,
     actors: RefCell<BTreeMap<usize, Rc<ActorSlot>>>,
     next_actor: Cell<usize>,
-    /// The on-disk record of the acknowledged epoch, or `None` while a task is writing it.
-    pub(crate) epoch_record: RefCell<Option<EpochRecord<E::Disk>>>,
+    /// The on-disk record of the acknowledged epoch.
+    epoch_record: EpochRecord<E>,
     /// The namespace format version recorded in the data directories.
     pub(crate) format: Cell<Option<FormatVersion>>,
     /// The last value of [`Self::registered_epoch`].
@@ -127,7 +134,7 @@ impl<E: Env> BlockPoolService<E> {
         first: Rc<Shard<E>>,
         others: Vec<JobSender<Shard<E>>>,
         notices: NoticeReceiver,
-        found: DataDirs<E::Disk>,
+        found: DataDirs<VolumeDisk<E>>,
         namenodes: Option<NamenodeList>,
         local: Option<LocalReads>,
     ) -> Rc<Self> {
@@ -144,7 +151,7 @@ impl<E: Env> BlockPoolService<E> {
             offer_service: RefCell::new(OfferService::new(found.namespace, found.epoch)),
             actors: RefCell::new(BTreeMap::new()),
             next_actor: Cell::new(0),
-            epoch_record: RefCell::new(Some(found.record)),
+            epoch_record: EpochRecord::new(found.records),
             format: Cell::default(),
             last_served_in: Cell::default(),
             newest_replica: Cell::default(),
@@ -241,7 +248,7 @@ impl<E: Env> BlockPoolService<E> {
 
     /// Returns the first shard's replica store if it is open. Its volume information applies to all
     /// shards.
-    pub(crate) fn store(&self) -> Result<ReplicaStore<E::Disk>, Fault> {
+    pub(crate) fn store(&self) -> Result<ReplicaStore<VolumeDisk<E>>, Fault> {
         self.first.store()
     }
 
@@ -250,6 +257,14 @@ impl<E: Env> BlockPoolService<E> {
     /// Returns the NameNodes in the order they were added.
     pub(crate) fn slots(&self) -> Vec<Rc<ActorSlot>> {
         self.actors.borrow().values().cloned().collect()
+    }
+
+    /// Calls `update` with each NameNode's actor and the current time, and wakes the actors.
+    pub(crate) fn each_actor(&self, update: impl Fn(&mut Actor, Tick)) {
+        for slot in self.slots() {
+            update(&mut slot.actor.borrow_mut(), self.env.now());
+            slot.wake.notify();
+        }
     }
 
     /// Adds a NameNode and returns its slot, which the `actors` module then uses to serve it.
@@ -376,6 +391,13 @@ impl<E: Env> BlockPoolService<E> {
             }
         }
         failed
+    }
+
+    /// Updates the volumes' free space, unless that would delay the caller noticeably.
+    pub(crate) async fn refresh_space(&self) {
+        if let Ok(store) = self.store() {
+            self.first.within(DISK_WAIT_MS, store.refresh_space()).await;
+        }
     }
 
     /// Takes a data directory out of service.

@@ -4,7 +4,7 @@ use super::{BlockPoolService, alive_storages};
 use crate::config::volume_dir;
 use crate::error::RunError;
 use crate::shard::jobs::JobSender;
-use crate::shard::{ServedIdentity, Shard};
+use crate::shard::{ServedIdentity, Shard, VolumeDisk};
 use crate::volumes;
 use crate::volumes::restart_meta;
 use futures_util::future::join_all;
@@ -60,7 +60,7 @@ impl<E: Env> BlockPoolService<E> {
             readable: self.env.net().formats(),
         };
         let options: StoreOptions = self.config.store;
-        let opened = ReplicaStore::open(self.env.disk().clone(), specs, identity, options).await;
+        let opened = ReplicaStore::open(self.first.disk.clone(), specs, identity, options).await;
         let (store, report) = opened?;
         restart_meta::resume(&self.env, self.dirs(), &store).await;
         self.handle_startup(&store, report)?;
@@ -88,7 +88,7 @@ impl<E: Env> BlockPoolService<E> {
     /// Logs the results of opening the volumes and takes failed volumes out of service.
     fn handle_startup(
         &self,
-        store: &ReplicaStore<E::Disk>,
+        store: &ReplicaStore<VolumeDisk<E>>,
         report: StartupReport,
     ) -> Result<(), RunError> {
         // A directory that belongs to another DataNode or cluster is a configuration error, not a
@@ -141,7 +141,7 @@ fn open_part<E: Env>(
     other.send(move |shard| {
         let shard = Rc::clone(shard);
         shard.env.clone().spawn("datanode open", async move {
-            let store = ReplicaStore::open_part(shard.env.disk(), part).await;
+            let store = ReplicaStore::open_part(&shard.disk, part).await;
             shard.open(store, identity);
             drop(done);
         });

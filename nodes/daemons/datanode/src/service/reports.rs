@@ -8,7 +8,7 @@
 //! scheduled for deletion, the new active could rely on that replica and delete the others.
 
 use super::BlockPoolService;
-use crate::shard::Shard;
+use crate::shard::{Shard, VolumeDisk};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use hadal_env::Env;
@@ -35,7 +35,10 @@ pub(crate) enum Round {
 
 /// Returns the RBW, RWR, and RUR replicas of a storage. A replica under recovery that used to be
 /// RWR is reported as RWR, because it may be missing bytes that another replica has.
-fn open_replicas<E: Env>(store: &ReplicaStore<E::Disk>, storage: StorageUuid) -> Vec<OpenReplica> {
+fn open_replicas<E: Env>(
+    store: &ReplicaStore<VolumeDisk<E>>,
+    storage: StorageUuid,
+) -> Vec<OpenReplica> {
     store
         .open_replicas(storage)
         .into_iter()
@@ -212,7 +215,7 @@ fn join_leaves(leaves: Vec<u16>, parts: Vec<LeafLists>) -> Option<(DigestRound, 
 /// Returns the FINALIZED replicas on a storage that are being deleted.
 fn being_deleted<E: Env>(
     shard: &Shard<E>,
-    store: &ReplicaStore<E::Disk>,
+    store: &ReplicaStore<VolumeDisk<E>>,
     storage: StorageUuid,
 ) -> Vec<Block> {
     let ids = shard.deletions.borrow();

@@ -1,13 +1,13 @@
 //! Handles NameNode responses to the requests sent by [`crate::service::actors`].
 
-use super::{ActorSlot, BlockPoolService, commands, trash};
-use crate::error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
+use super::{ActorSlot, BlockPoolService, DISK_WAIT_MS, commands, epoch_record, trash};
+use crate::error::{EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 use hadal_blockpool::{Actor, ClaimOutcome, Failure};
 use hadal_env::Env;
 use hadal_proto::datanode::{BlockKey, Claim, DigestRequest, Response, RolledBack};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallError;
-use hadal_types::{Epoch, FormatVersion, NamespaceInfo, Planted, StorageUuid, Tick};
+use hadal_types::{Epoch, FormatVersion, HaState, NamespaceInfo, Planted, StorageUuid, Tick};
 use std::rc::Rc;
 use store_replica::StoreError;
 
@@ -65,9 +65,21 @@ pub(crate) async fn handle_outcome<E: Env>(
     }
 }
 
+/// Waits for a write to the data directories, but lets it continue in the background if it is slow.
+/// The actor sends nothing while it waits.
+async fn write_briefly<E: Env>(
+    service: &BlockPoolService<E>,
+    write: impl Future<Output = ()> + 'static,
+) {
+    let timeout = service
+        .env
+        .sleep_until(service.env.now().after_ms(DISK_WAIT_MS));
+    let (Ok(()) | Err(())) = service.first.detach_on(timeout, write).await;
+}
+
 /// Records the namespace's format version in the data directories. The recorded version never
 /// decreases, even if a lagging standby reports an older one.
-async fn record_format<E: Env>(service: &BlockPoolService<E>, format: FormatVersion) {
+async fn record_format<E: Env>(service: &Rc<BlockPoolService<E>>, format: FormatVersion) {
     if service.format.get() >= Some(format) {
         return;
     }
@@ -77,10 +89,14 @@ async fn record_format<E: Env>(service: &BlockPoolService<E>, format: FormatVers
     // Update the field before writing the file. Other NameNodes report the same version at about
     // the same time, and two tasks must not write the file concurrently.
     let before = service.format.replace(Some(format));
-    if let Err(error) = store.set_format(format).await {
-        service.format.set(before);
-        tracing::error!("cannot record the namespace format version: {error}");
-    }
+    let owner = Rc::clone(service);
+    let write = async move {
+        if let Err(error) = store.set_format(format).await {
+            owner.format.set(before);
+            tracing::error!("cannot record the namespace format version: {error}");
+        }
+    };
+    write_briefly(service, write).await;
 }
 
 async fn handle_response<E: Env>(
@@ -112,7 +128,13 @@ async fn handle_response<E: Env>(
             report_slot,
             keys,
             format,
+            peers,
         })) => {
+            // A standby that has just started knows only some of the DataNodes.
+            if claim.state == HaState::Active && service.config.peer_check_interval_ms > 0 {
+                let links = &service.common.links;
+                links.update(|isolation| isolation.handle_peers(now, peers));
+            }
             if !Planted::ForgetNewKeys.is_on() {
                 service.common.keys.learn(now, &keys);
             }
@@ -257,7 +279,7 @@ async fn handle_version<E: Env>(
 
 /// Handles a successful registration.
 async fn handle_registered<E: Env>(
-    service: &BlockPoolService<E>,
+    service: &Rc<BlockPoolService<E>>,
     slot: &ActorSlot,
     info: &NamespaceInfo,
     keys: &[BlockKey],
@@ -332,10 +354,9 @@ fn log_failure(slot: &ActorSlot, call_name: &str, error: Option<&CallError>) {
     }
 }
 
-/// Applies a NameNode's claim to be active. A newly acknowledged epoch is persisted before this
-/// returns, and therefore before any command from that epoch runs. If the epoch were not persisted,
-/// a restarted DataNode could accept commands from the deposed NameNode and delete replicas that
-/// the new active relies on.
+/// Applies a NameNode's claim to be active. A newly acknowledged epoch is persisted before any
+/// command from that epoch runs. If the epoch were not persisted, a restarted DataNode could accept
+/// commands from the deposed NameNode and delete replicas that the new active relies on.
 async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, claim: &Claim) {
     let outcome = service
         .offer_service
@@ -370,23 +391,5 @@ async fn apply_claim<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot
     let Some(epoch) = service.offer_service.borrow().poll_persist() else {
         return;
     };
-    // If the record is missing, another actor is writing it. The epoch is not durable yet, so
-    // commands are rejected for now. The next heartbeat retries the write, and the NameNode resends
-    // its commands.
-    let Some(mut record) = service.epoch_record.borrow_mut().take() else {
-        return;
-    };
-    match record.store(epoch).await {
-        Ok(failed) => {
-            for (dir, reason) in failed {
-                service.fail_volume(&dir, &reason);
-            }
-            service.offer_service.borrow_mut().handle_persisted(epoch);
-        }
-        Err(error) => {
-            service.env.stop(EXIT_EPOCH_RECORD, &error);
-            return;
-        }
-    }
-    *service.epoch_record.borrow_mut() = Some(record);
+    write_briefly(service, epoch_record::persist(Rc::clone(service), epoch)).await;
 }

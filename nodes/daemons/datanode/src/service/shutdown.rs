@@ -9,7 +9,7 @@ use super::BlockPoolService;
 use crate::common::Shutdown;
 use crate::shard::Shard;
 use crate::volumes::restart_meta;
-use hadal_env::Env;
+use hadal_env::{Disk, Env};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, ReplicaState};
 use std::collections::BTreeMap;
@@ -85,6 +85,9 @@ async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
         open.entry(dir).or_default().extend(replicas);
     }
     for (dir, open) in open.into_iter().filter(|(_, open)| !open.is_empty()) {
+        if service.first.disk.health(&dir).is_hung() {
+            continue;
+        }
         if let Err(error) = restart_meta::save(service.env.disk(), &dir, expires_ms, open).await {
             tracing::warn!(
                 "cannot save the list of open replicas in {}: {error}",

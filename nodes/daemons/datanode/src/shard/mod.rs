@@ -3,6 +3,7 @@
 //! A shard handles its blocks all the way from the network to the disk. Only [`Common`] is shared
 //! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
+pub(crate) mod hangs;
 pub(crate) mod jobs;
 pub(crate) mod notice;
 pub(crate) mod pools;
@@ -15,7 +16,7 @@ use crate::common::eviction::Eviction;
 use crate::common::{Common, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
-use hadal_env::{Env, Net, Notify, Runtime};
+use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::transfer::WriteBlock;
@@ -36,6 +37,8 @@ use std::sync::Arc;
 use store_replica::{ReplicaStore, VerifyOutcome, VolumeStatus};
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
+/// The disk type through which the data directories are accessed.
+pub(crate) type VolumeDisk<E> = WatchedDisk<<E as Env>::Disk>;
 
 /// The maximum number of connections that a shard keeps to other DataNodes. A limit is needed
 /// because clients choose the addresses to connect to.
@@ -53,12 +56,13 @@ pub(crate) struct ServedIdentity {
 /// State shared by a shard's tasks. They all run on one thread, so no locks are needed.
 pub(crate) struct Shard<E: Env> {
     pub(crate) env: E,
+    pub(crate) disk: VolumeDisk<E>,
     pub(crate) config: DatanodeConfig,
     pub(crate) index: u16,
     pub(crate) common: Arc<Common>,
     /// Sends notices to this nameservice's service on the first thread.
     pub(crate) notices: NoticeSender,
-    open: RefCell<Option<(ReplicaStore<E::Disk>, ServedIdentity)>>,
+    open: RefCell<Option<(ReplicaStore<VolumeDisk<E>>, ServedIdentity)>>,
     /// The disk number of each storage. The number is the disk's position in the configuration, so
     /// it is the same for all nameservices.
     disks: RefCell<BTreeMap<StorageUuid, usize>>,
@@ -95,6 +99,7 @@ impl<E: Env> Shard<E> {
     ) -> Rc<Self> {
         Rc::new(Self {
             index,
+            disk: common.watched(env.disk(), [&config]),
             eviction: Eviction::new(Arc::clone(&common)),
             common,
             notices,
@@ -129,7 +134,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Starts serving the replicas in `store`.
-    pub(crate) fn open(&self, store: ReplicaStore<E::Disk>, identity: ServedIdentity) {
+    pub(crate) fn open(&self, store: ReplicaStore<VolumeDisk<E>>, identity: ServedIdentity) {
         let disk_of = |volume: &VolumeStatus| {
             let mut dirs = self.config.dirs.iter();
             dirs.position(|dir| volume_dir(dir) == volume.dir)
@@ -152,7 +157,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Returns the replica store, or a retryable fault if it is not open yet.
-    pub(crate) fn store(&self) -> Result<ReplicaStore<E::Disk>, Fault> {
+    pub(crate) fn store(&self) -> Result<ReplicaStore<VolumeDisk<E>>, Fault> {
         let open = self.open.borrow();
         let (store, _) = open.as_ref().ok_or_else(not_connected_fault)?;
         Ok(store.clone())

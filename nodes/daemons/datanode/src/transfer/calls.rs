@@ -8,7 +8,7 @@ use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;
-use hadal_env::{Conn, Env};
+use hadal_env::{Conn, DiskHealth, Env};
 use hadal_proto::client::BlockToken;
 use hadal_proto::transfer::{Request, Response, TransferProtocol, WriteStage};
 use hadal_proto::{Fault, FaultClass};
@@ -99,7 +99,9 @@ pub(crate) async fn transfer<E: Env>(
             check(shard, caller, &pool, block, &token, Access::Read).await?;
             // This reads the whole replica, so count it as a read stream.
             let _count = shard.count_stream()?;
-            let checksum = block_checksum(shard, block, kind).await?;
+            shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;
+            let checksum = block_checksum(shard, block, kind);
+            let checksum = shard.unless_reads_hang(block.id, checksum).await??;
             Ok(Response::Checksum { checksum })
         }
         Request::InitReplicaRecovery {
@@ -127,6 +129,7 @@ pub(crate) async fn transfer<E: Env>(
         }
         Request::OpenLocal { pool, block, token } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
+            shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;
             let tickets = shard.identity()?.local.ok_or_else(|| {
                 let name = &shard.config.name;
                 let message =

@@ -33,9 +33,11 @@ pub(crate) async fn close_recovery<E: Env>(
         length,
     };
     let finish = async {
-        let block = store
-            .recover_close(old_block, stamp)
-            .await
+        let closing = store.clone();
+        let close = async move { closing.recover_close(old_block, stamp).await };
+        let closed = shard.disk_of(id).run(close).await;
+        let block = closed
+            .map_err(PipelineError::here)?
             .map_err(|error| PipelineError::here(fault_of(&error)))?;
         let storage = store.get(id).map(|info| info.storage).unwrap_or_default();
         shard

@@ -4,10 +4,10 @@
 use crate::common::background::BackgroundTask;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
-use crate::shard::{NetConn, Shard};
+use crate::shard::{NetConn, Shard, VolumeDisk};
 use bytes::Bytes;
 use hadal_blockpool::WorkClass;
-use hadal_env::{Conn, Env, Expect};
+use hadal_env::{Conn, DiskHealth, Env, Expect};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::TransferWork;
 use hadal_proto::frame::{Ack, FrameKind};
@@ -101,14 +101,14 @@ pub(crate) async fn copy_block<E: Env>(
     stage: WriteStage,
     targets: &[ReplicaTarget],
 ) -> Result<(), CopyError> {
-    let store = shard.store()?;
+    let (store, disk) = (shard.store()?, shard.disk_of(id));
+    disk.check(DiskHealth::ReadsHang)?;
     if stage == WriteStage::TransferRbw {
         // The new node needs all acknowledged bytes, and some may still be in the local writer's
         // buffers.
-        store
-            .flush_open(id)
-            .await
-            .map_err(|error| fault_of(&error))?;
+        let store = store.clone();
+        let flushed = disk.run(async move { store.flush_open(id).await }).await?;
+        flushed.map_err(|error| fault_of(&error))?;
     }
     let info = store
         .get(id)
@@ -136,7 +136,8 @@ pub(crate) async fn copy_block<E: Env>(
         length: info.visible_length,
         ..info.block
     };
-    match send(shard, block, &info, stage, targets).await {
+    let sent = send(shard, block, &info, stage, targets);
+    match shard.unless_reads_hang(id, sent).await? {
         Ok(()) => Ok(()),
         Err(CopyFailure::Source(error)) => {
             if matches!(error, StoreError::Corrupt { .. }) {
@@ -307,7 +308,7 @@ async fn stream<E: Env, C: Conn>(
     reads: Option<&BackgroundTask<'_>>,
     stage: WriteStage,
     sender: &mut AppendSender<C>,
-    mut reader: ReplicaReader<E::Disk>,
+    mut reader: ReplicaReader<VolumeDisk<E>>,
     length: u64,
 ) -> Result<u64, CopyFailure> {
     let connection_lost =

@@ -1,12 +1,14 @@
 //! The stream to the next node in a pipeline.
 
 use crate::shard::{NetConn, Shard};
+use futures_util::future::{Either, select};
 use hadal_blockpool::PipelineError;
 use hadal_env::{Clock, Env, Expect, NetError, NetErrorKind};
 use hadal_proto::transfer::{WriteBlock, ack_timeout_ms};
 use hadal_quic::{AckReceiver, AppendSender};
 use hadal_types::Role;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// The minimum interval between attempts to dial a node that may be paused.
@@ -50,7 +52,7 @@ pub(crate) async fn open_downstream<E: Env>(
         peers.open_pipeline(address, &expect, &forwarded)
     });
     let timeout_ms = ack_timeout_ms(shard.config.stream_timeout_ms, header.targets.len());
-    let opened = shard.within(timeout_ms, open).await;
+    let opened = unless_isolated(shard, header, shard.within(timeout_ms, open)).await?;
     let opened = opened
         .ok_or_else(|| PipelineError::next(format!("{} is not responding", next.name)))?
         .map_err(|error| PipelineError::next(format!("{}: {error}", next.name)))?;
@@ -63,6 +65,21 @@ pub(crate) async fn open_downstream<E: Env>(
         address,
         established: opened.first_ack.is_some(),
     }))
+}
+
+/// Returns the result of `work`, or drops it once a node of the pipeline is known to be isolated.
+/// Without this, a pipeline that tolerates pauses would wait for the whole stream timeout.
+pub(crate) async fn unless_isolated<E: Env, T>(
+    shard: &Shard<E>,
+    header: &WriteBlock,
+    work: impl Future<Output = T>,
+) -> Result<T, PipelineError> {
+    let broken = shard.common.links.broken(&shard.env, &header.targets);
+    // Check the links first, so that an isolated node does not even dial.
+    match select(pin!(broken), pin!(work)).await {
+        Either::Left((failure, _)) => Err(failure),
+        Either::Right((output, _)) => Ok(output),
+    }
 }
 
 /// Calls `dial`. If the peer is unreachable and `expect.may_pause` is set, retries indefinitely, so

@@ -1,10 +1,9 @@
 //! Opens the replica for an incoming stream, and cleans up if the stream breaks.
 
 use crate::error::fault_of;
-use crate::shard::Shard;
+use crate::shard::{Shard, VolumeDisk};
 use hadal_blockpool::PipelineError;
-use hadal_env::Env;
-use hadal_env::Notify;
+use hadal_env::{DiskHealth, Env};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::transfer::{WriteBlock, WriteStage};
 use hadal_proto::{Fault, FaultClass};
@@ -35,16 +34,19 @@ pub(crate) fn earlier_attempt<E: Env>(shard: &Shard<E>, block: Block) -> Option<
 pub(crate) async fn open_with_timeout<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-) -> Result<ReplicaWriter<E::Disk>, PipelineError> {
-    let opened = shard.within(shard.work_timeout_ms(), open_writer(shard, header));
-    let busy = || Err(PipelineError::here(shard.busy(header.block)));
-    opened.await.unwrap_or_else(busy)
+) -> Result<ReplicaWriter<VolumeDisk<E>>, PipelineError> {
+    let (owner, request) = (Rc::clone(shard), header.clone());
+    let open = async move { open_writer(&owner, &request).await };
+    let disk = shard.disk_of(header.block.id);
+    let opened = shard.within(shard.work_timeout_ms(), disk.run(open)).await;
+    let opened = opened.unwrap_or_else(|| Err(shard.busy(header.block)));
+    opened.map_err(PipelineError::here)?
 }
 
 async fn open_writer<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-) -> Result<ReplicaWriter<E::Disk>, PipelineError> {
+) -> Result<ReplicaWriter<VolumeDisk<E>>, PipelineError> {
     let store = shard.store().map_err(PipelineError::here)?;
     let spec = CreateSpec {
         bytes_per_checksum: header.bytes_per_checksum,
@@ -138,7 +140,7 @@ async fn open_writer<E: Env>(
 pub(crate) async fn join_pipeline<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    writer: ReplicaWriter<E::Disk>,
+    writer: ReplicaWriter<VolumeDisk<E>>,
 ) -> Result<Block, StoreError> {
     let Block {
         id,
@@ -157,29 +159,30 @@ pub(crate) async fn join_pipeline<E: Env>(
 pub(crate) async fn keep_for_recovery<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    writer: ReplicaWriter<E::Disk>,
+    writer: ReplicaWriter<VolumeDisk<E>>,
 ) {
     let block = header.block;
     // The caller reports the failure to the writer only after this returns, so finish before the
     // writer times out.
     let limit_ms = shard.work_timeout_ms() / 2;
+    let disk = shard.disk_of(block.id);
+    let hang = disk.reaches(DiskHealth::WritesHang);
     if is_copy(header) {
-        // Use a separate task so that the removal finishes no matter how long it takes. A leftover
-        // partial copy would block later transfers.
-        let removed = Rc::new(Notify::new());
-        let (mark, done) = (removed.mark(), Rc::clone(&removed));
-        shard.env.spawn("datanode remove copy", async move {
+        // The removal must finish no matter how long it takes. A leftover partial copy would block
+        // later transfers.
+        let removal = async move {
             if let Err(error) = writer.keep_for_recovery().await {
                 tracing::warn!("cannot remove the partial copy of {block}: {error}");
             }
-            done.notify();
-        });
-        shard.within(limit_ms, removed.changed(mark)).await;
+        };
+        drop(shard.detach_on(shard.within(limit_ms, hang), removal).await);
         return;
     }
-    let reason = match shard.within(limit_ms, writer.keep_for_recovery()).await {
-        Some(Ok(())) => return,
-        Some(Err(error)) => error.to_string(),
+    let kept = shard.detach_on(hang, writer.keep_for_recovery());
+    let reason = match shard.within(limit_ms, kept).await {
+        // The hang is logged when it is detected.
+        Some(Ok(Ok(())) | Err(_)) => return,
+        Some(Ok(Err(error))) => error.to_string(),
         None => shard.busy(block).to_string(),
     };
     if let Some(suppressed) = shard.may_log() {

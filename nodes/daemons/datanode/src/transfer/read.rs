@@ -3,9 +3,9 @@
 
 use crate::common::CounterGuard;
 use crate::error::fault_of;
-use crate::shard::{Shard, scanner};
+use crate::shard::{Shard, VolumeDisk, scanner};
 use bytes::Bytes;
-use hadal_env::{Conn, Env};
+use hadal_env::{Conn, DiskHealth, Env};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{ReadBlock, ReadReply};
 use hadal_proto::{Fault, FaultClass, encode};
@@ -92,7 +92,7 @@ pub struct BlockRead<E: Env> {
     pub reply: ReadReply,
     shard: Rc<Shard<E>>,
     block: Block,
-    reader: ReplicaReader<E::Disk>,
+    reader: ReplicaReader<VolumeDisk<E>>,
     _counted: CounterGuard,
     _span: tracing::Span,
 }
@@ -117,7 +117,7 @@ impl<E: Env> BlockRead<E> {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Self::next`].
-    pub async fn next_cached(&mut self) -> Result<Option<CachedPart<E::Disk>>, Fault> {
+    pub async fn next_cached(&mut self) -> Result<Option<CachedPart<VolumeDisk<E>>>, Fault> {
         step(&self.shard, self.block, self.reader.next_cached()).await
     }
 
@@ -136,8 +136,9 @@ pub(crate) async fn step<E: Env, T>(
     read: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, Fault> {
     shard.common.background.handle_client(shard.env.now());
+    let read = shard.unless_reads_hang(block.id, read);
     let outcome = shard.within(shard.work_timeout_ms(), read).await;
-    outcome.ok_or_else(|| shard.busy(block))?.map_err(|error| {
+    outcome.ok_or_else(|| shard.busy(block))??.map_err(|error| {
         if matches!(error, StoreError::Corrupt { .. } | StoreError::Disk(_)) {
             if let Some(suppressed) = shard.may_log() {
                 tracing::warn!("cannot read {block}: {error}{suppressed}");
@@ -170,6 +171,7 @@ pub(crate) async fn open<E: Env>(
             format!("{id}: no replica on {}", shard.config.name),
         )
     })?;
+    shard.disk_of(id).check(DiskHealth::ReadsHang)?;
     let visible = info.visible_length;
     let length = header.length.min(visible.saturating_sub(header.offset));
     let reader = store.open_reader_with(

@@ -3,11 +3,11 @@
 //! the decisions.
 
 // Each stream runs three tasks, which stop together: `frame_loop` receives frames and sends acks
-// upstream, `ack_loop` receives acks from the next node, and `evicted` waits for an eviction. They
-// communicate through `Progress`.
+// upstream, `ack_loop` receives acks from the next node, and `evicted` waits for an eviction or a
+// hung disk. They communicate through `Progress`.
 
 use super::closing::close_recovery;
-use super::downstream::{NextNode, forget_downstream, open_downstream};
+use super::downstream::{NextNode, forget_downstream, open_downstream, unless_isolated};
 use super::incoming::{
     discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_with_timeout,
 };
@@ -17,7 +17,7 @@ use crate::common::CounterGuard;
 use crate::common::tokens::require_datanode;
 use crate::error::fault_of;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, IDLE_MS};
-use crate::shard::{NetConn, Shard};
+use crate::shard::{NetConn, Shard, VolumeDisk};
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, select_biased};
 use hadal_blockpool::receiver::{Downstream, Durability, Work};
@@ -29,7 +29,7 @@ use hadal_proto::transfer::{WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{AckReceiver, AppendReceiver, AppendSender};
 use hadal_token::Access;
-use hadal_types::{Block, DatanodeUuid, Planted, Principal};
+use hadal_types::{Block, DatanodeUuid, Planted, Principal, Role};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -68,7 +68,7 @@ pub(crate) async fn receive_from<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
     header: &WriteBlock,
-    frames: impl FrameSource,
+    mut frames: impl FrameSource,
     acks: &mut impl AckSink,
 ) {
     let _writer = shard.common.writers.count();
@@ -79,13 +79,25 @@ pub(crate) async fn receive_from<E: Env>(
         trace: hadal_trace::context_of(&traced).or(header.trace),
         ..header.clone()
     };
-    let outcome = receive_block(shard, caller, header, frames, acks)
+    let outcome = receive_block(shard, caller, header, &mut frames, acks)
         .inspect(|outcome| match outcome {
             Ok(()) => tracing::debug!("finished"),
             Err(failure) => tracing::debug!("{}", failure.fault),
         })
         .instrument(span);
-    let Err(failure) = outcome.await else { return };
+    let Err(mut failure) = outcome.await else {
+        return;
+    };
+    // To an isolated node, every other node looks dead. If it blamed them, the writer would drop
+    // them one by one and keep only this node.
+    if failure.bad_node == Some(1)
+        && failure.fault.class == FaultClass::Retry
+        && let Some(fault) = shard.common.links.diagnose(&shard.env).await
+    {
+        failure = PipelineError::here(fault);
+    }
+    // Stop the frames only now, because the writer then waits just briefly for the error.
+    drop(frames);
     traced.record("otel.status_description", &failure.fault.message);
     match failure.fault.class {
         // Drop the connection only for a `Retry` fault. A rejection by this node does not indicate
@@ -110,7 +122,7 @@ async fn receive_block<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
     header: &WriteBlock,
-    mut frames: impl FrameSource,
+    frames: &mut impl FrameSource,
     acks: &mut impl AckSink,
 ) -> Result<(), PipelineError> {
     let mark = shard.eviction.mark();
@@ -123,7 +135,12 @@ async fn receive_block<E: Env>(
     let renewed = kept_stamp::begin(shard, header).await?;
     let kept = renewed.is_some().then_some(header.block);
     let header = renewed.as_ref().unwrap_or(header);
-    let (mut writer, downstream) = set_up(shard, header, kept, &mut frames).await?;
+    let (mut writer, downstream) = set_up(shard, header, kept, frames).await?;
+    let disk = shard.disk_of(header.block.id);
+    // Front ends call with this DataNode's own identity.
+    let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
+    let is_only_node = is_first && header.targets.is_empty();
+    let mut hang = pin!(disk.evicts_writer(is_only_node).map(PipelineError::here));
     let next_node = match &downstream {
         None => Downstream::None,
         Some(next) if next.established => Downstream::Ready,
@@ -141,7 +158,7 @@ async fn receive_block<E: Env>(
         let frame_loop = pin!(frame_loop(
             shard,
             header,
-            &mut frames,
+            frames,
             acks,
             &mut sender,
             &mut writer,
@@ -149,6 +166,7 @@ async fn receive_block<E: Env>(
         ));
         let ack_loop = pin!(ack_loop(shard, header, &mut next_acks, &progress));
         let evicted = pin!(evicted(shard, header, mark));
+        let evicted = select(evicted, hang.as_mut()).map(|first| first.factor_first().0);
         match select(select(frame_loop, ack_loop), evicted).await {
             Either::Left((Either::Left((outcome, _)), _)) => outcome,
             Either::Left((Either::Right((failure, _)), _)) | Either::Right((failure, _)) => {
@@ -166,11 +184,13 @@ async fn receive_block<E: Env>(
     // All downstream nodes have the data, and they finalize their replicas in parallel with this
     // one.
     let durably = progress.receiver.borrow().syncs_at_end();
-    finalize(shard, header, writer, durably).await?;
+    let (owner, request) = (Rc::clone(shard), header.clone());
+    let finalized = async move { finalize(&owner, &request, writer, durably).await };
+    shard.detach_on(hang, finalized).await??;
     progress.receiver.borrow_mut().handle_finalized();
     loop {
         let mark = progress.changed.mark();
-        send_acks::<E::Disk>(acks, &progress, None).await?;
+        send_acks::<VolumeDisk<E>>(acks, &progress, None).await?;
         if progress.receiver.borrow().is_complete() {
             return Ok(());
         }
@@ -216,7 +236,7 @@ async fn set_up<E: Env>(
     header: &WriteBlock,
     kept: Option<Block>,
     frames: &mut impl FrameSource,
-) -> Result<(ReplicaWriter<E::Disk>, Option<NextNode<E>>), PipelineError> {
+) -> Result<(ReplicaWriter<VolumeDisk<E>>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
         // Set up the next node while this one opens its replica.
         let open = pin!(open_with_timeout(shard, header));
@@ -267,7 +287,7 @@ async fn set_up<E: Env>(
 async fn finalize<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
-    writer: ReplicaWriter<E::Disk>,
+    writer: ReplicaWriter<VolumeDisk<E>>,
     durably: bool,
 ) -> Result<(), PipelineError> {
     let storage = writer.info().storage;
@@ -324,7 +344,7 @@ async fn frame_loop<E: Env>(
     frames: &mut impl FrameSource,
     acks: &mut impl AckSink,
     downstream: &mut Option<AppendSender<NetConn<E>>>,
-    writer: &mut ReplicaWriter<E::Disk>,
+    writer: &mut ReplicaWriter<VolumeDisk<E>>,
     progress: &Progress,
 ) -> Result<(), PipelineError> {
     loop {
@@ -430,7 +450,7 @@ async fn frame_loop<E: Env>(
 /// Frees the replica's buffers for other streams after the writer has been idle for a while.
 async fn rest<E: Env>(
     shard: &Rc<Shard<E>>,
-    writer: &mut ReplicaWriter<E::Disk>,
+    writer: &mut ReplicaWriter<VolumeDisk<E>>,
     progress: &Progress,
 ) -> Result<(), PipelineError> {
     if !writer.is_current() {
@@ -474,6 +494,17 @@ async fn ack_loop<E: Env>(
     acks: &mut Option<(AckReceiver<NetConn<E>>, SocketAddr)>,
     progress: &Progress,
 ) -> PipelineError {
+    let received = receive_acks(shard, header, acks, progress);
+    let (Ok(failure) | Err(failure)) = unless_isolated(shard, header, received).await;
+    failure
+}
+
+async fn receive_acks<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &WriteBlock,
+    acks: &mut Option<(AckReceiver<NetConn<E>>, SocketAddr)>,
+    progress: &Progress,
+) -> PipelineError {
     let Some((acks, address)) = acks else {
         return std::future::pending().await;
     };
@@ -505,6 +536,7 @@ async fn ack_loop<E: Env>(
             return std::future::pending().await;
         }
         shard.peers_for(header).record_response(*address);
+        shard.common.links.record_ack();
         progress.changed.notify();
     }
 }

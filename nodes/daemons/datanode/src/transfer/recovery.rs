@@ -225,18 +225,20 @@ pub(crate) async fn init_replica<E: Env>(
     recovery_id: GenerationStamp,
 ) -> Result<Option<ReplicaInfo>, Fault> {
     let store = shard.store()?;
-    let found = store
-        .init_recovery(block.id, block.generation_stamp, recovery_id)
-        .await
-        .map_err(|error| fault_of(&error))?;
-    Ok(found.and_then(|found| {
-        let info = store.get(block.id)?;
-        Some(ReplicaInfo {
+    let init = async move {
+        let found = store.init_recovery(block.id, block.generation_stamp, recovery_id);
+        let Some(found) = found.await.map_err(|error| fault_of(&error))? else {
+            return Ok(None);
+        };
+        // Another shard may have failed the volume just now, which does not make the replica absent.
+        let gone = || Fault::new(FaultClass::Retry, format!("{block} is no longer available"));
+        Ok(Some(ReplicaInfo {
             block: found.block,
             state: found.original_state,
-            storage: info.storage,
-        })
-    }))
+            storage: store.get(block.id).ok_or_else(gone)?.storage,
+        }))
+    };
+    shard.disk_of(block.id).run(init).await?
 }
 
 /// Runs UpdateReplica on this node. Finalizes the replica with the new length and with the recovery
@@ -245,6 +247,17 @@ pub(crate) async fn init_replica<E: Env>(
 /// a copy of the original is saved in the trash.
 pub(crate) async fn update_replica<E: Env>(
     shard: &Rc<Shard<E>>,
+    block: Block,
+    recovery_id: GenerationStamp,
+    new_length: u64,
+    upgrade: Option<TxId>,
+) -> Result<StorageUuid, Fault> {
+    let update = finalize_recovered(Rc::clone(shard), block, recovery_id, new_length, upgrade);
+    shard.disk_of(block.id).run(update).await?
+}
+
+async fn finalize_recovered<E: Env>(
+    shard: Rc<Shard<E>>,
     block: Block,
     recovery_id: GenerationStamp,
     new_length: u64,

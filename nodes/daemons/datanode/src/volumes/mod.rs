@@ -13,34 +13,6 @@ use std::path::{Path, PathBuf};
 use store_record::{Contents, Record};
 use store_replica::{DiskSpace, VolumeIdentity, read_identity};
 
-/// The record of the highest acknowledged epoch. Every data directory has a copy, so the record
-/// survives as long as one volume does. Without it, a restarted DataNode could accept commands from
-/// a deposed NameNode.
-pub(crate) struct EpochRecord<D: Disk> {
-    records: Vec<(PathBuf, Record<D>)>,
-}
-
-impl<D: Disk> EpochRecord<D> {
-    /// Persists the epoch in every directory. Returns the directories where the write failed, each
-    /// with the reason. The caller must take them out of service. If the write failed in all
-    /// directories, returns the last error instead.
-    pub(crate) async fn store(&mut self, epoch: Epoch) -> Result<Vec<(PathBuf, String)>, String> {
-        let mut failed = Vec::new();
-        let mut intact = Vec::new();
-        for (dir, mut record) in std::mem::take(&mut self.records) {
-            match record.store(&epoch.0.to_le_bytes()).await {
-                Ok(()) => intact.push((dir, record)),
-                Err(error) => failed.push((dir, error.to_string())),
-            }
-        }
-        self.records = intact;
-        match failed.last() {
-            Some((_, error)) if self.records.is_empty() => Err(error.clone()),
-            _ => Ok(failed),
-        }
-    }
-}
-
 /// The contents of the data directories, as determined before contacting any NameNode.
 pub(crate) struct DataDirs<D: Disk> {
     pub(crate) locks: Vec<D::Lock>,
@@ -53,7 +25,8 @@ pub(crate) struct DataDirs<D: Disk> {
     pub(crate) datanode: Option<DatanodeUuid>,
     pub(crate) namespace: Option<NamespaceInfo>,
     pub(crate) epoch: Epoch,
-    pub(crate) record: EpochRecord<D>,
+    /// Each usable directory, with its record of the acknowledged epoch.
+    pub(crate) records: Vec<(PathBuf, Record<D>)>,
     /// The volumes that this DataNode should have.
     pub(crate) known: KnownVolumes,
 }
@@ -183,9 +156,7 @@ async fn open_all<D: Disk>(
         datanode: None,
         namespace: None,
         epoch: Epoch(0),
-        record: EpochRecord {
-            records: Vec::new(),
-        },
+        records: Vec::new(),
     };
     let mut corrupt_records = Vec::new();
     let mut has_epoch = false;
@@ -227,7 +198,7 @@ async fn open_all<D: Disk>(
         found.locks.push(opened.lock);
         found.dirs.push(dir.clone());
         found.spaces.push(space.clone());
-        found.record.records.push((dir.clone(), opened.record));
+        found.records.push((dir.clone(), opened.record));
     }
     if let Some((_, path)) = corrupt_records.first().filter(|_| !has_epoch) {
         // The last acknowledged epoch is unknown, so it is not safe to start.
@@ -238,10 +209,10 @@ async fn open_all<D: Disk>(
         // The epoch is always written to every directory in use, so any intact copy has the highest
         // epoch.
         tracing::warn!("{} is corrupt and will be rewritten", path.display());
-        found.record.records.retain(|(other, _)| *other != dir);
+        found.records.retain(|(other, _)| *other != dir);
         let mut record = Record::recreate(disk, &path).await?;
         record.store(&found.epoch.0.to_le_bytes()).await?;
-        found.record.records.push((dir, record));
+        found.records.push((dir, record));
     }
     check_tolerated(config, &found.failed)?;
     if let Some((_, identity)) = owner {

@@ -81,7 +81,7 @@ pub(crate) async fn save<D: Disk>(
 /// After a restart for an upgrade, moves previously open replicas back to the RBW state so that
 /// their writers can resume. Does nothing if the restart took too long, because the writers will
 /// have given up.
-pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaStore<E::Disk>) {
+pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaStore<impl Disk>) {
     for dir in dirs {
         let (expires_ms, open) = match take_record(env.disk(), dir).await {
             Ok(Some(found)) => found,

@@ -44,6 +44,7 @@ pub(crate) fn datanode(name: &str, state: &str) -> DatanodeStatus {
         held_up: Vec::new(),
         shards: 1,
         slow: Vec::new(),
+        impairments: Vec::new(),
         replicas: 0,
     }
 }
@@ -353,6 +354,7 @@ async fn the_handbook_lists_every_metric() {
         failed: Vec::new(),
         namenodes: Vec::new(),
         pools: Vec::new(),
+        impairments: Vec::new(),
     };
     let journalnode = JournalnodeMetrics {
         state: Some(journalnode::tests::state()),

@@ -140,6 +140,8 @@ fn datanode_config(index: usize, namenodes: usize, tempo: Intervals) -> Datanode
         save_interval_ms: 5_000,
         ..tempo.scanner(ScannerConfig::default())
     };
+    config.disk_timeout_ms = 8 * config.actor.heartbeat_interval_ms;
+    config.peer_check_interval_ms = 4 * config.actor.heartbeat_interval_ms;
     config
 }
 

@@ -1,0 +1,116 @@
+//! Tracks DataNodes that send heartbeats but cannot do all of their work, and gives each DataNode
+//! the peers that it tests its network against.
+
+use crate::BlockManager;
+use crate::registry::{Datanode, Registry};
+use alloc::vec::Vec;
+use hadal_proto::datanode::{Heartbeat, Impairment, PROBED_PEERS_MAX, Peer, StorageReport};
+use hadal_proto::edit::PipelineMember;
+
+/// How many nodes to examine for each peer, which bounds the cost of a heartbeat.
+const CANDIDATES_MAX: usize = 8;
+/// The maximum number of isolated nodes that a heartbeat response lists.
+const ISOLATED_LISTED_MAX: usize = 16;
+
+impl Datanode {
+    /// Returns whether the node reports that it cannot reach any other DataNode.
+    pub(crate) fn is_isolated(&self) -> bool {
+        let mut impairments = self.impairments.iter();
+        impairments.any(|it| matches!(it, Impairment::Isolated { .. }))
+    }
+
+    pub(crate) fn has_hung_volume(&self) -> bool {
+        let mut impairments = self.impairments.iter();
+        impairments.any(|it| matches!(it, Impairment::HungVolume { .. }))
+    }
+}
+
+impl Registry {
+    /// Returns whether reads from the storage hang.
+    pub(crate) fn is_unreadable(&self, storage: u32) -> bool {
+        self.storage(storage).unreadable_since.is_some()
+    }
+
+    /// Returns whether the storage's replicas can be copied to other DataNodes.
+    pub(crate) fn can_be_source(&self, storage: u32) -> bool {
+        !self.is_unreadable(storage) && !self.owner(storage).is_isolated()
+    }
+
+    /// Returns whether a pipeline member has a storage that is treated as lost only because it
+    /// hangs. Any storage counts, because the DataNode chooses where a replica goes.
+    pub(crate) fn has_written_off_storage(&self, member: &PipelineMember) -> bool {
+        let node = self.find(member.datanode).map(|node| self.node(node));
+        let mut storages = node
+            .filter(|node| node.alive)
+            .into_iter()
+            .flat_map(|node| &node.storages);
+        storages.any(|storage| self.storage(*storage).lost && self.is_unreadable(*storage))
+    }
+}
+
+impl BlockManager {
+    /// Records the impairments in a heartbeat, and returns its storage reports. A storage that has
+    /// been unreadable for the dead interval is marked as failed, so that its blocks are
+    /// re-replicated. It is used again as soon as it recovers.
+    pub(crate) fn note_impairments(
+        &mut self,
+        node: u32,
+        heartbeat: &Heartbeat,
+    ) -> Vec<StorageReport> {
+        let entry = self.nodes.node_mut(node);
+        entry.impairments.clone_from(&heartbeat.impairments);
+        if entry.is_isolated() {
+            self.nodes.isolated.insert(node);
+        } else {
+            self.nodes.isolated.remove(&node);
+        }
+        let mut reports = heartbeat.storages.clone();
+        for report in &mut reports {
+            let Some(storage) = self.nodes.find_storage(node, report.storage) else {
+                continue;
+            };
+            let reads_hang = heartbeat.impairments.iter().any(|it| {
+                matches!(it, Impairment::HungVolume { storage, reads_hang: true, .. } if *storage == report.storage)
+            });
+            let since = &mut self.nodes.storage_mut(storage).unreadable_since;
+            *since = reads_hang.then(|| since.unwrap_or(self.now));
+            report.failed |=
+                since.is_some_and(|since| self.now.ms_since(since) >= self.config.dead_interval_ms);
+        }
+        reports
+    }
+
+    /// Returns the peers for a heartbeat response to `node`. The sample is spread over the whole
+    /// cluster, so that one unreachable rack does not make the node believe that it is isolated.
+    pub(crate) fn peers_for(&self, node: u32) -> Vec<Peer> {
+        let alive = &self.nodes.alive;
+        let own = alive.binary_search(&node).unwrap_or_default();
+        let is_peer = |other: &u32| {
+            let entry = self.nodes.node(*other);
+            *other != node && entry.alive && !entry.stale
+        };
+        let mut chosen: Vec<u32> = Vec::new();
+        for part in 0..PROBED_PEERS_MAX {
+            let start = own + 1 + part * alive.len() / PROBED_PEERS_MAX;
+            let candidates = start..start + CANDIDATES_MAX.min(alive.len());
+            let found = candidates.map(|at| alive[at % alive.len()]).find(|other| {
+                is_peer(other) && !self.nodes.isolated.contains(other) && !chosen.contains(other)
+            });
+            chosen.extend(found);
+        }
+        let isolated = self.nodes.isolated.iter().copied().filter(is_peer);
+        chosen.extend(isolated.take(ISOLATED_LISTED_MAX));
+        let describe = |other: u32| {
+            let entry = self.nodes.node(other);
+            Peer {
+                uuid: entry.uuid,
+                name: entry.name.clone(),
+                address: entry.address,
+                silent_ms: self.now.ms_since(entry.last_heartbeat),
+                is_isolated: entry.is_isolated(),
+                has_hung_volume: entry.has_hung_volume(),
+            }
+        };
+        chosen.into_iter().map(describe).collect()
+    }
+}

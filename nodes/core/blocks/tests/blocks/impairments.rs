@@ -1,0 +1,95 @@
+//! Tests for DataNodes that report a hung volume or that they cannot reach their peers.
+
+use crate::world::{World, config};
+use hadal_blocks::PlacementRequest;
+use hadal_proto::datanode::{Impairment, Response};
+
+fn isolate(w: &mut World, dn: usize) {
+    w.dns[dn].impairments = vec![Impairment::Isolated { peers: Vec::new() }];
+    w.heartbeat(dn);
+}
+
+fn hang(w: &mut World, dn: usize) {
+    w.dns[dn].impairments = vec![Impairment::HungVolume {
+        storage: w.dns[dn].storages[0],
+        dir: "/data".into(),
+        reads_hang: true,
+    }];
+    w.dns[dn].remaining = 0;
+    w.heartbeat(dn);
+}
+
+/// Places a new block for a writer on the host of dn0.
+fn place(w: &mut World) -> Result<Vec<String>, hadal_blocks::NotEnoughTargets> {
+    let targets = w.m.choose_targets(&PlacementRequest {
+        count: 3,
+        block_size: 1 << 20,
+        writer_host: Some(w.dns[0].address.ip()),
+        existing: &[],
+        exclude: &[],
+        favored: &[],
+    })?;
+    let mut names: Vec<String> = targets.into_iter().map(|target| target.name).collect();
+    names.sort();
+    Ok(names)
+}
+
+#[test]
+fn isolated_node_is_used_only_alone_and_as_a_last_resort() {
+    let mut w = World::active(config(), &["/a"; 3]);
+    isolate(&mut w, 0);
+    assert_eq!(place(&mut w).unwrap(), ["dn1", "dn2"]);
+    isolate(&mut w, 1);
+    isolate(&mut w, 2);
+    assert_eq!(place(&mut w).unwrap().len(), 1);
+    for dn in 0..3 {
+        w.dns[dn].impairments.clear();
+        w.heartbeat(dn);
+    }
+    assert_eq!(place(&mut w).unwrap().len(), 3);
+}
+
+#[test]
+fn placement_failure_is_transient_if_volumes_hang() {
+    let mut w = World::active(config(), &["/a"]);
+    hang(&mut w, 0);
+    let error = place(&mut w).unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("hung volume: dn0"));
+}
+
+#[test]
+fn impaired_nodes_are_not_replication_sources() {
+    for impair in [isolate, hang] {
+        let mut w = World::active(config(), &["/a"; 3]);
+        impair(&mut w, 0);
+        for _ in 0..2 {
+            w.stored_on(3, &[0, 1]);
+        }
+        let only_there = w.stored_on(2, &[0]);
+        w.round();
+        assert!(w.transfers(0).is_empty());
+        assert!(!w.transfers(1).is_empty());
+        assert_eq!(w.locations(only_there.id), ["dn0"]);
+    }
+}
+
+#[test]
+fn peers_are_spread_over_the_cluster_and_isolated_ones_come_last() {
+    let mut w = World::active(config(), &["/a"; 12]);
+    isolate(&mut w, 1);
+    let Response::Heartbeat { peers, .. } = w.heartbeat_response(0) else {
+        panic!("expected a heartbeat response");
+    };
+    let peers: Vec<_> = peers
+        .iter()
+        .map(|it| (it.name.as_str(), it.is_isolated))
+        .collect();
+    let expected = [
+        ("dn2", false),
+        ("dn4", false),
+        ("dn7", false),
+        ("dn10", false),
+        ("dn1", true),
+    ];
+    assert_eq!(peers, expected);
+}

@@ -1,0 +1,106 @@
+//! Detects hung disks, and tells the NameNodes when a hang begins and ends.
+
+use super::BlockPoolService;
+use crate::shard::hangs::GRACE_TICKS;
+use futures_util::future::select;
+use hadal_env::{DiskHealth, Env};
+use hadal_proto::datanode::Impairment;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::rc::Rc;
+use store_replica::VolumeStatus;
+
+/// The file in each data directory that is written and read to test the disk.
+const PROBE_FILE: &str = "disk_probe";
+/// The pause between probes, in ticks of the disk's watch.
+const PROBE_TICKS: u64 = 2;
+
+/// Starts watching the disks. All nameservices share them, so call this for only one service.
+pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) {
+    if service.config.disk_timeout_ms == 0 {
+        return;
+    }
+    for disk in 0..service.config.dirs.len() {
+        let watch = watch(Rc::clone(service), disk);
+        service.env.spawn("datanode disk watch", watch);
+    }
+    for dir in service.dirs() {
+        let probe = probe(Rc::clone(service), dir.clone());
+        service.env.spawn("datanode disk probe", probe);
+    }
+}
+
+/// Returns the impairments of the volumes that are hung.
+pub(crate) fn impairments<E: Env>(service: &BlockPoolService<E>) -> Vec<Impairment> {
+    let volumes = service.store().map(|store| store.volumes());
+    let is_hung = |volume: &VolumeStatus| volume.failed.is_none() && volume.health.is_hung();
+    let hung = volumes.unwrap_or_default().into_iter().filter(is_hung);
+    hung.map(|volume| Impairment::HungVolume {
+        storage: volume.storage,
+        dir: volume.dir.display().to_string(),
+        reads_hang: volume.health == DiskHealth::ReadsHang,
+    })
+    .collect()
+}
+
+/// Probes a data directory until its volume fails.
+async fn probe<E: Env>(service: Rc<BlockPoolService<E>>, dir: PathBuf) {
+    let (env, config) = (&service.env, &service.config);
+    let failure = async {
+        let disk = service.disk_of(&dir);
+        let is_this_disk = |(failed, _): &(PathBuf, String)| service.disk_of(failed) == disk;
+        while !service.failed_volumes().iter().any(is_this_disk) {
+            env.sleep_until(env.now().after_ms(config.disk_timeout_ms))
+                .await;
+        }
+    };
+    let (path, interval_ms) = (dir.join(PROBE_FILE), PROBE_TICKS * config.disk_tick_ms());
+    let probes = service.first.disk.probe(env, &path, interval_ms);
+    select(pin!(probes), pin!(failure)).await;
+}
+
+/// Drives a disk's watch forever.
+async fn watch<E: Env>(service: Rc<BlockPoolService<E>>, disk: usize) {
+    let (env, config) = (&service.env, &service.config);
+    let (dir, timeout_ms) = (config.dirs[disk].display(), config.disk_timeout_ms);
+    let mut reported = None;
+    let mut heartbeats_due = 0;
+    loop {
+        env.sleep_until(env.now().after_ms(config.disk_tick_ms()))
+            .await;
+        let hang = Some(service.common.disks[disk].tick()).filter(|health| health.is_hung());
+        if hang != reported {
+            if let Some(hang) = hang {
+                let stuck = if hang == DiskHealth::ReadsHang {
+                    "reads"
+                } else {
+                    "writes"
+                };
+                let message = format!(
+                    "volume {dir} is hung: {stuck} have been stuck for more than {timeout_ms} ms (datanode.disk_timeout); it gets no new replicas until the disk responds"
+                );
+                tracing::error!("{message}");
+                for service in service.all() {
+                    service.each_actor(|actor, _| actor.push_error(message.clone()));
+                }
+            } else {
+                tracing::info!("volume {dir} is responding again and is back in service");
+            }
+            // The responses say whether the peers hang too, which writers need to know by the end
+            // of their grace period.
+            heartbeats_due = if hang.is_some() { GRACE_TICKS } else { 1 };
+            if std::mem::replace(&mut reported, hang) == Some(DiskHealth::ReadsHang) {
+                // The NameNodes may have given up on the volume's replicas.
+                for service in service.all() {
+                    service.each_actor(|actor, now| actor.report_now(now));
+                }
+            }
+        }
+        if heartbeats_due > 0 {
+            heartbeats_due -= 1;
+            for service in service.all() {
+                service.each_actor(|actor, now| actor.heartbeat_now(now));
+            }
+        }
+    }
+}

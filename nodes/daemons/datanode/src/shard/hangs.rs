@@ -1,0 +1,127 @@
+//! Lets streams and calls give up on a hung disk.
+//!
+//! A hang is not a failure. No write is lost, so the volume keeps its replicas and returns to
+//! service when the disk responds again. Until then, work that changes a replica is detached rather
+//! than canceled: it keeps the replica locked, so nothing can overtake a write that is still in the
+//! kernel.
+
+use super::Shard;
+use futures_util::FutureExt;
+use futures_util::future::{Either, select};
+use hadal_blockpool::Isolation;
+use hadal_env::{DiskHealth, Env, IoWatch};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::BlockId;
+use std::future::pending;
+use std::path::Path;
+use std::pin::pin;
+
+/// How many ticks of the [`IoWatch`] writers stay on a hung disk. In this time, the DataNode learns
+/// whether its peers' disks hang too. Their probes may notice a few ticks later.
+pub(crate) const GRACE_TICKS: u64 = 5;
+
+/// The disk that holds a replica. If the replica does not exist, the disk never hangs.
+pub(crate) struct ReplicaDisk<'a, E: Env> {
+    shard: &'a Shard<E>,
+    disk: Option<(&'a Path, &'a IoWatch)>,
+}
+
+impl<E: Env> Shard<E> {
+    pub(crate) fn disk_of(&self, id: BlockId) -> ReplicaDisk<'_, E> {
+        let replica = self.store().ok().and_then(|store| store.get(id));
+        let index = replica.and_then(|replica| self.disks.borrow().get(&replica.storage).copied());
+        let disk = |index: usize| (self.config.dirs[index].as_path(), &self.common.disks[index]);
+        ReplicaDisk {
+            shard: self,
+            disk: index.map(disk),
+        }
+    }
+
+    /// Runs `work` until `signal` resolves. In that case, returns the signal's output, and lets
+    /// `work` finish in a task of its own.
+    pub(crate) async fn detach_on<T, S>(
+        &self,
+        signal: impl Future<Output = S>,
+        work: impl Future<Output = T> + 'static,
+    ) -> Result<T, S> {
+        match select(Box::pin(work), pin!(signal)).await {
+            Either::Left((output, _)) => Ok(output),
+            Either::Right((output, work)) => {
+                self.env.spawn("datanode detached", work.map(|_| ()));
+                Err(output)
+            }
+        }
+    }
+
+    /// Returns the result of `work`, or drops it if reads from the block's disk hang.
+    pub(crate) async fn unless_reads_hang<T>(
+        &self,
+        id: BlockId,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Fault> {
+        // The block is looked up only if `work` has to wait.
+        let hang = async { self.disk_of(id).reaches(DiskHealth::ReadsHang).await };
+        match select(pin!(work), pin!(hang)).await {
+            Either::Left((output, _)) => Ok(output),
+            Either::Right((fault, _)) => Err(fault),
+        }
+    }
+}
+
+impl<E: Env> ReplicaDisk<'_, E> {
+    /// The class is `Retry`, so that block recovery assumes that the replica may still exist.
+    fn fault(&self, dir: &Path) -> Fault {
+        let (name, dir) = (&self.shard.config.name, dir.display());
+        Fault::new(FaultClass::Retry, format!("{name}: volume {dir} is hung"))
+    }
+
+    /// Fails if the disk's health is `threshold` or worse.
+    pub(crate) fn check(&self, threshold: DiskHealth) -> Result<(), Fault> {
+        match self.disk {
+            Some((dir, watch)) if watch.health() >= threshold => Err(self.fault(dir)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Resolves once the disk's health is `threshold` or worse.
+    pub(crate) async fn reaches(&self, threshold: DiskHealth) -> Fault {
+        let Some((dir, watch)) = self.disk else {
+            return pending().await;
+        };
+        watch.reaches(threshold).await;
+        self.fault(dir)
+    }
+
+    /// Runs `work`, which changes the replica, unless the disk is hung. Stops waiting for it if the
+    /// disk hangs in the meantime.
+    pub(crate) async fn run<T>(&self, work: impl Future<Output = T> + 'static) -> Result<T, Fault> {
+        self.check(DiskHealth::WritesHang)?;
+        let hang = self.reaches(DiskHealth::WritesHang);
+        self.shard.detach_on(hang, work).await
+    }
+
+    /// Resolves once a writer should continue without this DataNode. A writer that has nowhere to
+    /// go is better off waiting: either this is its only node (`is_only_node`), or every DataNode
+    /// has the same problem.
+    pub(crate) async fn evicts_writer(&self, is_only_node: bool) -> Fault {
+        if is_only_node {
+            return pending().await;
+        }
+        let Shard {
+            env,
+            config,
+            common,
+            ..
+        } = self.shard;
+        loop {
+            self.reaches(DiskHealth::WritesHang).await;
+            let grace_ms = GRACE_TICKS * config.disk_tick_ms();
+            env.sleep_until(env.now().after_ms(grace_ms)).await;
+            if let Err(fault) = self.check(DiskHealth::WritesHang)
+                && !common.links.get(Isolation::are_all_peers_hung)
+            {
+                return fault;
+            }
+        }
+    }
+}

@@ -1,0 +1,435 @@
+//! Tests for DataNodes that keep sending heartbeats while a disk hangs or their peers are
+//! unreachable. They use the production timeouts, under which a stream that merely waits takes
+//! half a minute or more to fail.
+
+use super::*;
+use hadal_blockpool::ActorConfig;
+use hadal_blocks::BlockConfig;
+use hadal_env::Expect;
+use hadal_proto::admin::{Request, Response};
+use hadal_proto::datanode::Impairment;
+use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
+use sim::{Hang, Status};
+
+/// The time within which a DataNode notices a fault and its writers move on.
+const NOTICE_MS: u64 = 15_000;
+/// The time within which a DataNode notices a repair and tells the NameNode.
+const RECOVER_MS: u64 = 10_000;
+const DEAD_INTERVAL_MS: u64 = 120_000;
+
+async fn namenode(env: SimEnv) {
+    let mut config = namenode_config(0, 1, 1);
+    config.blocks = BlockConfig {
+        dead_interval_ms: DEAD_INTERVAL_MS,
+        safe_mode_extension_ms: 0,
+        ..BlockConfig::default()
+    };
+    only_namenode_with(env, config).await;
+}
+
+async fn datanode(env: SimEnv, index: usize, dirs: &[&str]) {
+    let mut config = datanode_config(index, 1);
+    config.dirs = dirs.iter().map(Into::into).collect();
+    config.actor = ActorConfig::default();
+    config.stream_timeout_ms = 60_000;
+    config.disk_timeout_ms = 5_000;
+    config.peer_check_interval_ms = 3_000;
+    let result = hadal_datanode::run(env, config).await;
+    panic!("the DataNode exited: {result:?}");
+}
+
+fn start(seed: u64, datanodes: usize, dirs: &'static [&'static str]) -> Cluster {
+    let add = |world: &World, index| {
+        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index, dirs)) };
+        let name = datanode_name(index);
+        world.add_node(&name, Role::Datanode, datanode_address(index), start)
+    };
+    let cluster = Cluster::start_with_namenode(seed, datanodes, |env| Box::pin(namenode(env)), add);
+    // Let a heartbeat tell every DataNode about its peers.
+    cluster.run(|scene| async move { scene.wait(4_000).await });
+    cluster
+}
+
+/// Runs `test` with a client on the host of dn1, which therefore comes first in every pipeline.
+fn run_on_dn1<F: Future<Output = ()> + 'static>(cluster: &Cluster, test: impl FnOnce(Scene) -> F) {
+    let configure = |options: &mut ClientOptions| {
+        options.host = Some(datanode_address(0).ip());
+        options.stream_timeout_ms = 60_000;
+    };
+    cluster.run_with(configure, test);
+}
+
+impl Scene {
+    fn hang(&self, index: usize, dir: &str, hang: Hang) {
+        let disk = self.env.world().disk_of(self.datanodes[index]);
+        disk.hang(dir, hang);
+    }
+
+    fn end_hangs(&self, index: usize) {
+        self.env.world().disk_of(self.datanodes[index]).end_hangs();
+    }
+
+    /// Returns how many milliseconds `work` takes.
+    async fn time(&self, work: impl Future<Output = ()>) -> u64 {
+        let started = self.env.now();
+        work.await;
+        self.env.now().ms_since(started)
+    }
+
+    /// Returns what a DataNode says about itself, which is the basis of its health check.
+    async fn impairments(&self, index: usize) -> Vec<Impairment> {
+        let info = self.dfs.datanode_info(datanode_address(index), None).await;
+        info.expect("describe the DataNode").impairments
+    }
+
+    /// Returns the DataNodes that `dfsadmin -report` shows as unhealthy.
+    async fn reported_unhealthy(&self) -> Vec<String> {
+        let expect = Expect::node(Role::Namenode, namenode_name(0));
+        let request = Request::DatanodeReport;
+        let response = self.dfs.admin(namenode_address(0), &expect, &request).await;
+        let Ok(Response::Datanodes { nodes, .. }) = response else {
+            panic!("expected a list of DataNodes, got {response:?}");
+        };
+        assert!(
+            nodes.iter().all(|node| node.last_contact_ms < 5_000),
+            "{nodes:?}"
+        );
+        let unhealthy = nodes
+            .into_iter()
+            .filter(|node| !node.impairments.is_empty());
+        unhealthy.map(|node| node.name).collect()
+    }
+
+    /// Returns the DataNodes that hold the last block of a closed file, sorted by name.
+    async fn holders(&self, path: &str) -> Vec<String> {
+        // Let the remaining replicas be reported.
+        self.wait(500).await;
+        let mut names = self.last_block(path).await.1;
+        names.sort();
+        names
+    }
+
+    /// Writes a file and returns its holders, after checking that it took less than `limit_ms`.
+    async fn make_within(&self, path: &str, limit_ms: u64) -> Vec<String> {
+        let data = content(20_000, 1);
+        let took_ms = self.time(self.make(path, &data)).await;
+        assert!(took_ms < limit_ms, "writing {path} took {took_ms} ms");
+        assert!(self.read(path).await == data);
+        self.holders(path).await
+    }
+}
+
+fn has_dn1(names: &[String]) -> bool {
+    names.contains(&datanode_name(0))
+}
+
+#[test]
+fn writers_leave_a_hung_disk_and_return_when_it_recovers() {
+    for (seed, hang) in [(1, Hang::Writes), (2, Hang::Everything)] {
+        let cluster = start(seed, 4, &["/data"]);
+        let test = move |scene: Scene| async move {
+            scene.hang(0, "/", hang);
+            assert!(!has_dn1(&scene.make_within("/during", NOTICE_MS).await));
+            let impairments = scene.impairments(0).await;
+            assert!(matches!(impairments[..], [Impairment::HungVolume { .. }]));
+            // Wait for longer than the stale interval. Heartbeats must not depend on the disk.
+            scene.wait(40_000).await;
+            assert_eq!(scene.reported_unhealthy().await, ["dn1"]);
+            let holders = scene.make_within("/later", 1_000).await;
+            assert_eq!(holders, ["dn2", "dn3", "dn4"]);
+
+            scene.end_hangs(0);
+            scene.wait(RECOVER_MS).await;
+            assert!(scene.reported_unhealthy().await.is_empty());
+            assert!(has_dn1(&scene.make_within("/after", 1_000).await));
+            assert!(scene.read("/during").await == content(20_000, 1));
+        };
+        let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
+        assert!(log.contains("volume /data is hung"), "{log}");
+        assert!(log.contains("volume /data is responding again"), "{log}");
+    }
+}
+
+#[test]
+fn open_pipeline_drops_only_the_hung_node() {
+    for position in 0..3 {
+        run_on_dn1(&start(3, 4, &["/data"]), move |scene| async move {
+            let data = content(20_000, 3);
+            let mut file = scene.create("/f", None).await;
+            file.write_all(&data[..5_000])
+                .await
+                .expect("write the file");
+            file.hsync().await.expect("sync the file");
+            let hung = scene.last_block("/f").await.1.remove(position);
+            let world = scene.env.world();
+            let node = world.node(&hung).expect("the DataNode exists");
+            world.disk_of(node).hang("/", Hang::Writes);
+            file.write_all(&data[5_000..])
+                .await
+                .expect("write the file");
+            let sync = async { file.hsync().await.expect("sync the file") };
+            assert!(scene.time(sync).await < NOTICE_MS);
+            file.close().await.expect("close the file");
+            let holders = scene.holders("/f").await;
+            assert!(
+                holders.len() == 3 && !holders.contains(&hung),
+                "{holders:?}"
+            );
+            assert!(scene.read("/f").await == data);
+        });
+    }
+}
+
+#[test]
+fn other_volumes_keep_serving_while_one_hangs() {
+    run_on_dn1(&start(4, 3, &["/a", "/b"]), |scene| async move {
+        scene.hang(0, "/a", Hang::Everything);
+        scene.wait(NOTICE_MS).await;
+        let impairments = scene.impairments(0).await;
+        assert!(
+            matches!(&impairments[..], [Impairment::HungVolume { dir, .. }] if dir.starts_with("/a")),
+            "{impairments:?}"
+        );
+        for number in 0..4 {
+            assert!(has_dn1(
+                &scene.make_within(&format!("/f{number}"), 1_000).await
+            ));
+        }
+    });
+}
+
+/// A new epoch has to be recorded on every volume, including the hung one.
+#[test]
+fn datanode_with_a_hung_volume_obeys_a_new_active_namenode() {
+    run_on_dn1(&start(5, 2, &["/a", "/b"]), |scene| async move {
+        scene.hang(0, "/a", Hang::Writes);
+        scene.wait(NOTICE_MS).await;
+        let mut file = scene.create("/f", Some(1)).await;
+        file.write_all(b"only on dn1")
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
+        assert_eq!(scene.holders("/f").await, ["dn1"]);
+        let world = scene.env.world();
+        let namenode = world.node(&namenode_name(0)).expect("the NameNode exists");
+        world.crash(namenode, Crash::Process);
+        world.restart(namenode);
+        scene.wait(30_000).await;
+        scene
+            .dfs
+            .set_replication("/f", 2)
+            .await
+            .expect("raise the replication factor");
+        scene.wait(20_000).await;
+        assert_eq!(scene.holders("/f").await, ["dn1", "dn2"]);
+    });
+}
+
+#[test]
+fn slow_disk_is_not_mistaken_for_a_hung_one() {
+    let cluster = start(6, 3, &["/data"]);
+    let test = |scene: Scene| async move {
+        // Each sync takes up to 24 ms, and now and then an operation takes up to 4 s.
+        scene.env.world().disk_of(scene.datanodes[0]).set_slow(80);
+        for round in 0..20 {
+            let paths: Vec<_> = (0..20)
+                .map(|number| format!("/f{round}-{number}"))
+                .collect();
+            let data = content(40_000, round);
+            futures_util::future::join_all(paths.iter().map(|path| scene.make(path, &data))).await;
+            scene.wait(1_000).await;
+        }
+    };
+    let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
+    assert!(!log.contains("is hung"), "{log}");
+}
+
+/// Leaving a hung disk does not help if every disk hangs, as during a snapshot of all hosts.
+#[test]
+fn writers_wait_if_all_disks_hang() {
+    run_on_dn1(&start(7, 3, &["/data"]), |scene| async move {
+        let data = content(20_000, 7);
+        let mut file = scene.create("/open", None).await;
+        file.write_all(&data[..5_000])
+            .await
+            .expect("write the file");
+        file.hsync().await.expect("sync the file");
+        (0..3).for_each(|index| scene.hang(index, "/", Hang::Writes));
+        let open = async {
+            file.write_all(&data[5_000..])
+                .await
+                .expect("write the file");
+            file.close().await.expect("close the file");
+        };
+        let new = async {
+            scene.wait(10_000).await;
+            scene.make("/new", &data).await;
+        };
+        let thaw = async {
+            scene.wait(15_000).await;
+            (0..3).for_each(|index| scene.end_hangs(index));
+        };
+        futures_util::future::join3(open, new, thaw).await;
+        assert_eq!(scene.holders("/open").await.len(), 3);
+        assert!(scene.read("/open").await == data && scene.read("/new").await == data);
+    });
+}
+
+#[test]
+fn block_recovery_waits_for_the_only_replica_on_a_hung_disk() {
+    run_on_dn1(&start(8, 3, &["/data"]), |scene| async move {
+        let data = content(10_000, 8);
+        let mut file = scene.create("/f", Some(1)).await;
+        file.write_all(&data).await.expect("write the file");
+        file.hsync().await.expect("sync the file");
+        scene.hang(0, "/", Hang::Everything);
+        drop(file);
+        // This is long enough for the NameNode to write the storage off.
+        let closed = scene
+            .dfs
+            .recover_lease_and_wait("/f", 2 * DEAD_INTERVAL_MS)
+            .await;
+        assert!(!matches!(closed, Ok(true)));
+        scene.end_hangs(0);
+        scene.wait(RECOVER_MS).await;
+        let closed = scene
+            .dfs
+            .recover_lease_and_wait("/f", DEAD_INTERVAL_MS)
+            .await;
+        assert!(closed.expect("recover the lease"));
+        assert!(scene.read("/f").await == data);
+    });
+}
+
+#[test]
+fn block_recovery_does_not_wait_for_a_hung_disk_if_others_have_the_data() {
+    run_on_dn1(&start(9, 3, &["/data"]), |scene| async move {
+        let data = content(10_000, 9);
+        let mut file = scene.create("/f", None).await;
+        file.write_all(&data).await.expect("write the file");
+        file.hsync().await.expect("sync the file");
+        scene.hang(0, "/", Hang::Everything);
+        drop(file);
+        let closed = scene.dfs.recover_lease_and_wait("/f", NOTICE_MS).await;
+        assert!(closed.expect("recover the lease"));
+        assert!(scene.read("/f").await == data);
+    });
+}
+
+#[test]
+fn blocks_on_a_disk_that_stays_unreadable_are_rereplicated() {
+    run_on_dn1(&start(10, 4, &["/data"]), |scene| async move {
+        assert!(has_dn1(&scene.make_within("/f", 1_000).await));
+        let mut file = scene.create("/sole", Some(1)).await;
+        file.write_all(b"only on dn1")
+            .await
+            .expect("write the file");
+        file.close().await.expect("close the file");
+        scene.hang(0, "/", Hang::Everything);
+        scene.wait(DEAD_INTERVAL_MS + 30_000).await;
+        assert_eq!(scene.holders("/f").await, ["dn2", "dn3", "dn4"]);
+        scene.end_hangs(0);
+        scene.wait(RECOVER_MS).await;
+        assert_eq!(scene.read("/sole").await, b"only on dn1");
+    });
+}
+
+#[test]
+fn readers_hedge_around_a_slow_replica() {
+    run_on_dn1(&start(11, 3, &["/data"]), |scene| async move {
+        let data = content(5 * BLOCK, 11);
+        scene.make("/f", &data).await;
+        scene.wait(500).await;
+        let read = async || assert!(scene.read("/f").await == data);
+        let bytes_read = |index: usize| {
+            let disk = scene.env.world().disk_of(scene.datanodes[index]);
+            disk.disk_counters().bytes_read
+        };
+        let before = bytes_read(1) + bytes_read(2);
+        read().await;
+        // The disk probes read a page now and then.
+        let extra = bytes_read(1) + bytes_read(2) - before;
+        assert!(
+            extra < BLOCK,
+            "a healthy read fetched {extra} bytes from other replicas"
+        );
+
+        scene.hang(0, "/", Hang::Reads);
+        let took_ms = scene.time(read()).await;
+        assert!(
+            took_ms < 500,
+            "only the first block should wait, but reading took {took_ms} ms"
+        );
+    });
+}
+
+#[test]
+fn reader_that_does_not_hedge_leaves_a_hung_disk_within_seconds() {
+    let configure = |options: &mut ClientOptions| {
+        options.host = Some(datanode_address(0).ip());
+        options.hedged_read_threshold_ms = None;
+    };
+    start(12, 3, &["/data"]).run_with(configure, |scene| async move {
+        let data = content(20_000, 12);
+        scene.make("/f", &data).await;
+        scene.wait(500).await;
+        scene.hang(0, "/", Hang::Reads);
+        let read = async || assert!(scene.read("/f").await == data);
+        assert!((1_000..NOTICE_MS).contains(&scene.time(read()).await));
+        scene.wait(1_000).await;
+        assert!(scene.time(read()).await < 1_000);
+    });
+}
+
+#[test]
+fn writer_on_an_isolated_host_uses_the_healthy_nodes() {
+    for (seed, outbound, inbound) in [(13, true, true), (14, true, false), (15, false, true)] {
+        let cluster = start(seed, 3, &["/data"]);
+        let test = move |scene: Scene| async move {
+            let (world, isolated) = (scene.env.world(), scene.datanodes[0]);
+            for peer in &scene.datanodes[1..] {
+                if outbound {
+                    world.cut_one_way(isolated, *peer);
+                }
+                if inbound {
+                    world.cut_one_way(*peer, isolated);
+                }
+            }
+            // The first write starts before anything has noticed the fault.
+            assert_eq!(scene.make_within("/first", NOTICE_MS).await, ["dn2", "dn3"]);
+            assert_eq!(scene.make_within("/second", 1_000).await, ["dn2", "dn3"]);
+            assert!(matches!(
+                scene.impairments(0).await[..],
+                [Impairment::Isolated { .. }]
+            ));
+            scene.wait(30_000).await;
+            assert_eq!(scene.reported_unhealthy().await, ["dn1"]);
+
+            world.heal();
+            scene.wait(2 * RECOVER_MS).await;
+            assert!(scene.reported_unhealthy().await.is_empty());
+            assert_eq!(scene.holders("/first").await, ["dn1", "dn2", "dn3"]);
+        };
+        let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
+        assert!(log.contains("this DataNode is isolated"), "{log}");
+    }
+}
+
+#[test]
+fn dead_peers_and_single_broken_links_isolate_nobody() {
+    for datanodes in [2, 3] {
+        let cluster = start(16, datanodes, &["/data"]);
+        let test = |scene: Scene| async move {
+            let world = scene.env.world();
+            world.cut(scene.datanodes[0], scene.datanodes[1]);
+            scene.wait(30_000).await;
+            for peer in &scene.datanodes[1..] {
+                scene.kill(*peer).await;
+            }
+            scene.wait(40_000).await;
+            assert_eq!(world.status(scene.datanodes[0]), Status::Up);
+        };
+        let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
+        assert!(!log.contains("is isolated"), "{log}");
+    }
+}
