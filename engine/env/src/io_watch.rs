@@ -79,8 +79,8 @@ impl Operations {
 /// class has completed in that time, so a disk with a long queue is not mistaken for a hung one.
 ///
 /// The watch has no clock. Its owner calls [`Self::tick`] at regular intervals, so time during
-/// which the process was paused does not count against the disk. A [`WatchedDisk`](crate::WatchedDisk)
-/// reports the operations.
+/// which the process was paused does not count against the disk. A
+/// [`WatchedDisk`](crate::WatchedDisk) reports the operations.
 #[derive(Clone, Default)]
 pub struct IoWatch(Arc<WatchInner>);
 
