@@ -31,13 +31,11 @@ const WARM_UP: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ROOT: &str = "/bench/background";
 
-/// Lifts the balancer's bandwidth limit and the re-replication throttles, so that the DataNodes are
-/// the bottleneck. The default throttles are tuned for thousands of DataNodes. Volumes are kept
-/// small so that the files fill a significant fraction of them.
+/// Lifts the balancer's bandwidth limit and starts re-replication promptly, so that the DataNodes
+/// are the bottleneck. Volumes are kept small so that the files fill a significant fraction of
+/// them.
 const LIMITED: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
-    ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),
-    ("HADAL_NAMENODE__MAX_TRANSFERS", "32"),
     ("HADAL_DATANODE__BALANCE_BANDWIDTH", "1TiB"),
     ("HADAL_DATANODE__VOLUME_CAPACITY", "4GiB"),
 ];
@@ -45,8 +43,6 @@ const UNLIMITED: &[(&str, &str)] = &[
     LIMITED[0],
     LIMITED[1],
     LIMITED[2],
-    LIMITED[3],
-    LIMITED[4],
     ("HADAL_DATANODE__BACKGROUND_SHARE", "100"),
 ];
 /// Makes a DataNode scan all its replicas continuously.

@@ -34,13 +34,9 @@ const BLOCK_BYTES: u64 = 64 << 20;
 const BLOCKS: u64 = 9;
 const ROOT: &str = "/bench/recovery";
 
-/// Lifts the re-replication throttles so that recovery can use the whole machine. As in HDFS, the
-/// default rates are tuned for thousands of DataNodes that are also serving clients.
-const UNTHROTTLED: &[(&str, &str)] = &[
-    ("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms"),
-    ("HADAL_NAMENODE__REPLICATION_WORK_MULTIPLIER", "1000"),
-    ("HADAL_NAMENODE__MAX_TRANSFERS", "32"),
-];
+/// Shortens the wait for the first transfers, so that the benchmark measures the rate of recovery.
+/// The rate itself is not tuned.
+const PROMPT_START: &[(&str, &str)] = &[("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms")];
 
 /// Runs the benchmark.
 ///
@@ -59,7 +55,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let large = (usize::try_from(total.div_ceil(large))?, large);
     let shape = Shape {
         datanodes: DATANODES,
-        set: UNTHROTTLED,
+        set: PROMPT_START,
         ..Shape::default()
     };
     let mut rows = Vec::new();
@@ -100,7 +96,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     }
     rows.extend(runtime.block_on(write_with_dead_datanode(settings))?);
     rows.extend(disk::limit(settings)?);
-    let set = describe(UNTHROTTLED);
+    let set = describe(PROMPT_START);
     Ok(BenchmarkResult {
         name: "recovery".into(),
         notes: vec![

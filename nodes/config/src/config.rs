@@ -183,14 +183,16 @@ section! {
         pub stale_interval: Duration = Duration(30_000),
         /// A DataNode is marked dead after this long without a heartbeat.
         pub dead_interval: Duration = Duration(630_000),
-        /// How often replication work is scheduled.
+        /// How often the NameNode looks for new replication work and retries failed transfers. This
+        /// does not limit the rate: a DataNode gets its next transfer as soon as it finishes one.
         pub replication_interval: Duration = Duration(3_000),
-        /// Number of block transfers to schedule per live DataNode in each `replication_interval`
-        /// (`dfs.namenode.replication.work.multiplier.per.iteration`).
-        pub replication_work_multiplier: u32 = 2,
-        /// Maximum number of concurrent outgoing block transfers per DataNode.
+        /// Maximum number of outstanding block transfers from a DataNode, for each of its volumes.
+        /// A block under 64 MiB counts as a fraction of a transfer, down to one sixteenth. The
+        /// limit is doubled for blocks with only one replica left
+        /// (`dfs.namenode.replication.max-streams`, which HDFS applies to the whole DataNode).
         pub max_transfers: u32 = 2,
-        /// A block transfer is rescheduled if the new replica is not reported within this time.
+        /// A block transfer is rescheduled if the new replica is not reported within this time. The
+        /// limit is ten times as long while the source is busy with transfers.
         pub pending_timeout: Duration = Duration(300_000),
         /// Fraction of blocks that must be reported before the NameNode leaves safe mode.
         pub safe_mode_threshold: f64 = 0.999,

@@ -89,7 +89,6 @@ fn block_config(config: &Config) -> BlockConfig {
         dead_interval_ms: section.dead_interval.0,
         replication_interval_ms: section.replication_interval.0,
         pending_timeout_ms: section.pending_timeout.0,
-        replication_work_multiplier: section.replication_work_multiplier.max(1),
         max_transfers: section.max_transfers,
         max_transfers_hard: section.max_transfers.saturating_mul(2),
         report_slots: section.report_slots,

@@ -361,6 +361,12 @@ impl Actor {
         self.error_reports.push_failed_copy(block, target);
     }
 
+    /// Records that a transfer requested by this NameNode has succeeded. The NameNode replaces each
+    /// finished transfer, so the actor fetches the new commands early.
+    pub fn handle_copied(&mut self, now: Tick) {
+        self.schedule.expect_work(now);
+    }
+
     /// Handles the result of reporting a failed transfer. `None` means success.
     pub fn handle_transfer_failed(&mut self, now: Tick, failure: Option<&Failure<'_>>) {
         self.error_reports.handle_transfer_failed(failure);

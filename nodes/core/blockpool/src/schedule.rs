@@ -2,6 +2,9 @@
 
 use hadal_types::Tick;
 
+/// The shortest gap between heartbeats that ask for more work.
+const EAGER_GAP_MS: u64 = 10;
+
 /// The schedule for one actor. The caller supplies the `random` arguments, which must be uniformly
 /// distributed 64-bit values.
 #[derive(Clone, Debug)]
@@ -9,6 +12,8 @@ pub struct ReportSchedule {
     heartbeat_interval_ms: u64,
     report_interval_ms: u64,
     next_heartbeat: Tick,
+    /// The gap before the next heartbeat. It is shorter than the interval while work is expected.
+    heartbeat_gap_ms: u64,
     next_report: Tick,
     /// Whether to randomize the gap between the next report and the one after it. This spreads out
     /// the reports of DataNodes that started together.
@@ -27,6 +32,7 @@ impl ReportSchedule {
             heartbeat_interval_ms,
             report_interval_ms,
             next_heartbeat: Tick::NEVER,
+            heartbeat_gap_ms: heartbeat_interval_ms,
             next_report: Tick::NEVER,
             randomize_next: true,
         }
@@ -51,6 +57,14 @@ impl ReportSchedule {
     /// Schedules a heartbeat as soon as possible.
     pub fn heartbeat_now(&mut self, now: Tick) {
         self.next_heartbeat = self.next_heartbeat.min(now);
+    }
+
+    /// Sends the next heartbeats early, with gaps that double until they reach the interval again.
+    /// One early heartbeat would not be enough, because it can overtake the report that makes the
+    /// NameNode schedule more work.
+    pub fn expect_work(&mut self, now: Tick) {
+        self.heartbeat_gap_ms = EAGER_GAP_MS;
+        self.next_heartbeat = self.next_heartbeat.min(now.after_ms(EAGER_GAP_MS));
     }
 
     /// When the next heartbeat is due.
@@ -80,7 +94,9 @@ impl ReportSchedule {
     /// Records that a heartbeat was sent. The interval restarts from `now`, so a late heartbeat is
     /// not followed by a burst.
     pub fn handle_heartbeat_sent(&mut self, now: Tick) {
-        self.next_heartbeat = now.after_ms(self.heartbeat_interval_ms);
+        let doubled = self.heartbeat_gap_ms.saturating_mul(2);
+        self.heartbeat_gap_ms = doubled.min(self.heartbeat_interval_ms);
+        self.next_heartbeat = now.after_ms(self.heartbeat_gap_ms);
     }
 
     /// Records that every storage has been reported. After the first report, the second is
@@ -154,6 +170,20 @@ mod tests {
             schedule.handle_report_sent(now, u64::MAX);
             schedule.handle_report_sent(now, u64::MAX);
         }
+    }
+
+    #[test]
+    fn early_heartbeats_back_off_to_the_interval() {
+        let mut schedule = ReportSchedule::new(300, HOUR);
+        schedule.start(Tick(0), 0, 0);
+        schedule.handle_heartbeat_sent(Tick(0));
+        schedule.expect_work(Tick(0));
+        let times: [u64; 7] = core::array::from_fn(|_| {
+            let now = schedule.next_heartbeat();
+            schedule.handle_heartbeat_sent(now);
+            now.as_ms()
+        });
+        assert_eq!(times, [10, 30, 70, 150, 310, 610, 910]);
     }
 
     #[test]

@@ -19,10 +19,12 @@ pub struct BlockConfig {
     /// After this long without a heartbeat, a DataNode is marked dead and its replicas are dropped
     /// (HDFS: 2 x 5 min recheck + 10 x 3 s).
     pub dead_interval_ms: u64,
-    /// How often replication work is scheduled (`dfs.namenode.redundancy.interval.seconds`).
+    /// How often to look for new replication work and retry failed transfers
+    /// (`dfs.namenode.redundancy.interval.seconds`). This does not limit the rate of replication.
     pub replication_interval_ms: u64,
     /// A transfer is retried if the new replica is not reported within this time
-    /// (`dfs.namenode.reconstruction.pending.timeout-sec`).
+    /// (`dfs.namenode.reconstruction.pending.timeout-sec`). The limit is ten times as long while
+    /// the source is busy with transfers.
     pub pending_timeout_ms: u64,
     /// A deletion is resent if it is not confirmed within this time, since the DataNode may have
     /// lost the command in a restart.
@@ -30,16 +32,12 @@ pub struct BlockConfig {
     /// A block recovery that has not finished within this time can be restarted with a different
     /// primary.
     pub recovery_timeout_ms: u64,
-    /// The number of blocks scheduled for replication in each interval, per live DataNode
-    /// (`...work.multiplier.per.iteration`).
-    pub replication_work_multiplier: u32,
     /// The block size that counts as one full transfer against the transfer limits. A smaller block
-    /// counts proportionally less, down to a minimum of one sixteenth. HDFS counts every block as
-    /// one transfer and sends two per heartbeat. As a result, it takes hours to re-replicate a
-    /// DataNode full of small files, even though the disks are idle.
+    /// counts proportionally less, down to a minimum of one sixteenth, because it takes many
+    /// small transfers at a time to keep a disk busy. HDFS counts every block as one transfer.
     pub full_transfer_bytes: u64,
-    /// Maximum number of concurrent transfers per DataNode
-    /// (`dfs.namenode.replication.max-streams`).
+    /// Maximum number of outstanding transfers from a DataNode, for each of its volumes
+    /// (`dfs.namenode.replication.max-streams`, which HDFS applies to the whole DataNode).
     pub max_transfers: u32,
     /// The transfer limit for the highest-priority blocks (`...max-streams-hard-limit`).
     pub max_transfers_hard: u32,
@@ -94,7 +92,6 @@ impl Default for BlockConfig {
             pending_timeout_ms: 300_000,
             deletion_timeout_ms: 60_000,
             recovery_timeout_ms: 30_000,
-            replication_work_multiplier: 2,
             full_transfer_bytes: 64 << 20,
             max_transfers: 2,
             max_transfers_hard: 4,

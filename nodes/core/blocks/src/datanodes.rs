@@ -240,11 +240,7 @@ impl BlockManager {
             entry.reported = false;
             entry.content_stale = true;
         }
-        for at in 0..self.partitions.len() {
-            self.with_partition(at, |partition, view, out| {
-                partition.expire_pending(Some(node), view, out);
-            });
-        }
+        self.abandon_transfers(node);
     }
 
     /// Removes a DataNode from the live list and returns its storages.
@@ -252,7 +248,8 @@ impl BlockManager {
         let entry = self.nodes.node_mut(node);
         entry.alive = false;
         entry.stale = false;
-        entry.assigned = 0;
+        entry.sending = 0;
+        entry.receiving = 0;
         entry.suspects.clear();
         entry.deletions.clear();
         entry.recent_changes.stop();
@@ -327,6 +324,7 @@ impl BlockManager {
         entry.last_heartbeat = now;
         entry.stale = false;
         entry.streams = heartbeat.streams;
+        entry.is_transferring = heartbeat.transfers > 0;
         entry.failed_volumes = heartbeat.failed_volumes;
         entry.acknowledged = heartbeat.acknowledged;
         entry.registered_epoch = heartbeat.registered_epoch;

@@ -130,13 +130,6 @@ pub(crate) struct Recount {
     pub(crate) before: Standing,
 }
 
-/// The number of blocks left to check in this round for a DataNode that is leaving service.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Check {
-    node: u32,
-    blocks: usize,
-}
-
 impl AdminState {
     pub(crate) fn standing(self) -> Standing {
         match self {
@@ -459,40 +452,38 @@ impl BlockManager {
         }) && partition.shortfall(key, false, &view).is_some()
     }
 
-    /// Starts a round of checks that covers up to `scan_batch` blocks on each DataNode that is
-    /// leaving service.
+    /// Starts a round of checks. For each DataNode that is leaving service, the round runs until it
+    /// finds a block that needs more replicas, or until the end of the pass.
     pub(crate) fn begin_checks(&mut self) {
         if self.nodes.leaving == 0 || !self.checks.is_empty() {
             return;
         }
-        let blocks = self.config.scan_batch.max(1);
         let nodes = self.nodes.alive.iter().copied();
         self.checks = nodes
             .filter(|node| self.nodes.node(*node).is_leaving())
-            .map(|node| Check { node, blocks })
             .collect();
     }
 
     pub(crate) fn continue_checks(&mut self, budget: &mut Budget) {
         while !budget.is_spent()
-            && let Some(check) = self.checks.pop_front()
+            && let Some(node) = self.checks.front().copied()
         {
-            if let Some(rest) = self.check_batch(check, budget) {
-                self.checks.push_front(rest);
+            if !self.check_batch(node, budget) {
+                self.checks.pop_front();
             }
         }
     }
 
-    /// Checks a batch of blocks on a DataNode that is leaving service, and returns the work left in
-    /// this round.
-    fn check_batch(&mut self, check: Check, budget: &mut Budget) -> Option<Check> {
-        let entry = self.nodes.node(check.node);
+    /// Checks a batch of blocks on a DataNode that is leaving service. Returns whether there is more
+    /// to check in this round.
+    fn check_batch(&mut self, node: u32, budget: &mut Budget) -> bool {
+        let entry = self.nodes.node(node);
         let (AdminState::Decommissioning { next: from, clean }
         | AdminState::EnteringMaintenance {
             next: from, clean, ..
         }) = entry.admin_state
         else {
-            return None;
+            return false;
         };
         let until = entry.admin_state.until();
         let storages = entry.storages.clone();
@@ -502,9 +493,9 @@ impl BlockManager {
             storage.reported || storage.lost
         });
         if !entry.alive || entry.recount.is_some() || !has_reported {
-            return None;
+            return false;
         }
-        let (checked, next, blockers) =
+        let (next, blockers) =
             self.with_partition(partition_at(from), |partition, view, _| {
                 let (keys, next) =
                     partition.scan_storages_with_open(view.nodes, &storages, from, budget);
@@ -513,10 +504,10 @@ impl BlockManager {
                     Some((id_of(*key), in_service, needed))
                 });
                 let blockers: Vec<_> = under_replicated.take(BLOCKERS_MAX).collect();
-                (keys.len(), next, blockers)
+                (next, blockers)
             });
         let is_blocked = !blockers.is_empty();
-        let entry = self.nodes.node_mut(check.node);
+        let entry = self.nodes.node_mut(node);
         entry.blockers = blockers;
         let ready = clean && !is_blocked && next.is_none();
         // If a block is under-replicated, check this batch again in the next round. After the last
@@ -539,8 +530,6 @@ impl BlockManager {
                 Some(_) => BlockEvent::InMaintenance { datanode, name },
             });
         }
-        let blocks = check.blocks.saturating_sub(checked.max(1));
-        let has_more = next > from && blocks > 0;
-        has_more.then_some(Check { blocks, ..check })
+        next > from
     }
 }

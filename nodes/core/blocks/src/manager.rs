@@ -2,7 +2,7 @@
 //! work.
 
 use crate::backlog::Backlog;
-use crate::decommission::{Check, HostLists};
+use crate::decommission::HostLists;
 use crate::departures::Departure;
 use crate::helpers::Helpers;
 use crate::partition::{Counters, Partition, PartitionCommand};
@@ -53,7 +53,7 @@ pub struct BlockManager {
     /// DataNodes whose replicas are being recounted.
     pub(crate) recounts: VecDeque<u32>,
     /// DataNodes that are leaving service and still need to be checked in this round.
-    pub(crate) checks: VecDeque<Check>,
+    pub(crate) checks: VecDeque<u32>,
     pub(crate) backlog: Backlog,
     pub(crate) replication: ReplicationCursor,
     /// This is a `RefCell` because placement and [`Self::locate`] draw random numbers through
@@ -473,10 +473,15 @@ impl BlockManager {
                 block: block.id,
                 inode,
             }),
-            Effect::Unassign { node, parts } => {
+            Effect::ReleaseSource { node, parts } => {
                 let node = self.nodes.node_mut(node);
-                node.assigned = node.assigned.saturating_sub(parts);
+                node.sending = node.sending.saturating_sub(parts);
             }
+            Effect::ReleaseTarget { node, parts } => {
+                let node = self.nodes.node_mut(node);
+                node.receiving = node.receiving.saturating_sub(parts);
+            }
+            Effect::Copied => self.replication.handle_copied(self.now),
             Effect::Queued { node } => {
                 self.queued += 1;
                 if self.queued > self.config.queued_reports_max as u64 {

@@ -415,7 +415,7 @@ impl Partition {
         self.postponed.remove(&key);
         self.failed.remove(&key);
         if let Some(pending) = self.pending.remove(&key) {
-            out.extend(pending.unassign());
+            out.extend(pending.release());
         }
         if let Some(queued) = self.queued.remove(&key) {
             out.push(Effect::Dequeued {

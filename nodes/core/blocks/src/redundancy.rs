@@ -22,6 +22,10 @@ pub(crate) const BADLY_DISTRIBUTED: usize = 3;
 /// The block has no live replica to copy from. It is queued only for statistics.
 const NO_LIVE: usize = 4;
 
+/// How many times longer a transfer may take while its source is busy. There has to be a limit,
+/// because a source that has lost one transfer can stay busy with others.
+const BUSY_TIMEOUT_FACTOR: u64 = 10;
+
 /// Blocks that need more replicas, grouped by priority as in HDFS's `LowRedundancyBlocks`.
 #[derive(Debug, Default)]
 pub(crate) struct Levels(pub(crate) [BTreeSet<u64>; LEVELS]);
@@ -34,17 +38,31 @@ pub(crate) struct Pending {
     /// The DataNode that sends the data, or `None` if the replicas were written by the client's
     /// pipeline and just have not been reported yet.
     pub(crate) source: Option<u32>,
-    /// How much of the source's transfer capacity is in use for this block, in sixteenths of a
-    /// transfer.
+    /// How much of the source's window and of each target's window this block uses, in sixteenths
+    /// of a transfer.
     pub(crate) parts: u32,
     pub(crate) since: Tick,
 }
 
 impl Pending {
-    /// Returns the effect that releases the source's transfer capacity.
-    pub(crate) fn unassign(&self) -> Option<Effect> {
+    /// Returns the effects that free this block's share of the windows.
+    pub(crate) fn release(&self) -> impl Iterator<Item = Effect> {
         let parts = self.parts;
-        self.source.map(|node| Effect::Unassign { node, parts })
+        let source = self.source.map(|node| Effect::ReleaseSource { node, parts });
+        let targets = self.targets.iter();
+        let targets = targets.map(move |&node| Effect::ReleaseTarget { node, parts });
+        source.into_iter().chain(targets)
+    }
+
+    /// Returns whether the replicas are overdue. While the source reports transfers in progress,
+    /// this one may be queued or throttled there, and a second attempt would only add to the load.
+    fn has_timed_out(&self, view: &View<'_>) -> bool {
+        let source = self.source.map(|node| view.nodes.node(node));
+        let factor = match source {
+            Some(source) if source.is_transferring && !source.stale => BUSY_TIMEOUT_FACTOR,
+            _ => 1,
+        };
+        view.now.ms_since(self.since) / factor >= view.config.pending_timeout_ms
     }
 }
 
@@ -186,17 +204,22 @@ impl Partition {
 
     /// Records that a pending replica has arrived on `node`.
     pub(crate) fn copy_arrived(&mut self, key: u64, node: u32, out: &mut Vec<Effect>) {
-        if let Some(pending) = self.pending.get_mut(&key) {
-            pending.targets.retain(|target| *target != node);
-            if pending.targets.is_empty() {
-                self.drop_pending(key, out);
-            }
+        let Some(pending) = self.pending.get_mut(&key) else {
+            return;
+        };
+        if pending.source.is_some() && pending.targets.contains(&node) {
+            let parts = pending.parts;
+            out.extend([Effect::ReleaseTarget { node, parts }, Effect::Copied]);
+        }
+        pending.targets.retain(|target| *target != node);
+        if pending.targets.is_empty() {
+            self.drop_pending(key, out);
         }
     }
 
     pub(crate) fn drop_pending(&mut self, key: u64, out: &mut Vec<Effect>) {
         if let Some(pending) = self.pending.remove(&key) {
-            out.extend(pending.unassign());
+            out.extend(pending.release());
             if let Some(entry) = self.table.get_mut(key) {
                 entry.set_pending(false);
             }
@@ -225,7 +248,7 @@ impl Partition {
             .iter()
             .filter(|(_, pending)| match dead {
                 Some(node) => pending.source == Some(node) || pending.targets.contains(&node),
-                None => view.now.ms_since(pending.since) >= view.config.pending_timeout_ms,
+                None => pending.has_timed_out(view),
             })
             .map(|(key, _)| *key)
             .collect();

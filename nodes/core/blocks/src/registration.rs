@@ -64,6 +64,11 @@ impl BlockManager {
         }
         let storages = entry.storages.clone();
         self.forget_queued(node);
+        if self.nodes.node(node).sending > 0 {
+            // A node that has restarted has forgotten its transfers, which would occupy its window
+            // until they timed out.
+            self.abandon_transfers(node);
+        }
         self.with_first_step(|this| {
             for storage in storages {
                 this.admission.release(storage);

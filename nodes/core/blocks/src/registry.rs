@@ -58,9 +58,13 @@ pub(crate) struct Datanode {
     pub(crate) impairments: Vec<Impairment>,
     /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
     pub(crate) round_trips: Vec<(u32, u32)>,
-    /// The load from this node's outstanding transfers, in sixteenths of a full transfer. A
-    /// transfer is outstanding until it is reported as complete.
-    pub(crate) assigned: u32,
+    /// The load from outstanding transfers that this node sends, in sixteenths of a full transfer.
+    /// A transfer is outstanding until its targets have reported their replicas.
+    pub(crate) sending: u32,
+    /// The same for transfers that this node receives.
+    pub(crate) receiving: u32,
+    /// Whether the last heartbeat reported transfers in progress.
+    pub(crate) is_transferring: bool,
     /// Sequence number of the last incremental report applied.
     pub(crate) incremental: u64,
     pub(crate) recent_changes: RecentChanges,
@@ -303,7 +307,9 @@ impl Registry {
                     failed_volumes: 0,
                     impairments: Vec::new(),
                     round_trips: Vec::new(),
-                    assigned: 0,
+                    sending: 0,
+                    receiving: 0,
+                    is_transferring: false,
                     incremental: 0,
                     recent_changes: RecentChanges::default(),
                     acknowledged: Epoch(0),

@@ -1,20 +1,33 @@
 //! Periodic work: checking DataNodes, scheduling replication and running background scans.
+//!
+//! Replication is self-clocking, like TCP. Each DataNode has a window of outstanding transfers, and
+//! every transfer that succeeds triggers a round that refills the windows. The periodic round only
+//! starts the process and retries failures.
 
 use crate::BlockManager;
 use crate::partition::Partition;
-use crate::redundancy::{LEVELS, Pending};
+use crate::redundancy::{HIGHEST, LEVELS, Pending};
 use crate::steps::Budget;
 use alloc::vec::Vec;
 use core::ops::Bound;
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::{PARTITION_COUNT, Planted, Tick};
 
-/// Maximum number of blocks examined per transfer in a round's budget. Blocks that cannot be
-/// replicated right now are skipped, so that they do not hold up the others.
-const CANDIDATES_PER_TRANSFER: usize = 8;
+/// A periodic round moves on to the next priority level after this many consecutive blocks that
+/// cannot be replicated right now.
+const PERIODIC_MISSES_MAX: usize = 8_192;
+/// The same limit for a round that refills the windows. These rounds are frequent, and each one
+/// ends with a futile search once the windows are full.
+const REFILL_MISSES_MAX: usize = 256;
+/// The delay before the windows are refilled. It lets one round serve many finished transfers, and
+/// leaves time for other work between rounds.
+const REFILL_DELAY_MS: u64 = 5;
 /// Transfer capacity is measured in parts, and a full-size transfer uses this many. Transfers of
 /// small blocks use fewer.
 pub(crate) const COPY_PARTS: u32 = 16;
+/// How much larger a DataNode's window is for receiving than for sending. Targets are chosen at
+/// random, so equal windows would often leave a source waiting.
+const RECEIVE_WINDOW_FACTOR: u32 = 2;
 /// Maximum number of transfers scheduled per round.
 const TRANSFERS_PER_ROUND_MAX: usize = 4_096;
 /// The cost of finding a source and targets, expressed as an equivalent number of block updates.
@@ -23,10 +36,9 @@ const CANDIDATE_COST: usize = 10;
 /// The state of a replication round. A round can take many milliseconds, so it runs in steps.
 #[derive(Debug)]
 pub(crate) struct CopyRound {
-    /// The remaining transfer budget, in parts.
-    parts: usize,
-    /// The number of blocks that can still be examined.
-    candidates: usize,
+    /// The number of consecutive blocks in this level that could not be replicated.
+    misses: usize,
+    misses_max: usize,
     /// The number of transfers that can still be scheduled.
     transfers: usize,
     /// The priority level currently being examined.
@@ -42,17 +54,25 @@ pub(crate) struct CopyRound {
 pub(crate) struct ReplicationCursor {
     /// The round in progress.
     pub(crate) round: Option<CopyRound>,
+    /// When to refill the windows, if a transfer has succeeded since the last round began.
+    refill_at: Option<Tick>,
     /// For each priority level, the position (partition and key) of the last block examined. The
     /// next round resumes after it.
     positions: [(usize, u64); LEVELS],
 }
 
 impl ReplicationCursor {
-    /// Starts a round with a transfer budget of `parts`.
-    fn begin(&mut self, parts: usize) {
+    /// Records that a transfer has succeeded. Failures do not trigger a round, because a transfer
+    /// that fails immediately would be retried in a tight loop.
+    pub(crate) fn handle_copied(&mut self, now: Tick) {
+        self.refill_at.get_or_insert(now.after_ms(REFILL_DELAY_MS));
+    }
+
+    fn begin(&mut self, misses_max: usize) {
+        self.refill_at = None;
         self.round = Some(CopyRound {
-            parts,
-            candidates: parts.min(TRANSFERS_PER_ROUND_MAX) * CANDIDATES_PER_TRANSFER,
+            misses: 0,
+            misses_max,
             transfers: TRANSFERS_PER_ROUND_MAX,
             level: 0,
             first: self.positions[0],
@@ -65,12 +85,13 @@ impl ReplicationCursor {
         // Blocks in the last level have no replica to copy from.
         while round.level < LEVELS - 1 {
             let next = Self::next_at(partitions, round.level, self.positions[round.level]);
+            let is_futile = round.misses >= round.misses_max;
             match next {
-                Some(next) if !round.wrapped || next <= round.first => {
+                Some(next) if !is_futile && (!round.wrapped || next <= round.first) => {
                     self.positions[round.level] = next;
                     return Some(next);
                 }
-                None if !round.wrapped && round.first != (0, 0) => {
+                None if !is_futile && !round.wrapped && round.first != (0, 0) => {
                     round.wrapped = true;
                     self.positions[round.level] = (0, 0);
                 }
@@ -79,6 +100,7 @@ impl ReplicationCursor {
                         self.positions[round.level] = (0, 0);
                     }
                     round.level += 1;
+                    round.misses = 0;
                     round.first = self.positions[round.level];
                     round.wrapped = false;
                 }
@@ -135,7 +157,7 @@ impl BlockManager {
                     }
                 }
                 if !Planted::SkipReplication.is_on() {
-                    self.begin_replication();
+                    self.replication.begin(PERIODIC_MISSES_MAX);
                 }
             }
             if now >= self.registration_deadline {
@@ -145,6 +167,10 @@ impl BlockManager {
             self.end_maintenance();
             self.begin_checks();
             self.round = now.after_ms(self.config.replication_interval_ms);
+        }
+        let replication = &mut self.replication;
+        if replication.round.is_none() && replication.refill_at.is_some_and(|at| at <= now) {
+            replication.begin(REFILL_MISSES_MAX);
         }
         self.step();
         self.check_safe_mode();
@@ -157,16 +183,14 @@ impl BlockManager {
         if scans || self.has_steps() {
             return Some(self.now);
         }
-        let deadline = self.safe_mode.deadline(&self.config);
-        Some(deadline.map_or(self.round, |deadline| {
-            // The safe mode extension has expired, but the safe block count has fallen below the
-            // threshold again. Check again in the next round.
-            if deadline <= self.now {
-                self.round
-            } else {
-                deadline.min(self.round)
-            }
-        }))
+        // If the safe mode extension has expired but the safe block count has fallen below the
+        // threshold again, check again in the next round.
+        let safe_mode = self.safe_mode.deadline(&self.config);
+        let safe_mode = safe_mode.filter(|deadline| *deadline > self.now);
+        [Some(self.round), safe_mode, self.replication.refill_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Checks a batch of blocks for missing and excess replicas. Leaving safe mode and becoming
@@ -246,14 +270,7 @@ impl BlockManager {
         }
     }
 
-    /// Starts a round of replication for under-replicated blocks, highest priority first.
-    fn begin_replication(&mut self) {
-        let multiplier = self.config.replication_work_multiplier as usize;
-        let parts = self.nodes.alive.len() * multiplier * COPY_PARTS as usize;
-        self.replication.begin(parts);
-    }
-
-    /// Continues the current replication round.
+    /// Continues the current replication round, which visits the highest priority first.
     pub(crate) fn continue_replication(&mut self, budget: &mut Budget) {
         let Some(mut round) = self
             .replication
@@ -263,20 +280,64 @@ impl BlockManager {
         else {
             return;
         };
-        while round.parts > 0 && round.candidates > 0 && round.transfers > 0 {
+        while round.transfers > 0 {
             if budget.is_spent() {
                 self.replication.round = Some(round);
                 return;
             }
             let Some((partition, key)) = self.replication.next(&self.partitions, &mut round) else {
-                return;
+                break;
             };
             budget.spend(CANDIDATE_COST);
-            round.candidates -= 1;
-            let parts = self.schedule_transfer(round.level, partition, key) as usize;
-            round.parts -= parts.min(round.parts);
-            round.transfers -= usize::from(parts > 0);
+            if self.schedule_transfer(round.level, partition, key) {
+                round.transfers -= 1;
+                round.misses = 0;
+            } else {
+                round.misses += 1;
+            }
         }
+        if let Some(refill_at) = &mut self.replication.refill_at {
+            *refill_at = self.now.after_ms(REFILL_DELAY_MS);
+        }
+    }
+
+    /// Abandons the transfers to and from a DataNode, and requeues their blocks.
+    pub(crate) fn abandon_transfers(&mut self, node: u32) {
+        for at in 0..self.partitions.len() {
+            self.with_partition(at, |partition, view, out| {
+                partition.expire_pending(Some(node), view, out);
+            });
+        }
+    }
+
+    /// Returns a DataNode's window for outgoing transfers of blocks in a priority level, in parts.
+    fn window(&self, node: u32, level: usize) -> u32 {
+        let per_volume = if level == HIGHEST {
+            self.config.max_transfers_hard
+        } else {
+            self.config.max_transfers
+        };
+        let storages = self.nodes.node(node).storages.iter();
+        let volumes = storages.filter(|storage| !self.nodes.storage(**storage).lost);
+        // The cast is safe because a DataNode has at most `NODE_STORAGES_MAX` storages.
+        per_volume.saturating_mul(volumes.count() as u32 * COPY_PARTS)
+    }
+
+    /// Returns the DataNodes that can send one of these replicas now.
+    fn free_sources(&self, replicas: &[u32], level: usize) -> Vec<u32> {
+        let mut replicas = replicas.to_vec();
+        replicas.retain(|storage| self.nodes.can_be_source(*storage));
+        let mut sources: Vec<u32> = self.nodes_of(&replicas);
+        sources.retain(|node| self.nodes.node(*node).alive);
+        // A stale node is probably down, so a transfer from it would have to time out.
+        let is_responsive = |node: &u32| !self.nodes.node(*node).stale;
+        if sources.iter().any(is_responsive) {
+            sources.retain(is_responsive);
+        }
+        // The last transfer may overshoot the window. If it had to fit, small blocks would take
+        // each part as it became free, and large blocks would starve.
+        sources.retain(|node| self.nodes.node(*node).sending < self.window(*node, level));
+        sources
     }
 
     /// Returns how many parts a transfer of `length` bytes counts as.
@@ -286,42 +347,27 @@ impl BlockManager {
         length.div_ceil(part).clamp(1, u64::from(COPY_PARTS)) as u32
     }
 
-    /// Schedules replication for one block. Returns the number of transfer parts used, or 0 if
-    /// replication is unnecessary or not currently possible.
-    fn schedule_transfer(&mut self, level: usize, at: usize, key: u64) -> u32 {
+    /// Schedules replication for one block. Returns `false` if replication is unnecessary or not
+    /// currently possible.
+    fn schedule_transfer(&mut self, level: usize, at: usize, key: u64) -> bool {
         let partition = &self.partitions[at];
         let Some(entry) = partition.table.get(key) else {
-            return 0;
+            return false;
         };
         let block = entry.block();
         if entry.has_pending() || !entry.is_complete() {
-            return 0;
+            return false;
         }
-        let live = partition.live_replicas(key);
+        let sources = self.free_sources(&partition.live_replicas(key), level);
+        if sources.is_empty() {
+            return false;
+        }
         let view = self.view();
         let (wanted, spread) = (partition.wanted(entry, &view), partition.spread(key, &view));
         let in_service = partition.in_service_replicas(key, &view);
         let badly_distributed = in_service.len() >= wanted;
         let missing = wanted.saturating_sub(in_service.len()).max(1);
-        let limit = if level == 0 {
-            self.config.max_transfers_hard
-        } else {
-            self.config.max_transfers
-        };
         let parts = self.parts(block.length);
-        let limit = limit.saturating_mul(COPY_PARTS);
-        let sources: Vec<u32> = live
-            .iter()
-            .filter(|storage| self.nodes.can_be_source(**storage))
-            .map(|storage| self.nodes.node_of(*storage))
-            .filter(|node| {
-                let entry = self.nodes.node(*node);
-                entry.alive && entry.assigned + parts <= limit
-            })
-            .collect();
-        if sources.is_empty() {
-            return 0;
-        }
         let failed = partition.failed.get(&key);
         let sources = failed.map_or(sources.clone(), |failed| failed.best(&sources));
         let source = sources[self.random.borrow_mut().below(sources.len())];
@@ -334,7 +380,7 @@ impl BlockManager {
             self.with_partition(at, |partition, view, out| {
                 partition.delete_corrupt(key, view, out);
             });
-            return 0;
+            return false;
         }
         let rack = |node: u32| self.nodes.node(node).rack;
         if targets.is_empty()
@@ -343,10 +389,22 @@ impl BlockManager {
                     .iter()
                     .all(|storage| rack(self.nodes.node_of(*storage)) == rack(existing[0])))
         {
-            return 0;
+            return false;
+        }
+        // Without this limit, all sources could converge on one target, such as the only node with
+        // free space. Try again later instead of excluding busy nodes from the placement, which
+        // would then break the rack rules.
+        let is_full = |storage: &u32| {
+            let node = self.nodes.node_of(*storage);
+            self.nodes.node(node).receiving / RECEIVE_WINDOW_FACTOR >= self.window(node, level)
+        };
+        if targets.iter().any(is_full) {
+            return false;
         }
         for storage in &targets {
             self.nodes.note_scheduled(*storage, block.length);
+            let node = self.nodes.node_of(*storage);
+            self.nodes.node_mut(node).receiving += parts;
         }
         let pending = Pending {
             targets: self.nodes_of(&targets),
@@ -360,7 +418,7 @@ impl BlockManager {
         };
         let cause = self.txid;
         let entry = self.nodes.node_mut(source);
-        entry.assigned += parts;
+        entry.sending += parts;
         entry.outbox.push(
             cause,
             Action::Transfer {
@@ -368,7 +426,7 @@ impl BlockManager {
             },
         );
         self.with_partition(at, |partition, _, _| partition.add_pending(key, pending));
-        parts
+        true
     }
 
     /// Returns the DataNode for each of the given storages.
@@ -379,8 +437,8 @@ impl BlockManager {
 
     /// Chooses storages for `count` new replicas of a block, given the DataNodes that already hold
     /// it. DataNodes with any replica of the block are excluded, even if the replica is corrupt or
-    /// about to be deleted. Targets of previously failed transfers are chosen only as a last
-    /// resort.
+    /// about to be deleted. Stale DataNodes and the targets of previously failed transfers are
+    /// chosen only as a last resort.
     fn choose_transfer_targets(
         &mut self,
         at: usize,
@@ -399,10 +457,13 @@ impl BlockManager {
         });
         excluded.extend(deleting);
         let failed = partition.failed.get(&key);
-        let failed_targets = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
-        let excluded_or_failed = [&excluded[..], &failed_targets].concat();
-        let targets = self.place(count, length, &[], existing, &excluded_or_failed);
-        if targets.is_empty() && !failed_targets.is_empty() {
+        let mut avoided = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
+        // Placement ranks stale nodes alongside busy ones, and during a recovery all are busy.
+        let alive = self.nodes.alive.iter();
+        avoided.extend(alive.filter(|node| self.nodes.node(**node).stale));
+        let excluded_or_avoided = [&excluded[..], &avoided].concat();
+        let targets = self.place(count, length, &[], existing, &excluded_or_avoided);
+        if targets.is_empty() && !avoided.is_empty() {
             return self.place(count, length, &[], existing, &excluded);
         }
         targets

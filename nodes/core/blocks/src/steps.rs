@@ -137,8 +137,8 @@ impl BlockManager {
     /// Runs one step of the work in progress.
     pub(crate) fn step(&mut self) {
         let mut budget = Budget::new(ENTRIES_MAX, BLOCKS_MAX);
-        // Replication goes first because data may be at risk. A round is small enough that the
-        // other work still gets a turn.
+        // Replication goes first because data may be at risk. The other work gets its turn in the
+        // pause between rounds.
         self.continue_replication(&mut budget);
         self.continue_backlog(&mut budget);
         self.continue_departures(&mut budget);

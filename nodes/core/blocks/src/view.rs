@@ -52,8 +52,12 @@ pub(crate) enum Effect {
     Newer { storage: u32, block: Block },
     /// A COMMITTED block became COMPLETE.
     Completed { block: Block, inode: InodeId },
-    /// Release `parts` of a DataNode's transfer capacity.
-    Unassign { node: u32, parts: u32 },
+    /// Free `parts` of a DataNode's window for outgoing transfers.
+    ReleaseSource { node: u32, parts: u32 },
+    /// Free `parts` of a DataNode's window for incoming transfers.
+    ReleaseTarget { node: u32, parts: u32 },
+    /// A transfer has delivered a replica.
+    Copied,
     /// A report was queued.
     Queued { node: u32 },
     /// `count` reports were removed from the queue.

@@ -72,8 +72,6 @@ public final class Settings {
     map("dfs.namenode.replication.min", "namenode.min_replication", conf::getTrimmed);
     map("dfs.replication.max", "namenode.max_replication", conf::getTrimmed);
     map("dfs.namenode.replication.max-streams", "namenode.max_transfers", conf::getTrimmed);
-    map("dfs.namenode.replication.work.multiplier.per.iteration", "namenode.replication_work_multiplier",
-        conf::getTrimmed);
     map("dfs.client-write-packet-size", "namenode.packet_size", this::size);
     map("dfs.permissions.enabled", "namenode.permissions_enabled", conf::getTrimmed);
     map("dfs.permissions.superusergroup", "cluster.supergroup", this::string);

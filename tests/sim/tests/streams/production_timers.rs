@@ -1,5 +1,5 @@
-//! Tests for lease recovery with the default heartbeat and dead node intervals. The other tests
-//! shorten those intervals.
+//! Tests for lease recovery and re-replication with the default intervals and limits. The other
+//! tests shorten those intervals.
 
 use super::*;
 use hadal_blockpool::ActorConfig;
@@ -80,6 +80,44 @@ fn short_pipeline_is_recovered_promptly_after_cluster_restart() {
         restart(&scene, &scene.datanodes).await;
         let closed = scene.dfs.recover_lease_and_wait("/f", SETTLE_MS).await;
         assert!(closed.expect("recover the lease"));
+        assert!(scene.read("/f").await == bytes);
+    });
+}
+
+/// At a fixed number of transfers per heartbeat, this would take more than a minute.
+#[test]
+fn thousands_of_small_blocks_are_restored_within_seconds() {
+    const BLOCKS: u64 = 3_000;
+    start(92, 4).run(|scene| async move {
+        // This file has a replica on every DataNode, so it could not be restored.
+        let deleted = scene.dfs.delete("/ready", false).await;
+        deleted.expect("delete the file");
+        let options = CreateOptions {
+            block_size: Some(CHUNK),
+            ..CreateOptions::default()
+        };
+        let bytes = content(BLOCKS * CHUNK, 92);
+        let file = scene.dfs.create("/f", &options).await;
+        let mut file = file.expect("create the file");
+        file.write_all(&bytes).await.expect("write the file");
+        file.close().await.expect("close the file");
+        let under_replicated = async || {
+            let stats = scene.dfs.fs_stats().await;
+            stats.expect("get the statistics").under_replicated
+        };
+
+        scene.kill(scene.datanodes[0]).await;
+        while under_replicated().await < BLOCKS / 2 {
+            scene.wait(500).await;
+        }
+        // The first transfers start after at most one round and one heartbeat, which is 6 seconds.
+        scene.wait(12_000).await;
+        assert_eq!(under_replicated().await, 0);
+
+        // Some blocks now depend entirely on their new replica.
+        scene.kill(scene.datanodes[1]).await;
+        scene.kill(scene.datanodes[2]).await;
+        scene.wait(2 * SETTLE_MS).await;
         assert!(scene.read("/f").await == bytes);
     });
 }

@@ -200,7 +200,8 @@ impl NamenodePair {
     fn new(seed: u64) -> Self {
         let config = || BlockConfig {
             // Disable replication.
-            replication_work_multiplier: 0,
+            max_transfers: 0,
+            max_transfers_hard: 0,
             ..config()
         };
         let world = || World::active(config(), &[RACK; DNS]);

@@ -19,4 +19,5 @@ mod states;
 mod steps;
 mod suspects;
 mod upgrade;
+mod windows;
 mod world;

@@ -104,7 +104,8 @@ fn blocks_of_a_dead_datanode_are_copied_to_others() {
 #[test]
 fn blocks_with_one_replica_are_queued_first() {
     let slow = BlockConfig {
-        replication_work_multiplier: 0,
+        max_transfers: 0,
+        max_transfers_hard: 0,
         ..config()
     };
     let mut racks = [RACK; 12];
@@ -127,7 +128,6 @@ fn blocks_with_one_replica_are_queued_first() {
 fn assert_transfer_limit(full_transfer_bytes: u64, blocks: usize, per_node: usize) {
     let mut w = World::active(
         BlockConfig {
-            replication_work_multiplier: 10,
             full_transfer_bytes,
             ..config()
         },

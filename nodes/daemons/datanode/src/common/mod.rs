@@ -16,6 +16,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use tokens::Keys;
 
+/// The maximum number of concurrent transfers requested by NameNodes, per data directory.
+/// Additional transfers wait, and the NameNode's window limits how many there are.
+const COPIES_PER_DISK: usize = 16;
+
 /// Holds the keys for one nameservice, along with counters whose limits apply to the whole DataNode
 /// regardless of the number of shards and nameservices.
 pub(crate) struct Common {
@@ -25,7 +29,7 @@ pub(crate) struct Common {
     /// explains why their stream was closed.
     pub(crate) writers: Counter,
     /// Transfers requested by a NameNode.
-    pub(crate) copies: Counter,
+    pub(crate) copies: Semaphore,
     /// Balancer moves.
     pub(crate) moves: Counter,
     /// Block recoveries that this node is coordinating.
@@ -45,7 +49,7 @@ impl Common {
         Arc::new(Self {
             streams: Counter::default(),
             writers: Counter::default(),
-            copies: Counter::default(),
+            copies: Semaphore::new(COPIES_PER_DISK * config.dirs.len().max(1)),
             moves: Counter::default(),
             recoveries: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
@@ -129,6 +133,40 @@ impl Counter {
 impl Drop for CounterGuard {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Limits how many tasks run at a time, across threads. Clones share the limit. Each running task
+/// occupies one place in a bounded channel.
+#[derive(Clone)]
+pub(crate) struct Semaphore(async_channel::Sender<()>, async_channel::Receiver<()>);
+
+/// A guard that lets the next waiting task run when dropped.
+pub(crate) struct Permit<'a>(&'a Semaphore);
+
+impl Semaphore {
+    fn new(permits: usize) -> Self {
+        let (tx, rx) = async_channel::bounded(permits);
+        Self(tx, rx)
+    }
+
+    /// Returns the number of permits in use.
+    pub(crate) fn get(&self) -> u32 {
+        u32::try_from(self.0.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Waits for a permit.
+    pub(crate) async fn acquire(&self) -> Permit<'_> {
+        let sent = self.0.send(()).await;
+        sent.expect("the semaphore holds the receiver");
+        Permit(self)
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        let released = self.0.1.try_recv();
+        debug_assert!(released.is_ok(), "every permit has a place in the channel");
     }
 }
 

@@ -449,6 +449,15 @@ impl<E: Env> BlockPoolService<E> {
         }
     }
 
+    /// Asks the active NameNode for more work after a transfer has succeeded.
+    pub(crate) fn request_more_copies(&self) {
+        let active = self.offer_service.borrow().active();
+        if let Some(slot) = active.and_then(|index| self.actors.borrow().get(&index).cloned()) {
+            slot.actor.borrow_mut().handle_copied(self.env.now());
+            slot.wake.notify();
+        }
+    }
+
     /// Reports a failed transfer to the active NameNode, so that it can immediately choose another
     /// source or target.
     pub(crate) fn report_failed_copy(&self, block: Block, target: DatanodeUuid) {

@@ -30,6 +30,7 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
             delete_hint,
         } => service.report_change(storage, block, kind, delete_hint),
         Notice::Corrupt { storage, block } => service.report_bad(block, storage),
+        Notice::Copied => service.request_more_copies(),
         Notice::CopyFailed { block, target } => service.report_failed_copy(block, target),
         Notice::VolumesSuspected => service.volumes_suspected.notify(),
         Notice::ForActive { request, answer } => {

@@ -25,6 +25,8 @@ pub(crate) enum Notice {
     },
     /// A replica is corrupt.
     Corrupt { storage: StorageUuid, block: Block },
+    /// A transfer requested by a NameNode succeeded.
+    Copied,
     /// A transfer requested by a NameNode failed. `target` is the DataNode that caused the failure,
     /// or zero if no target was at fault.
     CopyFailed { block: Block, target: DatanodeUuid },

@@ -18,12 +18,6 @@ use hadal_types::{Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, Repli
 use std::rc::Rc;
 use store_replica::{ReplicaInfo, ReplicaReader, StoreError};
 
-/// The maximum number of concurrent transfers requested by NameNodes. Additional transfers wait
-/// (HDFS `dfs.namenode.replication.max-streams-hard-limit`).
-const COPIES_MAX: u32 = 16;
-/// How often a waiting transfer checks whether it can start.
-const COPY_WAIT_MS: u64 = 20;
-
 /// The reason a transfer failed.
 enum CopyFailure {
     /// The local replica is corrupt or unreadable.
@@ -62,15 +56,7 @@ impl From<Fault> for CopyError {
 
 /// Re-replicates a FINALIZED replica, reporting any failure to the active NameNode.
 pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
-    let _guard = loop {
-        match shard.common.copies.try_increment(COPIES_MAX) {
-            Some(guard) => break guard,
-            None => {
-                let retry_at = shard.env.now().after_ms(COPY_WAIT_MS);
-                shard.env.sleep_until(retry_at).await;
-            }
-        }
-    };
+    let _permit = shard.common.copies.acquire().await;
     let Block {
         id,
         generation_stamp: stamp,
@@ -82,6 +68,8 @@ pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
         let target = target.map_or(DatanodeUuid(0), |target| target.datanode);
         let block = work.block;
         shard.notices.send(Notice::CopyFailed { block, target });
+    } else {
+        shard.notices.send(Notice::Copied);
     }
 }
 
