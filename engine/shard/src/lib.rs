@@ -4,7 +4,8 @@
 //! Start a shard with [`Shard::spawn`] or [`run_on_this_thread`]. Its main function receives a
 //! [`ShardHandle`], and [`ShardHandle::env`] combines that with a network to form the [`ShardEnv`]
 //! that a node's drivers run on. [`ShardDisk`] provides file access, with buffers from a bounded
-//! [`Pool`] of huge pages. [`Cores`] runs long computations on other threads.
+//! [`Pool`] of huge pages. [`Cores`] runs long computations on other threads. [`Resources`] sizes
+//! shards and pools to fit the machine or container.
 //!
 //! A panic in any of a shard's tasks terminates the process with [`PANIC_EXIT_CODE`], so that a
 //! half-working node never keeps serving. A stuck shard is reported in the log, and if it stays
@@ -12,6 +13,7 @@
 //!
 //! No other crate in the workspace uses tokio-uring or `unsafe`.
 
+mod cgroup;
 mod clock;
 mod cores;
 mod directory;
@@ -23,6 +25,7 @@ mod page_cache;
 mod panic;
 mod pool;
 mod region;
+mod resources;
 mod ring;
 mod shared_words;
 mod start;
@@ -38,11 +41,9 @@ pub use disk::{DirLock, ShardDisk};
 pub use env::ShardEnv;
 pub use file::ShardFile;
 pub use panic::{PANIC_EXIT_CODE, exit_within};
-pub use pool::{Pool, ShardBuf, pool_bytes_for};
+pub use pool::{Pool, ShardBuf};
+pub use resources::{POOL_BYTES_MIN, Resources};
 pub use shared_words::SharedWords;
 pub use start::StartError;
 pub use tcp::{DetachedStream, ShardListener, ShardStream};
-pub use thread::{
-    DEFAULT_BUFFER_POOL_BYTES, Shard, ShardHandle, ShardOptions, machine_memory_bytes,
-    run_on_this_thread,
-};
+pub use thread::{Shard, ShardHandle, ShardOptions, run_on_this_thread};

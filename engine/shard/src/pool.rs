@@ -21,18 +21,6 @@ use tokio_uring::buf::{IoBuf, IoBufMut};
 /// to write it out. If that request had to wait for other large buffers to be freed, the tasks
 /// could deadlock.
 const RESERVED_PAGES: usize = 64;
-/// The maximum amount of buffer memory that an open block stream holds while it waits for its peer.
-/// This is one 1 MiB buffer.
-const STREAM_BYTES: usize = 1 << 20;
-
-/// Returns the pool bound, in bytes, for a node with up to `streams` open block streams. The bound
-/// is 1 MiB per stream, capped at a quarter of the machine's memory, but never less than
-/// `min_bytes`.
-#[must_use]
-pub fn pool_bytes_for(streams: usize, memory_bytes: usize, min_bytes: usize) -> usize {
-    let desired = streams.saturating_mul(STREAM_BYTES);
-    desired.min(memory_bytes / 4).max(min_bytes)
-}
 
 /// Size classes, in bytes. Larger buffers get a dedicated memory mapping.
 const CLASSES: [usize; 5] = [ALIGN, 64 << 10, 256 << 10, 1 << 20, HUGE_BYTES];
@@ -485,23 +473,6 @@ mod tests {
         drop(held);
         assert!((&mut large).now_or_never().is_some());
         assert_eq!(pool.used_bytes(), 0);
-    }
-
-    #[test]
-    fn bound_scales_with_stream_limit() {
-        let (minimum, gib) = (256 << 20, 1 << 30);
-        assert_eq!(pool_bytes_for(64, 16 * gib, minimum), minimum);
-        assert_eq!(pool_bytes_for(1024, 16 * gib, minimum), gib);
-        assert_eq!(
-            pool_bytes_for(4096, 8 * gib, minimum),
-            2 * gib,
-            "capped at a quarter of memory"
-        );
-        assert_eq!(
-            pool_bytes_for(4096, 0, minimum),
-            minimum,
-            "memory size unknown"
-        );
     }
 
     #[test]

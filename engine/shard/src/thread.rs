@@ -3,24 +3,13 @@
 use crate::panic::ShardMark;
 use crate::ring::{COMPLETION_ENTRIES, SUBMISSION_ENTRIES, raise_worker_limit};
 use crate::watchdog;
-use crate::{Cores, Pool, ShardClock, ShardDisk, ShardEnv, StartError};
+use crate::{Cores, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
 use hadal_env::Net;
 use nix::sched::{CpuSet, sched_setaffinity};
-use nix::unistd::{Pid, SysconfVar, sysconf};
+use nix::unistd::Pid;
 use std::future::Future;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
-
-/// The default limit on the I/O buffer memory that a shard may have in use, in bytes.
-pub const DEFAULT_BUFFER_POOL_BYTES: usize = 256 << 20;
-
-/// Returns this machine's physical memory in bytes, or 0 if the kernel does not report it.
-#[must_use]
-pub fn machine_memory_bytes() -> usize {
-    let query = |name| sysconf(name).ok().flatten().unwrap_or(0);
-    let (pages, page) = (query(SysconfVar::_PHYS_PAGES), query(SysconfVar::PAGE_SIZE));
-    usize::try_from(pages.saturating_mul(page)).unwrap_or(0)
-}
 
 /// Options for starting a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,7 +29,7 @@ impl ShardOptions {
         Self {
             name: name.into(),
             pin: None,
-            buffer_pool_bytes: DEFAULT_BUFFER_POOL_BYTES,
+            buffer_pool_bytes: Resources::available().pool_bytes(0),
         }
     }
 

@@ -132,7 +132,8 @@ section! {
         /// Directory for the node's identity and fsimages.
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
         /// Number of shards, which are the threads that serve requests. 0 means one per available
-        /// CPU, up to 8. The first shard manages the namespace, and the others (at most 15) handle
+        /// CPU, up to 8, and at most one per 128 MiB of memory. Cgroup limits apply to both counts.
+        /// The first shard manages the namespace, and the others (at most 15) handle
         /// client and DataNode connections. With only one shard, that shard does both jobs and also
         /// writes the journal. With more than one, the NameNode starts a separate journal thread,
         /// plus one helper thread per shard for large block reports. In a cluster with several
@@ -263,8 +264,8 @@ section! {
         /// The DataNode's HTTP address.
         pub http: SocketAddr = ([127, 0, 0, 1], 9864).into(),
         /// Number of shards. Each shard is a thread that has its own UDP port and manages a subset
-        /// of the blocks. 0 means one per available CPU, up to 16. Changing this setting does not
-        /// move any data.
+        /// of the blocks. 0 means one per available CPU, up to 16, and at most one per 128 MiB of
+        /// memory. Cgroup limits apply to both counts. Changing this setting does not move any data.
         pub shards: u16 = 0,
         /// Pin each shard to its own CPU. Leave this off if other programs keep the CPUs busy.
         pub pin_shards: bool = false,
@@ -302,9 +303,9 @@ section! {
         /// Maximum number of block streams (block reads and writes) that can be open at once.
         pub streams_max: u32 = 4096,
         /// Maximum memory for block stream buffers, which are allocated on demand. If 0, the limit
-        /// is 1 MiB for each of the `streams_max` streams, capped at a quarter of the machine's
-        /// memory but never less than 256 MiB. A stream is rejected if it times out waiting for a
-        /// buffer.
+        /// is 1 MiB for each of the `streams_max` streams and at least 256 MiB, but no more than a
+        /// quarter of the machine's memory or of the cgroup's limit. A stream is rejected if it
+        /// times out waiting for a buffer.
         pub buffer_pool: Size = Size(0),
         /// If a DataNode restarts within this time after being shut down for an upgrade, clients
         /// can resume the writes that were in progress (HDFS

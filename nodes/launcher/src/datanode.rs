@@ -9,12 +9,9 @@ use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer};
-use hadal_env::Compute;
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
-use hadal_shard::{
-    Cores, DEFAULT_BUFFER_POOL_BYTES, ShardOptions, machine_memory_bytes, pool_bytes_for,
-};
+use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions};
 use hadal_types::{PARTITION_COUNT, Role};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -68,11 +65,7 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
 
 /// Upper bound on the default shard count. This is enough to saturate the disks and network of any
 /// host.
-const DEFAULT_SHARDS_MAX: usize = 16;
-
-/// Minimum size of a shard's buffer pool, in bytes. If the total pool is smaller than this, each
-/// shard gets the total size instead.
-const BUFFER_POOL_MIN: usize = 16 << 20;
+const DEFAULT_SHARDS_MAX: u16 = 16;
 
 /// Returns the number of shards for a DataNode with this configuration. Shard k listens on the port
 /// of `datanode.address` plus k.
@@ -81,7 +74,7 @@ const BUFFER_POOL_MIN: usize = 16 << 20;
 /// Fails if the shard count exceeds the number of block partitions or available ports.
 pub fn datanode_shards(section: &Datanode) -> Result<u16> {
     let shards = match section.shards {
-        0 => Cores.parallelism().clamp(1, DEFAULT_SHARDS_MAX) as u16,
+        0 => Resources::available().shards(DEFAULT_SHARDS_MAX),
         shards => shards,
     };
     if usize::from(shards) > PARTITION_COUNT {
@@ -254,14 +247,10 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let namenodes = namenode_list(args.clone(), served);
     let local_reads = section.local_reads;
     let buffers = match section.buffer_pool.0 {
-        0 => pool_bytes_for(
-            section.streams_max as usize,
-            machine_memory_bytes(),
-            DEFAULT_BUFFER_POOL_BYTES,
-        ),
+        0 => Resources::available().pool_bytes(section.streams_max as usize),
         bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
     };
-    let buffers = (buffers / usize::from(shards)).max(buffers.min(BUFFER_POOL_MIN));
+    let buffers = (buffers / usize::from(shards)).max(buffers.min(POOL_BYTES_MIN));
     let options = |shard: u16, name: String| ShardOptions {
         pin: pins.get(usize::from(shard)).copied(),
         ..ShardOptions::new(name).buffer_pool_bytes(buffers)

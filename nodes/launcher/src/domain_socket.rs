@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use hadal_datanode::LocalReads;
 use hadal_env::{Clock, Env};
-use hadal_shard::machine_memory_bytes;
+use hadal_shard::Resources;
 use hadal_types::LogLimit;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use std::cell::Cell;
@@ -34,7 +34,7 @@ pub(crate) fn open<E: Env>(env: &E) -> Option<LocalReads> {
         Ok(listener) => {
             // Assume that half of the memory is available to the page cache and the other half goes
             // to processes.
-            let reads = LocalReads::new(&name, (machine_memory_bytes() / 2) as u64);
+            let reads = LocalReads::new(&name, (Resources::available().memory_bytes / 2) as u64);
             env.spawn(
                 "short-circuit reads",
                 serve(env.clone(), reads.clone(), listener),

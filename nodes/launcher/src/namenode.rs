@@ -9,14 +9,14 @@ use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, http, proxy_users};
 use anyhow::{Result, bail};
 use hadal_blocks::BlockConfig;
 use hadal_config::config::{Config, Member};
-use hadal_env::{Compute, Net};
+use hadal_env::Net;
 use hadal_namenode::{
     Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, NamenodeConfig, Refreshes,
     Start, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
 use hadal_quic::QuicNet;
-use hadal_shard::{Cores, ShardEnv, ShardOptions};
+use hadal_shard::{Resources, ShardEnv, ShardOptions};
 use hadal_types::Role;
 use std::cell::RefCell;
 use std::num::NonZeroU8;
@@ -201,7 +201,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
 const NETWORK_SHARDS_MAX: u8 = 15;
 /// Upper bound on the default shard count. The namespace runs on a single thread, and this many
 /// shards are enough to saturate that thread.
-const DEFAULT_SHARDS_MAX: usize = 8;
+const DEFAULT_SHARDS_MAX: u16 = 8;
 /// Maximum number of streams queued for the namespace shard.
 const ARRIVALS_MAX: usize = 1024;
 /// Buffer pool size for shards that do no disk I/O, in bytes.
@@ -278,7 +278,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         transport: rpc_transport(&config.cluster),
     };
     let shards = match config.namenode.shards {
-        0 => Cores.parallelism().clamp(1, DEFAULT_SHARDS_MAX) as u16,
+        0 => Resources::available().shards(DEFAULT_SHARDS_MAX),
         shards => shards,
     };
     let extra_shards = u8::try_from(shards.saturating_sub(1))

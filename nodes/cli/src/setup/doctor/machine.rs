@@ -1,7 +1,8 @@
 //! Checks the kernel, io_uring and resource limits.
 
 use super::finding::{Finding, Verdict};
-use hadal_shard::{Shard, ShardOptions};
+use crate::common::humanize::report_size;
+use hadal_shard::{Resources, Shard, ShardOptions};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::utsname::uname;
 
@@ -9,10 +10,25 @@ use nix::sys::utsname::uname;
 const MEMLOCK: u64 = 64 << 20;
 /// Number of open files that a busy node may need. Each client connection uses one.
 const OPEN_FILES: u64 = 65_536;
+/// The memory, in bytes, that a node needs to serve a few dozen streams.
+const MEMORY: usize = 512 << 20;
 
 /// Runs all machine checks.
 pub(super) fn check() -> Vec<Finding> {
-    vec![kernel(), ring(), locked_memory(), open_files()]
+    let resources = resources(Resources::available());
+    vec![kernel(), ring(), resources, locked_memory(), open_files()]
+}
+
+/// Shows the CPUs and memory from which a node in this cgroup would size its shards and buffers.
+fn resources(Resources { cpus, memory_bytes }: Resources) -> Finding {
+    let check = "CPUs and memory";
+    let memory = report_size(memory_bytes as u64);
+    let detail = format!("CPUs: {cpus}, memory: {memory}, after cgroup limits");
+    if memory_bytes >= MEMORY {
+        return Finding::good(check, detail);
+    }
+    let remedy = "a node under load may run out of memory: allow at least 512 MiB with `MemoryMax=' in the systemd unit, or `--memory' for a container";
+    Finding::new(check, Verdict::Poor, detail, remedy)
 }
 
 fn kernel() -> Finding {
@@ -79,6 +95,16 @@ fn check_limit(check: &str, limit: nix::Result<u64>, recommended: u64, remedy: &
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_memory_limit_is_reported() {
+        let verdict = |memory_bytes| {
+            let cpus = 1;
+            resources(Resources { cpus, memory_bytes }).verdict
+        };
+        assert_eq!(verdict(128 << 20), Verdict::Poor);
+        assert_eq!(verdict(1 << 30), Verdict::Good);
+    }
 
     #[test]
     fn low_limit_finding_includes_remedy() {
