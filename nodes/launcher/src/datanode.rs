@@ -15,6 +15,7 @@ use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions};
 use hadal_types::{PARTITION_COUNT, Role};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use store_replica::StoreOptions;
 
 /// Runs `hadal datanode -acceptVolume`. Each entry in `dirs` is either a data directory or one
@@ -264,6 +265,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         },
     };
     let (first, others) = hadal_datanode::federated_shards(settings);
+    let report_times = Arc::new(first.report_times());
     let mut front_ends = hadoop::datanode_front_ends(&config, shards)?.into_iter();
     let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
     let first_front_end = next_front_end();
@@ -283,7 +285,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         || endpoints.listening(0),
         first.is_shutting_down(),
         |env| async {
-            http::start_for_datanode(&config, &id, &endpoints.identity)?;
+            http::start_for_datanode(&config, &id, &endpoints.identity, report_times)?;
             let local = if local_reads {
                 domain_socket::open(&env)
             } else {

@@ -59,7 +59,7 @@ pub(crate) fn start_for_namenode(
 }
 
 /// Serves WebHDFS and the web UI for a DataNode.
-pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity) -> Result<()> {
+pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity, report_times: hadal_console::ReportTimesSource) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     if !hadoop && !console {
         return Ok(());
@@ -85,7 +85,7 @@ pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity)
         move || {
             let files = hadoop.then(|| hadal_webhdfs::datanode(web));
             let ui = console
-                .then(|| hadal_console::datanode(ui, local_member, namenodes))
+                .then(|| hadal_console::datanode(ui, local_member, namenodes, report_times))
                 .transpose()?;
             Ok(files.unwrap_or_default().merge(ui.unwrap_or_default()))
         },

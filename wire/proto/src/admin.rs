@@ -598,6 +598,37 @@ impl CallTimes {
     }
 }
 
+/// How long a DataNode's heartbeats and reports to one NameNode have taken since startup. Each time
+/// includes building the request and waiting for the response.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ReportTimes {
+    /// Heartbeats.
+    pub heartbeats: Histogram,
+    /// Full block reports, each covering one storage.
+    pub full: Histogram,
+    /// Single rounds of digest reports.
+    pub digest: Histogram,
+    /// Incremental block reports.
+    pub incremental: Histogram,
+}
+
+/// Durations, counted in the same buckets as [`CallTimes`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Histogram {
+    /// The sum of all durations, in microseconds.
+    pub total_us: u64,
+    /// The count in each bucket.
+    pub buckets: [u64; CALL_TIME_BUCKETS],
+}
+
+impl Histogram {
+    /// Records a duration of `us` microseconds.
+    pub fn record(&mut self, us: u64) {
+        self.total_us = self.total_us.saturating_add(us);
+        self.buckets[CallTimes::bucket_of(us)] += 1;
+    }
+}
+
 wire_struct! {
     /// How far a JournalNode lags behind the writer.
     pub struct JournalLag {

@@ -15,6 +15,7 @@ use crate::shard::short_circuit::LocalReads;
 use crate::shard::{Shard, scanner};
 use crate::volumes;
 use hadal_env::Env;
+use hadal_proto::admin::ReportTimes;
 use hadal_types::DatanodeUuid;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -137,6 +138,17 @@ impl<E: Env> FirstShard<E> {
             .first()
             .map(|part| Arc::clone(&part.common.shutdown));
         move || shutdown.as_ref().is_some_and(|it| it.get().is_some())
+    }
+
+    /// Returns a function that lists how long heartbeats and block reports have taken, by NameNode
+    /// ID. Any thread can call it.
+    pub fn report_times(&self) -> impl Fn() -> Vec<(String, ReportTimes)> + Send + Sync + use<E> {
+        let parts = self.parts.iter();
+        let all: Vec<Arc<Common>> = parts.map(|part| Arc::clone(&part.common)).collect();
+        move || {
+            let all = all.iter();
+            all.flat_map(|it| it.report_times().clone()).collect()
+        }
     }
 
     /// Runs until the process exits. `namenodes` reloads the list of NameNodes for

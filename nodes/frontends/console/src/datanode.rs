@@ -10,9 +10,13 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hadal_client::{ClientError, FaultClass};
+use hadal_proto::admin::ReportTimes;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Value, json};
 use std::sync::Arc;
+
+/// Lists how long the DataNode's heartbeats and block reports have taken, by NameNode ID.
+pub type ReportTimesSource = Arc<dyn Fn() -> Vec<(String, ReportTimes)> + Send + Sync>;
 
 async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     let Member { name, address, .. } = &node.member;
@@ -28,12 +32,14 @@ pub fn datanode(
     options: Options,
     local: Member,
     namenodes: Vec<Member>,
+    report_times: ReportTimesSource,
 ) -> Result<Router, ClientError> {
     let node = Node::new(&options, local, namenodes)?;
+    let metrics = move |node: State<Arc<Node>>| serve_metrics(node, report_times());
     let routes = Router::new()
         .route("/", get(assets::datanode))
         .route("/api/datanode", get(overview))
-        .route("/metrics", get(serve_metrics))
+        .route("/metrics", get(metrics))
         .route("/jmx", get(beans))
         .route("/healthz", get(is_healthy));
     Ok(build_router(routes, options, node))
@@ -93,9 +99,9 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     })
 }
 
-async fn serve_metrics(State(node): State<Arc<Node>>) -> Response {
+async fn serve_metrics(State(node): State<Arc<Node>>, times: Vec<(String, ReportTimes)>) -> Response {
     metrics::reply(
-        DatanodeMetrics(fetch_info(&node).await.ok()),
+        DatanodeMetrics(fetch_info(&node).await.ok(), times),
         metrics::TransportMetrics::of(&node.identity),
     )
 }

@@ -34,7 +34,7 @@ mod query;
 mod snapshot;
 mod watch;
 
-pub use datanode::datanode;
+pub use datanode::{ReportTimesSource, datanode};
 pub use journalnode::journalnode;
 pub use namenode::namenode;
 pub use options::{Cluster, Member, Options, Setting};

@@ -4,7 +4,7 @@ use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats};
+use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats, ReportTimes};
 use hadal_proto::datanode::Impairment;
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
@@ -12,7 +12,7 @@ use hadal_quic::{Identity, PathStats};
 use hadal_types::HaState;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
-use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::{Registry, Unit};
 use std::collections::BTreeMap;
@@ -398,23 +398,59 @@ fn calls(out: &mut MetricWriter<'_>, calls: &[CallTimes]) -> Result<(), Error> {
         .0
         .encode_descriptor("namenode_call_duration", help, unit, kind)?;
     for call in calls {
-        let bound = |at| match at {
-            _ if at + 1 == CALL_TIME_BUCKETS => f64::INFINITY,
-            _ => CallTimes::bound_us(at) as f64 / 1e6,
-        };
-        let buckets = call.buckets.iter().enumerate();
-        let buckets: Vec<(f64, u64)> = buckets.map(|(at, count)| (bound(at), *count)).collect();
-        let total = call.total_us as f64 / 1e6;
-        family
-            .encode_family(&[("call", &*call.name)])?
-            .encode_histogram::<NoLabelSet>(total, call.count(), &buckets, None)?;
+        let labels = [("call", &*call.name)];
+        histogram(&mut family, &labels, call.total_us, &call.buckets)?;
+    }
+    Ok(())
+}
+
+/// Encodes one series of durations. `counts` has an entry for each of the [`CallTimes`] buckets.
+fn histogram(
+    family: &mut MetricEncoder<'_>,
+    labels: &[(&str, &str)],
+    total_us: u64,
+    counts: &[u64],
+) -> Result<(), Error> {
+    let bound = |at| match at {
+        _ if at + 1 == CALL_TIME_BUCKETS => f64::INFINITY,
+        _ => CallTimes::bound_us(at) as f64 / 1e6,
+    };
+    let buckets = counts.iter().enumerate();
+    let buckets: Vec<(f64, u64)> = buckets.map(|(at, count)| (bound(at), *count)).collect();
+    let (total, count) = (total_us as f64 / 1e6, counts.iter().sum());
+    family
+        .encode_family(&labels)?
+        .encode_histogram::<NoLabelSet>(total, count, &buckets, None)
+}
+
+fn reports(out: &mut MetricWriter<'_>, times: &[(String, ReportTimes)]) -> Result<(), Error> {
+    let (kind, unit) = (MetricType::Histogram, Some(&Unit::Seconds));
+    let name = "datanode_heartbeat_duration";
+    let help = "Time to build a heartbeat and get the NameNode's response";
+    let mut family = out.0.encode_descriptor(name, help, unit, kind)?;
+    for (namenode, ReportTimes { heartbeats, .. }) in times {
+        let labels = [("namenode", namenode.as_str())];
+        histogram(&mut family, &labels, heartbeats.total_us, &heartbeats.buckets)?;
+    }
+    let name = "datanode_block_report_duration";
+    let help = "Time to build a block report and get the NameNode's response, by kind: full, incremental, or one round of a digest";
+    let mut family = out.0.encode_descriptor(name, help, unit, kind)?;
+    for (namenode, times) in times {
+        for (kind, reports) in [
+            ("full", &times.full),
+            ("digest", &times.digest),
+            ("incremental", &times.incremental),
+        ] {
+            let labels = [("namenode", namenode.as_str()), ("kind", kind)];
+            histogram(&mut family, &labels, reports.total_us, &reports.buckets)?;
+        }
     }
     Ok(())
 }
 
 /// DataNode metrics.
 #[derive(Debug)]
-pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>);
+pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>, pub(crate) Vec<(String, ReportTimes)>);
 
 impl Collector for DatanodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
@@ -430,6 +466,7 @@ impl Collector for DatanodeMetrics {
             return Ok(());
         };
         out.build(&info.software)?;
+        reports(out, &self.1)?;
         out.gauge(
             "datanode_streams",
             "Block reads and writes in progress",

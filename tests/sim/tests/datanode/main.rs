@@ -4,6 +4,7 @@ mod background;
 mod buffers;
 mod checksum;
 mod federation;
+mod heartbeats;
 mod namenodes;
 mod pipeline;
 mod recovery;

@@ -274,8 +274,12 @@ pub(crate) struct Scene {
     pub(crate) writer_crc: Cell<Option<WriterCrc>>,
     /// The block pool that the client writes to, reads from and inspects.
     pub(crate) pool: RefCell<BlockPoolId>,
+    /// Lists the report times of the DataNode that started last.
+    pub(crate) report_times: Rc<RefCell<Option<ReportTimesSource>>>,
     admin: NodeId,
 }
+
+type ReportTimesSource = Box<dyn Fn() -> Vec<(String, admin::ReportTimes)>>;
 
 /// The settings for a scene.
 #[derive(Clone)]
@@ -384,21 +388,21 @@ impl Scene {
         }
         let listed = Rc::new(RefCell::new(config(plan, 0).namenodes));
         let list = Rc::clone(&listed);
+        let report_times: Rc<RefCell<Option<ReportTimesSource>>> = Rc::default();
         let nodes = (0..plan.datanodes)
             .map(|index| {
                 let plan = plan.clone();
                 let role = plan.role;
                 let listed = Rc::clone(&listed);
+                let report_times = Rc::clone(&report_times);
                 let start = move |env: SimEnv| -> Task {
                     let configs = configs(&plan, index, &listed.borrow());
                     let listed = Rc::clone(&listed);
                     let list: NamenodeList = Rc::new(move |_: &str| Ok(listed.borrow().clone()));
+                    let first = hadal_datanode::federated_shards(configs).0;
+                    report_times.replace(Some(Box::new(first.report_times())));
                     Box::pin(async move {
-                        let run = hadal_datanode::federated_shards(configs).0.run(
-                            env.clone(),
-                            Some(list),
-                            None,
-                        );
+                        let run = first.run(env.clone(), Some(list), None);
                         if let Err(error) = run.await {
                             env.stop(1, &error.to_string());
                         }
@@ -423,6 +427,7 @@ impl Scene {
             token: RefCell::default(),
             writer_crc: Cell::default(),
             pool: RefCell::new(info("").block_pool_id),
+            report_times,
             admin,
         }
     }

@@ -11,9 +11,11 @@ use background::Background;
 use balance::BalanceBudget;
 use hadal_env::{Disk, IoWatch, WatchedDisk};
 use links::Links;
+use hadal_proto::admin::ReportTimes;
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokens::Keys;
 
 /// The maximum number of concurrent transfers requested by NameNodes, per data directory.
@@ -40,6 +42,8 @@ pub(crate) struct Common {
     /// The watch for each disk, in configuration order.
     pub(crate) disks: Arc<[IoWatch]>,
     pub(crate) links: Links,
+    /// The durations of this nameservice's heartbeats and reports, by NameNode ID.
+    report_times: Mutex<BTreeMap<String, ReportTimes>>,
     /// Set once the process starts shutting down.
     pub(crate) shutdown: Arc<OnceLock<Shutdown>>,
 }
@@ -57,6 +61,7 @@ impl Common {
             keys: Keys::new(config.block_tokens),
             disks: config.dirs.iter().map(|_| IoWatch::default()).collect(),
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
+            report_times: Mutex::default(),
             shutdown: Arc::default(),
         })
     }
@@ -76,6 +81,7 @@ impl Common {
             keys: Keys::new(config.block_tokens),
             disks: Arc::clone(&self.disks),
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
+            report_times: Mutex::default(),
             shutdown: Arc::clone(&self.shutdown),
         })
     }
@@ -92,6 +98,11 @@ impl Common {
         let watches =
             dirs.flat_map(|config| config.dirs.iter().cloned().zip(self.disks.iter().cloned()));
         WatchedDisk::new(disk.clone(), watches)
+    }
+
+    pub(crate) fn report_times(&self) -> MutexGuard<'_, BTreeMap<String, ReportTimes>> {
+        let times = self.report_times.lock();
+        times.unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -131,7 +131,9 @@ async fn serve<E: Env>(
                 )),
                 _ => None,
             };
-            calls.push(perform(Rc::clone(service), client.clone(), output, digest).boxed_local());
+            let call = perform(Rc::clone(service), client.clone(), output, digest);
+            let call = call.inspect(move |outcome| record_time(service, slot, outcome, now));
+            calls.push(call.boxed_local());
         }
         let due = slot.actor.borrow().poll_timeout().unwrap_or(Tick::NEVER);
         let deadline = due.min(now.after_ms(60_000));
@@ -156,6 +158,25 @@ async fn serve<E: Env>(
     while let Some(outcome) = calls.next().await {
         handle_outcome(service, slot, outcome).await;
     }
+}
+
+/// Records the duration of a successful heartbeat or report.
+fn record_time<E: Env>(
+    service: &BlockPoolService<E>,
+    slot: &ActorSlot,
+    outcome: &Outcome,
+    started: Tick,
+) {
+    let mut times = service.common.report_times();
+    let times = times.entry(slot.peer.name.clone()).or_default();
+    let histogram = match outcome {
+        Outcome::Heartbeat(Ok(_)) => &mut times.heartbeats,
+        Outcome::Report(_, Ok(())) => &mut times.full,
+        Outcome::Digest(_, Ok(_), _) => &mut times.digest,
+        Outcome::Incremental(Ok(_)) => &mut times.incremental,
+        _ => return,
+    };
+    histogram.record(service.env.now().0.saturating_sub(started.0) / 1_000);
 }
 
 async fn perform<E: Env>(

@@ -361,7 +361,7 @@ async fn the_handbook_lists_every_metric() {
         is_healthy: true,
     };
     for reply in [
-        metrics::reply(DatanodeMetrics(Some(datanode)), transport()),
+        metrics::reply(DatanodeMetrics(Some(datanode), Vec::new()), transport()),
         metrics::reply(journalnode, transport()),
     ] {
         let bytes = to_bytes(reply.into_body(), usize::MAX).await.unwrap();
