@@ -2,6 +2,7 @@
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_blockpool::ScannerConfig;
+use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, Request};
 use hadal_types::BlockId;
 use std::path::Path;
@@ -75,6 +76,32 @@ fn planted_silent_scanner_is_detected() {
     corrupt_replicas(&scene);
     scene.world.run_for(Duration::from_secs(120));
     assert_eq!(reported_corrupt(&scene, 0), []);
+}
+
+/// A starting cluster needs its block reports first, so the scanner leaves the disk alone until a
+/// NameNode has accepted one.
+#[test]
+fn scanner_starts_only_after_the_first_block_report() {
+    let mut plan = Plan::new(1);
+    plan.scanner.period_ms = 1_000;
+    let scene = Scene::new(&plan);
+    let namenode = &scene.namenodes[0];
+    // Each failure delays the report by at least one heartbeat interval, which is 500 ms.
+    for _ in 0..40 {
+        namenode.fail_next("DigestReport", FaultClass::Retry);
+    }
+    scene.until("the DataNode tries to report", |_| {
+        namenode.count("dn1", "DigestReport") > 0
+    });
+    let corrupt_replicas = corrupt_replicas(&scene);
+    scene.world.run_for(Duration::from_secs(10));
+    assert_eq!(namenode.count("dn1", "BlockReport"), 0);
+    assert_eq!(reported_corrupt(&scene, 0), []);
+    scene.until("the corrupt replicas are reported", |scene| {
+        let reported = reported_corrupt(scene, 0);
+        corrupt_replicas.iter().all(|id| reported.contains(id))
+    });
+    assert!(namenode.count("dn1", "BlockReport") > 0);
 }
 
 /// After a read fails, the replica is scanned and reported immediately, even though its next
