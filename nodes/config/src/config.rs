@@ -225,6 +225,9 @@ section! {
         /// Minimum number of replicas that a block must have on other DataNodes while a DataNode
         /// that stores it is in maintenance (`dfs.namenode.maintenance.replication.min`).
         pub maintenance_min_replication: u16 = 1,
+        /// Whether this NameNode writes checkpoints while it is a standby. If no standby does, the
+        /// journal grows without limit. Observers never do (`dfs.ha.standby.checkpoints`).
+        pub standby_checkpoints: bool = true,
         /// A standby writes a checkpoint after this many edits.
         pub checkpoint_txns: u64 = 1_000_000,
         /// A standby writes a checkpoint after this long, if there have been any edits.

@@ -184,6 +184,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         images_retained: section.images_retained.max(1),
         extra_edits_retained: section.extra_edits_retained,
         checkpoint: CheckpointConfig {
+            enabled: section.standby_checkpoints,
             txns: section.checkpoint_txns.max(1),
             period_ms: section.checkpoint_period.0,
             check_ms: section.checkpoint_check_period.0,

@@ -27,6 +27,9 @@ const BACKOFF_MAX: u32 = 10;
 /// Checkpoint settings. The defaults match HDFS.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CheckpointConfig {
+    /// Whether this NameNode saves and uploads images while it is a standby
+    /// (`dfs.ha.standby.checkpoints`). It accepts images from other NameNodes either way.
+    pub enabled: bool,
     /// Number of edits that triggers a checkpoint (`dfs.namenode.checkpoint.txns`).
     pub txns: u64,
     /// Milliseconds between checkpoints, provided there are new edits
@@ -43,6 +46,7 @@ pub struct CheckpointConfig {
 impl Default for CheckpointConfig {
     fn default() -> Self {
         Self {
+            enabled: true,
             txns: 1_000_000,
             period_ms: 3_600_000,
             check_ms: 60_000,
@@ -171,7 +175,9 @@ impl Checkpointer {
             target.not_before = now;
             target.failures = 0;
         }
-        self.schedule_check(now);
+        if self.config.enabled {
+            self.schedule_check(now);
+        }
     }
 
     /// Handles a transition out of standby. The policy issues no further commands, and the driver

@@ -66,6 +66,38 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     assert!(newest(2).is_some() && newest(2) >= received.iter().next().copied());
 }
 
+/// An observer saves no images. When it becomes a standby again, it waits for a full period, even
+/// though its last image is much older than that.
+#[test]
+fn observer_saves_no_images_and_a_new_standby_waits_one_period() {
+    let setup = Setup {
+        checkpoint: CheckpointConfig {
+            period_ms: PERIOD_MS,
+            check_ms: 1_000,
+            ..CheckpointConfig::default()
+        },
+        ..manual()
+    };
+    let cluster = Cluster::start(27, &setup);
+    assert_eq!(cluster.make_active(0), Ok(()));
+    let transition = |to| {
+        let request = Request::Transition { to, force: false };
+        cluster.send_admin(1, request).expect("change the role");
+        cluster.until("the role changes", |cluster| cluster.state(1) == Some(to));
+    };
+    transition(HaState::Observer);
+    let before = cluster.images(1);
+    cluster.mkdirs("/a");
+    cluster.world.run_for(Duration::from_millis(3 * PERIOD_MS));
+    assert_eq!(cluster.images(1), before);
+    transition(HaState::Standby);
+    cluster.world.run_for(Duration::from_millis(PERIOD_MS / 2));
+    assert_eq!(cluster.images(1), before);
+    cluster.until("the standby saves an image", |cluster| {
+        cluster.images(1) != before
+    });
+}
+
 /// While a standby saves an image to a very slow disk, it still rejects reads and responds to
 /// health probes immediately. The save eventually completes.
 #[test]

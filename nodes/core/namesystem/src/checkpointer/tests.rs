@@ -88,6 +88,31 @@ fn edit_count_and_period_trigger_checkpoints() {
     );
 }
 
+#[test]
+fn timers_start_when_the_namenode_becomes_a_standby() {
+    let mut policy = Checkpointer::new(CheckpointConfig::default(), 1);
+    assert_eq!(policy.poll_command(at(5 * HOUR), TxId(1)), None);
+    policy.handle_standby(at(5 * HOUR), TxId(0));
+    let (saved, _) = simulate(&mut policy, 5 * HOUR, 6 * HOUR, |_| {
+        UploadOutcome::Published
+    });
+    assert_eq!(saved, [6 * HOUR]);
+}
+
+#[test]
+fn disabled_standby_accepts_images_but_saves_none() {
+    let config = CheckpointConfig {
+        enabled: false,
+        ..CheckpointConfig::default()
+    };
+    let mut policy = Checkpointer::new(config, 2);
+    policy.handle_standby(at(0), TxId(0));
+    assert_eq!(policy.check_offer(at(HOUR), TxId(10)), Ok(()));
+    policy.handle_received(at(HOUR), TxId(10));
+    assert_eq!(policy.poll_command(at(9 * HOUR), TxId(5_000_000)), None);
+    assert_eq!(policy.poll_timeout(), None);
+}
+
 /// No image is saved without new edits, even with a period of 0. The two edits from a log roll
 /// trigger exactly one image.
 #[test]
