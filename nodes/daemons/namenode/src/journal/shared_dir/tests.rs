@@ -1,6 +1,8 @@
 //! Tests for NameNodes that share a directory on a simulated disk. They run on the same host unless
 //! a test says otherwise.
 
+mod nfs;
+
 use super::*;
 use bytes::Bytes;
 use hadal_env::{Clock, File, OpenOptions, Random};
@@ -53,21 +55,21 @@ impl Fixture {
 }
 
 /// A NameNode's journal writer, attached to the shared directory.
-struct Namenode {
-    env: SimEnv,
-    shared: SharedDirectory<SimEnv>,
+struct Namenode<E: Env = SimEnv> {
+    env: E,
+    shared: SharedDirectory<E>,
     writer: Writer,
     events: Vec<Event>,
     sequence: u64,
 }
 
-impl Namenode {
-    fn new(env: &SimEnv, name: &str) -> Self {
+impl<E: Env> Namenode<E> {
+    fn new(env: &E, name: &str) -> Self {
         Self::on(BOOT, env, name)
     }
 
     /// Creates a NameNode on the host identified by `boot_id`.
-    fn on(boot_id: &str, env: &SimEnv, name: &str) -> Self {
+    fn on(boot_id: &str, env: &E, name: &str) -> Self {
         let shared = SharedDirectory::new(env.clone(), DIR.into(), boot_id, name, 7);
         let mut writer = Writer::new(
             WriterConfig::new(vec![NAME.into()]),
