@@ -59,7 +59,12 @@ pub(crate) fn start_for_namenode(
 }
 
 /// Serves WebHDFS and the web UI for a DataNode.
-pub(crate) fn start_for_datanode(config: &Config, id: &str, identity: &Identity, report_times: hadal_console::ReportTimesSource) -> Result<()> {
+pub(crate) fn start_for_datanode(
+    config: &Config,
+    id: &str,
+    identity: &Identity,
+    report_times: hadal_console::ReportTimesSource,
+) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     if !hadoop && !console {
         return Ok(());

@@ -495,17 +495,16 @@ impl BlockManager {
         if !entry.alive || entry.recount.is_some() || !has_reported {
             return false;
         }
-        let (next, blockers) =
-            self.with_partition(partition_at(from), |partition, view, _| {
-                let (keys, next) =
-                    partition.scan_storages_with_open(view.nodes, &storages, from, budget);
-                let under_replicated = keys.iter().filter_map(|key| {
-                    let (in_service, needed) = partition.shortfall(*key, until.is_some(), view)?;
-                    Some((id_of(*key), in_service, needed))
-                });
-                let blockers: Vec<_> = under_replicated.take(BLOCKERS_MAX).collect();
-                (next, blockers)
+        let (next, blockers) = self.with_partition(partition_at(from), |partition, view, _| {
+            let (keys, next) =
+                partition.scan_storages_with_open(view.nodes, &storages, from, budget);
+            let under_replicated = keys.iter().filter_map(|key| {
+                let (in_service, needed) = partition.shortfall(*key, until.is_some(), view)?;
+                Some((id_of(*key), in_service, needed))
             });
+            let blockers: Vec<_> = under_replicated.take(BLOCKERS_MAX).collect();
+            (next, blockers)
+        });
         let is_blocked = !blockers.is_empty();
         let entry = self.nodes.node_mut(node);
         entry.blockers = blockers;

@@ -48,7 +48,9 @@ impl Pending {
     /// Returns the effects that free this block's share of the windows.
     pub(crate) fn release(&self) -> impl Iterator<Item = Effect> {
         let parts = self.parts;
-        let source = self.source.map(|node| Effect::ReleaseSource { node, parts });
+        let source = self
+            .source
+            .map(|node| Effect::ReleaseSource { node, parts });
         let targets = self.targets.iter();
         let targets = targets.map(move |&node| Effect::ReleaseTarget { node, parts });
         source.into_iter().chain(targets)

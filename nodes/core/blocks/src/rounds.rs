@@ -299,6 +299,12 @@ impl BlockManager {
         if let Some(refill_at) = &mut self.replication.refill_at {
             *refill_at = self.now.after_ms(REFILL_DELAY_MS);
         }
+        // With no transfer outstanding, nothing will trigger another refill. Search further before
+        // giving up, in case the remaining work is hidden among blocks that have no target.
+        let is_idle = |node: &u32| self.nodes.node(*node).sending == 0;
+        if round.misses_max < PERIODIC_MISSES_MAX && self.nodes.alive.iter().all(is_idle) {
+            self.replication.begin(PERIODIC_MISSES_MAX);
+        }
     }
 
     /// Abandons the transfers to and from a DataNode, and requeues their blocks.

@@ -99,7 +99,10 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     })
 }
 
-async fn serve_metrics(State(node): State<Arc<Node>>, times: Vec<(String, ReportTimes)>) -> Response {
+async fn serve_metrics(
+    State(node): State<Arc<Node>>,
+    times: Vec<(String, ReportTimes)>,
+) -> Response {
     metrics::reply(
         DatanodeMetrics(fetch_info(&node).await.ok(), times),
         metrics::TransportMetrics::of(&node.identity),

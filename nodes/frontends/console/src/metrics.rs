@@ -430,7 +430,12 @@ fn reports(out: &mut MetricWriter<'_>, times: &[(String, ReportTimes)]) -> Resul
     let mut family = out.0.encode_descriptor(name, help, unit, kind)?;
     for (namenode, ReportTimes { heartbeats, .. }) in times {
         let labels = [("namenode", namenode.as_str())];
-        histogram(&mut family, &labels, heartbeats.total_us, &heartbeats.buckets)?;
+        histogram(
+            &mut family,
+            &labels,
+            heartbeats.total_us,
+            &heartbeats.buckets,
+        )?;
     }
     let name = "datanode_block_report_duration";
     let help = "Time to build a block report and get the NameNode's response, by kind: full, incremental, or one round of a digest";
@@ -450,7 +455,10 @@ fn reports(out: &mut MetricWriter<'_>, times: &[(String, ReportTimes)]) -> Resul
 
 /// DataNode metrics.
 #[derive(Debug)]
-pub(crate) struct DatanodeMetrics(pub(crate) Option<DatanodeInfo>, pub(crate) Vec<(String, ReportTimes)>);
+pub(crate) struct DatanodeMetrics(
+    pub(crate) Option<DatanodeInfo>,
+    pub(crate) Vec<(String, ReportTimes)>,
+);
 
 impl Collector for DatanodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {

@@ -42,7 +42,10 @@ fn heartbeats_are_regular_and_describe_storages_and_load() {
     let namenode = &scene.namenodes[0];
     scene.world.run_for(Duration::from_secs(2));
     let (idle, before) = (last_heartbeat(&scene), namenode.count("dn1", "Heartbeat"));
-    assert_eq!((idle.transfers, idle.streams, idle.failed_volumes), (0, 0, 0));
+    assert_eq!(
+        (idle.transfers, idle.streams, idle.failed_volumes),
+        (0, 0, 0)
+    );
     let [first, second] = &idle.storages[..] else {
         panic!("expected two storages: {idle:?}");
     };

@@ -58,7 +58,7 @@ fn finished_transfers_are_replaced_without_waiting_for_the_next_round() {
 #[test]
 fn blocks_that_cannot_be_replicated_do_not_hold_up_the_others() {
     let mut w = World::active(defaults(), &[RACK; 3]);
-    // These have a higher priority, the same priority, and no target.
+    // The first two groups have no target. One has a higher priority than the third group.
     store(&mut w, 2_000, 100, 10, &[0, 1, 2]);
     store(&mut w, 2_000, 100, 4, &[0, 1, 2]);
     store(&mut w, 2_000, 100, 3, &[0, 1]);
@@ -74,7 +74,7 @@ fn decommissioning_ends_two_rounds_after_the_last_transfer() {
     assert_eq!(transfer_all(&mut w), 30_000);
     w.round();
     w.round();
-    assert_eq!(w.state(0), "Decommissioned");
+    assert_eq!(w.state(0), "decommissioned");
 }
 
 #[test]
