@@ -410,7 +410,7 @@ impl Cluster {
         let member = members.iter().find(|member| member.id == id);
         let member = member.with_context(|| format!("no NameNode {id}"))?;
         let expect = Expect::node(Role::Namenode, id.to_owned());
-        let response = dfs.admin(member.address, &expect, &Request::NamenodeStats);
+        let response = dfs.admin(&member.address, &expect, &Request::NamenodeStats);
         match response.await? {
             Response::NamenodeStats { stats } => Ok(*stats),
             other => bail!(

@@ -11,11 +11,12 @@ use crate::stats::Latencies;
 use anyhow::{Context, Result, ensure};
 use hadal_config::Config;
 use hadal_config::config::Member;
+use hadal_env::Address;
 use hadal_quic::{ClusterCa, Identity, QuicNet, TransportOptions, Validity};
 use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread, udp};
 use hadal_types::{Role, TxId};
 use std::collections::VecDeque;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
@@ -33,7 +34,7 @@ const BATCHES_IN_FLIGHT: usize = 4;
 const WRITER: &str = "nn1";
 
 /// The JournalNode processes. They are stopped when this is dropped.
-struct Journalnodes(Vec<(String, SocketAddr, Child)>);
+struct Journalnodes(Vec<(String, Address, Child)>);
 
 impl Drop for Journalnodes {
     fn drop(&mut self) {
@@ -81,10 +82,10 @@ impl Journalnodes {
         Ok(nodes)
     }
 
-    fn addresses(&self) -> Vec<(String, SocketAddr)> {
+    fn addresses(&self) -> Vec<(String, Address)> {
         self.0
             .iter()
-            .map(|(name, address, _)| (name.clone(), *address))
+            .map(|(name, address, _)| (name.clone(), address.clone()))
             .collect()
     }
 

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
-use hadal_env::Notify;
+use hadal_env::{Address, Notify};
 use hadal_env::{Clock, Expect, Net, Random};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::qjournal::{
@@ -20,7 +20,6 @@ use hadal_shard::ShardClock;
 use hadal_types::{NamespaceInfo, Role, TxId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use store_journal::Batch;
@@ -70,7 +69,7 @@ impl JournalDriver {
     pub async fn start(
         clock: ShardClock,
         net: &QuicNet,
-        nodes: &[(String, SocketAddr)],
+        nodes: &[(String, Address)],
     ) -> Result<Rc<Self>> {
         let info = NamespaceInfo {
             namespace_id: clock.random_u64().max(1),
@@ -82,7 +81,7 @@ impl JournalDriver {
         };
         let mut links = Vec::new();
         for (name, address) in nodes {
-            links.push(connect(net, name, *address).await?);
+            links.push(connect(net, name, address).await?);
         }
         for (link, (name, _)) in links.iter().zip(nodes) {
             let call = Call::Format {
@@ -252,7 +251,7 @@ impl JournalDriver {
     }
 }
 
-async fn connect(net: &QuicNet, name: &str, address: SocketAddr) -> Result<Link> {
+async fn connect(net: &QuicNet, name: &str, address: &Address) -> Result<Link> {
     let expect = Expect::node(Role::Journalnode, name);
     let deadline = Instant::now() + START_TIMEOUT;
     let conn = loop {

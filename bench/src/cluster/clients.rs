@@ -41,7 +41,7 @@ impl Cluster {
         let client = &self.config.client;
         let namenodes = self.config.cluster.namenodes.iter();
         let mut options =
-            ClientOptions::new(namenodes.map(|namenode| (namenode.id.clone(), namenode.address)));
+            ClientOptions::new(namenodes.map(|namenode| (namenode.id.clone(), &namenode.address)));
         options.packet_bytes = u32::try_from(client.packet_size.0)?;
         options.write_window_bytes = usize::try_from(client.write_window.0)?;
         options.stream_timeout_ms = client.stream_timeout.0;
@@ -94,7 +94,7 @@ impl Cluster {
         let member = member.with_context(|| format!("no NameNode {namenode}"))?;
         let expect = Expect::node(Role::Namenode, namenode.to_owned());
         let admin = self.client(&self.superuser()?, false)?;
-        let status = admin.admin(member.address, &expect, &Request::GetStatus);
+        let status = admin.admin(&member.address, &expect, &Request::GetStatus);
         let Response::Status { status } = status.await? else {
             bail!("{namenode} did not return its status");
         };
@@ -106,7 +106,7 @@ impl Cluster {
         };
         let runtime = hadal_shard::udp::runtime();
         let net = QuicNet::new(socket, runtime, &identity, &options, false)?;
-        let conn = net.connect(member.address, &expect).await?;
+        let conn = net.connect(&member.address, &expect).await?;
         let (client, driver) = CallClient::open(&conn).await?;
         tokio::spawn(async move {
             // Keep the endpoint and the connection alive until the driver finishes.

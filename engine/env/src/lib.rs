@@ -9,17 +9,20 @@
 //! they hold nothing thread-bound across an await.
 #![forbid(unsafe_code)]
 
+mod address;
 mod compute;
 mod disk;
 mod formats;
 mod io_watch;
 mod net;
 mod notify;
+mod resolver;
 mod sockets;
 mod uptime;
 mod waiting;
 mod watched_disk;
 
+pub use address::{Address, InvalidAddress};
 pub use compute::Compute;
 pub use disk::{
     ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space,
@@ -28,6 +31,7 @@ pub use formats::formats;
 pub use io_watch::{DiskHealth, IoWatch};
 pub use net::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
 pub use notify::Notify;
+pub use resolver::{Lookup, Resolver, connect};
 pub use sockets::{ACCEPT_PAUSE_MS, Sockets, TcpStream, linger, next_connection, write_all};
 pub use uptime::uptime;
 pub use waiting::{pause, until, within};

@@ -1,11 +1,12 @@
 //! Connections between verified peers, and ordered streams of [`Bytes`] on them.
 
+use crate::address::{Address, Repr};
 use bytes::Bytes;
 use core::future::Future;
 use core::time::Duration;
 use hadal_types::{FormatRange, FormatVersion, LogLimit, Principal, Role};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// Why a network operation failed.
@@ -124,12 +125,48 @@ pub trait Net: Clone + 'static {
     /// The connection type.
     type Conn: Conn;
 
-    /// Connects to `addr` and verifies the peer. Gives up after the transport's handshake timeout.
+    /// Connects to `address` and verifies the peer. A host name is resolved on every call; see
+    /// [`connect`](crate::connect).
     fn connect(
+        &self,
+        address: impl Into<Address>,
+        expect: &Expect,
+    ) -> impl Future<Output = Result<Self::Conn, NetError>>;
+
+    /// Connects to one IP address and verifies the peer. Gives up after the transport's handshake
+    /// timeout.
+    fn dial(
         &self,
         addr: SocketAddr,
         expect: &Expect,
     ) -> impl Future<Output = Result<Self::Conn, NetError>>;
+
+    /// Returns the IP addresses of a host name, or the last known ones if DNS fails or is slow.
+    /// Never blocks the thread, and gives up after a few seconds.
+    fn lookup(&self, name: &str) -> impl Future<Output = Result<Vec<IpAddr>, NetError>>;
+
+    /// Returns the socket addresses that `address` stands for, using [`Net::lookup`] for a name.
+    fn resolve(
+        &self,
+        address: &Address,
+    ) -> impl Future<Output = Result<Vec<SocketAddr>, NetError>> {
+        async move {
+            match address.repr() {
+                Repr::Ip(address) => Ok(vec![*address]),
+                Repr::Name(name, port) => {
+                    let found = self.lookup(name).await?.into_iter();
+                    Ok(found.map(|ip| SocketAddr::new(ip, *port)).collect())
+                }
+            }
+        }
+    }
+
+    /// Resolves after `ms` milliseconds on the transport's own clock.
+    fn delay(&self, ms: u64) -> impl Future<Output = ()>;
+
+    /// Returns the local IP address from which this endpoint reaches `peer`, or `None` if there is
+    /// no route.
+    fn source_ip(&self, peer: SocketAddr) -> Option<IpAddr>;
 
     /// Waits for the next verified incoming connection, or returns `None` once the endpoint is
     /// closed. Handshakes run concurrently, so a slow peer does not delay others.

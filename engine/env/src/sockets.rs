@@ -43,9 +43,6 @@ pub trait Sockets: Env {
         length: usize,
     ) -> impl Future<Output = io::Result<()>>;
 
-    /// Resolves `host:port` to socket addresses.
-    fn resolve(&self, host_and_port: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>>;
-
     /// Returns whether the host at `address` reports that nothing is listening on that UDP port.
     /// Returns `false` if there is no response, for example because of a paused process or a
     /// firewall. Takes less than a second.

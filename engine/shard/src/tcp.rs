@@ -9,7 +9,7 @@ use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use std::cell::{OnceCell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::ops::Range;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -206,14 +206,6 @@ impl<N: Net> Sockets for ShardEnv<N> {
         // to do.
         tokio::task::yield_now().await;
         Ok(())
-    }
-
-    async fn resolve(&self, host_and_port: &str) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(address) = host_and_port.parse() {
-            return Ok(vec![address]);
-        }
-        let name = host_and_port.to_owned();
-        blocking(move || name.to_socket_addrs().map(Iterator::collect)).await
     }
 
     async fn is_udp_port_closed(&self, address: SocketAddr) -> bool {

@@ -162,38 +162,28 @@ fn readme_matches_client_library_example() {
 }
 
 /// Checks that the example configurations for a three-host cluster agree with each other, and that
-/// the handbook includes the configuration for the first host.
+/// the handbook includes the cluster's configuration.
 #[test]
 fn example_configurations_are_consistent() {
-    let hosts = ["host1", "host2", "host3"].map(|host| {
-        let text = read(&format!("../packaging/examples/{host}.toml"));
-        load(&text).unwrap_or_else(|error| panic!("{host}: {error}"))
-    });
-    let cluster = &hosts[0].cluster;
+    let text = read("../packaging/examples/cluster.toml");
+    let host = load(&text).expect("the cluster configuration loads");
+    let cluster = &host.cluster;
     assert_eq!(
         (cluster.namenodes.len(), cluster.journalnodes.len()),
         (2, 3)
     );
-    for (at, host) in hosts.iter().enumerate() {
-        assert_eq!(host.cluster, *cluster);
-        assert_eq!(
-            host.datanode.address.ip(),
-            cluster.journalnodes[at].address.ip()
-        );
-        assert_eq!(host.datanode.http.ip(), host.datanode.address.ip());
-    }
+    assert!(host.datanode.address.is_wildcard() && host.datanode.http.is_wildcard());
     let client =
         load(&read("../packaging/examples/client.toml")).expect("the client configuration loads");
     let addresses = |config: &Config| {
         let members = config.cluster.namenodes.iter();
         members
-            .map(|member| (member.id.clone(), member.address))
+            .map(|member| (member.id.clone(), member.address.clone()))
             .collect::<Vec<_>>()
     };
-    assert_eq!(addresses(&client), addresses(&hosts[0]));
+    assert_eq!(addresses(&client), addresses(&host));
     load(&read("../packaging/etc/hadal.toml")).expect("the packaged configuration loads");
-    let first = read("../packaging/examples/host1.toml");
-    assert!(read("../handbook/three-hosts.md").contains(&first));
+    assert!(read("../handbook/three-hosts.md").contains(&text));
 }
 
 #[test]

@@ -487,21 +487,23 @@ fn unknown_key_error_suggests_closest_match() {
     assert_eq!(result.code, 1);
 }
 
-/// Host names are not resolved, so a JournalNode that is configured by name instead of by address
-/// is rejected immediately.
 #[test]
-fn journalnode_configured_by_host_name_is_rejected() {
+fn journalnode_address_that_cannot_be_dialed_is_rejected() {
     let shell = Shell::new();
-    std::fs::write(
-        shell.path("nn.toml"),
-        "[[cluster.namenodes]]\nid = \"nn1\"\naddress = \"127.0.0.1:8020\"\n\
-         [[cluster.journalnodes]]\nid = \"jn1\"\naddress = \"no-such-host.invalid:8485\"\n",
-    )
-    .unwrap();
-    let result = shell.run(&["namenode", "--config", "nn.toml", "--id", "nn1"]);
-    assert_eq!(result.code, 1);
-    for text in ["cluster.journalnodes", "no-such-host.invalid:8485"] {
-        assert!(result.err.contains(text), "{text}: {}", result.err);
+    for (address, setting) in [
+        ("no-port.invalid", "cluster.journalnodes"),
+        ("0.0.0.0:8485", "journalnode.bind_host"),
+    ] {
+        let config = format!(
+            "[[cluster.namenodes]]\nid = \"nn1\"\naddress = \"localhost:8020\"\n\
+             [[cluster.journalnodes]]\nid = \"jn1\"\naddress = \"{address}\"\n"
+        );
+        std::fs::write(shell.path("nn.toml"), config).unwrap();
+        let result = shell.run(&["namenode", "--config", "nn.toml", "--id", "nn1"]);
+        assert_eq!(result.code, 1);
+        for text in [setting, address] {
+            assert!(result.err.contains(text), "{text}: {}", result.err);
+        }
     }
 }
 

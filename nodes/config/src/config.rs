@@ -1,9 +1,10 @@
 //! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
-use crate::units::{Duration, Network, Period, Size, Umask};
+use crate::units::{BindHost, Duration, Network, Period, Size, Umask};
+use hadal_env::Address;
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 const KIB: u64 = 1 << 10;
@@ -45,11 +46,11 @@ sections! {
 pub struct Member {
     /// The node ID, which is also the name in the node's certificate.
     pub id: String,
-    /// The node's QUIC address.
-    pub address: SocketAddr,
+    /// The QUIC address at which other nodes and clients reach the node.
+    pub address: Address,
     /// The node's HTTP address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub http: Option<SocketAddr>,
+    pub http: Option<Address>,
 }
 
 /// An additional nameservice in a federated cluster.
@@ -131,6 +132,10 @@ section! {
     pub struct Namenode {
         /// Directory for the node's identity and fsimages.
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
+        /// The IP address to listen on for QUIC (`dfs.namenode.rpc-bind-host`). If this is not set,
+        /// the NameNode listens on its own address if that is an IP address of this host, and on
+        /// all interfaces otherwise.
+        pub bind_host: BindHost = BindHost(None),
         /// Number of shards, which are the threads that serve requests. 0 means one per available
         /// CPU, up to 8, and at most one per 128 MiB of memory. Cgroup limits apply to both counts.
         /// The first shard manages the namespace, and the others (at most 15) handle
@@ -249,6 +254,10 @@ section! {
     pub struct Journalnode {
         /// Directory for the journal.
         pub dir: PathBuf = "/var/lib/hadal/journalnode".into(),
+        /// The IP address to listen on for QUIC (`dfs.journalnode.rpc-bind-host`).
+        /// If empty, the JournalNode listens on its own address if that is an IP address of this
+        /// host, and on all interfaces otherwise.
+        pub bind_host: BindHost = BindHost(None),
     }
 }
 
@@ -261,11 +270,17 @@ section! {
         /// unmounted disk. Several DataNodes can share this directory. It must not be on any of the
         /// disks in `dirs`. If no directory is set, the list is stored on the volumes themselves.
         pub state_dir: PathBuf = "/var/lib/hadal/state".into(),
-        /// The DataNode's QUIC (UDP) address. The first shard listens on this port, and additional
-        /// shards use the ports that follow it (see `datanode.shards`).
-        pub address: SocketAddr = ([127, 0, 0, 1], 9866).into(),
-        /// The DataNode's HTTP address.
-        pub http: SocketAddr = ([127, 0, 0, 1], 9864).into(),
+        /// The QUIC (UDP) address at which others reach the DataNode. The first shard uses this
+        /// port, and additional shards use the ports that follow it. If the host is `0.0.0.0` or
+        /// `[::]`, the DataNode registers the address from which it reaches the NameNodes
+        /// (`dfs.datanode.address`, `dfs.datanode.hostname`).
+        pub address: Address = ([127, 0, 0, 1], 9866).into(),
+        /// The IP address to listen on for QUIC. If this is not set, the DataNode listens on its
+        /// own address if that is an IP address of this host, and on all interfaces otherwise.
+        pub bind_host: BindHost = BindHost(None),
+        /// The HTTP address at which clients reach the DataNode. A wildcard or loopback host stands
+        /// for the host in `address`. The server listens on `hadoop.listen`.
+        pub http: Address = ([127, 0, 0, 1], 9864).into(),
         /// Number of shards. Each shard is a thread that has its own UDP port and manages a subset
         /// of the blocks. 0 means one per available CPU, up to 16, and at most one per 128 MiB of
         /// memory. Cgroup limits apply to both counts. Changing this setting does not move any data.

@@ -2,7 +2,8 @@
 //! and description. The parser, `getconf`, the handbook's settings reference and the example file
 //! are all derived from that declaration.
 
-use std::net::{IpAddr, SocketAddr};
+use hadal_env::Address;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// Describes the format of a value of this type, for documentation.
@@ -24,7 +25,7 @@ forms! {
     "a number": u16, u32, u64, usize, f64;
     "text": String;
     "a path": PathBuf;
-    "an address with a port": SocketAddr;
+    "a host name or an IP address, with a port": Address;
     "an address": IpAddr;
 }
 

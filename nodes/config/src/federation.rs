@@ -2,9 +2,9 @@
 //! and journals but store their blocks on the same DataNodes.
 
 use crate::config::{Cluster, Config, Member};
+use hadal_env::Address;
 use std::collections::BTreeSet;
 use std::mem::swap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 /// The subdirectory in which a node stores data for additional nameservices.
@@ -78,8 +78,14 @@ impl Cluster {
     }
 
     /// Checks that the nameservices have valid, unique names, and that NameNode IDs and JournalNode
-    /// addresses are unique.
+    /// addresses are unique. No node's address may be a wildcard.
     pub(crate) fn check(&self) -> Result<(), String> {
+        let mut members = self.all_namenodes().chain(self.all_journalnodes());
+        if let Some(Member { id, address, .. }) = members.find(|it| it.address.is_wildcard()) {
+            return Err(format!(
+                "the address of {id} is the wildcard {address}, which other nodes cannot dial; use its host name or IP address, and set namenode.bind_host or journalnode.bind_host to listen on all interfaces"
+            ));
+        }
         if self.nameservices.is_empty() {
             return Ok(());
         }
@@ -114,10 +120,11 @@ impl Cluster {
             }
         }
         // QUIC uses UDP and HTTP uses TCP, so the two can share a port number.
-        let mut addresses: BTreeSet<(bool, SocketAddr)> = BTreeSet::new();
+        let mut addresses: BTreeSet<(bool, &Address)> = BTreeSet::new();
         for member in self.all_journalnodes() {
-            let http_address = member.http.map(|http| (true, http));
-            for (is_http, address) in std::iter::once((false, member.address)).chain(http_address) {
+            let http_address = member.http.as_ref().map(|http| (true, http));
+            for (is_http, address) in std::iter::once((false, &member.address)).chain(http_address)
+            {
                 if !addresses.insert((is_http, address)) {
                     return Err(format!(
                         "address {address} of JournalNode {} appears twice in cluster.journalnodes and cluster.nameservices; a JournalNode needs a separate port for each journal",

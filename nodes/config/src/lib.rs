@@ -10,6 +10,7 @@ mod settings;
 mod units;
 
 pub use config::Config;
+pub use hadal_env::Address;
 pub use load::{ConfigError, Loaded, Origin, load, nearest};
 pub use settings::{SectionInfo, Setting, SettingInfo};
-pub use units::{Duration, Network, Period, Size, Umask};
+pub use units::{BindHost, Duration, Network, Period, Size, Umask};

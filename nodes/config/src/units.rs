@@ -152,6 +152,35 @@ impl FromStr for Umask {
     }
 }
 
+/// The IP address that a node listens on, or `None` to derive it from the node's address.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BindHost(pub Option<IpAddr>);
+
+impl Form for BindHost {
+    const FORM: &'static str = "an IP address, or empty";
+}
+
+impl FromStr for BindHost {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.trim_matches(['[', ']']) {
+            "" => Ok(Self(None)),
+            ip => ip.parse().map(|ip| Self(Some(ip))).map_err(|_| {
+                format!(
+                    "`{text}' is not an IP address: use \"0.0.0.0\" or \"::\" for all interfaces"
+                )
+            }),
+        }
+    }
+}
+
+impl fmt::Display for BindHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.map_or(Ok(()), |ip| ip.fmt(f))
+    }
+}
+
 impl FromStr for Network {
     type Err = String;
 
@@ -226,7 +255,7 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(Duration, Size, Period, Umask, Network);
+as_text!(BindHost, Duration, Size, Period, Umask, Network);
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail};
 use hadal_client::{ClientOptions, ReadFrom, ReplacePolicy};
 use hadal_config::config::{self, ReplaceDatanode};
 use hadal_config::{Config, Period};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use hadal_quic::host;
 
 /// Builds the options for a cluster client. Nodes also act as clients when they serve WebHDFS.
 ///
@@ -18,7 +18,7 @@ pub fn client_options(config: &Config) -> Result<ClientOptions> {
         .cluster
         .namenodes
         .iter()
-        .map(|member| (member.id.clone(), member.address));
+        .map(|member| (member.id.clone(), member.address.clone()));
     let client = &config.client;
     let mut options = ClientOptions::new(namenodes);
     options.failover.window_ms = client.retry_window.0;
@@ -53,20 +53,7 @@ pub fn client_options(config: &Config) -> Result<ClientOptions> {
         .unwrap_or(u32::MAX)
         .max(300);
     options.mtu = (config.cluster.mtu > 0).then_some(config.cluster.mtu);
-    options.host = local_address_for(first.address);
+    // DataNodes on this host are known by the same address.
+    options.host = first.address.socket_addr().and_then(host::source_ip);
     Ok(options)
-}
-
-/// Returns the local address that this host uses to reach `peer`. DataNodes on this host are known
-/// by the same address.
-fn local_address_for(peer: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr = if peer.is_ipv6() {
-        Ipv6Addr::UNSPECIFIED.into()
-    } else {
-        Ipv4Addr::UNSPECIFIED.into()
-    };
-    let socket = UdpSocket::bind((any, 0)).ok()?;
-    // Connecting a UDP socket only selects the route. Nothing is sent.
-    socket.connect(peer).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }

@@ -4,7 +4,7 @@ use crate::process::{
     Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
     warn_about_unknown_nameservices,
 };
-use crate::{NodeArgs, domain_socket, hadoop, http};
+use crate::{NodeArgs, bind, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, Member};
@@ -141,7 +141,7 @@ fn background_percent(section: &Datanode) -> Result<u8> {
 fn peers(config: &Config) -> Vec<NamenodePeer> {
     let peer = |member: &Member| NamenodePeer {
         name: member.id.clone(),
-        address: member.address,
+        address: member.address.clone(),
     };
     config.cluster.namenodes.iter().map(peer).collect()
 }
@@ -190,9 +190,9 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
         nameservice: nameservice.clone(),
         dirs: section.dirs.iter().map(nameservice_dir_of).collect(),
         state_dir: state_dir.map(nameservice_dir_of),
-        address: section.address,
+        address: section.address.clone(),
         shards,
-        http_address: Some(section.http),
+        http_address: Some(section.http.clone()),
         rack: section.rack.clone(),
         namenodes: peers(view),
         actor: actor_config(section),
@@ -256,14 +256,13 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         pin: pins.get(usize::from(shard)).copied(),
         ..ShardOptions::new(name).buffer_pool_bytes(buffers)
     };
-    let endpoints = Endpoints {
-        address: section.address,
-        identity,
-        transport: TransportOptions {
-            pause_timeout_ms: pause_timeout_ms(section.stream_timeout.0),
-            ..transport(&config.cluster)
-        },
+    let transport = TransportOptions {
+        pause_timeout_ms: pause_timeout_ms(section.stream_timeout.0),
+        ..transport(&config.cluster)
     };
+    let bind = bind::datanode_bind_address(&config);
+    bind::warn_if_widened(&section.address, section.bind_host, bind);
+    let endpoints = Endpoints::new(&section.address, bind, identity, transport);
     let (first, others) = hadal_datanode::federated_shards(settings);
     let report_times = Arc::new(first.report_times());
     let mut front_ends = hadoop::datanode_front_ends(&config, shards)?.into_iter();

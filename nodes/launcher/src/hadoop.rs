@@ -33,7 +33,7 @@ pub(crate) fn namenode_front_ends(
         return Ok(Vec::new());
     }
     let options = hadal_hadoop_namenode::Options {
-        host_name: host_names::for_address(member.address.ip()),
+        host_name: host_names::for_address(&member.address),
         access: access(&config.hadoop),
         groups,
         ..Default::default()

@@ -1,26 +1,35 @@
 //! Determines this host's names.
 
+use hadal_config::{Address, Config};
 use hadal_webhdfs::Hosts;
 use std::fs::read_to_string;
-use std::net::IpAddr;
 
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
-/// Returns the host name to use for a node that listens on `address`.
-pub(crate) fn for_address(address: IpAddr) -> String {
+/// Returns the host name to use for a node that others reach at `address`.
+pub(crate) fn for_address(address: &Address) -> String {
+    if let Some(name) = address.name() {
+        return name.into();
+    }
     if address.is_loopback() {
         return "localhost".into();
     }
-    read_to_string(HOST_NAME_FILE).map_or_else(|_| address.to_string(), |name| name.trim().into())
+    read_to_string(HOST_NAME_FILE).map_or_else(|_| address.host(), |name| name.trim().into())
 }
 
 /// Returns the names that browsers may use to reach this host: the system host name, its aliases,
-/// and the configured names in `extra`.
-pub(crate) fn local_names(extra: &[String]) -> Hosts {
+/// and the names in the configuration.
+pub(crate) fn local_names(config: &Config) -> Hosts {
+    let (cluster, datanode) = (&config.cluster, &config.datanode);
+    let members = cluster.all_namenodes().chain(cluster.all_journalnodes());
+    let addresses = members.flat_map(|member| member.http.iter().chain([&member.address]));
+    let addresses = addresses.chain([&datanode.address, &datanode.http]);
+    let configured = addresses.filter_map(Address::name).map(str::to_owned);
+    let extra = configured.chain(config.hadoop.host_names.iter().cloned());
     let read = |file| read_to_string(file).unwrap_or_default();
     let (host_name, hosts) = (read(HOST_NAME_FILE), read("/etc/hosts"));
     let names = names(host_name.trim(), &hosts, &read("/etc/resolv.conf"));
-    Hosts::new(names.into_iter().chain(extra.iter().cloned()))
+    Hosts::new(names.into_iter().chain(extra))
 }
 
 /// Returns the host name, its aliases in hosts(5), and the host name qualified with each domain in

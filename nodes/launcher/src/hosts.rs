@@ -80,7 +80,7 @@ fn read(key: &str, file: &Path) -> Result<String, String> {
     Ok(text)
 }
 
-/// Parses one DataNode per line, given as a node ID, an address or `address:port`. The DataNode may
+/// Parses one DataNode per line, given as a node ID, a host or `host:port`. The DataNode may
 /// be followed by the time its maintenance ends, in milliseconds since the Unix epoch (HDFS:
 /// `maintenanceExpireTimeInMS`). `#` starts a comment.
 fn parse_maintenance(text: &str, now_ms: u64) -> Result<BTreeMap<String, Option<u64>>, String> {
@@ -111,8 +111,8 @@ fn bad_line(line: &str) -> String {
     )
 }
 
-/// Parses a whitespace-separated list of DataNodes, each given as a node ID, an address or
-/// `address:port`. `#` starts a comment.
+/// Parses a whitespace-separated list of DataNodes, each given as a node ID, a host or
+/// `host:port`. `#` starts a comment.
 fn parse(text: &str) -> BTreeSet<String> {
     text.lines()
         .flat_map(|line| {

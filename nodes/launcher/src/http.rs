@@ -23,7 +23,7 @@ pub(crate) fn start_for_namenode(
     identity: &Identity,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
-    let Some(http) = member.http.filter(|_| hadoop || console) else {
+    let Some(http) = member.http.as_ref().filter(|_| hadoop || console) else {
         return Ok(());
     };
     let access = access(&config.hadoop);
@@ -36,7 +36,7 @@ pub(crate) fn start_for_namenode(
     let web = web(config, identity, access)?;
     let namenode = NamenodeAddress {
         name: member.id.clone(),
-        address: member.address,
+        address: member.address.clone(),
     };
     let data = if config.hadoop.proxy {
         DataPath::Namenode
@@ -75,8 +75,8 @@ pub(crate) fn start_for_datanode(
     let namenodes = config.cluster.all_namenodes().map(console_member).collect();
     let local_member = hadal_console::Member {
         name: id.to_owned(),
-        address: section.address,
-        http: Some(section.http),
+        address: section.address.clone(),
+        http: Some(section.http.clone()),
     };
     let nameservices = config.nameservice_views();
     let web: Result<Vec<_>> = nameservices
@@ -103,7 +103,7 @@ pub(crate) fn start_for_journalnode(
     member: &Member,
     identity: &Identity,
 ) -> Result<()> {
-    let Some(http) = member.http.filter(|_| config.console.enabled) else {
+    let Some(http) = member.http.as_ref().filter(|_| config.console.enabled) else {
         return Ok(());
     };
     let ui = console_options(config, identity, &access(&config.hadoop))?;
@@ -123,8 +123,8 @@ pub(crate) fn start_for_journalnode(
 fn console_member(member: &Member) -> hadal_console::Member {
     hadal_console::Member {
         name: member.id.clone(),
-        address: member.address,
-        http: member.http,
+        address: member.address.clone(),
+        http: member.http.clone(),
     }
 }
 
@@ -147,7 +147,7 @@ fn console_options(
         client: client_options(config)?,
         identity: identity.in_process(),
         access: access.clone(),
-        hosts: host_names::local_names(&config.hadoop.host_names),
+        hosts: host_names::local_names(config),
         configuration: settings.collect(),
         has_webhdfs: config.hadoop.enabled,
     })
@@ -166,7 +166,7 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         identity: identity.in_process(),
         authority,
         access,
-        hosts: host_names::local_names(&config.hadoop.host_names),
+        hosts: host_names::local_names(config),
     })
 }
 

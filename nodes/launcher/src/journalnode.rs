@@ -1,10 +1,10 @@
 //! Implements `hadal journalnode`.
 
 use crate::process::{
-    Endpoints, SideShard, identity, load, member, rpc_transport, run_daemon, spawn_side_shard,
+    Endpoints, SideShard, identity, load, member, run_daemon, spawn_side_shard,
     warn_about_unknown_nameservices,
 };
-use crate::{NodeArgs, http};
+use crate::{NodeArgs, bind, http};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Member};
 use hadal_env::Env;
@@ -29,7 +29,7 @@ impl Journal {
         let peers = view.cluster.journalnodes.iter();
         let peers = peers
             .filter(|peer| peer.id != member.id)
-            .map(|peer| (peer.id.clone(), peer.address))
+            .map(|peer| (peer.id.clone(), peer.address.clone()))
             .collect();
         let nameservice = &view.cluster.nameservice;
         let dir = config.cluster.dir_of(nameservice, &config.journalnode.dir);
@@ -37,15 +37,12 @@ impl Journal {
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =
             u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl = {ttl} is too long"))?;
+        let bind_host = config.journalnode.bind_host;
         Ok(Self {
             config: view.clone(),
             member: member.clone(),
             settings,
-            endpoints: Endpoints {
-                address: member.address,
-                identity: identity.clone(),
-                transport: rpc_transport(&config.cluster),
-            },
+            endpoints: bind::member_endpoints(config, member, bind_host, identity.clone()),
         })
     }
 

@@ -5,6 +5,7 @@
 //! instantiation.
 
 mod audit;
+mod bind;
 mod client;
 mod datanode;
 mod domain_socket;
@@ -15,6 +16,7 @@ mod host_names;
 mod hosts;
 mod http;
 mod journalnode;
+mod listed_names;
 mod namenode;
 mod process;
 mod proxy_users;
@@ -22,6 +24,7 @@ mod startup_options;
 mod watch;
 
 pub use audit::AuditLines;
+pub use bind::{bind_address, datanode_bind_address};
 pub use client::client_options;
 pub use datanode::{accept_volumes, datanode, datanode_shards};
 pub use journalnode::journalnode;

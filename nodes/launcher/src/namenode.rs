@@ -2,10 +2,11 @@
 
 use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
-    Endpoints, SideShard, identity, load_for_namenode, member, rpc_transport, run_daemon,
-    spawn_side_shard,
+    Endpoints, SideShard, identity, load_for_namenode, member, run_daemon, spawn_side_shard,
 };
-use crate::{NodeArgs, audit, groups, hadoop, helpers, hosts, http, proxy_users};
+use crate::{
+    NodeArgs, audit, bind, groups, hadoop, helpers, hosts, http, listed_names, proxy_users,
+};
 use anyhow::{Result, bail};
 use hadal_blocks::BlockConfig;
 use hadal_config::config::{Config, Member};
@@ -27,7 +28,7 @@ use std::sync::Arc;
 fn journalnode_peers(config: &Config) -> Vec<JournalnodePeer> {
     let peer = |member: &Member| JournalnodePeer {
         name: member.id.clone(),
-        address: member.address,
+        address: member.address.clone(),
     };
     config.cluster.journalnodes.iter().map(peer).collect()
 }
@@ -37,7 +38,7 @@ fn namenode_peers(config: &Config, id: &str) -> Vec<hadal_namenode::NamenodePeer
     let others = others.filter(|member| member.id != id);
     let peer = |member: &Member| hadal_namenode::NamenodePeer {
         name: member.id.clone(),
-        address: member.address,
+        address: member.address.clone(),
     };
     others.map(peer).collect()
 }
@@ -153,6 +154,12 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         &section.hosts_exclude,
         &section.hosts_maintenance,
     ]);
+    let hosts = hosts::lookup(
+        &section.hosts,
+        &section.hosts_exclude,
+        &section.hosts_maintenance,
+    )?;
+    let (hosts, hosts_changed) = listed_names::resolving(hosts, hosts_changed);
     Ok(NamenodeConfig {
         name: id.to_owned(),
         dir: section.dir.clone(),
@@ -174,11 +181,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
             groups: Some(refresh_groups),
             hosts_changed,
         },
-        hosts: hosts::lookup(
-            &section.hosts,
-            &section.hosts_exclude,
-            &section.hosts_maintenance,
-        )?,
+        hosts,
         batches_in_flight: section.batches_in_flight.max(1),
         software: env!("CARGO_PKG_VERSION").into(),
         images_retained: section.images_retained.max(1),
@@ -273,11 +276,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     // lines.
     let audit = audit::start(&config.audit, &member.id)?;
     settings.audit = audit.as_ref().map(|writer| writer.log.clone());
-    let endpoints = Endpoints {
-        address: member.address,
-        identity,
-        transport: rpc_transport(&config.cluster),
-    };
+    let endpoints = bind::member_endpoints(&config, member, config.namenode.bind_host, identity);
     let shards = match config.namenode.shards {
         0 => Resources::available().shards(DEFAULT_SHARDS_MAX),
         shards => shards,

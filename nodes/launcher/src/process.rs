@@ -4,16 +4,14 @@
 use crate::NodeArgs;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Cluster, Config, Member};
-use hadal_env::Net;
-use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions};
-use hadal_shard::{
-    Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
-};
+use hadal_env::{Address, Net};
+use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
+use hadal_shard::{Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp};
 use hadal_types::Role;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU8;
 use std::path::Path;
 use std::pin::pin;
@@ -136,12 +134,30 @@ pub(crate) fn rpc_transport(cluster: &Cluster) -> TransportOptions {
 /// thread that uses it.
 #[derive(Clone)]
 pub(crate) struct Endpoints {
-    pub(crate) address: SocketAddr,
+    /// The address to listen on.
+    address: SocketAddr,
+    /// The address to bind for outgoing connections.
+    wildcard: IpAddr,
     pub(crate) identity: Identity,
-    pub(crate) transport: TransportOptions,
+    transport: TransportOptions,
 }
 
 impl Endpoints {
+    /// Prepares the endpoints of a node that others reach at `address` and that listens on `bind`.
+    pub(crate) fn new(
+        address: &Address,
+        bind: SocketAddr,
+        identity: Identity,
+        transport: TransportOptions,
+    ) -> Self {
+        Self {
+            address: bind,
+            wildcard: host::wildcard_for(address),
+            identity,
+            transport,
+        }
+    }
+
     /// Creates an endpoint that listens on the configured port plus `port_offset`.
     pub(crate) fn listening(&self, port_offset: u16) -> Result<QuicNet> {
         let (ip, port) = (self.address.ip(), self.address.port());
@@ -174,7 +190,8 @@ impl Endpoints {
 
     /// Creates an endpoint for outgoing connections only.
     pub(crate) fn dialing(&self) -> Result<QuicNet> {
-        let any = (self.address.ip(), 0).into();
+        // The wildcard lets the kernel choose the source address, even after that address changes.
+        let any = (self.wildcard, 0).into();
         endpoint(any, &self.identity, &self.transport, false)
     }
 }

@@ -7,7 +7,7 @@ use crate::process::{endpoint, identity, load_for_namenode, member, transport};
 use anyhow::Result;
 use hadal_config::config::Member;
 use hadal_namenode::{BootstrapError, Damage, FormatOptions, NamenodeConfig, Recovered, RunError};
-use hadal_quic::{Identity, QuicNet, TransportOptions};
+use hadal_quic::{Identity, QuicNet, TransportOptions, host};
 use hadal_shard::{ShardEnv, ShardOptions, run_on_this_thread};
 use hadal_types::Role;
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ impl OfflineNamenode {
     /// Runs `work` on a shard called `name`. The shard can connect to other nodes but does not
     /// accept connections.
     fn run<T>(&self, name: &str, work: impl AsyncFnOnce(ShardEnv<QuicNet>) -> T) -> Result<T> {
-        let any: SocketAddr = (self.member.address.ip(), 0).into();
+        let any: SocketAddr = (host::wildcard_for(&self.member.address), 0).into();
         run_on_this_thread(ShardOptions::new(name), |shard| async move {
             let net = endpoint(any, &self.identity, &self.transport, false)?;
             anyhow::Ok(work(shard.env(net)).await)

@@ -147,7 +147,7 @@ impl TestClient {
         let members = self.config.cluster.namenodes.iter();
         let included = members.filter(|member| included(&member.id));
         let mut options =
-            ClientOptions::new(included.map(|member| (member.id.clone(), member.address)));
+            ClientOptions::new(included.map(|member| (member.id.clone(), &member.address)));
         options.failover.window_ms =
             u64::try_from(RETRY_WINDOW.as_millis()).expect("the retry window fits in a u64");
         // Use best-effort DataNode replacement if the shell would. In a cluster this small, there
@@ -187,7 +187,7 @@ impl TestClient {
     pub fn states(&self, dfs: &Dfs) -> Vec<(String, Option<HaState>)> {
         let queries = self.config.cluster.namenodes.iter().map(async |member| {
             let expect = Expect::node(Role::Namenode, member.id.clone());
-            let call = dfs.admin(member.address, &expect, &Request::GetStatus);
+            let call = dfs.admin(&member.address, &expect, &Request::GetStatus);
             let response = tokio::time::timeout(Duration::from_millis(STATE_WAIT_MS), call).await;
             let state = match response {
                 Ok(Ok(Response::Status { status })) => Some(status.state),

@@ -73,7 +73,7 @@ pub fn datanode_name(index: usize) -> String {
 #[must_use]
 pub fn journalnode_config(index: usize, journalnodes: usize) -> JournalnodeConfig {
     let peers = (0..journalnodes).filter(|peer| *peer != index);
-    let peers = peers.map(|peer| (journalnode_name(peer), journalnode_address(peer)));
+    let peers = peers.map(|peer| (journalnode_name(peer), journalnode_address(peer).into()));
     JournalnodeConfig::new(journalnode_name(index), "/journal".into(), peers.collect())
 }
 
@@ -87,7 +87,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
         journalnodes: (0..journalnodes)
             .map(|index| JournalnodePeer {
                 name: journalnode_name(index),
-                address: journalnode_address(index),
+                address: journalnode_address(index).into(),
             })
             .collect(),
         shared_edits_dir: None,
@@ -96,7 +96,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
             .filter(|peer| *peer != index)
             .map(|peer| hadal_namenode::NamenodePeer {
                 name: namenode_name(peer),
-                address: namenode_address(peer),
+                address: namenode_address(peer).into(),
             })
             .collect(),
         ha: HaSettings::default(),
@@ -147,14 +147,14 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         nameservice: String::new(),
         dirs: vec![PathBuf::from("/data")],
         state_dir: None,
-        address: datanode_address(index),
+        address: datanode_address(index).into(),
         shards: 1,
         http_address: None,
         rack: "/default-rack".into(),
         namenodes: (0..namenodes)
             .map(|index| NamenodePeer {
                 name: namenode_name(index),
-                address: namenode_address(index),
+                address: namenode_address(index).into(),
             })
             .collect(),
         actor: ActorConfig {

@@ -21,6 +21,8 @@
 //!   certificate is revoked ([`Handle::revoke`]) or has expired according to the other side's
 //!   clock. Revocation and expiry close existing connections too. [`Handle::certify`] issues a new
 //!   certificate to a node.
+//! * **DNS**: Host names resolve through [`Handle::set_dns_record`], and the server can hang
+//!   ([`Handle::hang_dns`]). Timeouts and fallback are those of the real [`hadal_env::Resolver`].
 //! * **Backpressure**: Each stream has at most one window of bytes in flight. Writers wait for
 //!   credit, which travels in the opposite direction and can be blocked by a cut link. The number
 //!   of streams per side is limited.
@@ -29,6 +31,7 @@
 //!   and dropping an unfinished receive half stops it.
 
 mod conn;
+mod dns;
 mod events;
 mod partition;
 mod pipe;
@@ -51,11 +54,11 @@ use crate::node::{NodeId, Status};
 use crate::trace::Tag;
 use crate::world::{Handle, WorldState};
 use events::{register_waker, wake_all};
-use hadal_env::{Expect, Net, NetError, NetErrorKind};
+use hadal_env::{Address, Expect, Net, NetError, NetErrorKind};
 use hadal_types::{FormatRange, Principal};
 use state::{ConnKey, Side};
 use std::future::poll_fn;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
@@ -232,7 +235,27 @@ fn check_identity(principal: &Principal, expect: &Expect) -> Result<(), String> 
 impl Net for SimNet {
     type Conn = SimConn;
 
-    async fn connect(&self, addr: SocketAddr, expect: &Expect) -> Result<SimConn, NetError> {
+    async fn connect(
+        &self,
+        address: impl Into<Address>,
+        expect: &Expect,
+    ) -> Result<SimConn, NetError> {
+        hadal_env::connect(self, &address.into(), expect).await
+    }
+
+    async fn lookup(&self, name: &str) -> Result<Vec<IpAddr>, NetError> {
+        self.query_dns(name).await
+    }
+
+    async fn delay(&self, ms: u64) {
+        self.sleep(ms * 1_000_000).await;
+    }
+
+    fn source_ip(&self, _peer: SocketAddr) -> Option<IpAddr> {
+        Some(self.local_addr().ip())
+    }
+
+    async fn dial(&self, addr: SocketAddr, expect: &Expect) -> Result<SimConn, NetError> {
         if !self.shared.alive(self.node, self.incarnation) {
             return std::future::pending().await;
         }

@@ -3,7 +3,7 @@
 //! Run it as `hello NAMENODE=ADDRESS USER` from the directory that contains the cluster's
 //! certificates.
 
-use hadal_client::{ClientOptions, CreateOptions, Identity, connect};
+use hadal_client::{Address, ClientOptions, CreateOptions, Identity, connect};
 use std::env::args;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -16,7 +16,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let user = args().nth(2).ok_or(USAGE)?;
     let (certificate, key) = (format!("{user}.pem"), format!("{user}-key.pem"));
     let identity = Identity::load("ca.pem".as_ref(), certificate.as_ref(), key.as_ref())?;
-    let dfs = connect(ClientOptions::new([(name, address.parse()?)]), &identity)?;
+    let address: Address = address.parse()?;
+    let dfs = connect(ClientOptions::new([(name, address)]), &identity)?;
 
     let mut file = dfs.create("/hello", &CreateOptions::default()).await?;
     file.write_all(b"hello, world\n").await?;

@@ -3,7 +3,7 @@
 use crate::dfs::DistributedFileSystem;
 use crate::error::{AttemptError, ClientError};
 use crate::namenode::LIVENESS_CHECK_MS;
-use hadal_env::{Expect, Runtime, until};
+use hadal_env::{Address, Expect, Runtime, until};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::qjournal::{JournalState, QjournalProtocol};
@@ -11,7 +11,6 @@ use hadal_proto::transfer::DatanodeInfo;
 use hadal_proto::{Fault, FaultClass, qjournal, transfer};
 use hadal_quic::CallClient;
 use hadal_types::{Block, DatanodeUuid, Role};
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::OnceLock;
 
@@ -26,10 +25,11 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Returns [`ClientError::Unreachable`] if the node does not respond within the retry window.
     pub async fn admin(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         expect: &Expect,
         request: &Request,
     ) -> Result<Response, ClientError> {
+        let address = &address.into();
         let shared = &self.shared;
         let deadline = shared
             .runtime
@@ -129,9 +129,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// window, or a fault of class `Retry` if it has not yet registered with a NameNode.
     pub async fn datanode_info(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         name: Option<&str>,
     ) -> Result<DatanodeInfo, ClientError> {
+        let address = &address.into();
         let shared = &self.shared;
         let window_ms = shared.options.failover.window_ms;
         let deadline = shared.runtime.now().after_ms(window_ms);
@@ -167,9 +168,10 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// window.
     pub async fn journal_state(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         name: &str,
     ) -> Result<JournalState, ClientError> {
+        let address = &address.into();
         let shared = &self.shared;
         let window_ms = shared.options.failover.window_ms;
         let deadline = shared.runtime.now().after_ms(window_ms);

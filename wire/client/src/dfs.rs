@@ -460,7 +460,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         offset: u64,
         length: u64,
     ) -> Result<LocatedBlocks, ClientError> {
-        let host = self.shared.options.host;
+        let host = self.shared.namenodes.host();
         self.locations_for(path, offset, length, host).await
     }
 

@@ -89,7 +89,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// without CRCs.
     pub async fn file_checksum(&self, path: &str) -> Result<FileChecksum, ClientError> {
         // As in HDFS, this counts as an access to the file.
-        let host = self.shared.options.host;
+        let host = self.shared.namenodes.host();
         let located = self.locate(path, 0, u64::MAX, host, true).await?;
         if located.under_construction {
             let message = format!("Fail to get checksum, since file {path} is under construction.");

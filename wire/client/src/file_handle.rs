@@ -53,7 +53,7 @@ impl FileHandle {
                 previous,
                 exclude: exclude.clone(),
                 favored: Vec::new(),
-                writer_host: dfs.shared.options.host,
+                writer_host: dfs.shared.namenodes.host(),
             };
             match dfs.call(request).await {
                 Ok(Response::LocatedBlock {

@@ -64,8 +64,11 @@ impl<R: Runtime> DfsInputStream<R> {
         dfs: DistributedFileSystem<R>,
         path: &str,
     ) -> Result<Self, ClientError> {
-        let options = &dfs.shared.options;
-        let located = dfs.locate(path, 0, options.locations_span, options.host, true);
+        let (span, host) = (
+            dfs.shared.options.locations_span,
+            dfs.shared.namenodes.host(),
+        );
+        let located = dfs.locate(path, 0, span, host, true);
         let located = located.await?;
         let mut stream = Self::new(dfs, path, located);
         if stream.located.under_construction {

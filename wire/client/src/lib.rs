@@ -9,7 +9,8 @@
 //! use hadal_client::{ClientOptions, CreateOptions, Identity, connect};
 //! use tokio::io::{AsyncReadExt, AsyncWriteExt};
 //!
-//! let options = ClientOptions::new([("nn1", "127.0.0.1:8020".parse()?)]);
+//! let address: hadal_client::Address = "nn1.example.org:8020".parse()?;
+//! let options = ClientOptions::new([("nn1", address)]);
 //! let identity = Identity::load("ca.pem".as_ref(), "me.pem".as_ref(), "me-key.pem".as_ref())?;
 //! let dfs = connect(options, &identity)?;
 //! let mut file = dfs.create("/hello", &CreateOptions::default()).await?;
@@ -69,6 +70,7 @@ pub use dfs::DistributedFileSystem;
 pub use error::ClientError;
 pub use file_checksum::FileChecksum;
 pub use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
+pub use hadal_env::Address;
 pub use hadal_proto::client::{
     ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile, ProxiedUser,
     ServerDefaults,

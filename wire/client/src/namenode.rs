@@ -11,14 +11,15 @@ use futures_util::future::{Either, select};
 use futures_util::lock::Mutex as AsyncMutex;
 use futures_util::stream::FuturesUnordered;
 use hadal_datastream::{Failover, FinalError, Observers, ReadFrom, Verdict};
-use hadal_env::{Expect, Net, Runtime, until};
+use hadal_env::{Conn, Expect, Net, Runtime, until};
 use hadal_proto::client::{ClientCall, ClientProtocol, Cost, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CachedStream, CallClient, ConnectionPool};
 use hadal_types::{CallId, ClientId, HaState, Role, Tick, TxId};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The close code for a connection that the client no longer needs.
 pub(crate) const CLOSED: u64 = 0;
@@ -64,6 +65,8 @@ pub(crate) struct Namenodes<R: Runtime> {
     /// The NameNode that was most recently active. New calls try it first.
     current: AtomicUsize,
     pool: ConnectionPool<R>,
+    /// The local address of the newest connection to a NameNode that has a host name.
+    source_ip: Mutex<Option<IpAddr>>,
     /// One call stream per NameNode.
     streams: Vec<CachedStream<ClientProtocol>>,
     /// When the other NameNodes were last probed, and which one, if any, was active.
@@ -84,6 +87,7 @@ impl<R: Runtime> Namenodes<R> {
         let observers = Observers::new(options.read_from, options.auto_msync_ms, count);
         Self {
             pool: ConnectionPool::new(runtime.clone(), count),
+            source_ip: Mutex::default(),
             streams: (0..count).map(|_| CachedStream::default()).collect(),
             runtime,
             options,
@@ -99,6 +103,17 @@ impl<R: Runtime> Namenodes<R> {
 
     pub(crate) fn client_id(&self) -> ClientId {
         self.client
+    }
+
+    fn source_ip(&self) -> MutexGuard<'_, Option<IpAddr>> {
+        self.source_ip
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the address of this client's host, if it is known. See [`ClientOptions::host`].
+    pub(crate) fn host(&self) -> Option<IpAddr> {
+        self.options.host.or_else(|| *self.source_ip())
     }
 
     /// Returns the highest txid that this client has seen.
@@ -246,7 +261,7 @@ impl<R: Runtime> Namenodes<R> {
     /// consider the connection healthy, in which case every later call on it would also time out.
     fn drop_connection(&self, index: usize) {
         self.streams[index].forget();
-        let address = self.options.namenodes[index].address;
+        let address = &self.options.namenodes[index].address;
         self.pool.close(address, CLOSED, "a call timed out");
     }
 
@@ -432,7 +447,10 @@ impl<R: Runtime> Namenodes<R> {
     async fn connect(&self, index: usize) -> Result<CallClient<ClientProtocol>, AttemptError> {
         let namenode = &self.options.namenodes[index];
         let expect = Expect::node(Role::Namenode, namenode.name.clone());
-        let conn = self.pool.connect(namenode.address, &expect).await?;
+        let conn = self.pool.connect(&namenode.address, &expect).await?;
+        if namenode.address.name().is_some() {
+            *self.source_ip() = self.runtime.net().source_ip(conn.remote_addr());
+        }
         let opening = open(&self.opens, |reply| Open::Client(conn, reply));
         self.streams[index].get_or_open(opening).await
     }

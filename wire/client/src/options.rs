@@ -1,16 +1,18 @@
 //! Options for the client and for individual file operations.
 
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions};
+use hadal_env::Address;
 use hadal_proto::client::ProxiedUser;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 /// The name and address of a NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NamenodeAddress {
     /// The node ID, such as `nn1`. It must match the name in the NameNode's certificate.
     pub name: String,
-    /// The address on which the NameNode accepts QUIC connections.
-    pub address: SocketAddr,
+    /// The address on which the NameNode accepts QUIC connections. A host name is resolved again
+    /// for every new connection.
+    pub address: Address,
 }
 
 /// Client configuration. Use [`ClientOptions::new`] to start from the defaults.
@@ -49,7 +51,9 @@ pub struct ClientOptions {
     /// The writer waits only if the DataNode is the only one in the pipeline or runs on this
     /// client's host. Corresponds to `dfs.client.datanode-restart.timeout` in HDFS.
     pub datanode_restart_timeout_ms: u64,
-    /// The address of this client's host, if known. DataNodes on that host are preferred.
+    /// The address of this client's host, if known. DataNodes on that host are preferred. If this
+    /// is `None` and the NameNodes have host names, the client uses the address from which it
+    /// reaches them.
     pub host: Option<IpAddr>,
     /// How long `close` waits for the last block's replicas to be reported to the NameNode, in
     /// milliseconds. Defaults to 60 seconds.
@@ -80,13 +84,15 @@ pub struct ClientOptions {
 impl ClientOptions {
     /// Returns the default options for a nameservice with the given NameNodes, specified as
     /// `(name, address)` pairs.
-    pub fn new<N: Into<String>>(namenodes: impl IntoIterator<Item = (N, SocketAddr)>) -> Self {
+    pub fn new<N: Into<String>, A: Into<Address>>(
+        namenodes: impl IntoIterator<Item = (N, A)>,
+    ) -> Self {
         Self {
             namenodes: namenodes
                 .into_iter()
                 .map(|(name, address)| NamenodeAddress {
                     name: name.into(),
-                    address,
+                    address: address.into(),
                 })
                 .collect(),
             failover: FailoverOptions::default(),

@@ -6,11 +6,10 @@ use crate::error::AttemptError;
 use crate::namenode::CLOSED;
 use futures_channel::{mpsc, oneshot};
 use futures_util::SinkExt;
-use hadal_env::{Expect, Net, Runtime};
+use hadal_env::{Address, Expect, Net, Runtime};
 use hadal_proto::admin::AdminProtocol;
 use hadal_proto::transfer::TransferProtocol;
 use hadal_quic::{CachedStream, CallClient, ConnectionPool};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The maximum number of pooled connections.
@@ -45,7 +44,7 @@ impl<R: Runtime> Peers<R> {
     /// Returns a live connection to the node at `address`.
     pub(crate) async fn connect(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         expect: &Expect,
     ) -> Result<<R::Net as Net>::Conn, AttemptError> {
         Ok(self.pool.connect(address, expect).await?)
@@ -54,9 +53,10 @@ impl<R: Runtime> Peers<R> {
     /// Returns a transfer protocol call stream to the DataNode at `address`.
     pub(crate) async fn transfer(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         expect: &Expect,
     ) -> Result<CallClient<TransferProtocol>, AttemptError> {
+        let address = &address.into();
         let conn = self.connect(address, expect).await?;
         let opening = open(&self.opens, |reply| Open::Transfer(conn, reply));
         let streams = self.pool.attachment(address);
@@ -66,9 +66,10 @@ impl<R: Runtime> Peers<R> {
     /// Returns an admin protocol call stream to the node at `address`.
     pub(crate) async fn admin(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         expect: &Expect,
     ) -> Result<CallClient<AdminProtocol>, AttemptError> {
+        let address = &address.into();
         let conn = self.connect(address, expect).await?;
         let opening = open(&self.opens, |reply| Open::Admin(conn, reply));
         let streams = self.pool.attachment(address);

@@ -6,10 +6,11 @@ use crate::local_file;
 use crate::options::ClientOptions;
 use crate::pages::Buffers;
 use hadal_env::{Clock, Opening, Random, Runtime};
-use hadal_quic::{Identity, QuicNet, TransportOptions};
+use hadal_quic::{Identity, QuicNet, TransportOptions, host};
 use hadal_types::Tick;
+use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -81,8 +82,7 @@ impl Runtime for TokioRuntime {
         if let Some(is_local) = cache.get(&address) {
             return *is_local;
         }
-        // Binding succeeds only for this machine's own addresses.
-        let is_local = UdpSocket::bind((address, 0)).is_ok();
+        let is_local = host::is_local(address);
         if cache.len() < LOCAL_ADDRESSES_MAX {
             cache.insert(address, is_local);
         }
@@ -141,21 +141,9 @@ pub fn connect_on(
         ))
     };
     // Bind to the wildcard address in the NameNodes' address family.
-    let v6 = options
-        .namenodes
-        .first()
-        .is_some_and(|namenode| namenode.address.is_ipv6());
-    let wildcard: SocketAddr = if v6 {
-        (std::net::Ipv6Addr::UNSPECIFIED, 0).into()
-    } else {
-        (Ipv4Addr::UNSPECIFIED, 0).into()
-    };
-    let socket = UdpSocket::bind(wildcard).map_err(|error| setup("bind", &error))?;
-    let sizes = socket2::SockRef::from(&socket);
-    // Ignore errors, because smaller buffers only reduce throughput. `hadal doctor` explains how to
-    // raise the limit.
-    drop(sizes.set_recv_buffer_size(SOCKET_BUFFER));
-    drop(sizes.set_send_buffer_size(SOCKET_BUFFER));
+    let first = options.namenodes.first().expect("no NameNode is listed");
+    let wildcard = host::wildcard_for(&first.address);
+    let socket = bind(wildcard).map_err(|error| setup("bind", &error))?;
     let transport = TransportOptions {
         mtu: options.mtu,
         idle_timeout_ms: options.connection_timeout_ms,
@@ -167,4 +155,18 @@ pub fn connect_on(
     let (dfs, background) = DistributedFileSystem::new(TokioRuntime::new(net), options);
     tokio::spawn(background.run());
     Ok(dfs)
+}
+
+fn bind(wildcard: IpAddr) -> std::io::Result<UdpSocket> {
+    let address = SocketAddr::new(wildcard, 0);
+    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+    if wildcard.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    // Ignore errors, because smaller buffers only reduce throughput. `hadal doctor` explains how to
+    // raise the limit.
+    drop(socket.set_recv_buffer_size(SOCKET_BUFFER));
+    drop(socket.set_send_buffer_size(SOCKET_BUFFER));
+    socket.bind(&address.into())?;
+    Ok(socket.into())
 }

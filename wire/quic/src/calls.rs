@@ -6,7 +6,7 @@ use crate::code;
 use crate::reader::Reader;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
+use hadal_env::{Address, Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
 use hadal_proto::codec::{Output, Wire};
 use hadal_proto::frame::{Answer, CALL_FRAME_CAP, Prelude, StreamKind, put_call_frame};
 use hadal_proto::{DecodeError, Fault, FaultClass, Protocol};
@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
 use std::mem;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -155,7 +154,7 @@ impl<P: Protocol> CallClient<P> {
     /// Fails if the connection cannot be established or a stream cannot be opened on it.
     pub async fn dial<N: Net>(
         net: &N,
-        address: SocketAddr,
+        address: &Address,
         expect: &Expect,
     ) -> Result<(N::Conn, Self, impl Future<Output = NetError> + use<P, N>), NetError> {
         let conn = net.connect(address, expect).await?;

@@ -255,7 +255,10 @@ impl Conn for NetworkConn {
     }
 
     fn remote_addr(&self) -> SocketAddr {
-        self.0.connection.inspect(|proto| proto.remote_address())
+        let mut address = self.0.connection.inspect(|proto| proto.remote_address());
+        // A dual-stack socket reports its IPv4 peers as `::ffff:a.b.c.d`.
+        address.set_ip(address.ip().to_canonical());
+        address
     }
 
     fn version(&self) -> FormatVersion {

@@ -12,10 +12,11 @@ use crate::path_stats::PathStats;
 use crate::reloader;
 use crate::route::{QuicConn, Route};
 use async_channel::WeakSender;
+use hadal_env::{Address, Expect};
 use hadal_types::FormatVersion;
 use hadal_types::Principal;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::thread::Thread;
@@ -266,17 +267,28 @@ impl Identity {
     /// listener or this is not an [in-process handle](Self::in_process).
     pub(crate) fn connect_in_process(
         &self,
-        address: SocketAddr,
+        address: &Address,
+        expect: &Expect,
         version: FormatVersion,
     ) -> Option<QuicConn> {
+        if !self.stays_in_process || !expect.is_met_by(self.principal()) {
+            return None;
+        }
         let listeners = self
             .shared
             .listeners
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        let (_, accepted) = listeners
-            .iter()
-            .find(|(listen_address, _)| self.stays_in_process && *listen_address == address)?;
+        // A node is often dialed at another address than it listens on. If the caller asks for this
+        // node by name, the port alone selects the listener.
+        let (bound, accepted) = listeners.iter().find(|(bound, _)| match expect.name {
+            Some(_) => bound.port() == address.port(),
+            None => Some(*bound) == address.socket_addr(),
+        })?;
+        let mut address = *bound;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
         let [ours, theirs] = InProcessConn::pair(self.principal().clone(), address, version)
             .map(|end| QuicConn(Route::InProcess(end)));
         accepted.upgrade()?.try_send(theirs).ok().map(|()| ours)

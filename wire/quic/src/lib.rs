@@ -13,6 +13,7 @@
 //! These modules implement the real network:
 //! * [`transport`]: [`hadal_env::Net`] on top of quinn's state machines. It always uses mutual TLS
 //!   1.3 and never uses 0-RTT.
+//! * [`host`]: this host's resolver, routes and address families.
 //! * [`identity`]: this process's certificates, which may change at runtime.
 //! * [`pki`]: the cluster CA that issues, renews and revokes certificates.
 //!
@@ -32,6 +33,7 @@ mod connection_counts;
 mod connections;
 mod credentials;
 mod driver;
+pub mod host;
 pub mod identity;
 pub mod in_process;
 mod incoming;

@@ -2,13 +2,12 @@
 
 use crate::append::{AckReceiver, AppendSender, open_append};
 use futures_util::lock::Mutex as AsyncMutex;
-use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind, Runtime};
+use hadal_env::{Address, Conn, Expect, Net, NetError, NetErrorKind, Runtime};
 use hadal_proto::Protocol;
 use hadal_proto::frame::Ack;
 use hadal_proto::transfer::{CONNECTION_TRUSTED_MS, TransferProtocol, WriteBlock};
 use hadal_types::Tick;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 const SHARED_DIAL_WINDOW_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
-type Peers<R, A> = BTreeMap<SocketAddr, Peer<ConnOf<R>, A>>;
+type Peers<R, A> = BTreeMap<Address, Peer<ConnOf<R>, A>>;
 
 /// Keeps one connection per address. `A` is per-connection data that the owner attaches, such as
 /// call streams.
@@ -91,18 +90,18 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 
     /// Runs `f` on the entry for `address`, creating the entry if necessary.
-    fn with_peer<T>(&self, address: SocketAddr, f: impl FnOnce(&mut Peer<ConnOf<R>, A>) -> T) -> T {
+    fn with_peer<T>(&self, address: &Address, f: impl FnOnce(&mut Peer<ConnOf<R>, A>) -> T) -> T {
         let mut peers = self.peers();
-        if peers.len() >= self.capacity && !peers.contains_key(&address) {
+        if peers.len() >= self.capacity && !peers.contains_key(address) {
             let least_useful = peers.iter().min_by_key(|(_, peer)| {
                 let is_closed = peer.conn.as_ref().is_some_and(Conn::is_closed);
                 (!is_closed, peer.last_response)
             });
-            if let Some((&address, _)) = least_useful {
-                peers.remove(&address);
+            if let Some(evicted) = least_useful.map(|(address, _)| address.clone()) {
+                peers.remove(&evicted);
             }
         }
-        f(peers.entry(address).or_insert_with(|| Peer {
+        f(peers.entry(address.clone()).or_insert_with(|| Peer {
             conn: None,
             last_response: self.runtime.now(),
             attachment: A::default(),
@@ -110,9 +109,9 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         }))
     }
 
-    fn cached(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
+    fn cached(&self, address: &Address, expect: &Expect) -> Option<ConnOf<R>> {
         let peers = self.peers();
-        let open = peers.get(&address)?.open();
+        let open = peers.get(address)?.open();
         open.filter(|conn| expect.is_met_by(conn.peer())).cloned()
     }
 
@@ -124,9 +123,10 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     /// See [`Net::connect`].
     pub async fn connect(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         expect: &Expect,
     ) -> Result<ConnOf<R>, NetError> {
+        let address = &address.into();
         if let Some(conn) = self.cached(address, expect) {
             return Ok(conn);
         }
@@ -172,10 +172,11 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     /// timeout.
     pub async fn open_pipeline(
         &self,
-        address: SocketAddr,
+        address: impl Into<Address>,
         expect: &Expect,
         header: &WriteBlock,
     ) -> Result<OpenedPipeline<ConnOf<R>>, NetError> {
+        let address = &address.into();
         if let Some(conn) = self.possibly_stale(address, expect) {
             match open_and_await_ack(&conn, header).await {
                 Ok(opened) => {
@@ -199,44 +200,49 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
 
     /// Returns the data attached to the connection to `address`. A new connection starts with the
     /// default value.
-    pub fn attachment(&self, address: SocketAddr) -> A {
+    pub fn attachment(&self, address: impl Into<Address>) -> A {
+        let address = &address.into();
         self.with_peer(address, |peer| peer.attachment.clone())
     }
 
     /// Returns whether there is a connection to `address` that is not known to be closed.
-    pub fn has_open(&self, address: SocketAddr) -> bool {
-        self.peers().get(&address).and_then(Peer::open).is_some()
+    pub fn has_open(&self, address: impl Into<Address>) -> bool {
+        let address = &address.into();
+        self.peers().get(address).and_then(Peer::open).is_some()
     }
 
     /// Returns the open connection to `address` if it has been silent for so long that the peer
     /// process may be gone.
-    fn possibly_stale(&self, address: SocketAddr, expect: &Expect) -> Option<ConnOf<R>> {
-        let last_response = self.peers().get(&address)?.last_response;
+    fn possibly_stale(&self, address: &Address, expect: &Expect) -> Option<ConnOf<R>> {
+        let last_response = self.peers().get(address)?.last_response;
         let silent_ms = self.runtime.now().ms_since(last_response);
         self.cached(address, expect)
             .filter(|_| silent_ms >= CONNECTION_TRUSTED_MS)
     }
 
     /// Forces the next caller to redial `address`. Streams on the old connection keep running.
-    pub fn forget(&self, address: SocketAddr) {
-        if let Some(peer) = self.peers().get_mut(&address) {
+    pub fn forget(&self, address: impl Into<Address>) {
+        let address = &address.into();
+        if let Some(peer) = self.peers().get_mut(address) {
             peer.conn = None;
         }
     }
 
     /// Records that the node at `address` has responded.
-    pub fn record_response(&self, address: SocketAddr) {
-        if let Some(peer) = self.peers().get_mut(&address) {
+    pub fn record_response(&self, address: impl Into<Address>) {
+        let address = &address.into();
+        if let Some(peer) = self.peers().get_mut(address) {
             peer.last_response = self.runtime.now();
         }
     }
 
     /// Returns up to `limit` open connections in address order, starting after `address` and
     /// wrapping around.
-    pub fn open_after(&self, address: SocketAddr, limit: usize) -> Vec<ConnOf<R>> {
+    pub fn open_after(&self, address: impl Into<Address>, limit: usize) -> Vec<ConnOf<R>> {
+        let address = &address.into();
         let peers = self.peers();
-        let after = peers.range((Bound::Excluded(address), Bound::Unbounded));
-        let all = after.chain(peers.range(..address));
+        let after = peers.range::<Address, _>((Bound::Excluded(address), Bound::Unbounded));
+        let all = after.chain(peers.range::<Address, _>(..address));
         all.filter_map(|(_, peer)| peer.open())
             .take(limit)
             .cloned()
@@ -244,10 +250,11 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 
     /// Closes the connection to `address`, if there is one.
-    pub fn close(&self, address: SocketAddr, code: u64, reason: &str) {
+    pub fn close(&self, address: impl Into<Address>, code: u64, reason: &str) {
+        let address = &address.into();
         let conn = self
             .peers()
-            .get_mut(&address)
+            .get_mut(address)
             .and_then(|peer| peer.conn.take());
         if let Some(conn) = conn {
             conn.close(code, reason);

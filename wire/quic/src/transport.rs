@@ -11,6 +11,7 @@ use crate::conn::{NetworkConn, certificates, classify, var_int};
 use crate::connection_counts::ConnectionCounts;
 use crate::credentials::Credentials;
 use crate::driver::{Connection, Endpoint, ReadError};
+use crate::host;
 use crate::identity::Identity;
 use crate::lane::{self, Lane};
 use crate::listen::accept_all;
@@ -19,16 +20,16 @@ use crate::route::QuicConn;
 use crate::stateless_reset;
 use crate::tls;
 use bytes::Bytes;
-use hadal_env::{Expect, Net, NetError, NetErrorKind};
+use hadal_env::{Address, Expect, Net, NetError, NetErrorKind, Resolver, uptime};
 use hadal_types::{FormatRange, LogLimit, Principal, Role};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{AsyncUdpSocket, ClientConfig, Dir, Runtime, ServerConfig};
 use std::future::{Future, poll_fn};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,9 @@ const MAX_PAYLOAD: u16 = 65527;
 /// total. A legitimate peer sends only a few datagrams at this stage.
 const INCOMING_BUFFER: u64 = 64 << 10;
 const INCOMING_BUFFERS: u64 = 4 << 20;
+
+/// Shared by all endpoints, so that every thread can fall back on an address that one has seen.
+static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::default);
 
 /// TLS and transport settings for outgoing and incoming connections.
 pub(crate) struct Configs {
@@ -358,17 +362,27 @@ impl QuicNet {
 impl Net for QuicNet {
     type Conn = QuicConn;
 
-    async fn connect(&self, addr: SocketAddr, expect: &Expect) -> Result<QuicConn, NetError> {
+    async fn connect(
+        &self,
+        address: impl Into<Address>,
+        expect: &Expect,
+    ) -> Result<QuicConn, NetError> {
+        let (address, shared) = (address.into(), &self.0.shared);
+        let version = shared.options.formats.newest;
+        // This comes before resolution, so that a node's health check does not depend on DNS.
+        match shared
+            .identity
+            .connect_in_process(&address, expect, version)
+        {
+            Some(conn) => Ok(conn),
+            None => hadal_env::connect(self, &address, expect).await,
+        }
+    }
+
+    async fn dial(&self, addr: SocketAddr, expect: &Expect) -> Result<QuicConn, NetError> {
         let Inner {
             shared, endpoint, ..
         } = &*self.0;
-        if expect.is_met_by(shared.identity.principal())
-            && let Some(conn) = shared
-                .identity
-                .connect_in_process(addr, shared.options.formats.newest)
-        {
-            return Ok(conn);
-        }
         let attempt =
             |path, deadline| shared.until(deadline, dial(endpoint, shared, addr, path, expect));
         let (path, deadline) = (PathKind::to(addr, false), shared.handshake_deadline());
@@ -400,6 +414,25 @@ impl Net for QuicNet {
                     shared.options.handshake_timeout_ms
                 ),
             )),
+        }
+    }
+
+    async fn lookup(&self, name: &str) -> Result<Vec<IpAddr>, NetError> {
+        RESOLVER
+            .resolve(self, uptime(), name, host::start_lookup)
+            .await
+    }
+
+    async fn delay(&self, ms: u64) {
+        let shared = &self.0.shared;
+        let deadline = shared.runtime.now() + Duration::from_millis(ms);
+        shared.until(deadline, std::future::pending::<()>()).await;
+    }
+
+    fn source_ip(&self, peer: SocketAddr) -> Option<IpAddr> {
+        match self.0.local_addr.ip() {
+            bound if bound.is_unspecified() => host::source_ip(peer),
+            bound => Some(bound),
         }
     }
 

@@ -2,11 +2,11 @@
 #![allow(dead_code, reason = "each test file uses only some of the helpers")]
 
 use bytes::Bytes;
-use hadal_env::{Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
+use hadal_env::{Address, Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
 use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread};
 use hadal_types::{FormatRange, FormatVersion, Principal};
 use std::future::Future;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
@@ -48,7 +48,21 @@ pub(crate) enum NoConn {}
 impl Net for NoNet {
     type Conn = NoConn;
 
-    async fn connect(&self, addr: SocketAddr, _: &Expect) -> Result<NoConn, NetError> {
+    async fn connect(&self, to: impl Into<Address>, expect: &Expect) -> Result<NoConn, NetError> {
+        hadal_env::connect(self, &to.into(), expect).await
+    }
+
+    async fn lookup(&self, name: &str) -> Result<Vec<IpAddr>, NetError> {
+        Err(NetError::new(NetErrorKind::Unreachable, name))
+    }
+
+    async fn delay(&self, _: u64) {}
+
+    fn source_ip(&self, _: SocketAddr) -> Option<IpAddr> {
+        None
+    }
+
+    async fn dial(&self, addr: SocketAddr, _: &Expect) -> Result<NoConn, NetError> {
         Err(NetError::new(NetErrorKind::Unreachable, addr.to_string()))
     }
 

@@ -11,9 +11,10 @@ use futures_util::stream::FuturesUnordered;
 use hadal_client::{ClientError, Dfs, FaultClass};
 use hadal_config::Config;
 use hadal_config::config::Member;
-use hadal_env::Expect;
+use hadal_env::{Address, Expect};
 use hadal_proto::admin::{DatanodeStatus, NodeStatus, Request, Response};
 use hadal_proto::client::FsStats;
+use hadal_quic::host;
 use hadal_types::{HaState, Role};
 use std::future::Future;
 use std::net::SocketAddr;
@@ -105,7 +106,7 @@ impl Operator {
         &self,
         role: Role,
         id: &str,
-        address: SocketAddr,
+        address: impl Into<Address>,
         request: &Request,
     ) -> Result<Response, ClientError> {
         let expect = Expect::node(role, id.to_owned());
@@ -118,7 +119,7 @@ impl Operator {
         member: &Member,
         request: &Request,
     ) -> Result<Response, ClientError> {
-        self.ask(Role::Namenode, &member.id, member.address, request)
+        self.ask(Role::Namenode, &member.id, &member.address, request)
             .await
     }
 
@@ -180,10 +181,12 @@ impl Operator {
     /// Looks up a DataNode by ID or address, and returns its name and address.
     pub(crate) async fn datanode(&self, id: &str) -> Result<(String, SocketAddr)> {
         let (_, nodes) = self.datanodes().await?;
-        let parsed_address: Option<SocketAddr> = id.parse().ok();
+        let addresses = id
+            .parse::<Address>()
+            .map_or(Vec::new(), |it| host::resolve(&it));
         let found = nodes
             .iter()
-            .find(|node| node.name == id || Some(node.address) == parsed_address);
+            .find(|node| node.name == id || addresses.contains(&node.address));
         let Some(node) = found else {
             let known: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
             bail!(

@@ -6,7 +6,9 @@
 //! NameNodes' addresses. `file:` URIs refer to the local disk.
 
 use hadal_config::config::{Cluster, Member};
-use std::net::{SocketAddr, ToSocketAddrs};
+use hadal_env::Address;
+use hadal_quic::host;
+use std::net::SocketAddr;
 
 /// The NameNode port to use if the URI has none. This is Hadoop's default.
 const NAMENODE_PORT: u16 = 8020;
@@ -92,9 +94,7 @@ pub(crate) fn namenode_of<'a>(input: &str, cluster: &'a Cluster) -> Option<&'a M
     if authority.is_empty() || authority.eq_ignore_ascii_case(&cluster.nameservice) {
         return None;
     }
-    let addresses = addresses(authority);
-    let mut namenodes = cluster.namenodes.iter();
-    namenodes.find(|member| addresses.contains(&member.address))
+    namenode_at(authority, cluster)
 }
 
 /// Returns the byte offset at which the path starts in `input`, after any scheme and authority.
@@ -194,27 +194,22 @@ fn known_uris(cluster: &Cluster) -> String {
 }
 
 fn authority_matches(authority: &str, cluster: &Cluster) -> bool {
-    if authority.eq_ignore_ascii_case(&cluster.nameservice) {
-        return true;
-    }
-    let addresses = addresses(authority);
-    let mut namenodes = cluster.namenodes.iter();
-    namenodes.any(|member| addresses.contains(&member.address))
+    authority.eq_ignore_ascii_case(&cluster.nameservice)
+        || namenode_at(authority, cluster).is_some()
 }
 
-/// Resolves `HOST:PORT` or `HOST` to socket addresses, using the system resolver.
-fn addresses(authority: &str) -> Vec<SocketAddr> {
-    let with_port = match authority.parse::<SocketAddr>() {
-        Ok(address) => return vec![address],
-        Err(_) => match authority.rsplit_once(':') {
-            Some((_, port)) if port.parse::<u16>().is_ok() => authority.to_owned(),
-            _ => format!("{authority}:{NAMENODE_PORT}"),
-        },
-    };
-    // A name that does not resolve has no addresses.
-    with_port
-        .to_socket_addrs()
-        .map_or_else(|_| Vec::new(), Iterator::collect)
+/// Returns the NameNode at `HOST:PORT` or `HOST`.
+fn namenode_at<'a>(authority: &str, cluster: &'a Cluster) -> Option<&'a Member> {
+    let with_port = || format!("{authority}:{NAMENODE_PORT}").parse();
+    let address: Address = authority.parse().or_else(|_| with_port()).ok()?;
+    // An address that is written as in the configuration matches without DNS.
+    let mut namenodes = cluster.namenodes.iter();
+    let exact = namenodes.clone().find(|member| member.address == address);
+    exact.or_else(|| {
+        let found = host::resolve(&address);
+        let is_found = |it: &SocketAddr| found.contains(it);
+        namenodes.find(|member| host::resolve(&member.address).iter().any(is_found))
+    })
 }
 
 #[cfg(test)]

@@ -297,17 +297,17 @@ impl Layout {
     /// Writes the configuration files for the nodes and clients, skipping any that already exist.
     fn write_configuration(&self) -> Result<()> {
         let namenode = |node: NodeId| Member {
-            address: self.address(&node.id),
-            http: Some(self.http(&node.id)),
+            address: self.address(&node.id).into(),
+            http: Some(self.http(&node.id).into()),
             id: node.id,
         };
         let journalnodes = |nameservice: u16| -> Vec<Member> {
             let mut nodes = self.nodes();
             nodes.retain(|node| node.role == Role::Journalnode);
             let member = |node: NodeId| Member {
-                address: self.journal_address(&node.id, nameservice),
+                address: self.journal_address(&node.id, nameservice).into(),
                 // The web UI shows only the first nameservice's journal.
-                http: (nameservice == 0).then(|| self.http(&node.id)),
+                http: (nameservice == 0).then(|| self.http(&node.id).into()),
                 id: node.id,
             };
             nodes.into_iter().map(member).collect()
@@ -372,8 +372,8 @@ impl Layout {
                 _ => {
                     config.datanode.dirs = vec![data];
                     config.datanode.state_dir = self.dir.join("state");
-                    config.datanode.address = self.address(&node.id);
-                    config.datanode.http = self.http(&node.id);
+                    config.datanode.address = self.address(&node.id).into();
+                    config.datanode.http = self.http(&node.id).into();
                 }
             }
             write_atomically(&self.config(&node.id), &toml::to_string_pretty(&config)?)?;

@@ -130,7 +130,7 @@ fn nameservice(cluster: &Cluster) -> Properties {
     for member in &cluster.namenodes {
         let key = |kind: &str| format!("dfs.namenode.{kind}.{name}.{}", member.id);
         properties.push((key("rpc-address"), member.address.to_string()));
-        if let Some(http) = member.http {
+        if let Some(http) = &member.http {
             properties.push((key("http-address"), http.to_string()));
         }
     }

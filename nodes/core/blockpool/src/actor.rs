@@ -63,6 +63,8 @@ pub struct Actor {
     report_in_flight: bool,
     report_id: u64,
     heartbeat_in_flight: bool,
+    /// Whether the address has changed since the last registration was sent.
+    has_moved: bool,
     /// The end of the current pause. Until then, only handshake messages are sent.
     pause_until: Tick,
     /// The earliest time to send the next error report after a failure.
@@ -94,6 +96,7 @@ impl Actor {
             report_in_flight: false,
             report_id: 0,
             heartbeat_in_flight: false,
+            has_moved: false,
             pause_until: Tick(0),
             error_reports_after: Tick(0),
             deletes_due: Tick::NEVER,
@@ -247,6 +250,12 @@ impl Actor {
         };
         self.heartbeat_in_flight = false;
         self.abandon_report();
+    }
+
+    /// Handles a change of this DataNode's address, which the NameNode learns from a new
+    /// registration.
+    pub fn handle_moved(&mut self) {
+        self.has_moved = true;
     }
 
     /// Handles a heartbeat response. If the NameNode granted a report slot, `slot` is the storage
@@ -443,7 +452,13 @@ impl Actor {
             }
             Phase::Register { at, in_flight } if !*in_flight && now >= *at => {
                 *in_flight = true;
+                self.has_moved = false;
                 return Some(ActorOutput::SendRegister);
+            }
+            Phase::Serving if self.has_moved => {
+                self.has_moved = false;
+                self.handle_register_command(now);
+                return self.poll_output(now);
             }
             Phase::Serving => {}
             _ => return None,

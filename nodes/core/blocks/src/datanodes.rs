@@ -322,6 +322,7 @@ impl BlockManager {
         let entry = self.nodes.node_mut(node);
         entry.round_trips = round_trips;
         entry.last_heartbeat = now;
+        entry.disconnected = false;
         entry.stale = false;
         entry.streams = heartbeat.streams;
         entry.is_transferring = heartbeat.transfers > 0;

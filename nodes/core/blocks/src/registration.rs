@@ -17,7 +17,19 @@ use hadal_types::{Planted, TxId};
 /// minute, so after two minutes it has presumably been shut down.
 const CHALLENGE_MS: u64 = 120_000;
 
+/// How many heartbeats a DataNode must miss before it may register from a new address.
+const MOVED_HEARTBEATS: u64 = 3;
+
 impl BlockManager {
+    /// Records that the connection of the DataNode `name` from `origin` has ended, which lets that
+    /// DataNode register from a new address without waiting.
+    pub fn handle_disconnected(&mut self, name: &str, origin: SocketAddr) {
+        if let Some(node) = self.nodes.find_name(name) {
+            let node = self.nodes.node_mut(node);
+            node.disconnected |= node.origin == origin;
+        }
+    }
+
     /// Registers or re-registers a DataNode, which then reports all of its storages.
     pub(crate) fn register(
         &mut self,
@@ -222,10 +234,12 @@ impl BlockManager {
         let (name, address) = (&registration.name, registration.address);
         let known = self.nodes.node_mut(node);
         // Two processes on the same host cannot listen on the same address, so this must be a
-        // restart.
-        let has_restarted =
-            known.name == *name && known.address == address && known.origin.ip() == origin.ip();
-        let is_silent = self.now.ms_since(known.last_heartbeat) >= self.config.stale_interval_ms;
+        // restart, or the same process with a new advertised address.
+        let has_restarted = known.name == *name
+            && known.origin.ip() == origin.ip()
+            && (known.address == address || known.origin == origin);
+        let silent_ms = self.now.ms_since(known.last_heartbeat);
+        let is_silent = silent_ms >= self.config.stale_interval_ms;
         let is_preferred = registration.registered_epoch > known.registered_epoch;
         if has_restarted || !known.alive || is_silent || is_preferred {
             return Ok(());
@@ -249,11 +263,21 @@ impl BlockManager {
         let last = self.now;
         known.challenge = Some(Challenge { first, last });
         if known.last_heartbeat <= first {
+            // Clients are sent to the old address until this succeeds, so waiting for the stale
+            // interval would let a rolling restart take down several replicas of a block at once.
+            // Different storage has to wait that long, because accepting it discards replicas.
+            let mut wait_ms = self.config.stale_interval_ms;
+            if known.uuid == registration.uuid {
+                wait_ms = wait_ms.min(MOVED_HEARTBEATS * self.config.heartbeat_interval_ms);
+                if known.disconnected || silent_ms >= wait_ms {
+                    return Ok(());
+                }
+            }
             return Err(Fault::new(
                 FaultClass::Retry,
                 format!(
-                    "datanode {name} was recently seen at {}; it can register from {address} once the old address has been silent for {} ms",
-                    known.address, self.config.stale_interval_ms
+                    "datanode {name} was recently seen at {}; it can register from {address} once the old address has been silent for {wait_ms} ms",
+                    known.address
                 ),
             ));
         }

@@ -52,6 +52,8 @@ pub(crate) struct Datanode {
     /// block ID, the number of replicas on in-service DataNodes, and the number required.
     pub(crate) blockers: Vec<(BlockId, usize, usize)>,
     pub(crate) last_heartbeat: Tick,
+    /// Whether the node's connection has ended since its last heartbeat.
+    pub(crate) disconnected: bool,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
     /// The impairments in the last heartbeat.
@@ -303,6 +305,7 @@ impl Registry {
                     recount: None,
                     blockers: Vec::new(),
                     last_heartbeat: now,
+                    disconnected: false,
                     streams: 0,
                     failed_volumes: 0,
                     impairments: Vec::new(),
@@ -342,6 +345,7 @@ impl Registry {
         entry.has_replicas = true;
         entry.stale = false;
         entry.last_heartbeat = now;
+        entry.disconnected = false;
         self.by_name.insert(registration.name.clone(), node);
         self.index();
         node

@@ -1,8 +1,7 @@
 //! DataNode settings, which `nodes/launcher` builds from the configuration file.
 
 use hadal_blockpool::{ActorConfig, ScannerConfig};
-use hadal_env::IoWatch;
-use std::net::SocketAddr;
+use hadal_env::{Address, IoWatch};
 use std::path::{Path, PathBuf};
 use store_replica::StoreOptions;
 
@@ -12,7 +11,7 @@ pub struct NamenodePeer {
     /// The node ID, which is also the name in the NameNode's certificate.
     pub name: String,
     /// The NameNode's QUIC address.
-    pub address: SocketAddr,
+    pub address: Address,
 }
 
 /// Reloads the NameNodes of the named nameservice for `dfsadmin -refreshNamenodes`. On failure,
@@ -31,12 +30,13 @@ pub struct DatanodeConfig {
     /// A directory on a separate disk that holds an extra copy of the volume list. This lets the
     /// DataNode detect missing volumes even if all of its data disks are missing.
     pub state_dir: Option<PathBuf>,
-    /// The advertised address of the first shard. Shard k listens on this port plus k.
-    pub address: SocketAddr,
+    /// The address at which others reach the first shard. Shard k listens on this port plus k. A
+    /// wildcard stands for the address from which this DataNode reaches the NameNodes.
+    pub address: Address,
     /// The number of shards. At least 1.
     pub shards: u16,
     /// Address of the HTTP server, if there is one.
-    pub http_address: Option<SocketAddr>,
+    pub http_address: Option<Address>,
     /// The DataNode's rack. Defaults to `/default-rack`.
     pub rack: String,
     /// All NameNodes of the nameservice.

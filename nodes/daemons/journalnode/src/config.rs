@@ -1,8 +1,7 @@
 //! JournalNode settings and startup errors.
 
-use hadal_env::DiskError;
+use hadal_env::{Address, DiskError};
 use hadal_types::{FormatRange, FormatVersion};
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use store_journal::JournalError;
 use store_record::RecordError;
@@ -19,7 +18,7 @@ pub struct JournalnodeConfig {
     /// The ID and address of every other JournalNode in the quorum. The list must be complete,
     /// because a node only votes after enough peers have confirmed that its disk was not restored
     /// from an old backup.
-    pub peers: Vec<(String, SocketAddr)>,
+    pub peers: Vec<(String, Address)>,
     /// The duration of the active NameNode's lease, in milliseconds (`ha.lease_ttl`).
     pub lease_ttl_ms: u32,
     /// The software version shown to operators.
@@ -32,7 +31,7 @@ pub struct JournalnodeConfig {
 impl JournalnodeConfig {
     /// Creates a configuration for this node with default settings.
     #[must_use]
-    pub fn new(name: String, dir: PathBuf, peers: Vec<(String, SocketAddr)>) -> Self {
+    pub fn new(name: String, dir: PathBuf, peers: Vec<(String, Address)>) -> Self {
         Self {
             name,
             dir,

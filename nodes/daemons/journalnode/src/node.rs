@@ -115,7 +115,7 @@ impl<E: Env> Node<E> {
         let peers = config
             .peers
             .iter()
-            .map(|(name, address)| peers::Peer::new(name.clone(), *address))
+            .map(|(name, address)| peers::Peer::new(name.clone(), address.clone()))
             .collect();
         Self {
             unfinished_writes: Cell::new(0),

@@ -1,7 +1,7 @@
 //! Calls to the other JournalNodes.
 
 use crate::node::Node;
-use hadal_env::Notify;
+use hadal_env::{Address, Notify};
 use hadal_env::{Env, Expect, within};
 use hadal_proto::qjournal::{QjournalProtocol, Request, Response};
 use hadal_proto::{Fault, FaultClass};
@@ -9,7 +9,6 @@ use hadal_qjournal::acceptor::QueryId;
 use hadal_quic::{CallClient, CallError};
 use hadal_types::Role;
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// How long to wait for a response before considering a peer unreachable, in milliseconds.
@@ -18,7 +17,7 @@ const RESPONSE_TIMEOUT_MS: u64 = 5_000;
 /// Another JournalNode.
 pub(crate) struct Peer {
     pub(crate) name: String,
-    address: SocketAddr,
+    address: Address,
     client: RefCell<Option<CallClient<QjournalProtocol>>>,
     /// The next request for exchanging incarnation counts. A newer request replaces one that has
     /// not been sent yet.
@@ -29,7 +28,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn new(name: String, address: SocketAddr) -> Self {
+    pub(crate) fn new(name: String, address: Address) -> Self {
         Self {
             name,
             address,
@@ -57,7 +56,7 @@ pub(crate) async fn client<E: Env>(
     }
     let expect = Expect::node(Role::Journalnode, peer.name.clone());
     let unreachable = |error: hadal_env::NetError| format!("JournalNode {}: {error}", peer.name);
-    let dialed = CallClient::dial(node.env.net(), peer.address, &expect).await;
+    let dialed = CallClient::dial(node.env.net(), &peer.address, &expect).await;
     let (conn, client, driver) = dialed.map_err(unreachable)?;
     node.env.spawn("journalnode peer calls", async move {
         let _conn = conn;

@@ -2,8 +2,8 @@
 
 use crate::audit::AuditLog;
 use hadal_blocks::{BlockConfig, Helpers, HostLists};
+use hadal_env::Address;
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub struct JournalnodePeer {
     /// The node ID, which is also the name in the JournalNode's certificate.
     pub name: String,
     /// The JournalNode's QUIC address.
-    pub address: SocketAddr,
+    pub address: Address,
 }
 
 /// Another NameNode in the cluster.
@@ -22,7 +22,7 @@ pub struct NamenodePeer {
     /// The node ID, which is also the name in the NameNode's certificate.
     pub name: String,
     /// The NameNode's QUIC address.
-    pub address: SocketAddr,
+    pub address: Address,
 }
 
 /// Returns a user's groups from the `cluster.groups` file, falling back to the operating system.

@@ -31,7 +31,7 @@ pub(crate) async fn keep<E: Env, P: Protocol>(
 ) {
     let expect = Expect::node(Role::Journalnode, peer.name.clone());
     loop {
-        match CallClient::dial(env.net(), peer.address, &expect).await {
+        match CallClient::dial(env.net(), &peer.address, &expect).await {
             Ok((conn, client, ended)) => {
                 on_change(Change::Connected((conn, client)));
                 on_change(Change::Lost(ended.await));

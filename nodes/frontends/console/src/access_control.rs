@@ -9,12 +9,16 @@ use axum::http::header::{
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use hadal_env::uptime;
+use hadal_env::{Address, uptime};
 use hadal_hadoop::access::{Access, Origin, may_connect};
 use hadal_types::LogLimit;
 use hadal_webhdfs::{Hosts, Peer};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a response waits for DNS to decide whether its origin is a NameNode.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The access rules for one server.
 #[derive(Debug)]
@@ -23,15 +27,17 @@ pub(crate) struct AccessControl {
     hosts: Hosts,
     /// The NameNodes' HTTP addresses. A web UI loaded from one NameNode may query the others, so
     /// that it keeps working if that NameNode goes down.
-    namenode_addresses: Vec<SocketAddr>,
+    namenode_addresses: Vec<Address>,
     policy: HeaderValue,
     rejection_log_limit: LogLimit,
 }
 
 impl AccessControl {
     pub(crate) fn new(access: Access, hosts: Hosts, namenodes: &[Member]) -> Arc<Self> {
-        let namenode_addresses: Vec<SocketAddr> =
-            namenodes.iter().filter_map(|member| member.http).collect();
+        let namenode_addresses: Vec<Address> = namenodes
+            .iter()
+            .filter_map(|member| member.http.clone())
+            .collect();
         let others: String = namenode_addresses
             .iter()
             .map(|page| format!(" http://{page}"))
@@ -55,8 +61,11 @@ impl AccessControl {
         let Some(site) = origin.strip_prefix("http://") else {
             return false;
         };
-        if let Ok(address) = site.parse() {
-            return self.namenode_addresses.contains(&address);
+        let Ok(address) = site.parse::<Address>() else {
+            return false;
+        };
+        if self.namenode_addresses.contains(&address) {
+            return true;
         }
         // Users type host names, so the origin may contain one. A malicious website could make its
         // own name resolve to this host, but would only gain the access that the visitor's machine
@@ -65,10 +74,22 @@ impl AccessControl {
         if client.is_here && !self.hosts.owns(site) {
             return false;
         }
-        match tokio::net::lookup_host(site).await {
-            Ok(mut found) => found.any(|address| self.namenode_addresses.contains(&address)),
-            Err(_) => false,
+        let found = lookup(&address).await;
+        for namenode in &self.namenode_addresses {
+            if lookup(namenode).await.iter().any(|it| found.contains(it)) {
+                return true;
+            }
         }
+        false
+    }
+}
+
+/// Returns the socket addresses that `address` stands for, or none if DNS fails or is slow.
+async fn lookup(address: &Address) -> Vec<SocketAddr> {
+    let found = tokio::net::lookup_host(address.to_string());
+    match tokio::time::timeout(LOOKUP_TIMEOUT, found).await {
+        Ok(Ok(found)) => found.collect(),
+        _ => Vec::new(),
     }
 }
 

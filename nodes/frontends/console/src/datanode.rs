@@ -20,7 +20,7 @@ pub type ReportTimesSource = Arc<dyn Fn() -> Vec<(String, ReportTimes)> + Send +
 
 async fn fetch_info(node: &Node) -> Result<DatanodeInfo, ClientError> {
     let Member { name, address, .. } = &node.member;
-    node.dfs.datanode_info(*address, Some(name)).await
+    node.dfs.datanode_info(address, Some(name)).await
 }
 
 /// Builds the routes for a DataNode's console. `local` is the DataNode that the console reports on.

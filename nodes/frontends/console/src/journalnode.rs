@@ -26,7 +26,7 @@ struct Console {
 impl Console {
     async fn fetch_state(&self) -> Result<JournalState, ClientError> {
         let Member { name, address, .. } = &self.node.member;
-        self.node.dfs.journal_state(*address, name).await
+        self.node.dfs.journal_state(address, name).await
     }
 
     async fn diagnose(&self) -> Result<Diagnosis, ClientError> {

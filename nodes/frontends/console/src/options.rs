@@ -1,10 +1,9 @@
 //! Settings for a node's console.
 
-use hadal_client::{ClientOptions, Identity};
+use hadal_client::{Address, ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_webhdfs::Hosts;
 use serde_json::Value;
-use std::net::SocketAddr;
 
 /// Console settings that are common to all node types.
 #[derive(Clone, Debug)]
@@ -41,15 +40,15 @@ pub struct Member {
     /// The node ID, which is also the name in the node's certificate.
     pub name: String,
     /// The node's QUIC address.
-    pub address: SocketAddr,
+    pub address: Address,
     /// The address of the node's web UI, if it has one.
-    pub http: Option<SocketAddr>,
+    pub http: Option<Address>,
 }
 
 impl Member {
     /// Returns the URL of the node's web UI.
     pub(crate) fn page(&self) -> Option<String> {
-        Some(format!("http://{}", self.http?))
+        Some(format!("http://{}", self.http.as_ref()?))
     }
 
     /// Returns the web UI URLs of these nodes, keyed by name.

@@ -111,7 +111,7 @@ impl Watch {
         let mut client = ClientOptions {
             namenodes: vec![hadal_client::NamenodeAddress {
                 name: member.name.clone(),
-                address: member.address,
+                address: member.address.clone(),
             }],
             proxied: Some(ProxiedUser {
                 name: UNPRIVILEGED_USER.into(),
@@ -189,7 +189,7 @@ impl Watch {
         request: &Request,
     ) -> Result<Response, ClientError> {
         let expect = Expect::node(role, member.name.clone());
-        self.dfs.admin(member.address, &expect, request).await
+        self.dfs.admin(&member.address, &expect, request).await
     }
 
     async fn local(&self, request: &Request) -> Result<Response, ClientError> {

@@ -5,7 +5,7 @@
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::{FrontEnd, Job};
 use bytes::BytesMut;
-use hadal_env::{Sockets, TcpStream};
+use hadal_env::{Address, Net, Sockets, TcpStream};
 use hadal_hadoop::access::{HadoopProtocol, Origin, short_name};
 use hadal_hadoop::client::EmptyProto;
 use hadal_hadoop::client_datanode::{
@@ -319,14 +319,12 @@ impl<E: Sockets> Session<'_, E> {
             // heartbeat.
             self.operate(admin::Request::TriggerHeartbeat).await?;
         } else if let Some(address) = &request.nn_address {
-            let namenodes = self
-                .front_end
-                .env()
-                .resolve(address)
-                .await
-                .map_err(|error| {
-                    Exception::new(exception::ILLEGAL_ARGUMENT, format!("{address}: {error}"))
-                })?;
+            let invalid = |error: &dyn std::fmt::Display| {
+                Exception::new(exception::ILLEGAL_ARGUMENT, format!("{address}: {error}"))
+            };
+            let parsed: Address = address.parse().map_err(|error| invalid(&error))?;
+            let namenodes = self.front_end.env().net().resolve(&parsed).await;
+            let namenodes = namenodes.map_err(|error| invalid(&error))?;
             for namenode in namenodes {
                 self.operate(admin::Request::TriggerBlockReportTo { namenode })
                     .await?;

@@ -3,7 +3,7 @@
 use crate::answer::{CallResult, Failure, parts, response};
 use crate::namespace::{non_negative, permission, replication};
 use crate::rpc_call::RpcCall;
-use hadal_env::{Sockets, until};
+use hadal_env::{Net, Sockets, until};
 use hadal_hadoop::client::{
     AbandonBlockRequestProto, AddBlockRequestProto, AppendRequestProto, AppendResponseProto,
     CompleteRequestProto, CreateFlag, CreateRequestProto, EmptyProto, FileResponseProto, FlagProto,
@@ -42,7 +42,8 @@ async fn favored_addresses(env: &impl Sockets, nodes: &[String]) -> Vec<SocketAd
     let deadline = env.now() + FAVORED_TIMEOUT;
     let mut addresses = Vec::new();
     for node in nodes.iter().take(FAVORED_MAX) {
-        match until(env, deadline, env.resolve(node)).await {
+        let Ok(node) = node.parse() else { continue };
+        match until(env, deadline, env.net().resolve(&node)).await {
             Some(found) => addresses.extend(found.into_iter().flatten()),
             None => break,
         }

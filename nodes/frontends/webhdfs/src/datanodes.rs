@@ -111,7 +111,7 @@ impl Datanodes {
         }
         let expect = Expect::node(Role::Namenode, self.namenode.name.clone());
         let request = &Request::DatanodeReport;
-        let report = self.dfs.admin(self.namenode.address, &expect, request);
+        let report = self.dfs.admin(&self.namenode.address, &expect, request);
         let Response::Datanodes { nodes, .. } = report.await? else {
             return Err(RemoteException::new(
                 IO,

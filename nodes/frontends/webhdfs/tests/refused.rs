@@ -94,7 +94,7 @@ async fn rejected_requests_never_reach_a_namenode() {
         };
         let local_namenode = NamenodeAddress {
             name: "nn1".into(),
-            address,
+            address: address.into(),
         };
         let namenode_routes = namenode(options.clone(), local_namenode, DataPath::default());
         for routes in [namenode_routes.unwrap(), datanode(vec![options])] {

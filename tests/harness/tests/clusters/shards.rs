@@ -162,7 +162,7 @@ fn stopping_node_closes_connections_on_all_shards() {
     let cluster = TestCluster::start(1);
     let client = TestClient::new(&cluster);
     let (net, expect) = (client.endpoint(), Expect::role(Role::Namenode));
-    let address = client.config().cluster.namenodes[0].address;
+    let address = &client.config().cluster.namenodes[0].address;
     for shards in [1, 4] {
         // The NameNode may have exited already.
         cluster.dev(&["kill", "nn1"]);

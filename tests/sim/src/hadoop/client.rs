@@ -2,13 +2,12 @@
 
 use super::connection::{Connection, Error};
 use crate::env::SimEnv;
-use hadal_env::{Clock, Random, pause};
+use hadal_env::{Address, Clock, Net, Random, Runtime, pause};
 use hadal_hadoop::client::{GetBlockLocationsRequestProto, GetBlockLocationsResponseProto};
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::LocatedBlockProto;
 use prost::Message;
 use std::io;
-use std::net::SocketAddr;
 use std::ops::Range;
 
 /// The name of the NameNode's client protocol.
@@ -26,14 +25,14 @@ pub struct Client {
     process: u128,
     calls: i32,
     /// NameNode addresses, in the order they are tried.
-    namenodes: Vec<SocketAddr>,
+    namenodes: Vec<Address>,
     connection: Option<Connection>,
 }
 
 impl Client {
     /// Creates a client that connects on its first call.
     #[must_use]
-    pub fn new(env: &SimEnv, user: &str, namenodes: Vec<SocketAddr>) -> Self {
+    pub fn new(env: &SimEnv, user: &str, namenodes: Vec<impl Into<Address>>) -> Self {
         let process = env.random_u64();
         Self {
             env: env.clone(),
@@ -41,7 +40,7 @@ impl Client {
             user: user.into(),
             process: process.into(),
             calls: 0,
-            namenodes,
+            namenodes: namenodes.into_iter().map(Into::into).collect(),
             connection: None,
         }
     }
@@ -85,7 +84,9 @@ impl Client {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             none => {
-                let new = Connection::open(&self.env, self.namenodes[0]).await?;
+                // The Java client also resolves the name again after a connection fails.
+                let found = self.env.net().resolve(&self.namenodes[0]).await;
+                let new = Connection::open(&self.env, found.map_err(io::Error::other)?[0]).await?;
                 new.greet(&self.user).await?;
                 none.insert(new)
             }

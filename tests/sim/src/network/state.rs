@@ -226,6 +226,7 @@ pub(crate) struct NetState {
     pub(super) formats: BTreeMap<NodeId, FormatRange>,
     /// The number of upcoming dials to each node that will fail.
     pub(super) refusals: BTreeMap<NodeId, u32>,
+    pub(super) dns: super::dns::Dns,
 }
 
 impl NetState {
@@ -243,6 +244,7 @@ impl NetState {
             certificates: BTreeMap::new(),
             formats: BTreeMap::new(),
             refusals: BTreeMap::new(),
+            dns: Default::default(),
         }
     }
 

@@ -245,10 +245,6 @@ impl Sockets for SimEnv {
         Ok(())
     }
 
-    async fn resolve(&self, host_and_port: &str) -> io::Result<Vec<SocketAddr>> {
-        Ok(vec![host_and_port.parse().map_err(io::Error::other)?])
-    }
-
     async fn is_udp_port_closed(&self, address: SocketAddr) -> bool {
         let status = self
             .round_trip(address)

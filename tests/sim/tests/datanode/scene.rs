@@ -478,7 +478,7 @@ impl Scene {
             datanode: uuid,
             storage: StorageUuid(0),
             name,
-            address: datanode_address(index),
+            address: datanode_address(index).into(),
             shards: 1,
             rack: "/default-rack".into(),
         }

@@ -26,8 +26,8 @@ impl Scene {
     /// Returns the number of requests that have reached the namespace.
     async fn requests(&self) -> u64 {
         let expect = Expect::node(Role::Namenode, namenode_name(0));
-        let dialing =
-            CallClient::<admin::AdminProtocol>::dial(self.env.net(), namenode_address(0), &expect);
+        let namenode = namenode_address(0).into();
+        let dialing = CallClient::<admin::AdminProtocol>::dial(self.env.net(), &namenode, &expect);
         let (_conn, client, driver) = dialing.await.unwrap();
         self.env.spawn("calls", async { drop(driver.await) });
         let Ok(admin::Response::NamenodeStats { stats }) =

@@ -30,7 +30,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             replication: options.replication.unwrap_or(defaults.replication),
             block_size,
             first_block: options.first_block,
-            writer_host: dfs.shared.options.host,
+            writer_host: dfs.shared.namenodes.host(),
         };
         let (reply, opening) = dfs.call_opening(request).await?;
         let (status, block) = match reply.response {
@@ -57,7 +57,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let request = Request::Append {
             path: path.into(),
             new_block: options.new_block,
-            writer_host: dfs.shared.options.host,
+            writer_host: dfs.shared.namenodes.host(),
         };
         let (reply, opening) = dfs.call_opening(request).await?;
         let (reopened, last, status) = match reply.response {

@@ -122,7 +122,7 @@ impl<R: Runtime> Pipeline<R> {
         let shared = &self.dfs.shared;
         let next = self
             .state
-            .handle_restarting(failure.bad_node, shared.options.host)?;
+            .handle_restarting(failure.bad_node, shared.namenodes.host())?;
         let timeout_ms = shared.options.datanode_restart_timeout_ms;
         let deadline = shared.runtime.now().after_ms(timeout_ms);
         self.state.set_restart_deadline(deadline);

@@ -12,7 +12,9 @@ use crate::common::unsupported;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use hadal_balancer::{NodeUsage, PlanOptions, Policy, plan};
+use hadal_env::Address;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_quic::host;
 use hadal_types::DatanodeUuid;
 use iteration::{Mover, Outcome};
 use lock::Lock;
@@ -103,7 +105,21 @@ impl NodeList {
             .map(|line| line.split('#').next().unwrap_or(""));
         let names = lines.flat_map(|line| line.split([',', ' ', '\t']));
         let names = names.map(str::trim).filter(|name| !name.is_empty());
-        Ok(Self(names.map(str::to_owned).collect()))
+        let with_addresses = |name: &str| {
+            let addresses: Vec<String> = match name.parse::<Address>() {
+                Ok(address) => host::resolve(&address)
+                    .iter()
+                    .map(|it| it.to_string())
+                    .collect(),
+                Err(_) => host::lookup(name)
+                    .iter()
+                    .flatten()
+                    .map(|it| it.to_string())
+                    .collect(),
+            };
+            addresses.into_iter().chain([name.to_owned()])
+        };
+        Ok(Self(names.flat_map(with_addresses).collect()))
     }
 
     fn name(&self, node: &DatanodeStatus) -> bool {

@@ -136,7 +136,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Debug) -> 
                 let pending = operator.ask(
                     Role::Journalnode,
                     &id,
-                    member.address,
+                    &member.address,
                     &Request::JournalStats,
                 );
                 match pending.await? {

@@ -5,9 +5,9 @@ use crate::common::session;
 use crate::common::signals::Signals;
 use anyhow::{Context, Result, bail};
 use hadal_namenode::{NamenodePeer, fetch_image};
+use hadal_quic::host;
 use hadal_shard::{ShardOptions, run_on_this_thread};
 use serde_json::json;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 /// Downloads the image, keeping the file name that it has on the NameNode. The image is verified
@@ -16,7 +16,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     let active = operator.active().await?;
     let from = NamenodePeer {
         name: active.id.clone(),
-        address: active.address,
+        address: active.address.clone(),
     };
     let identity = session::identity(&operator.config)?;
     let transport = hadal_launcher::transport(&operator.config.cluster);
@@ -32,17 +32,8 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     // The download runs on a shard, which needs its own thread.
     let download_thread = std::thread::spawn(move || {
         run_on_this_thread(ShardOptions::new("fetch-image"), |shard| async move {
-            let bind_ip: IpAddr = if from.address.is_ipv6() {
-                Ipv6Addr::UNSPECIFIED.into()
-            } else {
-                Ipv4Addr::UNSPECIFIED.into()
-            };
-            let net = hadal_launcher::endpoint(
-                SocketAddr::new(bind_ip, 0),
-                &identity,
-                &transport,
-                false,
-            )?;
+            let any = (host::wildcard_for(&from.address), 0).into();
+            let net = hadal_launcher::endpoint(any, &identity, &transport, false)?;
             let env = shard.env(net);
             anyhow::Ok(fetch_image(&env, &into, &from, 0).await?)
         })

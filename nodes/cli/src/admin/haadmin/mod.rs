@@ -305,7 +305,7 @@ async fn fence_namenode(operator: &Operator, member: &Member) -> FenceOutcome {
     let fence = &operator.config.fence;
     let words = format!("fencing {} with `{}'", member.id, fence.command);
     operator.console.remark(words);
-    let (host, port) = (member.address.ip().to_string(), member.address.port());
+    let (host, port) = (member.address.host(), member.address.port());
     fence::run(fence, fence_environment(&member.id, &host, port)).await
 }
 

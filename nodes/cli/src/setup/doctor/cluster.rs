@@ -8,13 +8,13 @@ use futures_util::future::join_all;
 use hadal_client::{ClientError, Dfs};
 use hadal_config::Config;
 use hadal_config::config::Member;
-use hadal_env::Expect;
+use hadal_env::{Address, Expect};
 use hadal_failover::{LeaseFit, LeaseTiming};
 use hadal_proto::admin::{DatanodeState, Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::{HaState, Role};
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// How long to wait for a node to respond, in milliseconds.
@@ -48,7 +48,7 @@ enum QueryResult {
 struct QueriedNode {
     role: Role,
     name: String,
-    address: SocketAddr,
+    address: Address,
     result: QueryResult,
 }
 
@@ -74,7 +74,7 @@ fn wall_ms() -> i64 {
     now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(i64::MAX))
 }
 
-async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult {
+async fn status(dfs: &Dfs, address: &Address, expect: &Expect) -> QueryResult {
     let before = wall_ms();
     let result = dfs.admin(address, expect, &Request::GetStatus).await;
     let after = wall_ms();
@@ -100,12 +100,10 @@ async fn status(dfs: &Dfs, address: SocketAddr, expect: &Expect) -> QueryResult 
 
 /// Returns the address of this host's DataNode.
 fn local_datanode_address(config: &Config) -> SocketAddr {
-    let mut address = config.datanode.address;
+    let mut address = hadal_launcher::datanode_bind_address(config);
     if address.ip().is_unspecified() {
-        address.set_ip(match address {
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
+        // A DataNode that listens on `[::]` also accepts IPv4.
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     address
 }
@@ -133,9 +131,9 @@ impl Cluster {
         let cluster = runtime.block_on(async {
             let dfs = hadal_client::connect(options, &identity)?;
             let member = |role: Role, member: &Member| {
-                let (dfs, name, address) = (&dfs, member.id.clone(), member.address);
+                let (dfs, name, address) = (&dfs, member.id.clone(), member.address.clone());
                 async move {
-                    let result = status(dfs, address, &Expect::node(role, name.clone())).await;
+                    let result = status(dfs, &address, &Expect::node(role, name.clone())).await;
                     QueriedNode {
                         role,
                         name,
@@ -149,20 +147,23 @@ impl Cluster {
             let all = namenodes
                 .map(|it| member(Role::Namenode, it))
                 .chain(journalnodes.map(|it| member(Role::Journalnode, it)));
-            let (address, expect) = (local_datanode_address(config), Expect::role(Role::Datanode));
+            let (address, expect) = (
+                Address::from(local_datanode_address(config)),
+                Expect::role(Role::Datanode),
+            );
             let (mut queried, result) =
-                futures_util::join!(join_all(all), status(&dfs, address, &expect));
+                futures_util::join!(join_all(all), status(&dfs, &address, &expect));
             queried.push(QueriedNode {
                 role: Role::Datanode,
                 name: "DataNode".into(),
-                address: config.datanode.address,
+                address: config.datanode.address.clone(),
                 result,
             });
             let datanodes = datanodes(&dfs, &queried).await;
             let pools = if nodes.nameservices.is_empty() {
                 None
             } else {
-                dfs.datanode_info(address, None).await.ok()
+                dfs.datanode_info(&address, None).await.ok()
             };
             let unhealthy = join_all(queried.iter().map(|node| diagnose(&dfs, node))).await;
             let lease = lease_timing(&dfs, config, &queried).await.map(lease);
@@ -181,11 +182,11 @@ impl Cluster {
     }
 
     /// Returns whether the node at this address responded, or `None` if it was not queried.
-    pub(super) fn responds_at(&self, address: SocketAddr) -> Option<bool> {
+    pub(super) fn responds_at(&self, address: &Address) -> Option<bool> {
         let queried = self
             .queried
             .iter()
-            .find(|queried| queried.address == address)?;
+            .find(|queried| queried.address == *address)?;
         Some(!matches!(queried.result, QueryResult::NoResponse(_)))
     }
 
@@ -287,7 +288,7 @@ async fn datanodes(dfs: &Dfs, queried: &[QueriedNode]) -> Vec<(String, String)> 
     };
     let expect = Expect::node(active.role, active.name.clone());
     let request = Request::DatanodeReport;
-    match dfs.admin(active.address, &expect, &request).await {
+    match dfs.admin(&active.address, &expect, &request).await {
         Ok(Response::Datanodes { nodes, .. }) => nodes
             .into_iter()
             .filter(|node| node.state == DatanodeState::Live)
@@ -303,7 +304,7 @@ async fn diagnose(dfs: &Dfs, node: &QueriedNode) -> Option<Finding> {
         return None;
     };
     let expect = Expect::node(node.role, name.clone());
-    let response = dfs.admin(node.address, &expect, &Request::Diagnose).await;
+    let response = dfs.admin(&node.address, &expect, &Request::Diagnose).await;
     let Ok(Response::Diagnosis { diagnosis }) = response else {
         return None;
     };
@@ -328,7 +329,7 @@ async fn lease_timing(dfs: &Dfs, config: &Config, queried: &[QueriedNode]) -> Op
         // The connection is already open, so no handshake is measured.
         for _ in 0..ROUND_TRIP_SAMPLES {
             let started = Instant::now();
-            status(dfs, node.address, &expect).await;
+            status(dfs, &node.address, &expect).await;
             shortest = shortest.min(started.elapsed().as_millis() as u64);
         }
         shortest

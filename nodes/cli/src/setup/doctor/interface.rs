@@ -3,6 +3,7 @@
 
 use super::finding::{Finding, Verdict};
 use hadal_config::Config;
+use hadal_quic::host;
 use std::net::IpAddr;
 use std::process::Command;
 
@@ -26,8 +27,11 @@ const OFFLOADS: [(&str, &str); 3] = [
 ];
 
 pub(super) fn check(config: &Config) -> Vec<Finding> {
-    let address = config.datanode.address.ip();
-    let Some(name) = find_interface(address).filter(|_| !address.is_loopback()) else {
+    let Some(name) = datanode_ip(config)
+        .filter(|ip| !ip.is_loopback())
+        .and_then(find_interface)
+    else {
+        let address = config.datanode.address.host();
         let reason = format!(
             "datanode.address is {address}, which does not belong to a network card on this host"
         );
@@ -43,6 +47,20 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     )];
     findings.extend(check_offloads(&name, features.as_deref()));
     findings
+}
+
+/// Returns the local address that the DataNode uses. If it listens on all interfaces, this is the
+/// address from which it reaches the NameNodes.
+fn datanode_ip(config: &Config) -> Option<IpAddr> {
+    let bound = hadal_launcher::datanode_bind_address(config).ip();
+    if !bound.is_unspecified() {
+        return Some(bound);
+    }
+    let namenodes = config.cluster.all_namenodes();
+    let namenodes = namenodes.flat_map(|member| host::resolve(&member.address));
+    namenodes
+        .filter_map(host::source_ip)
+        .find(|ip| !ip.is_loopback())
 }
 
 fn find_interface(address: IpAddr) -> Option<String> {

@@ -2,11 +2,12 @@
 
 use super::cluster::Cluster;
 use super::finding::{Finding, Verdict};
-use hadal_config::Config;
+use hadal_config::{Address, Config};
+use hadal_quic::host;
 use hadal_shard::udp;
 use std::fmt::{self, Display, Formatter};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 /// Checks that a socket gets the buffer sizes that it requests.
 pub(super) fn buffers() -> Vec<Finding> {
@@ -69,9 +70,10 @@ struct Port {
     responds: Option<bool>,
 }
 
-/// Returns whether an address belongs to this host, by trying to bind to it.
-fn is_local_address(address: IpAddr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
+/// Returns whether an address, or the name in it, leads to this host.
+fn is_local_address(address: &Address) -> bool {
+    let found = host::resolve(address);
+    found.iter().any(|address| host::is_local(address.ip()))
 }
 
 /// Checks that each port configured for a node on this host is either free or in use by that node.
@@ -87,31 +89,37 @@ pub(super) fn ports(config: &Config, cluster: &Cluster) -> Vec<Finding> {
         });
     };
     // Hadoop clients talk only to NameNodes and DataNodes.
-    let namenodes = nodes.all_namenodes().map(|it| (it, hadoop.enabled));
-    let journalnodes = nodes.all_journalnodes().map(|it| (it, false));
-    for (member, serves_hadoop_clients) in namenodes.chain(journalnodes) {
-        if !is_local_address(member.address.ip()) {
+    let namenodes = nodes
+        .all_namenodes()
+        .map(|it| (it, config.namenode.bind_host, hadoop.enabled));
+    let journalnodes = nodes
+        .all_journalnodes()
+        .map(|it| (it, config.journalnode.bind_host, false));
+    for (member, bind_host, serves_hadoop_clients) in namenodes.chain(journalnodes) {
+        if !is_local_address(&member.address) {
             continue;
         }
-        let responds = cluster.responds_at(member.address);
+        let responds = cluster.responds_at(&member.address);
         let tcp = |port| SocketAddr::new(hadoop.listen, port);
-        add(&member.id, Transport::Udp, member.address, responds);
+        let udp = hadal_launcher::bind_address(&member.address, bind_host);
+        add(&member.id, Transport::Udp, udp, responds);
         if serves_hadoop_clients {
             let address = tcp(member.address.port());
             add(&member.id, Transport::Tcp, address, responds);
         }
-        if let Some(http) = member.http
+        if let Some(http) = &member.http
             && (serves_hadoop_clients || config.console.enabled)
         {
             add(&member.id, Transport::Tcp, tcp(http.port()), responds);
         }
     }
     let section = &config.datanode;
-    let responds = cluster.responds_at(section.address);
+    let responds = cluster.responds_at(&section.address);
     // Fall back to one shard if the count is invalid. The DataNode reports that error at startup.
     let shards = hadal_launcher::datanode_shards(section).unwrap_or(1);
+    let first = hadal_launcher::datanode_bind_address(config);
     for shard in 0..shards {
-        let address = SocketAddr::new(section.address.ip(), section.address.port() + shard);
+        let address = SocketAddr::new(first.ip(), first.port() + shard);
         let node_name = format!("DataNode, shard {shard}");
         add(&node_name, Transport::Udp, address, responds);
     }
@@ -213,6 +221,7 @@ mod tests {
         // TEST-NET-1 (RFC 5737) is never assigned to a real host.
         let address = SocketAddr::from(([192, 0, 2, 1], 8020));
         assert_eq!(verdict(address, None), Verdict::Skipped);
-        assert!(!is_local_address(address.ip()) && is_local_address(Ipv4Addr::LOCALHOST.into()));
+        assert!(!is_local_address(&address.into()));
+        assert!(is_local_address(&"localhost:8020".parse().unwrap()));
     }
 }

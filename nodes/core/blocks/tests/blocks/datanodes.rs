@@ -329,7 +329,7 @@ fn reregistration_updates_address_and_keeps_replicas() {
     w.dns[0].address = ([10, 9, 9, 9], 1).into();
     // The node is rejected for now because it could be a clone. It retries every second, and these
     // rejections are not shown to the operator.
-    for _ in 0..30 {
+    for _ in 0..9 {
         assert_eq!(class(w.try_register(0)), FaultClass::Retry);
         assert_eq!(w.m.datanode_report(w.now).len(), 1);
         w.advance(1_000);
@@ -341,6 +341,27 @@ fn reregistration_updates_address_and_keeps_replicas() {
     w.report(0, &[a]);
     assert_eq!((w.live(a.id), w.live(b.id)), (1, 0));
     assert_eq!(w.m.stats().unreported_storages, 0);
+}
+
+#[test]
+fn datanode_moves_without_waiting_once_its_connection_has_ended() {
+    let mut w = World::active(config(), &[RACK]);
+    let (name, old) = (w.dns[0].name.clone(), w.dns[0].address);
+    w.dns[0].address = ([10, 9, 9, 9], 9866).into();
+    // The end of the newcomer's own connection says nothing about the old process.
+    w.m.handle_disconnected(&name, w.dns[0].address);
+    assert_eq!(class(w.try_register(0)), FaultClass::Retry);
+    w.m.handle_disconnected(&name, old);
+    w.register(0);
+}
+
+#[test]
+fn known_clone_cannot_take_over_while_the_original_reconnects() {
+    let mut w = World::active(config(), &[RACK]);
+    w.add_clone();
+    w.assert_clone_rejected(0, 1);
+    w.m.handle_disconnected(&w.dns[0].name, w.dns[0].address);
+    assert_eq!(class(w.try_register(1)), FaultClass::IdentityMismatch);
 }
 
 #[test]

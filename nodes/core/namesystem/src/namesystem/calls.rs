@@ -252,6 +252,11 @@ impl Namesystem {
         }
     }
 
+    /// Records that a DataNode's connection from the address `origin` has ended.
+    pub fn handle_datanode_disconnected(&mut self, peer: &Principal, origin: SocketAddr) {
+        self.blocks.handle_disconnected(&peer.name, origin);
+    }
+
     /// Handles a DataNode call from the address `origin`. Most calls get an immediate reply,
     /// because the block manager already holds back commands that depend on uncommitted edits. A
     /// call that writes an edit gets its reply once that edit is committed.

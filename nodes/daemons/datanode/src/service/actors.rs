@@ -4,13 +4,13 @@
 use super::heartbeat::{heartbeat, registration};
 use super::reports::{self, Round};
 use super::responses::{Outcome, handle_outcome};
-use super::{ActorSlot, BlockPoolService, notices};
+use super::{ActorSlot, BlockPoolService, advertised, notices};
 use crate::config::NamenodePeer;
 use futures_util::future::{LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, select_biased};
 use hadal_blockpool::ActorOutput;
-use hadal_env::{Env, Expect, NetErrorKind, pause};
+use hadal_env::{Conn, Env, Expect, NetErrorKind, pause};
 use hadal_proto::datanode::{
     DatanodeProtocol, DigestRequest, IncrementalReport, Request, Response,
 };
@@ -47,12 +47,18 @@ async fn run<E: Env>(service: Rc<BlockPoolService<E>>, slot: Rc<ActorSlot>) {
     // In a run of consecutive failures, log only the first failure and the first certificate error.
     let mut logged = None;
     while !slot.removed.get() {
-        match CallClient::dial(service.env.net(), peer.address, &expect).await {
+        match CallClient::dial(service.env.net(), &peer.address, &expect).await {
             Ok((conn, client, driver)) => {
                 logged = None;
-                *slot.client.borrow_mut() = Some(client.clone());
-                serve(&service, &slot, client, driver).await;
-                *slot.client.borrow_mut() = None;
+                let namenode = conn.remote_addr();
+                slot.remote_addr.set(Some(namenode));
+                if advertised::update(&service, &slot, namenode).await {
+                    *slot.client.borrow_mut() = Some(client.clone());
+                    let serving = std::pin::pin!(serve(&service, &slot, client, driver));
+                    let following = std::pin::pin!(advertised::follow(&service, &slot, namenode));
+                    select(serving, following).await;
+                    *slot.client.borrow_mut() = None;
+                }
                 drop(conn);
             }
             Err(error) => {
@@ -131,7 +137,7 @@ async fn serve<E: Env>(
                 )),
                 _ => None,
             };
-            let call = perform(Rc::clone(service), client.clone(), output, digest);
+            let call = perform(Rc::clone(service), slot, client.clone(), output, digest);
             let call = call.inspect(move |outcome| record_time(service, slot, outcome, now));
             calls.push(call.boxed_local());
         }
@@ -181,6 +187,7 @@ fn record_time<E: Env>(
 
 async fn perform<E: Env>(
     service: Rc<BlockPoolService<E>>,
+    slot: &ActorSlot,
     client: CallClient<DatanodeProtocol>,
     output: ActorOutput,
     digest: Option<LocalBoxFuture<'static, Result<Round, Fault>>>,
@@ -190,7 +197,7 @@ async fn perform<E: Env>(
             Outcome::Version(client.call(&Request::VersionRequest).await)
         }
         ActorOutput::SendRegister => {
-            let registration = registration(&service);
+            let registration = registration(&service, slot);
             Outcome::Registered(client.call(&Request::Register { registration }).await)
         }
         ActorOutput::SendHeartbeat { wants_report } => {

@@ -141,7 +141,7 @@ async fn answer<E: Env>(
         }
         admin::Request::TriggerBlockReportTo { namenode } => {
             let slots = all_slots(service).into_iter();
-            for slot in slots.filter(|slot| slot.peer.address == namenode) {
+            for slot in slots.filter(|slot| slot.remote_addr.get() == Some(namenode)) {
                 slot.actor.borrow_mut().full_report_now(now);
                 slot.wake.notify();
             }

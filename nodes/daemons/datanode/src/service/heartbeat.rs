@@ -1,6 +1,6 @@
 //! Builds the registrations and heartbeats sent to NameNodes, including the state of the volumes.
 
-use super::{BlockPoolService, hung_volumes};
+use super::{ActorSlot, BlockPoolService, advertised, hung_volumes};
 use hadal_blockpool::Isolation;
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::datanode::{
@@ -10,13 +10,18 @@ use hadal_types::StorageUuid;
 use store_replica::VolumeStatus;
 
 /// Builds the registration that this DataNode sends to a NameNode.
-pub(crate) fn registration<E: Env>(service: &BlockPoolService<E>) -> Registration {
+pub(crate) fn registration<E: Env>(
+    service: &BlockPoolService<E>,
+    slot: &ActorSlot,
+) -> Registration {
+    let advertised = slot.advertised.get();
+    let advertised = advertised.expect("the addresses are known before registration");
     let config = &service.config;
     Registration {
         uuid: service.uuid,
         name: config.name.clone(),
-        address: config.address,
-        http_address: HttpAddress(config.http_address),
+        address: advertised.data,
+        http_address: HttpAddress(advertised.http),
         shards: config.shards,
         rack: config.rack.clone(),
         formats: service.env.net().formats(),
@@ -98,10 +103,9 @@ pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
 /// Returns round-trip times to a sample of the connected DataNodes. Each DataNode samples the peers
 /// that follow it in address order, so together the samples cover all nodes.
 fn round_trips<E: Env>(service: &BlockPoolService<E>) -> Vec<RoundTrip> {
-    let open = service
-        .first
-        .peers
-        .open_after(service.config.address, ROUND_TRIPS_MAX);
+    let own_address = advertised::any(service);
+    let peers = &service.first.peers;
+    let open = own_address.map_or(Vec::new(), |own| peers.open_after(own, ROUND_TRIPS_MAX));
     let measured = open.iter().filter_map(|conn| {
         Some(RoundTrip {
             us: u32::try_from(conn.round_trip()?.as_micros()).unwrap_or(u32::MAX),

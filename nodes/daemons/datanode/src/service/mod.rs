@@ -3,6 +3,7 @@
 
 pub(crate) mod actors;
 pub(crate) mod admin;
+mod advertised;
 pub(crate) mod commands;
 mod epoch_record;
 pub(crate) mod failed_volumes;
@@ -41,6 +42,7 @@ use hadal_types::{
 };
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -58,6 +60,10 @@ pub(crate) struct ActorSlot {
     pub(crate) wake: Notify,
     /// The call stream, or `None` while disconnected.
     pub(crate) client: RefCell<Option<CallClient<DatanodeProtocol>>>,
+    /// The IP address at which the NameNode was last reached.
+    remote_addr: Cell<Option<SocketAddr>>,
+    /// The addresses to register, or `None` before the first connection.
+    advertised: Cell<Option<advertised::Advertised>>,
     /// Whether the NameNode has been removed from the configuration.
     pub(crate) removed: Cell<bool>,
     /// Describes the mismatch if the NameNode and this DataNode's data belong to different
@@ -281,6 +287,8 @@ impl<E: Env> BlockPoolService<E> {
             actor: RefCell::new(actor),
             wake: Notify::new(),
             client: RefCell::new(None),
+            remote_addr: Cell::new(None),
+            advertised: Cell::new(None),
             removed: Cell::new(false),
             foreign: RefCell::new(None),
         });

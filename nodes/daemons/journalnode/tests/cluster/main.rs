@@ -37,7 +37,8 @@ fn addresses() -> Vec<(String, SocketAddr)> {
 async fn journalnode(env: SimEnv, jn: usize) {
     let mut peers = addresses();
     let (name, _) = peers.remove(jn);
-    let mut config = JournalnodeConfig::new(name, "/data".into(), peers);
+    let peers = peers.into_iter().map(|(name, at)| (name, at.into()));
+    let mut config = JournalnodeConfig::new(name, "/data".into(), peers.collect());
     config.lease_ttl_ms = election::TTL;
     if let Err(error) = hadal_journalnode::run(env.clone(), config).await {
         env.stop(1, &error.to_string());

@@ -40,7 +40,7 @@ pub(crate) async fn run<E: Env>(env: &E, local_info: &NamespaceInfo, peer: &Peer
     let expect = Expect::node(Role::Namenode, member.name.clone());
     loop {
         check_identity(env, local_info, peer).await;
-        match CallClient::dial(env.net(), member.address, &expect).await {
+        match CallClient::dial(env.net(), &member.address, &expect).await {
             Ok(_) if peer.cluster_mismatch.borrow().is_some() => {}
             Ok((_conn, client, driver)) => {
                 tracing::debug!("connected to NameNode {}", member.name);

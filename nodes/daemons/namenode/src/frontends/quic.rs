@@ -329,6 +329,9 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
                     node.env.yield_now().await;
                 }
             }
+            if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
+                namesystem.handle_datanode_disconnected(&peer, origin);
+            }
         }),
         Stream::Admin(mut requests) => env.spawn("namenode admin calls", async move {
             while let Some((request, responder)) = requests.next().await {

@@ -161,7 +161,7 @@ pub struct Description {
 /// Returns the NameNode's fault, or the reason it did not respond.
 pub async fn describe<E: Env>(env: &E, peer: &NamenodePeer) -> Result<Description, CallError> {
     let expect = Expect::node(Role::Namenode, peer.name.clone());
-    let conn = env.net().connect(peer.address, &expect).await?;
+    let conn = env.net().connect(&peer.address, &expect).await?;
     let response = CallClient::<ImageProtocol>::call_once(&conn, &Call::Describe).await;
     let Response::Description {
         info,
@@ -313,7 +313,7 @@ async fn attempt_fetch<E: Env>(
         CallError::Fault(Fault::new(FaultClass::DiskFailed, error.to_string()))
     };
     let expect = Expect::node(Role::Namenode, from.name.clone());
-    let conn = env.net().connect(from.address, &expect).await?;
+    let conn = env.net().connect(&from.address, &expect).await?;
     let in_progress = partial.as_ref();
     let txid = match wanted {
         Wanted::Exactly(txid) => txid,

@@ -42,7 +42,7 @@ fn address(number: u8) -> SocketAddr {
 fn peer(number: u8) -> NamenodePeer {
     NamenodePeer {
         name: format!("nn{number}"),
-        address: address(number),
+        address: address(number).into(),
     }
 }
 

@@ -75,7 +75,7 @@ async fn try_upload<E: Env>(
     let offer = offer_of(image.info());
     let length = offer.length;
     let expect = Expect::node(Role::Namenode, peer.name.clone());
-    let conn = env.net().connect(peer.address, &expect).await;
+    let conn = env.net().connect(&peer.address, &expect).await;
     let conn = conn.map_err(broken)?;
     let header = PutImage {
         info: images.info.clone(),

@@ -6,17 +6,16 @@ use crate::config::JournalnodePeer;
 use crate::connection::Change;
 use crate::journal::shared_dir;
 use crate::node::Node;
-use hadal_env::{Env, NetErrorKind};
+use hadal_env::{Address, Env, NetErrorKind};
 use hadal_proto::qjournal::{Call, Request, Response, Standing};
 use hadal_qjournal::writer::Jn;
-use std::net::SocketAddr;
 use std::rc::Rc;
 
 /// Returns the entry that represents a shared directory in the list of JournalNodes.
 pub(crate) fn shared_edits() -> JournalnodePeer {
     JournalnodePeer {
         name: shared_dir::NAME.into(),
-        address: SocketAddr::from(([0, 0, 0, 0], 0)),
+        address: Address::from(([0, 0, 0, 0], 0)),
     }
 }
 
@@ -43,7 +42,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
         Change::Unreachable(error) => {
             let is_untrusted = error.kind == NetErrorKind::Untrusted;
             if logged != Some(is_untrusted) {
-                let (name, address) = (&peer.name, peer.address);
+                let (name, address) = (&peer.name, &peer.address);
                 tracing::warn!("cannot connect to JournalNode {name} at {address}: {error}");
                 logged = Some(is_untrusted);
             }

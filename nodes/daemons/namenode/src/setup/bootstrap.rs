@@ -101,7 +101,7 @@ async fn find_peer<'a, E: Env>(
         match outcome {
             Ok(description) => return Ok((peer, description)),
             Err(reason) => {
-                let (name, address) = (&peer.name, peer.address);
+                let (name, address) = (&peer.name, &peer.address);
                 reasons.insert(at, format!("{name} at {address}: {reason}"));
             }
         }
@@ -206,7 +206,7 @@ async fn manifest<E: Env>(
     from: TxId,
 ) -> Result<Manifest, String> {
     let expect = Expect::node(Role::Journalnode, peer.name.clone());
-    let conn = env.net().connect(peer.address, &expect).await;
+    let conn = env.net().connect(&peer.address, &expect).await;
     let conn = conn.map_err(|error| error.to_string())?;
     let request = Request {
         namespace_id,

@@ -153,7 +153,7 @@ async fn try_call<E: Env>(
     let expect = Expect::node(Role::Journalnode, peer.name.clone());
     let conn = env
         .net()
-        .connect(peer.address, &expect)
+        .connect(&peer.address, &expect)
         .await
         .map_err(|error| (error.to_string(), true))?;
     let response = CallClient::<QjournalProtocol>::call_once(&conn, request).await;

@@ -6,7 +6,7 @@ use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Map, Value, json};
 
 pub(crate) fn beans(local: &Member, info: Option<&DatanodeInfo>) -> Vec<Value> {
-    let host = local.address.ip().to_string();
+    let host = local.address.host();
     let mut beans = process("DataNode", &host);
     if let Some(info) = info {
         beans.extend([dataset(info, &host), node(local, info, &host)]);
@@ -71,7 +71,7 @@ fn node(local: &Member, info: &DatanodeInfo, host: &str) -> Value {
         "SoftwareVersion": info.software,
         "Version": info.software,
         "DataPort": local.address.port().to_string(),
-        "HttpPort": local.http.map(|http| http.port().to_string()),
+        "HttpPort": local.http.as_ref().map(|http| http.port().to_string()),
         "DatanodeHostname": host,
         "ClusterId": info.namespace.cluster_id.to_string(),
         "NamenodeAddresses": Value::Object(namenodes).to_string(),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 /// Builds the beans. The journal's bean is named after the nameservice, as in HDFS, where one
 /// JournalNode can host several journals.
 pub(crate) fn beans(local: &Member, nameservice: &str, state: Option<&JournalState>) -> Vec<Value> {
-    let host = local.address.ip().to_string();
+    let host = local.address.host();
     let mut beans = process("JournalNode", &host);
     if let Some(state) = state {
         beans.extend([

@@ -24,7 +24,7 @@ const ACTIVITY: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn beans(snapshot: &Snapshot) -> Vec<Value> {
-    let host = snapshot.member.address.ip().to_string();
+    let host = snapshot.member.address.host();
     let mut beans = process("NameNode", &host);
     beans.push(status(snapshot));
     if let Ok(local) = &snapshot.local {

@@ -1,0 +1,48 @@
+//! Tests host names and wildcard addresses with the system's resolver and real sockets.
+
+use crate::console::http_request;
+use harness::{TestClient, TestCluster, WAIT_LIMIT, take_turn};
+
+/// Every address is a host name, except that `dn1` has the wildcard that is HDFS's default.
+#[test]
+fn cluster_serves_with_host_names_and_a_wildcard() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 2);
+    let dn1 = TestClient::from_config(&cluster.config_file("dn1"));
+    let config = dn1.config();
+    let (data, http) = (config.datanode.address.port(), config.datanode.http.port());
+    let namenode = config.cluster.namenodes[0].address.port();
+    let with_names = |id: &str| cluster.config(id).replace("\"127.0.0.1:", "\"localhost:");
+    for id in cluster.ids() {
+        cluster.kill_node(&id);
+        let mut text = with_names(&id);
+        for port in [data, http] {
+            text = text.replace(&format!("localhost:{port}\""), &format!("0.0.0.0:{port}\""));
+        }
+        std::fs::write(cluster.config_file(&id), text).unwrap();
+    }
+    std::fs::write(cluster.root().join("client.toml"), with_names("client")).unwrap();
+    cluster.up().ok();
+
+    cluster.write_local("file", "text");
+    cluster.dfs(&["-put", "file", "/file"]).ok();
+    cluster.await_healthy("/file", WAIT_LIMIT);
+    for host in ["localhost", "127.0.0.1"] {
+        let uri = format!("hdfs://{host}:{namenode}/file");
+        assert_eq!(cluster.dfs(&["-cat", &uri]).ok().stdout, "text");
+    }
+
+    let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
+    let expected = format!("Name: 127.0.0.1:{data} (dn1)");
+    assert!(report.contains(&expected), "{report}");
+    let by_name = format!("localhost:{data}");
+    cluster
+        .run(&["dfsadmin", "-getDatanodeInfo", &by_name])
+        .ok();
+
+    // The HTTP thread must find its own node, which listens on another address than it advertises.
+    for id in ["jn1", "dn1", "dn2"] {
+        let (status, body) = http_request(&cluster, id, "GET /healthz", "").unwrap();
+        assert_eq!(status, 200, "{id}: {body}");
+    }
+}

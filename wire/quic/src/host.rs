@@ -1,0 +1,70 @@
+//! Queries about this host's network: its resolver, its routes and its address families.
+
+use hadal_env::{Address, Lookup};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
+
+/// Looks up a host name with the system resolver. This blocks for as long as DNS takes, so a shard
+/// must use [`hadal_env::Net::resolve`] instead.
+///
+/// # Errors
+/// Returns the resolver's message if the name does not resolve.
+pub fn lookup(name: &str) -> Result<Vec<IpAddr>, String> {
+    let found = (name, 0).to_socket_addrs();
+    let found = found.map_err(|error| error.to_string())?;
+    Ok(found.map(|address| address.ip()).collect())
+}
+
+/// Returns the socket addresses that `address` stands for, or an empty list if its name does not
+/// resolve. Blocks like [`lookup`].
+#[must_use]
+pub fn resolve(address: &Address) -> Vec<SocketAddr> {
+    let found = address.name().and_then(|name| lookup(name).ok());
+    let found = found.into_iter().flatten();
+    let found = found.map(|ip| SocketAddr::new(ip, address.port()));
+    found.chain(address.socket_addr()).collect()
+}
+
+/// Runs a lookup on a new thread. In a shared pool, lookups would queue behind a hung disk, and
+/// disk operations behind a hung DNS server.
+pub(crate) fn start_lookup(pending: Lookup) {
+    // The lookup is handed over afterward, so that it can be finished here if the spawn fails.
+    let (tx, rx) = std::sync::mpsc::sync_channel::<Lookup>(1);
+    let thread = std::thread::Builder::new().name("resolver".into());
+    let spawned = thread.spawn(move || {
+        if let Ok(pending) = rx.recv() {
+            let result = lookup(pending.name());
+            pending.finish(result);
+        }
+    });
+    match spawned {
+        Ok(_) => drop(tx.send(pending)),
+        Err(error) => pending.finish(Err(format!("cannot start a thread: {error}"))),
+    }
+}
+
+/// Returns whether `ip` can be bound, that is, whether it is a wildcard or belongs to this host.
+#[must_use]
+pub fn is_local(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
+}
+
+/// Returns the wildcard address for a socket that talks to `address`. A name may resolve to either
+/// family, so it gets the IPv6 wildcard, which also carries IPv4, unless this host has no IPv6.
+#[must_use]
+pub fn wildcard_for(address: &Address) -> IpAddr {
+    let (v4, v6) = (Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into());
+    match address.ip() {
+        Some(IpAddr::V4(_)) => v4,
+        None if !is_local(v6) => v4,
+        Some(IpAddr::V6(_)) | None => v6,
+    }
+}
+
+/// Returns the local address that this host uses to reach `peer`, or `None` if there is no route.
+#[must_use]
+pub fn source_ip(peer: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((wildcard_for(&peer.into()), 0)).ok()?;
+    // Connecting a UDP socket only selects the route. Nothing is sent.
+    socket.connect(peer).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
