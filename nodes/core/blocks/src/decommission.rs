@@ -474,8 +474,8 @@ impl BlockManager {
         }
     }
 
-    /// Checks a batch of blocks on a DataNode that is leaving service. Returns whether there is more
-    /// to check in this round.
+    /// Checks a batch of blocks on a DataNode that is leaving service. Returns whether there is
+    /// more to check in this round.
     fn check_batch(&mut self, node: u32, budget: &mut Budget) -> bool {
         let entry = self.nodes.node(node);
         let (AdminState::Decommissioning { next: from, clean }

@@ -108,7 +108,7 @@ fn failed_and_unsupported_commands_do_not_stop_the_others() {
         assert_eq!(scene.world.status(scene.nodes[0]), Status::Up);
     });
     for line in [
-        &format!("cannot transfer {}", block(404, 1, 5_000)),
+        format!("cannot transfer {}", block(404, 1, 5_000)).as_str(),
         "Shutdown is not supported",
         "balancer bandwidth set to 1234 bytes per second",
     ] {
