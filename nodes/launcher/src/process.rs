@@ -6,7 +6,9 @@ use anyhow::{Context, Result, bail};
 use hadal_config::config::{Cluster, Config, Member};
 use hadal_env::{Address, Net};
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
-use hadal_shard::{Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp};
+use hadal_shard::{
+    Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
+};
 use hadal_types::Role;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};

@@ -100,6 +100,7 @@ wire_enum! {
         /// DataNode: send a full block report now, but only to the NameNode at this address.
         25 => TriggerBlockReportTo { namenode: SocketAddr },
         /// NameNode or JournalNode: list everything that keeps it from doing its job.
+        @since(2)
         26 => Diagnose,
         /// Active NameNode: attach a note to the namespace, which `NamenodeStats` then shows. This
         /// call exists only in the next format version, for use in upgrade tests.
@@ -185,6 +186,7 @@ wire_enum! {
         /// Response to `RollingUpgrade`.
         14 => RollingUpgrade { status: UpgradeStatus },
         /// Response to `Diagnose`.
+        @since(2)
         15 => Diagnosis { diagnosis: Diagnosis },
     }
 }

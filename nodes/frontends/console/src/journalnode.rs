@@ -35,7 +35,7 @@ impl Console {
         match self
             .node
             .dfs
-            .admin(*address, &expect, &admin::Request::Diagnose)
+            .admin(address, &expect, &admin::Request::Diagnose)
             .await?
         {
             admin::Response::Diagnosis { diagnosis } => Ok(diagnosis),

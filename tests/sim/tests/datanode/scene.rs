@@ -478,7 +478,7 @@ impl Scene {
             datanode: uuid,
             storage: StorageUuid(0),
             name,
-            address: datanode_address(index).into(),
+            address: datanode_address(index),
             shards: 1,
             rack: "/default-rack".into(),
         }

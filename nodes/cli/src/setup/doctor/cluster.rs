@@ -341,7 +341,7 @@ async fn lease_timing(dfs: &Dfs, config: &Config, queried: &[QueriedNode]) -> Op
             .any(|it| it.address == node.address)
             && !matches!(node.result, QueryResult::NoResponse(_))
     });
-    let mut round_trips = join_all(responding.map(|node| round_trip_ms(node))).await;
+    let mut round_trips = join_all(responding.map(round_trip_ms)).await;
     round_trips.sort_unstable();
     Some(LeaseTiming {
         ttl_ms: config.ha.lease_ttl.0,

@@ -264,9 +264,7 @@ impl Controller {
             && !self.is_healthy()
             && self.pending.is_none()
             && !Planted::NeverYield.is_on()
-            && let Some(peer) = self
-                .eligible_peers(now)
-                .find(|peer| self.is_spared(now, *peer))
+            && let Some(peer) = self.spared_peer(now)
         {
             let reason = alloc::format!("unhealthy: {}", self.reason);
             self.start_handover(now, None, peer, reason);
@@ -281,17 +279,19 @@ impl Controller {
         })
     }
 
-    /// Returns whether the peer evidently does not share the fault that made this NameNode
+    /// Returns an eligible peer that evidently does not share the fault that made this NameNode
     /// unhealthy. It must have responded since then, and must not just have recovered itself.
-    fn is_spared(&self, now: Tick, peer: usize) -> bool {
-        let it = &self.peers[peer];
-        let settled_at = it
-            .unhealthy_at
-            .map(|at| at.after_ms(self.config.peer_settle_ms));
-        it.health
-            .as_ref()
-            .is_some_and(|(at, _)| *at > self.unhealthy_since)
-            && settled_at.is_none_or(|at| at <= now)
+    fn spared_peer(&self, now: Tick) -> Option<usize> {
+        self.eligible_peers(now).find(|peer| {
+            let it = &self.peers[*peer];
+            let settled_at = it
+                .unhealthy_at
+                .map(|at| at.after_ms(self.config.peer_settle_ms));
+            it.health
+                .as_ref()
+                .is_some_and(|(at, _)| *at > self.unhealthy_since)
+                && settled_at.is_none_or(|at| at <= now)
+        })
     }
 
     /// Handles a stalled journal: the JournalNodes keep renewing the lease, but no edit has been

@@ -18,7 +18,7 @@ use hadal_client::ClientError;
 use hadal_env::Expect;
 use hadal_namesystem::CheckpointConfig;
 use hadal_proto::admin::{Request, Response, SafeModeAction};
-use hadal_types::{HaState, Role};
+use hadal_types::Role;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

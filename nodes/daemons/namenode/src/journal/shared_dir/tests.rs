@@ -5,7 +5,7 @@ mod nfs;
 
 use super::*;
 use bytes::Bytes;
-use hadal_env::{Clock, File, OpenOptions, Random};
+use hadal_env::{Clock, File, OpenOptions};
 use hadal_qjournal::writer::{EditBatch, Event, Output, Writer, WriterConfig};
 use hadal_types::{BlockPoolId, ClusterId, Epoch};
 use sim::{Crash, DiskFault, NodeId, SimEnv, World};
