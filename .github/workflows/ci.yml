@@ -36,17 +36,23 @@ jobs:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together, the steps could exceed the time limit of a job.
+        steps: [deny sweeps planted suites programs benchmarks comparison, faults soak addresses image]
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      # The comparison with HDFS creates network namespaces, which takes root.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full
+      # Several steps create network namespaces, which takes root.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full ${{ matrix.steps }}
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: results
+          name: results-${{ strategy.job-index }}
           path: |
             tests/RUNS.md
             tests/FIGURES.md
+            tests/faults/RESULTS.md
             bench/results
             bench/SCALE.md

@@ -2,12 +2,17 @@
 #
 # Hadal needs io_uring, which the default seccomp profiles of Docker, containerd and Podman block. Allow io_uring_setup,
 # io_uring_enter and io_uring_register, or use seccomp=unconfined for a quick test. See the handbook's containers page for the commands.
-FROM docker.io/library/rust:1.95-slim-trixie AS build
+
+# BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE needs useradd, and a glibc that is at least as new as BUILD_IMAGE's.
+ARG BUILD_IMAGE=docker.io/library/rust:1.95-slim-trixie
+ARG RUNTIME_IMAGE=docker.io/library/debian:trixie-slim
+
+FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --profile dist --locked --package hadal && strip --strip-debug target/dist/hadal
 
-FROM docker.io/library/debian:trixie-slim
+FROM ${RUNTIME_IMAGE}
 COPY --from=build /source/target/dist/hadal /usr/bin/hadal
 RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/hadal hadal \
  && install -d -o hadal -g hadal -m 750 /var/lib/hadal /var/log/hadal

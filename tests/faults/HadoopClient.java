@@ -1,0 +1,109 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.FileNotFoundException;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.Writer;
+import java.net.StandardProtocolFamily;
+import java.net.UnixDomainSocketAddress;
+import java.nio.channels.Channels;
+import java.nio.channels.ServerSocketChannel;
+import java.nio.channels.SocketChannel;
+import java.util.Arrays;
+import java.util.Base64;
+import java.util.stream.Collectors;
+import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.Path;
+import org.apache.hadoop.hdfs.HdfsConfiguration;
+import org.apache.hadoop.io.IOUtils;
+
+/**
+ * Makes calls with Hadoop's client on behalf of the harness, which connects to the Unix socket given as the argument.
+ *
+ * <p>Each connection has its own file system client and at most one open file. A request is a line of words, with data in Base64. The
+ * response is a line with "ok" and the result, "absent" if the path does not exist, or "error" and the exception.
+ */
+public final class HadoopClient {
+  private final FileSystem fs;
+  private FSDataOutputStream out;
+
+  private HadoopClient(FileSystem fs) {
+    this.fs = fs;
+  }
+
+  public static void main(String[] arguments) throws IOException {
+    Configuration conf = new HdfsConfiguration();
+    ServerSocketChannel listener = ServerSocketChannel.open(StandardProtocolFamily.UNIX);
+    listener.bind(UnixDomainSocketAddress.of(arguments[0]));
+    System.out.println("listening");
+    while (true) {
+      SocketChannel connection = listener.accept();
+      HadoopClient client = new HadoopClient(FileSystem.newInstance(conf));
+      new Thread(() -> client.serve(connection)).start();
+    }
+  }
+
+  private void serve(SocketChannel connection) {
+    try (connection; fs) {
+      BufferedReader requests = new BufferedReader(Channels.newReader(connection, UTF_8));
+      Writer responses = Channels.newWriter(connection, UTF_8);
+      for (String request; (request = requests.readLine()) != null; ) {
+        responses.write(respond(request.split(" ")) + "\n");
+        responses.flush();
+      }
+    } catch (IOException e) {
+      e.printStackTrace();
+    }
+  }
+
+  private String respond(String[] words) {
+    try {
+      return "ok " + call(words[0], new Path(words[1]), words.length > 2 ? words[2] : "");
+    } catch (FileNotFoundException e) {
+      return "absent";
+    } catch (IOException | RuntimeException e) {
+      e.printStackTrace();
+      IOUtils.closeStream(out);
+      out = null;
+      return "error " + e.toString().lines().findFirst().orElse("");
+    }
+  }
+
+  private String call(String operation, Path path, String argument) throws IOException {
+    switch (operation) {
+      case "create" -> out = fs.create(path, false);
+      case "append" -> out = fs.append(path);
+      case "hflush" -> write(argument).hflush();
+      case "hsync" -> write(argument).hsync();
+      case "close" -> write(argument).close();
+      case "stat" -> fs.getFileStatus(path);
+      // The harness never renames to an existing name, so false can only mean that the source is missing.
+      case "rename" -> requireFound(fs.rename(path, new Path(argument)));
+      case "delete" -> requireFound(fs.delete(path, false));
+      case "list" -> {
+        return Arrays.stream(fs.listStatus(path)).map(entry -> entry.getPath().getName()).collect(Collectors.joining(" "));
+      }
+      case "read" -> {
+        try (InputStream in = fs.open(path)) {
+          return Base64.getEncoder().encodeToString(in.readAllBytes());
+        }
+      }
+      default -> throw new IllegalArgumentException("unknown operation " + operation);
+    }
+    return "";
+  }
+
+  private FSDataOutputStream write(String base64) throws IOException {
+    out.write(Base64.getDecoder().decode(base64));
+    return out;
+  }
+
+  private static void requireFound(boolean found) throws FileNotFoundException {
+    if (!found) {
+      throw new FileNotFoundException();
+    }
+  }
+}

@@ -1,0 +1,248 @@
+"""The kinds of fault, and the order in which a seed injects them.
+
+Each fault is a context manager that injects the fault, yields a description, and undoes it.
+"""
+
+import contextlib
+import enum
+import itertools
+import random
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from .cluster import Cluster
+from .disks import Disk
+from .network import Link
+from .node import DATANODE, JOURNALNODE, NAMENODE, Node
+from .workload import WIDE_TREE
+
+
+class Target(enum.Enum):
+    ACTIVE = "active NameNode"
+    STANDBY = "standby NameNode"
+    JOURNALNODE = "JournalNode"
+    DATANODE = "DataNode"
+    AUDIT = "active's audit disk"
+    ALL = "all nodes"
+
+    def choose(self, cluster: Cluster, rng: random.Random) -> list[Node]:
+        match self:
+            case Target.ACTIVE | Target.AUDIT:
+                return [cluster.active()]
+            case Target.STANDBY:
+                return [cluster.standby()]
+            case Target.JOURNALNODE:
+                return [rng.choice(cluster.with_role(JOURNALNODE))]
+            case Target.DATANODE:
+                return [rng.choice(cluster.with_role(DATANODE))]
+        return cluster.nodes
+
+
+@dataclass(frozen=True)
+class Kind:
+    name: str
+    inject: Callable[["Fault"], contextlib.AbstractContextManager[str]]
+    targets: tuple[Target, ...]
+    #: Whether the harness restarts a process, which would hide a leak.
+    restarts: bool = False
+    #: Whether the node may exit in response. Any other exit fails the run.
+    may_exit: bool = False
+
+
+@dataclass(frozen=True)
+class Fault:
+    kind: Kind
+    target: Target
+    nodes: list[Node]
+    cluster: Cluster
+    rng: random.Random
+
+    @property
+    def node(self) -> Node:
+        [node] = self.nodes
+        return node
+
+    @property
+    def disk(self) -> Disk:
+        return self.node.audit_disk if self.target is Target.AUDIT else self.node.disk
+
+    def links(self, outgoing: bool = True, incoming: bool = True) -> list[Link]:
+        """Returns the links between the affected nodes and all other hosts."""
+        hosts = {node.host for node in self.nodes}
+        pairs = itertools.permutations(self.cluster.network.hosts.values(), 2)
+        return [(a, b) for a, b in pairs if (outgoing and a in hosts) or (incoming and b in hosts)]
+
+
+@contextlib.contextmanager
+def _kill(fault: Fault):
+    # Halt all nodes first, so that none of them can react to the death of another.
+    for node in fault.nodes:
+        node.signal(signal.SIGSTOP)
+    for node in fault.nodes:
+        node.stop(signal.SIGKILL)
+    if fault.target is Target.ALL:
+        # No service is possible until the nodes are back, so only their recovery is tested.
+        for node in fault.nodes:
+            node.start()
+        yield "restarted at once"
+    else:
+        yield ""
+        fault.node.start()
+
+
+@contextlib.contextmanager
+def _pause(fault: Fault):
+    fault.node.signal(signal.SIGSTOP)
+    yield ""
+    fault.node.signal(signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def _partition(fault: Fault):
+    with fault.cluster.network.cut(fault.links()):
+        yield ""
+
+
+@contextlib.contextmanager
+def _one_way(fault: Fault):
+    outgoing = fault.rng.random() < 0.5
+    with fault.cluster.network.cut(fault.links(outgoing, not outgoing)):
+        yield "cannot send" if outgoing else "cannot receive"
+
+
+@contextlib.contextmanager
+def _partial(fault: Fault):
+    """Cuts a node off from the nodes that it replicates to, while clients still reach it."""
+    role = DATANODE if fault.node.role is DATANODE else JOURNALNODE
+    peers = {node.host for node in fault.cluster.with_role(role)} - {fault.node.host}
+    with fault.cluster.network.cut(link for link in fault.links() if peers.intersection(link)):
+        yield f"cut off from the {role.name}s"
+
+
+@contextlib.contextmanager
+def _loss(fault: Fault):
+    percent = fault.rng.randint(1, 3 if fault.target is Target.ALL else 10)
+    with fault.cluster.network.degraded(fault.links(), loss=percent / 100):
+        yield f"{percent}% of packets"
+
+
+@contextlib.contextmanager
+def _delay(fault: Fault):
+    # One node may be too far away to hold the 250 ms lease, but not all of them.
+    round_trip = fault.rng.randint(20, 140 if fault.target is Target.ALL else 400)
+    with fault.cluster.network.degraded(fault.links(), delay=round_trip / 2000):
+        yield f"{round_trip} ms round trip"
+
+
+@contextlib.contextmanager
+def _frozen_disk(fault: Fault):
+    with fault.disk.frozen():
+        _overflow_audit_queue(fault)
+        yield ""
+
+
+@contextlib.contextmanager
+def _full_disk(fault: Fault):
+    with fault.disk.full():
+        _overflow_audit_queue(fault)
+        yield ""
+
+
+def _overflow_audit_queue(fault: Fault) -> None:
+    """Makes 20,000 calls, because the workload alone would take minutes to fill the queue."""
+    if fault.target is Target.AUDIT:
+        command = fault.cluster.command("dfs", "-ls", "-R", *[WIDE_TREE] * 20)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            subprocess.run(command, capture_output=True, timeout=20)
+
+
+@contextlib.contextmanager
+def _wiped_disk(fault: Fault):
+    node = fault.node
+    node.stop(signal.SIGKILL)
+    node.disk.wipe()
+    yield ""
+    # Service must continue unaided, but a new disk is put to use as the handbook describes.
+    if node.role is NAMENODE:
+        node.administer("-bootstrapStandby")
+    elif node.role is DATANODE:
+        node.administer("-acceptVolume", node.disk.directory)
+    node.start()
+
+
+@contextlib.contextmanager
+def _clock(fault: Fault):
+    seconds = fault.rng.choice([-1, 1]) * fault.rng.choice([30, 900, 7200])
+    with fault.node.clock_shifted(seconds):
+        yield f"{seconds:+} s"
+
+
+@contextlib.contextmanager
+def _address(fault: Fault):
+    fault.node.stop(signal.SIGTERM)
+    fault.cluster.network.move(fault.node.host)
+    fault.node.start()
+    yield f"now at {fault.node.host.address}"
+
+
+@contextlib.contextmanager
+def _blocked_log(fault: Fault):
+    journalnodes = fault.cluster.with_role(JOURNALNODE)
+    victim = fault.rng.choice([node for node in journalnodes if [node] != fault.nodes])
+    with contextlib.ExitStack() as stack:
+        for node in fault.nodes:
+            stack.enter_context(node.log.blocked())
+        # A healthy cluster logs little, so give the nodes something to report.
+        for node in fault.nodes:
+            node.signal(signal.SIGHUP)
+        victim.stop(signal.SIGKILL)
+        yield f"while {victim.name} is down"
+    victim.start()
+
+
+_NODES = (Target.ACTIVE, Target.STANDBY, Target.JOURNALNODE, Target.DATANODE)
+
+KINDS = {
+    kind.name: kind
+    for kind in (
+        Kind("kill", _kill, (*_NODES, Target.ALL), restarts=True),
+        Kind("pause", _pause, _NODES),
+        Kind("partition", _partition, _NODES),
+        Kind("one-way", _one_way, _NODES),
+        Kind("partial", _partial, (Target.ACTIVE, Target.STANDBY, Target.DATANODE)),
+        Kind("loss", _loss, (*_NODES, Target.ALL)),
+        Kind("delay", _delay, (*_NODES, Target.ALL)),
+        Kind("frozen-disk", _frozen_disk, (*_NODES, Target.AUDIT), may_exit=True),
+        Kind("full-disk", _full_disk, (*_NODES, Target.AUDIT), may_exit=True),
+        Kind("wiped-disk", _wiped_disk, _NODES, restarts=True),
+        Kind("clock", _clock, _NODES),
+        Kind("address", _address, _NODES, restarts=True),
+        Kind("blocked-log", _blocked_log, (*_NODES, Target.ALL), restarts=True),
+    )
+}
+
+#: A kind of fault and what it hits.
+Case = tuple[Kind, Target]
+
+
+def shuffled(cluster: Cluster, cases: list[Case], seed: int) -> Iterator[Fault]:
+    """Yields faults in rounds, each of which has every case once."""
+    order = random.Random(seed)
+    while True:
+        for kind, target in order.sample(cases, len(cases)):
+            rng = random.Random(order.random())
+            yield Fault(kind, target, target.choose(cluster, rng), cluster, rng)
+
+
+def rolling(cluster: Cluster, seed: int) -> Iterator[Fault]:
+    """Yields address changes in rounds, each of which moves every node once."""
+    rng = random.Random(seed)
+    while True:
+        for node in rng.sample(cluster.nodes, len(cluster.nodes)):
+            if node.role is NAMENODE:
+                target = Target.ACTIVE if node is cluster.active() else Target.STANDBY
+            else:
+                target = Target.DATANODE if node.role is DATANODE else Target.JOURNALNODE
+            yield Fault(KINDS["address"], target, [node], cluster, rng)

@@ -1,0 +1,185 @@
+"""One daemon, with its host, disks, clock and log."""
+
+import contextlib
+import email.utils
+import http.client
+import os
+import select
+import signal
+import subprocess
+import threading
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from .disks import Disk
+from .network import Host
+from .system import HADAL, WORK, HarnessError, run, spawn
+
+
+@dataclass(frozen=True)
+class Role:
+    name: str
+    port: int
+    http_port: int
+
+
+NAMENODE = Role("namenode", 8020, 9870)
+JOURNALNODE = Role("journalnode", 8485, 8480)
+DATANODE = Role("datanode", 9866, 9864)
+
+# As in the packaged systemd unit.
+_RESTART_DELAY = 2
+_REFUSED_TO_START = 76
+
+
+class Node:
+    def __init__(self, role: Role, host: Host, fake_clock: bool):
+        self.role, self.host, self.name = role, host, host.name
+        self.disk = Disk(self.name)
+        self.audit_disk = Disk(f"{self.name}-audit") if role is NAMENODE else None
+        self.log = Log(WORK / f"{self.name}.log")
+        self.config = WORK / f"{self.name}.toml"
+        #: The exit codes of the processes that ended without being told to.
+        self.exits: list[int] = []
+        #: None while the harness keeps the node stopped.
+        self.process: subprocess.Popen | None = None
+        self._restart_at: float | None = None
+        self._lock = threading.RLock()
+        self._clock_file = Path("/run", f"{self.name}.clock")
+        self._env = {"NO_COLOR": "1"}
+        if fake_clock:
+            self._set_clock(0)
+            self._env |= {
+                "LD_PRELOAD": libfaketime(),
+                "FAKETIME_TIMESTAMP_FILE": str(self._clock_file),
+                "FAKETIME_CACHE_DURATION": "1",
+                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+                "NO_FAKE_STAT": "1",
+            }
+
+    def start(self) -> None:
+        # A real node would not compete for CPU time with the clients and the harness. Some kernels
+        # divide CPU time among sessions first, so the node gets its own.
+        command = ["setsid", "nice", "-n", "-15", *self._command()]
+        with self._lock:
+            self._restart_at = None
+            self.process = subprocess.Popen(
+                command, env=os.environ | self._env, stdout=self.log.pipe, stderr=self.log.pipe
+            )
+
+    def stop(self, number: signal.Signals) -> None:
+        with self._lock:
+            process, self.process = self.process, None
+        process.send_signal(number)
+        try:
+            process.wait(90)
+        except subprocess.TimeoutExpired as error:
+            raise HarnessError(f"{self.name} did not exit after {number.name}") from error
+
+    def signal(self, number: signal.Signals) -> None:
+        self.process.send_signal(number)
+
+    def supervise(self) -> None:
+        """Restarts the node as systemd would. Must be called periodically."""
+        with self._lock:
+            if self.process is None or (code := self.process.poll()) is None:
+                return
+            if self._restart_at is None:
+                self.exits.append(code)
+                is_final = code in (0, _REFUSED_TO_START)
+                self._restart_at = float("inf") if is_final else time.monotonic() + _RESTART_DELAY
+            elif time.monotonic() >= self._restart_at:
+                self.start()
+
+    def administer(self, *options: object) -> None:
+        """Runs a one-time command of the daemon, such as `-format`."""
+        run(*self._command(*options))
+
+    @contextlib.contextmanager
+    def clock_shifted(self, seconds: int):
+        """Steps the wall clock, and steps it back afterward."""
+        self._set_clock(seconds)
+        try:
+            # Ensure that the fault is real: the node's HTTP responses carry its time.
+            deadline = time.monotonic() + 15
+            while abs(self._clock_offset() - seconds) > 5:
+                if time.monotonic() > deadline:
+                    raise HarnessError(f"libfaketime did not change the clock of {self.name}")
+                time.sleep(0.2)
+            yield
+        finally:
+            self._set_clock(0)
+
+    def get(self, path: str) -> tuple[int, str]:
+        """Returns the HTTP status and body, or 0 and the error if there is no response."""
+        try:
+            response, body = self._request(path)
+        except (OSError, http.client.HTTPException) as error:
+            return 0, str(error)
+        return response.status, body
+
+    def metrics(self) -> dict[str, float]:
+        """Returns the samples by name and labels, or nothing if the node does not respond."""
+        status, body = self.get("/metrics")
+        lines = body.splitlines() if status == 200 else []
+        samples = (line.rpartition(" ") for line in lines if line.startswith("hadal_"))
+        return {name: float(value) for name, _, value in samples}
+
+    def _request(self, path: str) -> tuple[http.client.HTTPResponse, str]:
+        connection = http.client.HTTPConnection(self.host.address, self.role.http_port, timeout=5)
+        with contextlib.closing(connection):
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response, response.read().decode().strip()
+
+    def _clock_offset(self) -> float:
+        date = self._request("/healthz")[0].headers["Date"]
+        return email.utils.parsedate_to_datetime(date).timestamp() - time.time()
+
+    def _set_clock(self, offset: int) -> None:
+        pending = self._clock_file.with_suffix(".new")
+        pending.write_text(f"{offset:+}\n")
+        pending.replace(self._clock_file)
+
+    def _command(self, *options: object) -> list[str]:
+        return self.host.command(
+            HADAL, "--config", self.config, self.role.name, "--id", self.name, *options
+        )
+
+
+class Log:
+    """Copies a node's output from a pipe to a file, like journald or a container runtime."""
+
+    def __init__(self, path: Path):
+        self.path = path
+        self._reader, self.pipe = os.pipe()
+        self._draining = threading.Lock()
+        spawn(self._drain)
+
+    @contextlib.contextmanager
+    def blocked(self):
+        """Stops reading and fills the pipe, so that the node's next write blocks."""
+        with self._draining:
+            # Reopen the pipe, because a duplicate would make the node's end nonblocking too.
+            filler = os.open(f"/proc/self/fd/{self.pipe}", os.O_WRONLY | os.O_NONBLOCK)
+            for size in (4096, 1):
+                with contextlib.suppress(BlockingIOError):
+                    while True:
+                        os.write(filler, bytes(size))
+            os.close(filler)
+            yield
+
+    def _drain(self) -> None:
+        with open(self.path, "ab", buffering=0) as file:
+            while select.select([self._reader], [], []):
+                with self._draining:
+                    file.write(os.read(self._reader, 1 << 16).replace(b"\0", b""))
+
+
+def libfaketime() -> str:
+    """Returns the path of the thread-safe build of libfaketime."""
+    for pattern in ("lib/*/faketime", "lib*/faketime", "local/lib/faketime"):
+        for path in Path("/usr").glob(f"{pattern}/libfaketimeMT.so.1"):
+            return str(path)
+    raise HarnessError("clock faults require libfaketime; install it, or select other faults")
