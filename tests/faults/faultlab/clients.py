@@ -12,7 +12,7 @@ from .cluster import USER, Cluster
 from .system import TOOLS, WORK, HarnessError, run
 
 #: Seconds after which the harness abandons a call.
-CALL_TIMEOUT = 240
+CALL_TIMEOUT = 300
 
 
 class Absent(Exception):
@@ -72,8 +72,8 @@ class HadoopClient:
     """One long-lived client in the JVM that `start_jvm` runs. See HadoopClient.java."""
 
     name = "Hadoop"
-    #: Hadoop's client waits for over a minute on a silent DataNode, and may do so twice.
-    outage_limit = 180
+    #: Hadoop's client waits over a minute on a silent pipeline, and may then blame the wrong node.
+    outage_limit = 240
 
     _SOCKET = "/run/hadoop-client"
     _SETTINGS = {

@@ -12,6 +12,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from .clients import CALL_TIMEOUT
 from .cluster import Cluster
 from .disks import Disk
 from .network import Link
@@ -152,10 +153,12 @@ def _full_disk(fault: Fault):
 
 def _overflow_audit_queue(fault: Fault) -> None:
     """Makes 20,000 calls, because the workload alone would take minutes to fill the queue."""
-    if fault.target is Target.AUDIT:
-        command = fault.cluster.command("dfs", "-ls", "-R", *[WIDE_TREE] * 20)
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            subprocess.run(command, capture_output=True, timeout=20)
+    if fault.target is not Target.AUDIT:
+        return
+    command = ["timeout", str(CALL_TIMEOUT), *fault.cluster.command("dfs", "-ls", "-R", WIDE_TREE)]
+    discard = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    for listing in [subprocess.Popen(command, **discard) for _ in range(20)]:
+        listing.wait()
 
 
 @contextlib.contextmanager

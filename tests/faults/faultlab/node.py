@@ -1,15 +1,16 @@
 """One daemon, with its host, disks, clock and log."""
 
 import contextlib
-import email.utils
 import http.client
 import os
+import re
 import select
 import signal
 import subprocess
 import threading
 import time
 from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 from .disks import Disk
@@ -101,23 +102,26 @@ class Node:
         """Steps the wall clock, and steps it back afterward."""
         self._set_clock(seconds)
         try:
-            # Ensure that the fault is real: the node's HTTP responses carry its time.
+            # The dynamic linker ignores a library that it cannot preload, so check the effect.
             deadline = time.monotonic() + 15
             while abs(self._clock_offset() - seconds) > 5:
                 if time.monotonic() > deadline:
                     raise HarnessError(f"libfaketime did not change the clock of {self.name}")
-                time.sleep(0.2)
             yield
         finally:
             self._set_clock(0)
 
     def get(self, path: str) -> tuple[int, str]:
         """Returns the HTTP status and body, or 0 and the error if there is no response."""
+        connection = http.client.HTTPConnection(self.host.address, self.role.http_port, timeout=5)
         try:
-            response, body = self._request(path)
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode().strip()
         except (OSError, http.client.HTTPException) as error:
             return 0, str(error)
-        return response.status, body
+        finally:
+            connection.close()
 
     def metrics(self) -> dict[str, float]:
         """Returns the samples by name and labels, or nothing if the node does not respond."""
@@ -126,16 +130,12 @@ class Node:
         samples = (line.rpartition(" ") for line in lines if line.startswith("hadal_"))
         return {name: float(value) for name, _, value in samples}
 
-    def _request(self, path: str) -> tuple[http.client.HTTPResponse, str]:
-        connection = http.client.HTTPConnection(self.host.address, self.role.http_port, timeout=5)
-        with contextlib.closing(connection):
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response, response.read().decode().strip()
-
     def _clock_offset(self) -> float:
-        date = self._request("/healthz")[0].headers["Date"]
-        return email.utils.parsedate_to_datetime(date).timestamp() - time.time()
+        """Makes the node log a line, and returns how far the line's timestamp is off."""
+        self.signal(signal.SIGHUP)
+        time.sleep(0.5)
+        stamps = re.findall(r"^(\d{4}-\S+)Z ", self.log.path.read_text(), flags=re.MULTILINE)
+        return datetime.fromisoformat(f"{stamps[-1]}+00:00").timestamp() - time.time()
 
     def _set_clock(self, offset: int) -> None:
         pending = self._clock_file.with_suffix(".new")
