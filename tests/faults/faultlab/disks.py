@@ -5,9 +5,11 @@ import errno
 import os
 import shutil
 import subprocess
+import threading
 import time
+from pathlib import Path
 
-from .system import WORK, HarnessError, run
+from .system import WORK, HarnessError, run, spawn
 
 _IMAGES = WORK / "images"
 _SIZE = "2G"
@@ -37,26 +39,36 @@ class Disk:
 
     @contextlib.contextmanager
     def full(self):
-        """Takes all free space."""
-        filler = self._mount / "filler"
-        with open(filler, "wb") as file:
-            length, step = 0, 1 << 30
-            while step >= 4096:
-                try:
-                    os.posix_fallocate(file.fileno(), length, step)
-                    length += step
-                except OSError as error:
-                    if error.errno != errno.ENOSPC:
-                        raise
-                    step //= 2
+        """Takes all free space, and keeps taking any that the node frees."""
+        filler, done = self._mount / "filler", threading.Event()
+
+        def refill():
+            while not done.wait(0.02):
+                _take_free_space(filler)
+
+        _take_free_space(filler)
+        thread = spawn(refill)
         try:
             yield
         finally:
+            done.set()
+            thread.join()
             filler.unlink()
 
     def wipe(self) -> None:
         shutil.rmtree(self.directory)
         self.directory.mkdir()
+
+
+def _take_free_space(path: Path) -> None:
+    with open(path, "ab") as file:
+        while free := shutil.disk_usage(path).free:
+            try:
+                os.posix_fallocate(file.fileno(), path.stat().st_size, max(free // 2, 4096))
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+                return
 
 
 def release_all() -> None:

@@ -9,6 +9,7 @@ import itertools
 import random
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
@@ -17,6 +18,7 @@ from .cluster import Cluster
 from .disks import Disk
 from .network import Link
 from .node import DATANODE, JOURNALNODE, NAMENODE, Node
+from .system import run
 from .workload import WIDE_TREE
 
 
@@ -126,6 +128,7 @@ def _partial(fault: Fault):
 def _loss(fault: Fault):
     percent = fault.rng.randint(1, 3 if fault.target is Target.ALL else 10)
     with fault.cluster.network.degraded(fault.links(), loss=percent / 100):
+        _force_election(fault)
         yield f"{percent}% of packets"
 
 
@@ -134,7 +137,17 @@ def _delay(fault: Fault):
     # One node may be too far away to hold the 250 ms lease, but not all of them.
     round_trip = fault.rng.randint(20, 140 if fault.target is Target.ALL else 400)
     with fault.cluster.network.degraded(fault.links(), delay=round_trip / 2000):
+        _force_election(fault)
         yield f"{round_trip} ms round trip"
+
+
+def _force_election(fault: Fault) -> None:
+    """Lets the lease expire, because a bad network may sustain an active but never elect one."""
+    if fault.target is Target.ALL:
+        active = fault.cluster.active()
+        active.signal(signal.SIGSTOP)
+        time.sleep(2)
+        active.signal(signal.SIGCONT)
 
 
 @contextlib.contextmanager
@@ -147,6 +160,10 @@ def _frozen_disk(fault: Fault):
 @contextlib.contextmanager
 def _full_disk(fault: Fault):
     with fault.disk.full():
+        if fault.target is Target.JOURNALNODE:
+            # The current segment and a spare are preallocated, so use them up.
+            for _ in range(4):
+                run(*fault.cluster.command("dfsadmin", "-rollEdits"))
         _overflow_audit_queue(fault)
         yield ""
 
