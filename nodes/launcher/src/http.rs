@@ -102,6 +102,7 @@ pub(crate) fn start_for_journalnode(
     config: &Config,
     member: &Member,
     identity: &Identity,
+    disk_problem: hadal_console::DiskProblemSource,
 ) -> Result<()> {
     let Some(http) = member.http.as_ref().filter(|_| config.console.enabled) else {
         return Ok(());
@@ -116,6 +117,7 @@ pub(crate) fn start_for_journalnode(
             local_member,
             namenodes,
             nameservice,
+            disk_problem,
         )?)
     })
 }

@@ -48,7 +48,14 @@ impl Journal {
 
     /// Serves the web UI and metrics, if they are enabled.
     fn start_http(&self) -> Result<()> {
-        http::start_for_journalnode(&self.config, &self.member, &self.endpoints.identity)
+        let disk = self.settings.disk_status.clone();
+        let problem = Box::new(move || disk.problem());
+        http::start_for_journalnode(
+            &self.config,
+            &self.member,
+            &self.endpoints.identity,
+            problem,
+        )
     }
 
     /// Serves this journal on a dedicated thread.

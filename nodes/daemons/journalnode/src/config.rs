@@ -3,12 +3,13 @@
 use hadal_env::{Address, DiskError};
 use hadal_types::{FormatRange, FormatVersion};
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 use store_journal::JournalError;
 use store_record::RecordError;
 use thiserror::Error;
 
 /// Settings for a JournalNode.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct JournalnodeConfig {
     /// The node ID, as it appears in this node's certificate and in the other nodes'
     /// configurations.
@@ -26,6 +27,27 @@ pub struct JournalnodeConfig {
     /// The space allocated for records in a new segment, in bytes. Must be a multiple of 4096. A
     /// segment grows when it fills up.
     pub segment_bytes: u64,
+    /// Where the node publishes the result of its disk check.
+    pub disk_status: DiskStatus,
+}
+
+/// The result of a JournalNode's latest disk check. Clones share it across threads.
+#[derive(Clone, Default, Debug)]
+pub struct DiskStatus(Arc<Mutex<Option<String>>>);
+
+impl DiskStatus {
+    /// Describes what is wrong with the disk, if anything.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    pub(crate) fn set(&self, problem: Option<String>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+    }
 }
 
 impl JournalnodeConfig {
@@ -39,6 +61,7 @@ impl JournalnodeConfig {
             lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
             software: env!("CARGO_PKG_VERSION").to_owned(),
             segment_bytes: 1 << 20,
+            disk_status: DiskStatus::default(),
         }
     }
 }

@@ -27,7 +27,7 @@ mod records;
 mod serve;
 mod store;
 
-pub use config::{JournalnodeConfig, RunError};
+pub use config::{DiskStatus, JournalnodeConfig, RunError};
 pub use directory::{Directory, store_record};
 pub use load::{Opened, Promises, edits_dir, loaded, open_directory, promises, promises_path};
 pub use records::{edits, journal_fault, log_digest};

@@ -282,7 +282,7 @@ pub(crate) async fn run_timers<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
-/// Logs when the disk becomes stuck and when it recovers.
+/// Publishes whether the disk is stuck, and logs each change.
 pub(crate) async fn watch_disk<E: Env>(node: Rc<Node<E>>) {
     let mut was_stuck = false;
     loop {
@@ -296,6 +296,7 @@ pub(crate) async fn watch_disk<E: Env>(node: Rc<Node<E>>) {
             _ => {}
         }
         was_stuck = problem.is_some();
+        node.config.disk_status.set(problem.map(|it| it.detail));
     }
 }
 

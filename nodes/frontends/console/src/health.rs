@@ -4,7 +4,6 @@ use crate::snapshot::{LocalState, Unavailable};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use hadal_client::ClientError;
-use hadal_proto::admin::Diagnosis;
 use hadal_types::HaState;
 
 /// Returns 200 on the active NameNode and 405 on the others, as HDFS does. Load balancers use this
@@ -29,7 +28,10 @@ pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
 /// because a restart would only make it start over.
 pub(crate) fn namenode_health(local: &Result<LocalState, Unavailable>) -> Response {
     match local {
-        Ok(local) => of(&local.diagnosis),
+        Ok(local) => match local.diagnosis.summary() {
+            Some(reason) => unhealthy(&reason),
+            None => healthy(),
+        },
         Err(Unavailable::Starting(reason)) => format!("starting: {reason}\n").into_response(),
         Err(Unavailable::Unresponsive(reason)) => unhealthy(reason),
     }
@@ -43,13 +45,6 @@ pub(crate) fn namenode_readiness(local: &Result<LocalState, Unavailable>) -> Res
         Ok(local) => unhealthy(&local.diagnosis.not_ready),
         Err(unavailable) => unhealthy(unavailable.reason()),
     }
-}
-
-/// Reports the results of a node's self-checks.
-pub(crate) fn of(diagnosis: &Diagnosis) -> Response {
-    diagnosis
-        .summary()
-        .map_or_else(healthy, |reason| unhealthy(&reason))
 }
 
 /// Reports a healthy node. A blocked log is mentioned but does not fail the check: the node still

@@ -10,40 +10,30 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::routing::get;
 use hadal_client::ClientError;
-use hadal_env::Expect;
-use hadal_proto::admin::{self, Diagnosis};
 use hadal_proto::qjournal::{JournalState, Standing};
-use hadal_types::Role;
 use serde_json::{Value, json};
 use std::sync::Arc;
+
+/// Describes what is wrong with the JournalNode's disk, if anything.
+pub type DiskProblemSource = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 struct Console {
     node: Node,
     /// The journal's name in the HDFS JMX beans.
     nameservice: String,
+    disk_problem: DiskProblemSource,
 }
 
 impl Console {
-    async fn fetch_state(&self) -> Result<JournalState, ClientError> {
-        let Member { name, address, .. } = &self.node.member;
-        self.node.dfs.journal_state(address, name).await
-    }
-
-    async fn diagnose(&self) -> Result<Diagnosis, ClientError> {
-        let Member { name, address, .. } = &self.node.member;
-        let expect = Expect::node(Role::Journalnode, name.clone());
-        match self
-            .node
-            .dfs
-            .admin(address, &expect, &admin::Request::Diagnose)
-            .await?
-        {
-            admin::Response::Diagnosis { diagnosis } => Ok(diagnosis),
-            other => Err(ClientError::Protocol(format!(
-                "unexpected response: {}",
-                other.name()
-            ))),
+    /// Returns the journal's state, or the reason that the JournalNode cannot do its job.
+    async fn fetch_state(&self) -> Result<JournalState, String> {
+        // A response waits for earlier writes, so the call would time out without naming the cause.
+        if let Some(problem) = (self.disk_problem)() {
+            return Err(problem);
         }
+        let Member { name, address, .. } = &self.node.member;
+        let state = self.node.dfs.journal_state(address, name).await;
+        state.map_err(|error| error.to_string())
     }
 }
 
@@ -58,10 +48,12 @@ pub fn journalnode(
     local: Member,
     namenodes: Vec<Member>,
     nameservice: String,
+    disk_problem: DiskProblemSource,
 ) -> Result<Router, ClientError> {
     let console = Console {
         node: Node::new(&options, local, namenodes)?,
         nameservice,
+        disk_problem,
     };
     let routes = Router::new()
         .route("/", get(assets::journalnode))
@@ -75,7 +67,7 @@ pub fn journalnode(
 async fn overview(State(console): State<Arc<Console>>) -> Json<Value> {
     let mut reply = match console.fetch_state().await {
         Ok(state) => of(&state),
-        Err(error) => json!({"absent": error.to_string()}),
+        Err(error) => json!({"absent": error}),
     };
     reply["name"] = json!(console.node.member.name);
     reply["software"] = json!(env!("CARGO_PKG_VERSION"));
@@ -101,13 +93,7 @@ fn of(state: &JournalState) -> Value {
 
 async fn serve_metrics(State(console): State<Arc<Console>>) -> Response {
     metrics::reply(
-        JournalnodeMetrics {
-            state: console.fetch_state().await.ok(),
-            is_healthy: console
-                .diagnose()
-                .await
-                .is_ok_and(|it| it.problems.is_empty()),
-        },
+        JournalnodeMetrics(console.fetch_state().await.ok()),
         metrics::TransportMetrics::of(&console.node.identity),
     )
 }
@@ -124,9 +110,9 @@ async fn beans(
 /// Reports the JournalNode's health. A JournalNode that cannot vote yet counts as healthy, because
 /// restarting it would not help.
 async fn is_healthy(State(console): State<Arc<Console>>) -> Response {
-    match console.diagnose().await {
-        Ok(diagnosis) => health::of(&diagnosis),
-        Err(error) => health::unhealthy(&error.to_string()),
+    match console.fetch_state().await {
+        Ok(_) => health::healthy(),
+        Err(reason) => health::unhealthy(&reason),
     }
 }
 

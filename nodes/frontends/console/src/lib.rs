@@ -35,6 +35,6 @@ mod snapshot;
 mod watch;
 
 pub use datanode::{ReportTimesSource, datanode};
-pub use journalnode::journalnode;
+pub use journalnode::{DiskProblemSource, journalnode};
 pub use namenode::namenode;
 pub use options::{Cluster, Member, Options, Setting};

@@ -563,19 +563,15 @@ impl Collector for DatanodeMetrics {
 
 /// JournalNode metrics.
 #[derive(Debug)]
-pub(crate) struct JournalnodeMetrics {
-    /// `None` if the JournalNode is not responding.
-    pub(crate) state: Option<JournalState>,
-    pub(crate) is_healthy: bool,
-}
+pub(crate) struct JournalnodeMetrics(pub(crate) Option<JournalState>);
 
 impl Collector for JournalnodeMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let out = &mut MetricWriter(encoder);
         let help = "1 if this JournalNode is responding and its disk is not stuck";
-        out.gauge("journalnode_healthy", help, self.is_healthy.into())?;
+        out.gauge("journalnode_healthy", help, self.0.is_some().into())?;
         out.build(env!("CARGO_PKG_VERSION"))?;
-        let Some(state) = &self.state else {
+        let Some(state) = &self.0 else {
             return Ok(());
         };
         out.gauge(

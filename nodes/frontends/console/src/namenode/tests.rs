@@ -356,10 +356,7 @@ async fn the_handbook_lists_every_metric() {
         pools: Vec::new(),
         impairments: Vec::new(),
     };
-    let journalnode = JournalnodeMetrics {
-        state: Some(journalnode::tests::state()),
-        is_healthy: true,
-    };
+    let journalnode = JournalnodeMetrics(Some(journalnode::tests::state()));
     for reply in [
         metrics::reply(DatanodeMetrics(Some(datanode), Vec::new()), transport()),
         metrics::reply(journalnode, transport()),
