@@ -109,7 +109,7 @@ fn failed_and_unsupported_commands_do_not_stop_the_others() {
     });
     for line in [
         format!("cannot transfer {}", block(404, 1, 5_000)).as_str(),
-        "Shutdown is not supported",
+        "SHUTDOWN is not supported",
         "balancer bandwidth set to 1234 bytes per second",
     ] {
         assert!(log.contains(line), "{line}: {log}");

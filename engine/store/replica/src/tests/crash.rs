@@ -757,7 +757,11 @@ fn guarantees_hold_after_crash_in_random_workload() {
                 let phase = std::mem::replace(&mut blocks[n as usize], BlockPhase::Absent);
                 match step(&store, &ledger, n + 1, phase, &mut rng).await {
                     Ok(next) => blocks[n as usize] = next,
-                    Err(StoreError::Disk(_) | StoreError::VolumeFailed { .. }) => {
+                    Err(
+                        StoreError::Disk(_)
+                        | StoreError::VolumeFailed { .. }
+                        | StoreError::OnFailedVolume { .. },
+                    ) => {
                         crashes += 1;
                         break;
                     }
