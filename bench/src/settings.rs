@@ -19,8 +19,8 @@ pub struct Settings {
     pub cluster: Option<PathBuf>,
     /// The base port for a new cluster, or `None` to search for a free range.
     pub port_base: Option<u16>,
-    /// The caller counts for `namespace`, `edits` and `small-files`. If empty, each benchmark uses
-    /// its default.
+    /// The numbers of concurrent callers to use in `namespace`, `edits` and `small-files`. If
+    /// empty, each benchmark uses its default.
     pub threads: Vec<usize>,
     /// The number of connections that the callers share in `namespace` and `small-files`, or `None`
     /// for the default.

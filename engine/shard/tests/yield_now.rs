@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The number of times that the test task yields. After that many yields, every task that was ready
-/// at the start must have run. The number is kept small to catch a yield that only wakes its own
-/// task: with such a yield, the task would be polled many more times before anything outside the
-/// `LocalSet` ran.
+/// at the start must have run. The number is deliberately small. If `yield_now` only woke the
+/// calling task, it would take many more yields for anything outside the `LocalSet` to run, and the
+/// test would fail.
 const YIELDS: usize = 4;
 
 #[test]

@@ -187,7 +187,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
     }
 }
 
-/// Runs the JournalNode of a cluster that has only one.
+/// Runs the cluster's only JournalNode.
 pub async fn run_single_journalnode<E: Env>(env: E) {
     let result = hadal_journalnode::run(env.clone(), journalnode_config(0, 1)).await;
     env.stop(1, &format!("{result:?}"));

@@ -107,7 +107,7 @@ pub trait Scenario: Sync {
         &[]
     }
 
-    /// Returns the simulated disk's planted faults ([`DISK_BUGS`]) that this scenario must detect.
+    /// Returns the faults from [`DISK_BUGS`] that this scenario must detect.
     fn finds_disk_bugs(&self) -> &'static [&'static str] {
         &[]
     }
@@ -118,8 +118,8 @@ pub trait Scenario: Sync {
         &[]
     }
 
-    /// Returns the counters that must reach [`crate::runner::FLOOR`] in a sweep of a thousand
-    /// ten-minute seeds.
+    /// Returns the counters that must reach [`crate::runner::FLOOR`] in a sweep of 1,000 seeds,
+    /// each run for ten minutes.
     fn exercised(&self) -> &'static [&'static str] {
         &[]
     }

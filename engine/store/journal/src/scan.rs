@@ -20,7 +20,7 @@ pub(crate) const GROWTH_MAX: u64 = 16 << 20;
 const HEADER: u64 = HEADER_LEN as u64;
 const BLOCK: u64 = ALIGN as u64;
 
-/// A record's position and the digest before it.
+/// A record's position and the digest of all preceding records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Entry {
     pub(crate) txid: TxId,

@@ -100,8 +100,8 @@ impl BlockManager {
             .collect()
     }
 
-    /// Returns the indices of the live DataNodes that are much slower than the others, each with
-    /// the reasons.
+    /// Returns the indices of the live DataNodes that are much slower than the others, along with
+    /// the reasons why each is considered slow.
     pub(crate) fn slow_nodes(&self) -> BTreeMap<u32, Vec<String>> {
         let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         let round_trips = self.fastest_round_trips();

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use hadal_types::ClientId;
 use sha2::{Digest, Sha256};
 
-/// A user as resolved by the driver. The name comes from the certificate, and the groups come from
-/// `cluster.groups` or the operating system.
+/// A user whose identity the NameNode has resolved. The name comes from the certificate, and the
+/// groups come from `cluster.groups` or the operating system.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     /// User name.

@@ -37,7 +37,7 @@ pub(crate) enum Data {
     All,
     /// Only a prefix is valid, but it includes all bytes known to have been durable.
     Prefix,
-    /// Fewer bytes are valid than were known to be durable.
+    /// The valid data is shorter than the length known to have been durable.
     Short,
 }
 

@@ -128,8 +128,8 @@ impl Acceptor {
             // decrease, even if the disk is wiped, so peers can distinguish the new incarnation
             // from the forgotten one.
             Some(known) if self.is_older_than(known) => self.become_learner(known),
-            // This includes a peer that has never heard of this node. If such a peer did not count
-            // as a confirmation, neither a new cluster nor a cluster with a wiped peer could start.
+            // This includes a peer that has never heard of this node. Its response must count as a
+            // confirmation, or else new clusters and clusters with a wiped peer could never start.
             _ => {
                 self.confirmation.responses.insert(peer.to_string(), true);
                 self.check_confirmation();
@@ -141,7 +141,7 @@ impl Acceptor {
         }
     }
 
-    /// Returns whether `known` is an incarnation of this node that its disk has no record of.
+    /// Returns whether this node has forgotten incarnation `known`, meaning that its disk is stale.
     fn is_older_than(&self, known: Incarnation) -> bool {
         known.count > self.record.count
             || (known.count == self.record.count && known.uuid != self.record.uuid)

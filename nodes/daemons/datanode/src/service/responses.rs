@@ -223,8 +223,8 @@ async fn handle_response<E: Env>(
     }
 }
 
-/// Handles a NameNode's version response. The first response from a NameNode of this cluster opens
-/// the volumes.
+/// Handles a NameNode's version response. The DataNode opens its volumes the first time a NameNode
+/// in this cluster responds.
 async fn handle_version<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     slot: &ActorSlot,

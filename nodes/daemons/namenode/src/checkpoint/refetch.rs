@@ -14,7 +14,7 @@ const POLL_MS: u64 = 1_000;
 /// The longest delay between attempts. The delay doubles after each attempt, because every request
 /// makes the other NameNode read its image.
 const RETRY_MAX_MS: u64 = 16_000;
-/// The timeout for another NameNode to describe itself.
+/// The timeout for a `Describe` call to another NameNode.
 const RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
 /// Runs forever. Once an image has been fetched, the role loop reloads the namespace from it.
@@ -60,7 +60,7 @@ async fn fetch<E: Env>(node: &Node<E>, peer: &NamenodePeer, applied: TxId) -> Re
         .ok_or("no response")?
         .map_err(|error| error.to_string())?;
     if description.info != images.info {
-        return Err("it holds another namespace, or another history of this one".into());
+        return Err("its namespace or rollback history differs from this NameNode's".into());
     }
     let interrupted_upload = images.partial.take();
     if let Some(partial) = interrupted_upload {

@@ -1,4 +1,4 @@
-//! Hands the calls of clients, DataNodes and operators to the namesystem, if the NameNode's role
+//! Dispatches calls from clients, DataNodes and operators to the namesystem, if the NameNode's role
 //! allows it, and routes the responses back.
 
 use super::Node;
@@ -85,8 +85,8 @@ impl<E: Env> Node<E> {
         let effective = namesystem
             .config()
             .effective_caller(caller, call.proxied.as_ref());
-        // While no majority of JournalNodes is responding, reads continue but see only committed
-        // edits, because waiting for newer ones would hang. All other calls fail.
+        // While the journal has no quorum, reads continue but see only committed edits, because
+        // waiting for newer ones would hang. All other calls fail.
         if let Some(fault) = self.edit_log.unavailable() {
             let read = effective.and_then(|caller| {
                 let read = namesystem.read_committed(now, &caller, &call);
@@ -228,9 +228,9 @@ impl<E: Env> Node<E> {
         self.edit_log.majority_lost()
     }
 
-    /// Fails the waiting client calls when no majority of JournalNodes is responding. Their edits
-    /// are still in flight and may commit, in which case a retry of the call finds its outcome in
-    /// the retry cache.
+    /// Fails the waiting client calls when the journal has lost quorum. Their edits are still in
+    /// flight and may commit, in which case a retry of the call finds its outcome in the retry
+    /// cache.
     pub(crate) fn fail_waiting_calls(&self) {
         let Some(fault) = self.edit_log.unavailable() else {
             return;
