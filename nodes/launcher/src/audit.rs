@@ -83,9 +83,10 @@ impl AuditLines {
             return false;
         };
         if self.text.count() == 0 {
-            // Opening the file blocks if its disk is frozen, so that even an idle standby notices.
-            // Errors are reported once there is a line to lose.
-            drop(self.files.open());
+            // An empty write blocks on a frozen file system, so even an idle standby notices.
+            // Opening the file is not enough on recent kernels, and `write_all` would skip the
+            // system call. Errors are reported once there is a line to lose.
+            drop(self.files.open().and_then(|(mut file, _)| file.write(&[])));
             return true;
         }
         for (at_ms, time) in self.text.times() {

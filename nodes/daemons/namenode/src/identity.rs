@@ -3,7 +3,7 @@
 
 use crate::error::RunError;
 use bytes::Bytes;
-use hadal_env::{Disk, DiskError, Env, Net, OpenOptions};
+use hadal_env::{Disk, DiskError, Env, File, Net, OpenOptions};
 use hadal_proto::codec::peek_version;
 use hadal_proto::{DecodeError, decode_versioned, encode_versioned};
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
@@ -18,12 +18,12 @@ fn lock_path(dir: &Path) -> PathBuf {
     dir.join("in_use.lock")
 }
 
-/// Checks that the directory accepts writes, without changing anything. Opening a file with
-/// `O_CREAT` blocks on a frozen file system, and fails on one that has been remounted read-only.
+/// Checks that the directory accepts writes, without changing anything. Blocks on a frozen file
+/// system, and fails on one that has been remounted read-only.
 pub(crate) async fn check_writable<D: Disk>(disk: &D, dir: &Path) -> Result<(), DiskError> {
-    disk.open(&lock_path(dir), OpenOptions::create())
-        .await
-        .map(drop)
+    let file = disk.open(&lock_path(dir), OpenOptions::create()).await?;
+    // Recent kernels open an existing file even if it is frozen. The lock file is always empty.
+    file.truncate(0).await
 }
 
 /// Locks the directory so that no other process can use it.
