@@ -54,6 +54,11 @@ pub(super) fn disk_fault(error: &dyn std::fmt::Display) -> Fault {
 pub(super) fn fault(error: &JournalError) -> Fault {
     match error {
         JournalError::Disk(error) => disk_fault(error),
+        // A standby learns from the oldest txid that the edits were purged, and fetches an image.
+        JournalError::TxidUnavailable {
+            oldest: Some(oldest),
+            ..
+        } => journal_fault(error).with_value(oldest.0),
         other => journal_fault(other),
     }
 }

@@ -204,6 +204,7 @@ fn standby_reads_committed_edits_from_in_progress_segment() {
         let missing = standby.shared.await_committed(TxId(2), 50).await;
         let missing = missing.expect_err("reading purged edits should fail");
         assert_eq!(missing.class, FaultClass::NotFound, "{missing}");
+        assert_eq!(missing.value, 6, "the fault should carry the oldest txid");
         assert!(standby.shared.trouble().is_some());
         assert_eq!(standby.read_after(5).await.0, 7);
         assert!(standby.shared.trouble().is_none());
