@@ -249,6 +249,16 @@ fn deposed_shared_directory_writer_commits_nothing() {
     });
 }
 
+#[test]
+fn claim_clears_an_earlier_read_error() {
+    Fixture::new().run(|env| async move {
+        let mut namenode = Namenode::new(&env, "nn1");
+        *namenode.shared.trouble.borrow_mut() = Some("stale file handle".into());
+        namenode.claim().await.expect("claim the journal");
+        assert_eq!(namenode.shared.trouble(), None);
+    });
+}
+
 /// A second writer on the same host is rejected before anything is written.
 #[test]
 fn lock_rejects_second_writer_on_the_same_host() {
