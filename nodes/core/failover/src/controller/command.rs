@@ -229,6 +229,7 @@ impl Controller {
 
     /// Completes any pending activation after this NameNode has become active.
     pub(super) fn activated(&mut self) {
+        self.is_reclaiming = false;
         if let Some(Pending::Activate { id, .. }) = self.pending {
             self.pending = None;
             self.manually_activated = !self.config.automatic;
@@ -415,6 +416,9 @@ impl Controller {
         self.pending = None;
         self.manually_activated = manually_activated;
         self.yielded_until = now;
+        if id.is_none() {
+            self.note_failed_yield(now, peer);
+        }
         let peer = self.peers[peer].name.clone();
         let reason = reason.to_string();
         self.finish_command(id, Err(CommandError::PeerFailed { peer, reason }));

@@ -162,7 +162,8 @@ impl Controller {
             return self.manually_activated;
         }
         let is_first_choice = self.is_healthy() && self.yielded_until <= now;
-        is_first_choice || self.is_able() && self.is_vacant(now)
+        // A successor that keeps failing to claim the journal never leaves the lease vacant.
+        is_first_choice || self.is_able() && (self.is_reclaiming || self.is_vacant(now))
     }
 
     /// Returns when a majority is expected to grant the lease, or [`Tick::NEVER`] if no majority is

@@ -52,6 +52,8 @@ pub(super) struct Peer {
     health: Option<(Tick, Health)>,
     /// When the peer last reported that it was unhealthy.
     unhealthy_at: Option<Tick>,
+    /// The earliest time at which to yield to the peer again after it failed to take over.
+    retry_at: Tick,
     /// Why there is no health response.
     last_error: String,
     /// The probe in flight and its deadline.
@@ -65,6 +67,7 @@ impl Peer {
             name,
             health: None,
             unhealthy_at: None,
+            retry_at: Tick(0),
             last_error: "no response yet".to_string(),
             pending_probe: None,
             probe_at: Tick(0),
@@ -291,6 +294,7 @@ impl Controller {
                 .as_ref()
                 .is_some_and(|(at, _)| *at > self.unhealthy_since)
                 && settled_at.is_none_or(|at| at <= now)
+                && it.retry_at <= now
         })
     }
 
@@ -319,6 +323,7 @@ impl Controller {
     /// `rejoin_ms` has passed.
     pub(super) fn yield_on_command(&mut self, now: Tick) {
         self.yielded_on_command = true;
+        self.is_reclaiming = false;
         self.yielded_until = now.after_ms(self.config.rejoin_ms);
     }
 
@@ -326,6 +331,9 @@ impl Controller {
     /// serving. Waiting any longer would delay a failover if the new active failed soon afterward.
     pub(super) fn note_successor(&mut self, now: Tick) {
         let is_serving_successor = |it: super::ActiveHint| it.serving && it.epoch > self.last_epoch;
+        if self.is_reclaiming && self.other_active(now).is_some_and(is_serving_successor) {
+            self.is_reclaiming = false;
+        }
         if self.yielded_on_command
             && self.yielded_until > now
             && self.other_active(now).is_some_and(is_serving_successor)
@@ -339,13 +347,22 @@ impl Controller {
     /// back.
     pub(super) fn yield_for_health(&mut self, now: Tick) {
         self.yielded_on_command = false;
-        let wait = self
-            .config
+        self.yielded_until = now.after_ms(self.yield_delay_ms());
+        self.yields = self.yields.saturating_add(1);
+    }
+
+    /// Takes the role back from a peer that reported itself ready but did not take over. Every
+    /// attempt interrupts service, so the next one is delayed.
+    pub(super) fn note_failed_yield(&mut self, now: Tick, peer: usize) {
+        self.is_reclaiming = true;
+        self.peers[peer].retry_at = now.after_ms(self.yield_delay_ms());
+    }
+
+    fn yield_delay_ms(&self) -> u64 {
+        self.config
             .rejoin_ms
             .saturating_mul(1 << self.yields.min(16))
-            .min(self.config.rejoin_max_ms);
-        self.yields = self.yields.saturating_add(1);
-        self.yielded_until = now.after_ms(wait);
+            .min(self.config.rejoin_max_ms)
     }
 
     /// Resets the rejoin delay to its minimum if this NameNode has been active for a long time.

@@ -91,6 +91,8 @@ pub struct Controller {
     unhealthy_since: Tick,
     /// Whether the last health check found that this NameNode could serve if it had to.
     can_serve: bool,
+    /// Whether an automatic handover has failed and no NameNode has served since.
+    is_reclaiming: bool,
     /// When the driver last reported this NameNode's health.
     probed_at: Tick,
     /// Why the last health check failed, or an empty string if it passed.
@@ -151,6 +153,7 @@ impl Controller {
             bad_probes: 0,
             unhealthy_since: now,
             can_serve: true,
+            is_reclaiming: false,
             probed_at: now,
             reason: String::new(),
             yielded_until: Tick(0),

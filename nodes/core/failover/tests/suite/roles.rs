@@ -815,6 +815,22 @@ fn an_impaired_namenode_yields_but_serves_as_a_last_resort() {
     run_until_serving(&mut world, impaired);
 }
 
+#[test]
+fn an_impaired_namenode_backs_off_from_a_peer_that_fails_to_take_over() {
+    let mut world = world(33);
+    let active = run_until_elected(&mut world);
+    (world.impaired[active], world.claims_fail[1 - active]) = (true, true);
+    let mut seconds_served = 0;
+    for _ in 0..300 {
+        world.run_for(1_000);
+        seconds_served += world.serving().len();
+    }
+    assert!(seconds_served > 150, "served for {seconds_served} s");
+    world.claims_fail[1 - active] = false;
+    assert!(world.run_until(90_000, |world| world.serving() == [1 - active]));
+    assert_eq!(world.violation, None);
+}
+
 /// The thread that requests the lease keeps running when the serving thread hangs.
 #[test]
 fn a_hung_standby_does_not_keep_the_lease() {
