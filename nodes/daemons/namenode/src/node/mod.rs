@@ -22,7 +22,7 @@ use hadal_failover::Controller;
 use hadal_namesystem::Namesystem;
 use hadal_proto::{Fault, FaultClass, admin, image};
 use hadal_qjournal::writer::Writer;
-use hadal_types::{HaState, LogLimit, TxId};
+use hadal_types::{HaState, LogLimit, Tick, TxId};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,6 +46,8 @@ pub(crate) struct Node<E: Env> {
     pub(crate) upgrade: Upgrade,
     /// Why `namenode.dir` is not writable, if its last check failed.
     pub(crate) directory_problem: RefCell<Option<String>>,
+    /// The last host lists that were read successfully, and when they were read.
+    last_hosts: RefCell<(HostLists, Tick)>,
     /// Rate-limits log messages for events that clients can trigger repeatedly.
     pub(crate) event_limit: LogLimit,
 }
@@ -67,6 +69,7 @@ impl<E: Env> Node<E> {
             calls: Calls::new(&env, &config),
             upgrade: Upgrade::default(),
             directory_problem: RefCell::default(),
+            last_hosts: RefCell::default(),
             event_limit: LogLimit::default(),
             wake,
             env,
@@ -127,7 +130,19 @@ impl<E: Env> Node<E> {
     /// Reads the include and exclude lists.
     pub(crate) async fn read_hosts(&self) -> Result<HostLists, String> {
         let read = Arc::clone(&self.config.hosts);
-        self.read_file("the hosts files", move || read()).await
+        let hosts = self.read_file("the hosts files", move || read()).await?;
+        *self.last_hosts.borrow_mut() = (hosts.clone(), self.env.now());
+        Ok(hosts)
+    }
+
+    /// Returns the last lists that were read successfully.
+    pub(crate) fn last_hosts(&self) -> HostLists {
+        let (mut hosts, read_at) = self.last_hosts.borrow().clone();
+        let age_ms = self.env.now().ms_since(read_at);
+        for remaining_ms in hosts.maintenance.values_mut().flatten() {
+            *remaining_ms = remaining_ms.saturating_sub(age_ms);
+        }
+        hosts
     }
 
     /// Reloads the include and exclude lists (`dfsadmin -refreshNodes`). On error, the old lists

@@ -79,10 +79,12 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunErr
     if node.role.controller.read().state() == HaState::Observer {
         namesystem.follow_as(now, HaState::Observer);
     }
-    match node.read_hosts().await {
-        Ok(hosts) => namesystem.set_hosts(node.env.now(), hosts),
-        Err(reason) => tracing::error!("cannot read the include and exclude lists: {reason}"),
-    }
+    // Empty lists would admit every DataNode and cancel all decommissioning.
+    let hosts = node.read_hosts().await.unwrap_or_else(|reason| {
+        tracing::error!("{reason}; keeping the previous lists");
+        node.last_hosts()
+    });
+    namesystem.set_hosts(node.env.now(), hosts);
     tracing::info!("namespace loaded at txid {}", namesystem.applied());
     *node.namesystem.borrow_mut() = Some(namesystem);
     Ok(digest)
