@@ -141,9 +141,16 @@ impl BlockManager {
 
     /// Returns the number of known DataNodes if every one of them is stale or dead, and 0 otherwise.
     #[must_use]
-    pub fn datanodes_if_all_silent(&self) -> usize {
+    pub fn datanodes_if_all_silent(&self, now: Tick) -> usize {
+        // If the DataNodes themselves are down, the standby must notice first, or the active would
+        // yield to it. The standby's last heartbeat can be up to one interval newer. The `stale`
+        // flags are no use here, because each NameNode updates them on its own schedule.
+        let mut limit_ms = self.config.stale_interval_ms;
+        if self.is_active() {
+            limit_ms = limit_ms.saturating_add(self.config.heartbeat_interval_ms);
+        }
         let mut live = self.nodes.alive.iter();
-        if live.all(|node| self.nodes.node(*node).stale) {
+        if live.all(|node| now.ms_since(self.nodes.node(*node).last_heartbeat) >= limit_ms) {
             self.nodes.alive.len() + self.dead_nodes().len()
         } else {
             0

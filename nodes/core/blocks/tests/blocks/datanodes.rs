@@ -127,6 +127,18 @@ fn certificate_authorizes_only_its_own_datanode() {
 }
 
 #[test]
+fn standby_notices_that_all_datanodes_are_silent_before_the_active_does() {
+    let silent = |w: &World| {
+        [29_000, 30_000, 33_000].map(|ms| w.m.datanodes_if_all_silent(w.now.after_ms(ms)))
+    };
+    let mut standby = World::new(config(), &[RACK, RACK]);
+    standby.register(0);
+    standby.register(1);
+    assert_eq!(silent(&standby), [0, 2, 2]);
+    assert_eq!(silent(&World::active(config(), &[RACK, RACK])), [0, 0, 2]);
+}
+
+#[test]
 fn silent_datanode_becomes_stale_then_dead() {
     let mut w = World::active(config(), &[RACK, RACK]);
     let b = w.stored_on(2, &[0, 1]);

@@ -116,7 +116,7 @@ impl<E: Env> Node<E> {
         let slot = self.namesystem.borrow();
         let silent = slot
             .as_ref()
-            .map_or(0, |it| it.blocks().datanodes_if_all_silent());
+            .map_or(0, |it| it.blocks().datanodes_if_all_silent(now));
         // With a single DataNode, the DataNode itself is the likelier culprit.
         let detail = || format!("it hears no heartbeats from any of the {silent} DataNodes");
         check(Impaired, "datanodes", (silent > 1).then(detail));
