@@ -194,6 +194,12 @@ impl Deletions {
         self.pending.remove(&key);
     }
 
+    /// Drops the deletions listed for `storage`, whether or not they have been sent.
+    pub(crate) fn forget_storage(&mut self, storage: u32) {
+        self.pending
+            .retain(|_, deletion| deletion.storage != storage);
+    }
+
     /// Returns the keys in the given range that are listed for `storage`.
     pub(crate) fn between(&self, (first, last): (u64, u64), storage: u32) -> Vec<u64> {
         self.pending

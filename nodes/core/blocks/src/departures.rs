@@ -72,6 +72,9 @@ impl BlockManager {
     pub(crate) fn remove_storage(&mut self, storage: u32) {
         self.mark_storage_lost(storage);
         let node = self.nodes.node_of(storage);
+        // If the storage returns, its excess replicas count as live again. Repeating an old
+        // deletion could then remove the last replica of a block.
+        self.nodes.node_mut(node).deletions.forget_storage(storage);
         // Storages that fail together are removed in one pass.
         if let Some(last) = self.departures.back_mut()
             && (last.node, last.kind, last.next) == (node, DepartureKind::Storages, 0)

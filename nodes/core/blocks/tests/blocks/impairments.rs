@@ -93,3 +93,27 @@ fn peers_are_spread_over_the_cluster_and_isolated_ones_come_last() {
     ];
     assert_eq!(peers, expected);
 }
+
+#[test]
+fn deletions_are_not_repeated_after_a_written_off_storage_returns() {
+    let mut w = World::active(config(), &["/a"; 2]);
+    let block = w.stored_on(2, &[0, 1]);
+    hang(&mut w, 0);
+    w.set_replication(block.id, 1);
+    w.run_due();
+    // The DataNode skips this deletion, because the disk is hung.
+    assert_eq!(w.deletions(0), [block]);
+    w.advance(config().dead_interval_ms);
+    w.execute(0);
+    w.round();
+
+    // The disk recovers. It has more free space, so now the other replica is the excess one.
+    w.dns[0].impairments.clear();
+    w.dns[0].remaining = w.dns[1].remaining + 1;
+    w.execute(0);
+    w.report(0, &[block]);
+    w.round();
+    assert_eq!(w.deletions(1), [block]);
+    w.advance(config().deletion_timeout_ms);
+    assert_eq!(w.deletions(0), []);
+}
