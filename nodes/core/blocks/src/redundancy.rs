@@ -140,7 +140,7 @@ impl Partition {
             }));
         }
         if live > replication_factor {
-            self.choose_excess(key, live - replication_factor, view, out);
+            self.choose_excess(key, replication_factor, view, out);
         }
         if has_corrupt {
             self.delete_corrupt(key, view, out);
@@ -175,7 +175,7 @@ impl Partition {
     /// content-stale storage, the decision is postponed. The previous active may have scheduled
     /// *other* replicas for deletion, and the two sets of deletions together could remove every
     /// replica.
-    fn choose_excess(&mut self, key: u64, surplus: usize, view: &View<'_>, out: &mut Vec<Effect>) {
+    fn choose_excess(&mut self, key: u64, keep: usize, view: &View<'_>, out: &mut Vec<Effect>) {
         let mut candidates = self.in_service_replicas(key, view);
         candidates.retain(|storage| view.nodes.is_usable(*storage));
         if candidates
@@ -188,7 +188,8 @@ impl Partition {
         let Some(block) = self.table.get(key).map(|entry| entry.block()) else {
             return;
         };
-        for _ in 0..surplus {
+        // Count only the candidates. Replicas on a lost storage stay in the map for a while.
+        while candidates.len() > keep {
             let Some(storage) = choose_replica_to_delete(&candidates, self.hint, view) else {
                 return;
             };

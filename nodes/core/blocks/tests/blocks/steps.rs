@@ -65,3 +65,18 @@ fn replication_round_runs_in_steps() {
     assert!(steps(&mut w) > 3);
     assert_eq!(w.transfers(0), [(endangered, vec!["dn1".into()])]);
 }
+
+#[test]
+fn replicas_of_a_departing_datanode_do_not_make_the_others_excess() {
+    let mut w = World::active(config(), &RACKS);
+    let ids = large_file(&mut w);
+    w.advance(config().dead_interval_ms);
+    w.heartbeat(1);
+    // This declares dn0 dead, but removes only its first replicas.
+    w.m.handle_timeout(w.now);
+    let txid = w.next_txid();
+    w.m.replication_changed(txid, &ids, 1);
+    assert_eq!(w.deletions(1), []);
+    steps(&mut w);
+    assert!(ids.iter().all(|id| w.live(*id) == 1));
+}
