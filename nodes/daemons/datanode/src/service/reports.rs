@@ -218,9 +218,10 @@ fn being_deleted<E: Env>(
     store: &ReplicaStore<VolumeDisk<E>>,
     storage: StorageUuid,
 ) -> Vec<Block> {
-    let ids = shard.deletions.borrow();
-    ids.keys()
-        .filter_map(|id| store.get(*id))
+    let deletions = shard.deletions.borrow();
+    deletions
+        .ids()
+        .filter_map(|id| store.get(id))
         .filter(|replica| {
             replica.storage == storage
                 && replica.state == ReplicaState::Finalized

@@ -3,6 +3,7 @@
 //! A shard handles its blocks all the way from the network to the disk. Only [`Common`] is shared
 //! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
+pub(crate) mod deletions;
 pub(crate) mod hangs;
 pub(crate) mod jobs;
 pub(crate) mod notice;
@@ -15,6 +16,7 @@ use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
 use crate::common::{Common, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
+use deletions::Deletions;
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
@@ -24,8 +26,8 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_quic::ConnectionPool;
 use hadal_token::Access;
 use hadal_types::{
-    Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, LogLimit, Planted, Principal,
-    StorageUuid, SuppressedCount, Tick, shard_of,
+    Block, BlockId, BlockPoolId, DatanodeUuid, LogLimit, Planted, Principal, StorageUuid,
+    SuppressedCount, Tick, shard_of,
 };
 use notice::{Notice, NoticeSender};
 use short_circuit::LocalReads;
@@ -71,9 +73,8 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
     /// Notified when a suspect replica is queued for a scanner.
     pub(crate) suspected: Notify,
-    /// Deletions that have been accepted but have not finished, with the highest generation stamp
-    /// that each one covers.
-    pub(crate) deletions: RefCell<BTreeMap<BlockId, GenerationStamp>>,
+    /// Deletions that have been accepted but have not finished.
+    pub(crate) deletions: RefCell<Deletions>,
     pub(crate) peers: ConnectionPool<E>,
     /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
     pub(crate) pausing_peers: ConnectionPool<E>,
@@ -215,22 +216,19 @@ impl<E: Env> Shard<E> {
     pub(crate) fn begin_deletion(&self, blocks: &[Block]) {
         let mut deletions = self.deletions.borrow_mut();
         for block in blocks {
-            let stamp = deletions.entry(block.id).or_default();
-            *stamp = block.generation_stamp.max(*stamp);
+            deletions.begin(block);
         }
     }
 
-    /// Clears the mark after the deletion has finished or failed.
+    /// Clears one deletion's mark after it has finished, failed or been skipped.
     pub(crate) fn end_deletion(&self, block: &Block) {
-        self.deletions.borrow_mut().remove(&block.id);
+        self.deletions.borrow_mut().end(block);
     }
 
     /// Returns whether this replica is being deleted. A pending deletion does not cover a replica
     /// with a newer generation stamp.
     pub(crate) fn is_being_deleted(&self, block: &Block) -> bool {
-        let deletions = self.deletions.borrow();
-        let stamp = deletions.get(&block.id);
-        stamp.is_some_and(|stamp| block.generation_stamp <= *stamp)
+        self.deletions.borrow().covers(block)
     }
 
     /// Reports a replica change to every NameNode.
