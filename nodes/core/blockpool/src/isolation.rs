@@ -29,7 +29,8 @@ enum Links {
     /// The last round succeeded, or there was no peer to probe.
     #[default]
     Working,
-    /// Every round since `since` has failed. `witnesses` are those of the last round.
+    /// Every round since `since` has failed. `witnesses` are those of the last round, unless it
+    /// only upheld an earlier verdict.
     Failing { since: Tick, witnesses: Vec<String> },
 }
 
@@ -85,6 +86,11 @@ impl Isolation {
         if reached || round.peers.is_empty() {
             self.links = Links::Working;
             self.last_success = Some(now);
+            return;
+        }
+        // Losing a witness is no sign that the network works again. Keep the verdict as long as any
+        // live peer is unreachable.
+        if self.impairment().is_some() && (1..WITNESSES_MIN).contains(&round.witnesses.len()) {
             return;
         }
         let since = match self.links {
@@ -195,6 +201,16 @@ mod tests {
         let only_peer = fail_until_verdict(|_| [100].into());
         for (isolation, _) in [all_dead, one_dead, only_peer] {
             assert_eq!(isolation.impairment(), None);
+        }
+    }
+
+    #[test]
+    fn node_stays_isolated_until_its_last_witness_dies() {
+        let (mut isolation, now) = fail_until_verdict(|_| [100, 100].into());
+        for (live, is_isolated) in [(peers(&[100]), true), (peers(&[]), false)] {
+            isolation.handle_peers(now, live);
+            isolation.end_round(now, isolation.begin_round(now), false);
+            assert_eq!(isolation.impairment().is_some(), is_isolated);
         }
     }
 
