@@ -276,6 +276,24 @@ fn writers_wait_if_all_disks_hang() {
 }
 
 #[test]
+fn append_waits_for_the_only_replica_on_a_hung_disk() {
+    run_on_dn1(&start(17, 3, &["/data"]), |scene| async move {
+        let mut file = scene.create("/f", Some(1)).await;
+        file.write_all(b"before").await.expect("write the file");
+        file.close().await.expect("close the file");
+        scene.hang(0, "/", Hang::Writes);
+        scene.wait(NOTICE_MS).await;
+        let thaw = async {
+            scene.wait(10_000).await;
+            scene.end_hangs(0);
+        };
+        let (appended, ()) = futures_util::future::join(scene.append("/f", b" after"), thaw).await;
+        appended.expect("append to the file");
+        assert_eq!(scene.read("/f").await, b"before after");
+    });
+}
+
+#[test]
 fn block_recovery_waits_for_the_only_replica_on_a_hung_disk() {
     run_on_dn1(&start(8, 3, &["/data"]), |scene| async move {
         let data = content(10_000, 8);

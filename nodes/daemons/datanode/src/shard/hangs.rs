@@ -100,6 +100,21 @@ impl<E: Env> ReplicaDisk<'_, E> {
         self.shard.detach_on(hang, work).await
     }
 
+    /// Like [`Self::run`], but waits for a hung disk if the writer has nowhere to go, as in
+    /// [`Self::evicts_writer`].
+    pub(crate) async fn run_for_writer<T>(
+        &self,
+        is_only_node: bool,
+        work: impl Future<Output = T> + 'static,
+    ) -> Result<T, Fault> {
+        // Boxed, so that this future does not hold several copies of a large one.
+        let work = Box::pin(work);
+        if is_only_node || self.shard.common.links.get(Isolation::are_all_peers_hung) {
+            return Ok(work.await);
+        }
+        self.run(work).await
+    }
+
     /// Resolves once a writer should continue without this DataNode. A writer that has nowhere to
     /// go is better off waiting: either this is its only node (`is_only_node`), or every DataNode
     /// has the same problem.

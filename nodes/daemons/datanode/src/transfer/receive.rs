@@ -129,17 +129,17 @@ async fn receive_block<E: Env>(
     let _counted = admit(shard, caller, header)
         .await
         .map_err(PipelineError::here)?;
+    // Front ends call with this DataNode's own identity.
+    let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
+    let is_only_node = is_first && header.targets.is_empty();
     if let WriteStage::CloseRecovery { old, length } = header.stage {
-        return close_recovery(shard, header, old, length, acks).await;
+        return close_recovery(shard, header, is_only_node, old, length, acks).await;
     }
     let renewed = kept_stamp::begin(shard, header).await?;
     let kept = renewed.is_some().then_some(header.block);
     let header = renewed.as_ref().unwrap_or(header);
-    let (mut writer, downstream) = set_up(shard, header, kept, frames).await?;
+    let (mut writer, downstream) = set_up(shard, header, is_only_node, kept, frames).await?;
     let disk = shard.disk_of(header.block.id);
-    // Front ends call with this DataNode's own identity.
-    let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
-    let is_only_node = is_first && header.targets.is_empty();
     let mut hang = pin!(disk.evicts_writer(is_only_node).map(PipelineError::here));
     let next_node = match &downstream {
         None => Downstream::None,
@@ -234,12 +234,13 @@ async fn admit<E: Env>(
 async fn set_up<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
+    is_only_node: bool,
     kept: Option<Block>,
     frames: &mut impl FrameSource,
 ) -> Result<(ReplicaWriter<VolumeDisk<E>>, Option<NextNode<E>>), PipelineError> {
     let (writer, downstream) = {
         // Set up the next node while this one opens its replica.
-        let open = pin!(open_with_timeout(shard, header));
+        let open = pin!(open_with_timeout(shard, header, is_only_node));
         let dial = pin!(async {
             let dial = pin!(open_downstream(shard, header));
             if !header.tolerates_pauses {
