@@ -19,8 +19,8 @@ use std::rc::Rc;
 /// thread.
 ///
 /// Open, rename, unlink, read and write operations use the ring, unless the kernel can serve them
-/// from its caches. Truncation, locking, directory operations and queries for free space run on
-/// blocking threads. Queries for existence or length are quick, so they use ordinary system calls.
+/// from its caches. Truncation, locking, directory operations and queries for existence or free
+/// space run on blocking threads. The length of an open file comes from an ordinary system call.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
     pool: Pool,
@@ -136,7 +136,10 @@ impl Disk for ShardDisk {
     }
 
     async fn exists(&self, path: &Path) -> Result<bool, DiskError> {
-        path.try_exists()
+        // Unless the path is cached, the lookup waits for the disk or the file server.
+        let owned = path.to_owned();
+        blocking(move || owned.try_exists())
+            .await
             .map_err(|source| DiskError::new(DiskOp::Directory, path, source))
     }
 
