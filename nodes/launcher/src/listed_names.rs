@@ -9,21 +9,24 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// The interval between lookups of each name.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// How long startup waits for the first lookups. Without the wait, an include list would reject the
-/// first DataNodes to register.
-const STARTUP_WAIT: Duration = Duration::from_secs(2);
+/// How long a read of the files waits for the first lookup of new names. Until then, a name matches
+/// no DataNode, so an include list would evict the DataNode that it is meant to admit.
+const FIRST_LOOKUP_WAIT: Duration = Duration::from_secs(2);
 
 type Changes = Arc<dyn Fn() -> bool + Send + Sync>;
+/// The last known addresses of each name, sorted, or `None` before the name's first lookup.
+type Addresses = BTreeMap<String, Option<Vec<IpAddr>>>;
 
 #[derive(Default)]
 struct ListedNames {
-    /// The last known addresses of each name in the files, sorted.
-    addresses: Mutex<BTreeMap<String, Vec<IpAddr>>>,
+    addresses: Mutex<Addresses>,
+    /// Notified after every lookup.
+    looked_up: Condvar,
     has_changed: AtomicBool,
 }
 
@@ -37,12 +40,13 @@ fn split(entry: &str) -> Option<(String, Option<u16>)> {
 }
 
 impl ListedNames {
-    fn addresses(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
+    fn addresses(&self) -> MutexGuard<'_, Addresses> {
         let addresses = self.addresses.lock();
         addresses.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the known addresses of each name to `lists`. Returns whether any name is new.
+    /// Adds the known addresses of each name to `lists`. Returns whether any name still awaits its
+    /// first lookup.
     fn expand(&self, lists: &mut HostLists) -> bool {
         let mut known = self.addresses();
         let previous = std::mem::take(&mut *known);
@@ -50,12 +54,12 @@ impl ListedNames {
             let Some((name, port)) = split(entry) else {
                 return Vec::new();
             };
-            let addresses = previous.get(&name).cloned().unwrap_or_default();
+            let addresses = previous.get(&name).cloned().flatten();
             let alias = |ip: &IpAddr| match port {
                 Some(port) => SocketAddr::new(*ip, port).to_string(),
                 None => ip.to_string(),
             };
-            let aliases = addresses.iter().map(alias).collect();
+            let aliases = addresses.iter().flatten().map(alias).collect();
             known.insert(name, addresses);
             aliases
         };
@@ -68,28 +72,38 @@ impl ListedNames {
                 lists.maintenance.entry(alias).or_insert(remaining_ms);
             }
         }
-        known.keys().any(|name| !previous.contains_key(name))
+        known.values().any(Option::is_none)
+    }
+
+    fn await_first_lookups(&self) {
+        let is_pending = |known: &mut Addresses| known.values().any(Option::is_none);
+        let (known, looked_up) = (self.addresses(), &self.looked_up);
+        drop(looked_up.wait_timeout_while(known, FIRST_LOOKUP_WAIT, is_pending));
     }
 
     /// Looks up every name. A name that fails to resolve keeps its addresses, because otherwise a
     /// DNS outage would evict every DataNode on the include list.
     fn refresh(&self, lookup: impl Fn(&str) -> Result<Vec<IpAddr>, String>) {
-        let names: Vec<String> = self.addresses().keys().cloned().collect();
-        for name in names {
-            let Ok(mut found) = lookup(&name) else {
-                continue;
-            };
+        let mut names = Vec::from_iter(self.addresses().clone());
+        // New names go first, because a read is waiting for them.
+        names.sort_by_key(|(_, addresses)| addresses.is_some());
+        for (name, _) in names {
+            let mut found = lookup(&name).unwrap_or_default();
             found.sort();
-            if let Some(known) = self.addresses().get_mut(&name).filter(|it| **it != found) {
-                *known = found;
-                self.has_changed.store(true, Ordering::Relaxed);
+            if let Some(known) = self.addresses().get_mut(&name) {
+                let known = known.get_or_insert_default();
+                if !found.is_empty() && *known != found {
+                    *known = found;
+                    self.has_changed.store(true, Ordering::Relaxed);
+                }
             }
+            self.looked_up.notify_all();
         }
     }
 }
 
 /// Wraps the functions that read and watch the hosts files, so that the lists include the addresses
-/// of host names and a new address counts as a change. Neither function ever waits for DNS.
+/// of host names and a new address counts as a change. Only reading may block.
 pub(crate) fn resolving(
     read: HostLookup,
     files_changed: Option<Changes>,
@@ -99,7 +113,7 @@ pub(crate) fn resolving(
     };
     let names = Arc::new(ListedNames::default());
     let (wake_tx, wake_rx) = mpsc::sync_channel(1);
-    let (refreshed_tx, refreshed_rx) = mpsc::sync_channel(1);
+    // Start the lookups now, so that they run while the namespace loads.
     if let Ok(mut lists) = read() {
         names.expand(&mut lists);
     }
@@ -107,7 +121,6 @@ pub(crate) fn resolving(
     let refresh = move || {
         loop {
             refreshing.refresh(host::lookup);
-            refreshed_tx.try_send(()).ok();
             if wake_rx.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
@@ -117,11 +130,12 @@ pub(crate) fn resolving(
     if let Err(error) = thread.spawn(refresh) {
         tracing::error!("cannot resolve the names in the hosts files: {error}");
     }
-    refreshed_rx.recv_timeout(STARTUP_WAIT).ok();
     let read = move || {
         let mut lists = read()?;
         if expanding.expand(&mut lists) {
             wake_tx.try_send(()).ok();
+            expanding.await_first_lookups();
+            expanding.expand(&mut lists);
         }
         Ok(lists)
     };
@@ -154,5 +168,16 @@ mod tests {
                 format!("{ip} {ip}:9866 10.0.0.9 Host1 host1:9866")
             );
         }
+    }
+
+    #[test]
+    fn new_name_is_resolved_before_the_list_takes_effect() {
+        let files = Arc::new(Mutex::new(HostLists::default()));
+        let edited = Arc::clone(&files);
+        let read: HostLookup = Arc::new(move || Ok(files.lock().unwrap().clone()));
+        let files_changed: Changes = Arc::new(|| false);
+        let (read, _) = resolving(read, Some(files_changed));
+        edited.lock().unwrap().include.insert("localhost".into());
+        assert!(read().unwrap().include.contains("127.0.0.1"));
     }
 }
