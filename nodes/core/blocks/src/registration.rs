@@ -20,6 +20,10 @@ const CHALLENGE_MS: u64 = 120_000;
 /// How many heartbeats a DataNode must miss before it may register from a new address.
 const MOVED_HEARTBEATS: u64 = 3;
 
+/// For how long after its last heartbeat a DataNode is asked to retry, rather than rejected, if its
+/// new address is not on the include list. This covers a restart and the expiry of a DNS record.
+const MOVED_GRACE_MS: u64 = 120_000;
+
 impl BlockManager {
     /// Records that the connection of the DataNode `name` from `origin` has ended, which lets that
     /// DataNode register from a new address without waiting.
@@ -39,6 +43,7 @@ impl BlockManager {
         committed: TxId,
     ) -> Result<Response, Fault> {
         self.check_registration(from, registration)?;
+        self.check_included(origin, registration)?;
         self.check_conflicts(origin, registration)?;
         self.newer.note(&registration.newest);
         let is_new = |report: &StorageReport| {
@@ -139,7 +144,38 @@ impl BlockManager {
         }
     }
 
-    /// Rejects a DataNode that is not on the include list, does not support the format version, or
+    /// Rejects a DataNode that is not on the include list.
+    fn check_included(
+        &mut self,
+        origin: SocketAddr,
+        registration: &Registration,
+    ) -> Result<(), Fault> {
+        let (name, address) = (&registration.name, registration.address);
+        if self.hosts.admits(name, address) {
+            return Ok(());
+        }
+        let has_just_moved = self.nodes.find(registration.uuid).is_some_and(|node| {
+            let known = self.nodes.node(node);
+            known.address != address && self.now.ms_since(known.last_heartbeat) < MOVED_GRACE_MS
+        });
+        let class = if has_just_moved {
+            // The list may have a host name that still resolves to the old address, and a rejected
+            // DataNode would stay away for up to a minute. A clone is still reported as one.
+            self.check_conflicts(origin, registration)?;
+            FaultClass::Retry
+        } else {
+            FaultClass::Forbidden
+        };
+        Err(Fault::new(
+            class,
+            format!(
+                "Datanode denied communication with namenode because the host is not in the include-list: {name} \
+                 ({address}); add it there and run dfsadmin -refreshNodes"
+            ),
+        ))
+    }
+
+    /// Rejects a DataNode that has the wrong certificate, does not support the format version, or
     /// has data from another cluster.
     fn check_registration(&self, from: &str, registration: &Registration) -> Result<(), Fault> {
         let name = &registration.name;
@@ -147,16 +183,6 @@ impl BlockManager {
             return Err(Fault::new(
                 FaultClass::Forbidden,
                 format!("the certificate for {from} does not allow registering as datanode {name}"),
-            ));
-        }
-        let address = registration.address;
-        if !self.hosts.admits(name, address) {
-            return Err(Fault::new(
-                FaultClass::Forbidden,
-                format!(
-                    "Datanode denied communication with namenode because the host is not in the include-list: {name} \
-                     ({address}); add it there and run dfsadmin -refreshNodes"
-                ),
             ));
         }
         let formats = registration.formats;

@@ -185,6 +185,23 @@ fn several_datanodes_are_decommissioned_at_once() {
     );
 }
 
+/// A host name on the include list resolves to a DataNode's new address only after a delay.
+#[test]
+fn moved_datanode_retries_while_the_include_list_catches_up() {
+    let mut w = World::active(config(), &[RACK]);
+    w.m.set_hosts(w.now, lists(&["10.0.0.0"], &[]));
+    w.dns[0].address = ([10, 9, 9, 9], 9866).into();
+    for (wait_ms, expected) in [
+        (10_000, FaultClass::Retry),
+        (120_000, FaultClass::Forbidden),
+    ] {
+        w.advance(wait_ms);
+        let registration = w.registration(0);
+        let response = w.call(0, Request::Register { registration });
+        assert_eq!(class(response), expected);
+    }
+}
+
 /// DataNodes that are not listed in `dfs.hosts` cannot register. Any that are already registered
 /// are dropped when the list is loaded.
 #[test]
