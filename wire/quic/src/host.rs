@@ -11,7 +11,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 pub fn lookup(name: &str) -> Result<Vec<IpAddr>, String> {
     let found = (name, 0).to_socket_addrs();
     let found = found.map_err(|error| error.to_string())?;
-    Ok(found.map(|address| address.ip()).collect())
+    Ok(ipv4_first(found.collect()))
+}
+
+/// Moves routable IPv4 addresses to the front. DataNodes register IPv4 addresses if they can, and
+/// a client counts as local only if it connects from the same address.
+fn ipv4_first(mut found: Vec<SocketAddr>) -> Vec<IpAddr> {
+    found.sort_by_cached_key(|address| address.is_ipv6() || source_ip(*address).is_none());
+    found.iter().map(SocketAddr::ip).collect()
 }
 
 /// Returns the socket addresses that `address` stands for, or an empty list if its name does not
@@ -67,4 +74,17 @@ pub fn source_ip(peer: SocketAddr) -> Option<IpAddr> {
     // Connecting a UDP socket only selects the route. Nothing is sent.
     socket.connect(peer).ok()?;
     Some(socket.local_addr().ok()?.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ipv4_is_dialed_first() {
+        let v4 = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let v6 = IpAddr::V6(Ipv6Addr::LOCALHOST);
+        let found = vec![SocketAddr::new(v6, 0), SocketAddr::new(v4, 0)];
+        assert_eq!(ipv4_first(found), [v4, v6]);
+    }
 }

@@ -31,20 +31,29 @@ async fn find<E: Env>(service: &BlockPoolService<E>, namenode: SocketAddr) -> Op
 /// Returns the address from which this host reaches the NameNodes.
 async fn own_ip<E: Env>(service: &BlockPoolService<E>, namenode: SocketAddr) -> Option<IpAddr> {
     let net = service.env.net();
-    let ip = net.source_ip(namenode)?;
-    if !ip.is_loopback() {
-        return Some(ip);
-    }
-    // Debian maps a host's own name to 127.0.1.1, so a NameNode on this host can appear to be on
-    // loopback although it has remote clients. The route to another NameNode gives a better answer.
+    let rank = |ip: &IpAddr| rank_source(*ip, &service.config.address);
+    let mut best = net.source_ip(namenode)?;
     for other in &service.config.namenodes {
+        if rank(&best) == (false, false) {
+            break;
+        }
         let found = net.resolve(&other.address).await.unwrap_or_default();
-        let mut sources = found.into_iter().filter_map(|peer| net.source_ip(peer));
-        if let Some(better) = sources.find(|ip| !ip.is_loopback()) {
-            return Some(better);
+        for ip in found.into_iter().filter_map(|peer| net.source_ip(peer)) {
+            if rank(&ip) < rank(&best) {
+                best = ip;
+            }
         }
     }
-    Some(ip)
+    Some(best)
+}
+
+/// Ranks one of this host's addresses for registration. Lower is better.
+fn rank_source(ip: IpAddr, configured: &Address) -> (bool, bool) {
+    // Hadoop clients use only IPv4 by default, and so does `hadoop.listen = "0.0.0.0"`.
+    let prefers_ipv6 = matches!(configured.ip(), Some(IpAddr::V6(_)));
+    // Debian maps a host's own name to 127.0.1.1, so a NameNode on this host can appear to be on
+    // loopback although it has remote clients. The route to another NameNode gives a better answer.
+    (ip.is_loopback(), ip.is_ipv6() != prefers_ipv6)
 }
 
 /// Returns the address that `configured` stands for. Uses `own_ip` instead if others could not
@@ -108,4 +117,23 @@ pub(crate) fn any<E: Env>(service: &BlockPoolService<E>) -> Option<SocketAddr> {
     let slots = service.actors.borrow();
     let advertised = slots.values().find_map(|slot| slot.advertised.get());
     advertised.map(|advertised| advertised.data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dual_stack_host_registers_ipv4_unless_configured_for_ipv6() {
+        for (configured, sources, expected) in [
+            ("dn1:9866", ["fd00::1", "10.0.0.1"], "10.0.0.1"),
+            ("0.0.0.0:9866", ["fd00::1", "10.0.0.1"], "10.0.0.1"),
+            ("[::]:9866", ["10.0.0.1", "fd00::1"], "fd00::1"),
+            ("0.0.0.0:9866", ["127.0.0.1", "fd00::1"], "fd00::1"),
+        ] {
+            let configured: Address = configured.parse().unwrap();
+            let rank = |ip: &&str| rank_source(ip.parse().unwrap(), &configured);
+            assert_eq!(sources.into_iter().min_by_key(rank), Some(expected));
+        }
+    }
 }
