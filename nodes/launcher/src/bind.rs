@@ -33,10 +33,12 @@ fn is_bindable(mut address: SocketAddr) -> bool {
 pub fn datanode_bind_address(config: &Config) -> SocketAddr {
     let section = &config.datanode;
     let mut bind = bind_address(&section.address, section.bind_host);
-    // A socket that is bound to loopback cannot even reach a NameNode on another host.
+    // The DataNode also dials from this socket. Bound to loopback, it could not reach a NameNode on
+    // another host, and bound to `0.0.0.0`, it could not reach one that has only IPv6.
+    let is_ipv4_wildcard = section.address.is_wildcard() && bind.is_ipv4();
     let is_remote = |member: &Member| !member.address.is_loopback();
     if section.bind_host.0.is_none()
-        && bind.ip().is_loopback()
+        && (bind.ip().is_loopback() || is_ipv4_wildcard)
         && let Some(remote) = config.cluster.all_namenodes().find(|it| is_remote(it))
     {
         bind.set_ip(host::wildcard_for(&remote.address));
@@ -111,5 +113,17 @@ mod tests {
             });
             assert_eq!(datanode_bind_address(&config).to_string(), expected);
         }
+    }
+
+    #[test]
+    fn ipv4_wildcard_also_works_on_an_ipv6_network() {
+        let mut config = Config::default();
+        config.datanode.address = "0.0.0.0:9866".parse().unwrap();
+        config.cluster.namenodes.push(Member {
+            id: "nn1".into(),
+            address: "[fd00::1]:8020".parse().unwrap(),
+            http: None,
+        });
+        assert_eq!(datanode_bind_address(&config).to_string(), "[::]:9866");
     }
 }
