@@ -91,3 +91,18 @@ tests:
             exp_annotations:
               summary: nn1 is failing its audit_log check
               description: Check the NameNode's /healthz endpoint for details.
+  - name: one full volume among volumes that have space
+    interval: 15s
+    input_series:
+      - {series: 'hadal_datanode_capacity_bytes{instance="dn1",dir="/data/1"}', values: 100x60}
+      - {series: 'hadal_datanode_remaining_bytes{instance="dn1",dir="/data/1"}', values: 0x60}
+      - {series: 'hadal_datanode_capacity_bytes{instance="dn1",dir="/data/2"}', values: 100x60}
+      - {series: 'hadal_datanode_remaining_bytes{instance="dn1",dir="/data/2"}', values: 80x60}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: HadalVolumeAlmostFull
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: dn1, dir: /data/1}
+            exp_annotations:
+              summary: /data/1 on dn1 is almost full
+              description: A full volume gets no new replicas. Free some space, or run `hadal balancer`.

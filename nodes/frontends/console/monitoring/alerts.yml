@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: "The DataNodes are {{ $value | humanizePercentage }} full"
           description: Add DataNodes or volumes, or delete files.
+      - alert: HadalVolumeAlmostFull
+        expr: hadal_datanode_remaining_bytes / hadal_datanode_capacity_bytes < 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.dir }} on {{ $labels.instance }} is almost full"
+          description: A full volume gets no new replicas. Free some space, or run `hadal balancer`.
       - alert: HadalSlowCalls
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(hadal_namenode_call_duration_seconds_bucket[5m]))) > 1
         for: 10m
