@@ -118,7 +118,7 @@ async fn beans(State(node): State<Arc<Node>>, Query(params): Query<jmx::QueryPar
 /// healthy, because restarting it would not help.
 async fn is_healthy(State(node): State<Arc<Node>>) -> Response {
     match fetch_info(&node).await {
-        Ok(info) if info.impairments.is_empty() => "ok\n".into_response(),
+        Ok(info) if info.impairments.is_empty() => health::healthy(),
         Ok(info) => {
             let causes: Vec<String> = info.impairments.iter().map(ToString::to_string).collect();
             health::unhealthy(&causes.join("; "))
