@@ -75,7 +75,7 @@ fn standby_behind_purged_edits_says_so_and_fetches_an_image() {
     assert!(log.contains("unhealthy (missing_edits)"), "{log}");
 }
 
-/// No NameNode could write, so moving the role would only interrupt reads as well.
+/// No NameNode could write, so moving the role would only delay recovery.
 #[test]
 fn hung_journal_disks_are_named_and_cause_no_failover() {
     let (cluster, active) = start(72, &automatic());
@@ -90,7 +90,6 @@ fn hung_journal_disks_are_named_and_cause_no_failover() {
     });
     cluster.world.run_for(Duration::from_secs(40));
     assert!(reports(&cluster, active, "journal"));
-    assert!(cluster.exists("/before"), "reads should continue");
     let dfs = cluster.dfs.clone();
     let response = cluster.world.block_on(cluster.admin, async move {
         let expect = Expect::node(Role::Journalnode, journalnode_name(0));

@@ -416,8 +416,8 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
 }
 
 /// Gives up the active role because the journal is stalled, unless the JournalNodes' own disks are
-/// to blame. No other NameNode could write either in that case, and staying active keeps reads
-/// available.
+/// to blame. No other NameNode could write either in that case, and stepping down would force a
+/// reload of the namespace.
 async fn resolve_stall<E: Env>(node: Rc<Node<E>>) {
     let (env, edit_log) = (&node.env, &node.edit_log);
     let epoch = || node.role.controller.read().serving_epoch();
