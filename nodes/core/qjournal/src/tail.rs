@@ -55,6 +55,7 @@ pub struct TailConfig {
     /// tries the next node.
     pub wait_ms: u64,
     /// Extra time allowed for a response, on top of `wait_ms`, before the JournalNode is skipped.
+    /// [`Tail::set_round_trip`] extends it.
     pub grace_ms: u64,
     /// How long to wait before retrying a skipped JournalNode. As long as another node is serving,
     /// the delay doubles on each consecutive failure, up to [`RETRY_DOUBLINGS`] times.
@@ -63,6 +64,8 @@ pub struct TailConfig {
 
 /// Maximum number of times [`TailConfig::retry_ms`] doubles.
 pub const RETRY_DOUBLINGS: u32 = 3;
+/// The number of round trips allowed for a call. A large response or a lost packet takes several.
+const ROUND_TRIPS_PER_CALL: u64 = 3;
 
 impl TailConfig {
     /// Creates a configuration with default timeouts.
@@ -140,6 +143,7 @@ pub struct Tail {
     /// The node to query next.
     next_node: usize,
     next_id: u64,
+    round_trip_ms: u64,
     missing_reported: bool,
     outputs: VecDeque<Output>,
 }
@@ -169,9 +173,16 @@ impl Tail {
             asked: None,
             next_node: 0,
             next_id: 0,
+            round_trip_ms: 0,
             missing_reported: false,
             outputs: VecDeque::new(),
         }
+    }
+
+    /// Sets the measured round-trip time to the JournalNodes, which extends the timeout of later
+    /// calls.
+    pub fn set_round_trip(&mut self, round_trip_ms: u64) {
+        self.round_trip_ms = round_trip_ms;
     }
 
     /// Handles the outcome of a call. Report an unreachable JournalNode as a fault. Outcomes of
@@ -375,7 +386,8 @@ impl Tail {
         let id = TailCallId(self.next_id);
         self.next_id += 1;
         let wait_ms = self.config.wait_ms.min(u64::from(AWAIT_CAP_MS));
-        let deadline = now.after_ms(wait_ms + self.config.grace_ms);
+        let grace_ms = self.config.grace_ms + ROUND_TRIPS_PER_CALL * self.round_trip_ms;
+        let deadline = now.after_ms(wait_ms + grace_ms);
         self.asked = Some((id, jn, deadline));
         let call = Call::AwaitCommitted {
             after: self.at.txid,

@@ -257,3 +257,14 @@ fn waits_are_bounded() {
         "all waiting calls should have been answered"
     );
 }
+
+#[test]
+fn call_timeout_grows_with_the_round_trip() {
+    for (round_trip_ms, timeout_ms) in [(0, 1_250), (1_500, 5_750)] {
+        let config = TailConfig::new(vec!["jn0".into()], 1, |_, _, _| None);
+        let mut tail = Tail::new(config, CommitMark::default());
+        tail.set_round_trip(round_trip_ms);
+        tail.handle_timeout(Tick(0));
+        assert_eq!(tail.poll_timeout(), Some(Tick::from_ms(timeout_ms)));
+    }
+}

@@ -81,6 +81,8 @@ pub(crate) async fn follow<E: Env>(
         }
         let deadline = tail.poll_timeout().unwrap_or(Tick::NEVER);
         let completed = until(&node.env, deadline, call.as_mut()).await;
+        let timing = node.role.controller.read().timing(node.env.now());
+        tail.set_round_trip(timing.round_trip_ms);
         match completed {
             Some((id, outcome)) => {
                 call = Box::pin(pending());
