@@ -201,6 +201,7 @@ impl Grantor {
 
     /// Returns the fault for a request whose lease duration is longer than this node grants. A
     /// NameNode that overestimated its lease would keep serving after the lease expired.
+    /// Standbys rely on the fault's class and value to learn this node's limit.
     fn lease_too_long(&self, requested: u32) -> Fault {
         let (name, ttl) = (&self.config.name, self.config.ttl_ms);
         Fault::new(

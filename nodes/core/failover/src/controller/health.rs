@@ -2,7 +2,7 @@
 //! healthy peer.
 
 use super::command::Pending;
-use super::output::{CallTag, Output, StepDownReason};
+use super::output::{CallTag, Jn, Output, StepDownReason};
 use super::{Controller, Phase};
 use alloc::string::{String, ToString};
 use hadal_proto::Fault;
@@ -143,6 +143,36 @@ impl Controller {
     #[must_use]
     pub fn health_reason(&self) -> &str {
         &self.reason
+    }
+
+    /// Records the longest lease that a JournalNode grants, which is its own `ha.lease_ttl`.
+    pub fn handle_lease_limit(&mut self, jn: Jn, limit_ms: u64) {
+        self.lease.links[jn].limit_ms = Some(limit_ms);
+    }
+
+    /// Describes the mismatch if this NameNode requests a longer lease than a majority grants.
+    #[must_use]
+    pub fn lease_mismatch(&self) -> Option<String> {
+        let (ttl_ms, limit_ms) = (self.ttl(), self.lease.limit_ms());
+        (ttl_ms > limit_ms).then(|| {
+            alloc::format!(
+                "it needs a {ttl_ms} ms lease, but the JournalNodes grant only {limit_ms} ms: set ha.lease_ttl to the same value on all hosts"
+            )
+        })
+    }
+
+    /// Returns whether too few of the JournalNodes that could grant this NameNode the lease are
+    /// responding. Unlike [`Controller::journal_reachable`], this waits for a full call timeout, so
+    /// that slow responses under load do not count.
+    #[must_use]
+    pub fn lacks_grantors(&self, now: Tick) -> bool {
+        let timeout_ms = self.config.call_timeout_ms();
+        let grantors = self.lease.links.iter().filter(|link| {
+            let response = link.last_response.as_ref();
+            response.is_some_and(|(at, _)| now < at.after_ms(timeout_ms))
+                && link.limit_ms.is_none_or(|limit_ms| self.ttl() <= limit_ms)
+        });
+        !self.config.leaseless() && grantors.count() < self.lease.majority()
     }
 
     /// Handles a peer's response to a call.

@@ -62,6 +62,8 @@ pub(super) struct Link {
     pub(super) last_response: Option<(Tick, ActiveView)>,
     /// Why the last call to the node failed.
     pub(super) last_error: Option<String>,
+    /// The longest lease that the node grants, if known.
+    pub(super) limit_ms: Option<u64>,
     round_trip: Option<RoundTrip>,
 }
 
@@ -204,6 +206,14 @@ impl Lease {
             .collect();
         all.sort_unstable();
         all.get(self.majority() - 1).copied()
+    }
+
+    /// Returns the longest lease that a majority might grant.
+    pub(super) fn limit_ms(&self) -> u64 {
+        let limit = |link: &Link| link.limit_ms.unwrap_or(u64::MAX);
+        let mut limits: Vec<u64> = self.links.iter().map(limit).collect();
+        limits.sort_unstable();
+        limits[limits.len() - self.majority()]
     }
 
     /// Returns the highest promised epoch in any response.

@@ -880,3 +880,31 @@ fn failed_election_names_the_round_trip_and_the_remedy() {
         assert!(reason.contains(text), "{reason}");
     }
 }
+
+#[test]
+fn standby_notices_that_it_is_cut_off_but_tolerates_a_short_silence() {
+    let mut world = world(34);
+    let standby = 1 - run_until_elected(&mut world);
+    for (reachable, ms, expected) in [
+        (false, 1_000, false),
+        (false, 1_500, true),
+        (true, 500, false),
+    ] {
+        (0..2).for_each(|jn| world.set_reachable(standby, jn, reachable));
+        world.run_for(ms);
+        let now = world.local(standby);
+        assert_eq!(world.controller(standby).lacks_grantors(now), expected);
+    }
+}
+
+#[test]
+fn standby_notices_that_its_lease_is_too_long_for_a_majority() {
+    let mut controller = Controller::new(crate::world::controller_config(0), 1, Tick(0));
+    let ttl_ms = u64::from(TTL);
+    controller.handle_lease_limit(0, ttl_ms - 1);
+    assert_eq!(controller.lease_mismatch(), None);
+    controller.handle_lease_limit(1, ttl_ms - 1);
+    assert!(controller.lease_mismatch().is_some());
+    controller.handle_lease_limit(0, ttl_ms);
+    assert_eq!(controller.lease_mismatch(), None);
+}

@@ -13,16 +13,18 @@ use futures_util::future::select;
 use hadal_env::{Env, until};
 use hadal_failover::Output;
 use hadal_failover::controller::{CallTag, Jn};
-use hadal_proto::Fault;
-use hadal_proto::election::{ElectionProtocol, Request, Response};
+use hadal_proto::election::{Call, ElectionProtocol, LeaseRequest, Request, Response};
+use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
-use hadal_types::{LogLimit, NamespaceInfo};
+use hadal_types::{Epoch, LogLimit, NamespaceInfo};
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 
 /// The maximum sleep time, so that a missed wakeup cannot stop renewals forever.
 const SLEEP_MS: u64 = 1_000;
+/// The delay before asking a JournalNode for its lease limit again.
+const LIMIT_RETRY_MS: u64 = 1_000;
 
 /// Maintains a NameNode's lease on whichever thread calls [`LeaseKeeper::run`].
 pub struct LeaseKeeper {
@@ -165,9 +167,48 @@ async fn ask<E: Env>(
 async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
     let (member, client) = &keeper.journalnodes[jn];
     connection::keep(&keeper.env, member, |change| match change {
-        Change::Connected((_, opened)) => *client.borrow_mut() = Some(opened),
+        Change::Connected((_, opened)) => {
+            let learning = learn_lease_limit(Rc::clone(&keeper), jn, CallClient::clone(&opened));
+            keeper.env.spawn("namenode lease limit", learning);
+            *client.borrow_mut() = Some(opened);
+        }
         Change::Lost(_) => *client.borrow_mut() = None,
         Change::Unreachable(_) => {}
     })
     .await;
+}
+
+/// Finds out the longest lease that a JournalNode grants, so that a standby notices a mismatch
+/// before it has to take over. The limit only changes with a restart, so once per connection is
+/// enough.
+async fn learn_lease_limit<E: Env>(
+    keeper: Rc<Keeper<E>>,
+    jn: Jn,
+    client: CallClient<ElectionProtocol>,
+) {
+    // A request for an overlong lease has no effect, and the fault carries the limit.
+    let lease = LeaseRequest {
+        term: 0,
+        seq: 0,
+        ttl_ms: u32::MAX,
+        epoch: Epoch(0),
+        last_epoch: Epoch(0),
+        serving: false,
+    };
+    let request = Request {
+        namespace_id: keeper.info.namespace_id,
+        call: Call::Lease { lease },
+    };
+    let env = &keeper.env;
+    while let Err(CallError::Fault(fault)) = client.call(&request).await {
+        if fault.class == FaultClass::InvalidArgument {
+            keeper
+                .controller
+                .update()
+                .handle_lease_limit(jn, fault.value);
+            return;
+        }
+        // A JournalNode that has just started may not be voting yet.
+        env.sleep_until(env.now().after_ms(LIMIT_RETRY_MS)).await;
+    }
 }

@@ -103,6 +103,9 @@ impl<E: Env> Node<E> {
             is_too_far.then(|| timing.to_string()),
         );
 
+        let mismatch = self.role.controller.read().lease_mismatch();
+        check(Impaired, "lease_ttl", mismatch);
+
         if let Some(audit) = self.config.audit.as_ref().filter(|audit| audit.is_stuck()) {
             let severity = if audit.blocks_calls() {
                 Impaired
@@ -161,6 +164,8 @@ impl<E: Env> Node<E> {
             // active. A handover waits for the reports. An election does not, because no NameNode
             // is serving at that point.
             "some storages on live DataNodes have not reported to it yet".into()
+        } else if self.role.controller.read().lacks_grantors(self.env.now()) {
+            "it cannot reach enough JournalNodes to win the active lease".into()
         } else {
             String::new()
         };
