@@ -125,6 +125,22 @@ fn hung_namenode_directory_is_reported_while_calls_continue() {
     assert_eq!(cluster.active(), Some(active));
 }
 
+#[test]
+fn full_namenode_directory_is_reported_while_calls_continue() {
+    let (cluster, active) = start(76, &automatic());
+    let disk = cluster.world.disk_of(cluster.namenodes[active]);
+    disk.set_capacity(disk.used());
+    cluster.until("the full disk is reported", |cluster| {
+        reports(cluster, active, "directory")
+    });
+    cluster.mkdirs("/served");
+    disk.set_capacity(1 << 40);
+    cluster.until("the report is withdrawn", |cluster| {
+        !reports(cluster, active, "directory")
+    });
+    assert_eq!(cluster.active(), Some(active));
+}
+
 /// Delays all traffic between NameNodes and JournalNodes.
 fn set_round_trip(cluster: &Cluster, round_trip_ms: u64) {
     let one_way = Duration::from_millis(round_trip_ms / 2);

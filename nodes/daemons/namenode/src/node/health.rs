@@ -8,7 +8,7 @@ use super::Node;
 use crate::calls::groups;
 use crate::identity;
 use crate::journal::member::Member;
-use hadal_env::{Env, within};
+use hadal_env::{Disk, Env, within};
 use hadal_failover::{Condition, LeaseFit, takeover_obstacle};
 use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{Diagnosis, Problem};
@@ -24,6 +24,8 @@ pub(crate) const LOADING: &str = "the namespace is being loaded";
 const TAIL_SILENCE_MS: u64 = 10_000;
 /// The interval between checks of `namenode.dir`, and the time that a check may take.
 const DIRECTORY_CHECK_MS: u64 = 5_000;
+/// With fewer free bytes than this, `namenode.dir` counts as full.
+const DIRECTORY_FREE_MIN: u64 = 1 << 20;
 
 /// What a failed check means for the active role.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -258,7 +260,10 @@ pub(crate) async fn watch_directory<E: Env>(node: Rc<Node<E>>) {
     loop {
         env.sleep_until(env.now().after_ms(DIRECTORY_CHECK_MS))
             .await;
-        let mut check = pin!(identity::check_writable(env.disk(), dir));
+        let mut check = pin!(async {
+            identity::check_writable(env.disk(), dir).await?;
+            env.disk().space(dir).await
+        });
         let outcome = match within(env, DIRECTORY_CHECK_MS, check.as_mut()).await {
             Some(outcome) => outcome,
             None => {
@@ -267,6 +272,10 @@ pub(crate) async fn watch_directory<E: Env>(node: Rc<Node<E>>) {
                 check.await
             }
         };
-        report(outcome.err().map(|error| error.to_string()));
+        report(match outcome {
+            Ok(space) if space.available < DIRECTORY_FREE_MIN => Some("the disk is full".into()),
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        });
     }
 }
