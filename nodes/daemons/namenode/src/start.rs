@@ -1,5 +1,6 @@
 //! Assembles a NameNode's components and starts the threads they run on.
 
+use crate::calls::groups;
 use crate::checkpoint::{checkpointer, refetch, upgrade};
 use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
@@ -83,6 +84,10 @@ pub async fn run_with<E: Env>(
     env.spawn(
         "namenode directory",
         health::watch_directory(Rc::clone(&node)),
+    );
+    env.spawn(
+        "namenode group probe",
+        groups::probe(env.clone(), Rc::clone(&node.calls.groups)),
     );
     let shared = Rc::clone(&node);
     env.spawn("namenode rounds", async move {

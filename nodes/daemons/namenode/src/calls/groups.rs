@@ -31,6 +31,11 @@ const LOOKUPS_MAX: usize = 16;
 /// The maximum number of calls from new users that may wait for a lookup. Additional calls are told
 /// to retry.
 const WAITING_MAX: usize = 256;
+/// The interval between probe lookups, and the time that a probe may take.
+const PROBE_MS: u64 = 10_000;
+/// The number of user names that probes rotate through. A name must have expired from all negative
+/// caches before it is used again.
+const PROBE_NAMES: u32 = 16;
 
 /// A user with known groups.
 struct User {
@@ -76,6 +81,8 @@ pub(crate) struct Groups {
     lookups_in_progress: Cell<usize>,
     /// When a lookup last finished, or when one started while no others were in progress.
     progress_at: Cell<Tick>,
+    /// When the current probe started or, if it follows slow probes, when the first of those did.
+    probing_since: Cell<Option<Tick>>,
     /// The number of calls waiting for a lookup.
     waiting: Cell<usize>,
     /// Notified when a lookup completes.
@@ -99,6 +106,7 @@ impl Groups {
             new: RefCell::default(),
             lookups_in_progress: Cell::new(0),
             progress_at: Cell::default(),
+            probing_since: Cell::new(None),
             waiting: Cell::new(0),
             lookup_done: Notify::new(),
         }
@@ -121,6 +129,27 @@ impl Groups {
         match self.lookups_in_progress.get() {
             0 => 0,
             _ => now.ms_since(self.progress_at.get()),
+        }
+    }
+
+    /// Returns whether the lookups made by [`probe`] are stuck.
+    pub(crate) fn is_probe_stuck(&self, now: Tick, is_active: bool) -> bool {
+        // A standby must report a shared fault before the active NameNode tries to hand over, even
+        // if the standby's probe started a full interval later.
+        let limit_ms = if is_active { 3 * PROBE_MS } else { PROBE_MS };
+        let since = self.probing_since.get();
+        since.is_some_and(|since| now.ms_since(since) >= limit_ms)
+    }
+
+    fn start_probe(&self, now: Tick) {
+        self.probing_since
+            .set(self.probing_since.get().or(Some(now)));
+    }
+
+    fn finish_probe(&self, took_ms: u64) {
+        // A lookup that eventually times out is no sign of recovery.
+        if took_ms < PROBE_MS {
+            self.probing_since.set(None);
         }
     }
 
@@ -262,6 +291,20 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
     }
 }
 
+/// Probes the directory service forever. A standby has no callers to look up, so it could not
+/// otherwise tell whether it shares a fault with the active NameNode.
+pub(crate) async fn probe<E: Env>(env: E, groups: Rc<Groups>) {
+    for number in (0..PROBE_NAMES).cycle() {
+        // A real user could be found in a cache or in `/etc/passwd`.
+        let name = format!("hadal-probe-{number}");
+        let (lookup, started) = (Arc::clone(&groups.lookup), env.now());
+        groups.start_probe(started);
+        env.compute(move || lookup(&name)).await;
+        groups.finish_probe(env.now().ms_since(started));
+        env.sleep_until(started.after_ms(PROBE_MS)).await;
+    }
+}
+
 fn look_up<E: Env>(env: &E, groups: &Rc<Groups>, user: &str) {
     if groups.lookups_in_progress.get() == 0 {
         groups.progress_at.set(env.now());
@@ -353,6 +396,23 @@ mod tests {
             }
             assert_eq!(groups.next("ann", Tick::from_ms(EXPIRY_MS)), NextStep::Wait);
         }
+    }
+
+    #[test]
+    fn standby_reports_stuck_lookups_before_the_active_does() {
+        let (active, standby) = (cache_with_user("ann"), cache_with_user("ann"));
+        let at = |intervals: u64| Tick::from_ms(intervals * PROBE_MS);
+        active.start_probe(at(0));
+        standby.start_probe(at(1));
+        assert!(standby.is_probe_stuck(at(2), false));
+        assert!(!active.is_probe_stuck(at(2), true));
+        assert!(active.is_probe_stuck(at(3), true));
+
+        standby.finish_probe(2 * PROBE_MS);
+        standby.start_probe(at(3));
+        assert!(standby.is_probe_stuck(at(3), false));
+        standby.finish_probe(1);
+        assert!(!standby.is_probe_stuck(at(4), false));
     }
 
     #[test]

@@ -134,10 +134,14 @@ impl<E: Env> Node<E> {
             self.directory_problem.borrow().clone(),
         );
 
-        // A standby looks up no groups, so it could not tell whether it shares this fault.
-        let is_stuck = self.calls.groups.stalled_ms(now) >= groups::LOOKUP_TIMEOUT_MS;
-        let detail = || "lookups of users' groups are stuck".into();
-        check(Reported, "groups", is_stuck.then(detail));
+        let is_active = slot.as_ref().map(Namesystem::state) == Some(HaState::Active);
+        let detail = || Some("lookups of users' groups are stuck".to_owned());
+        if self.calls.groups.is_probe_stuck(now, is_active) {
+            check(Impaired, "groups", detail());
+        } else if self.calls.groups.stalled_ms(now) >= groups::LOOKUP_TIMEOUT_MS {
+            // Only some users are affected, and a standby cannot tell whether it would do better.
+            check(Reported, "groups", detail());
+        }
 
         found.sort_by_key(|(severity, _)| *severity);
         Findings(found)
