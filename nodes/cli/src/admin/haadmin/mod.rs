@@ -375,8 +375,9 @@ async fn demote(
     match operator.status(source).await.1 {
         Ok(status) if status.state == HaState::Active => {}
         // A shared edits directory has no lease, so a NameNode that reports itself as standby could
-        // be about to become active. Send the request to transition to standby anyway.
-        Ok(status) if status.state == HaState::Standby && uses_shared_edits_dir(operator) => {}
+        // be about to become active. One that is reloading its namespace could still have a write
+        // in flight. Send the request to transition to standby anyway.
+        Ok(status) if status.state != HaState::Observer && uses_shared_edits_dir(operator) => {}
         Ok(_) => {
             failover.handle_demoted(Ok(()));
             return Ok(());
@@ -409,6 +410,11 @@ async fn demote(
             failover.handle_demoted(Err(error.to_string()));
         }
         Err(error) if error.class() == Some(FaultClass::Unsupported) => return Err(error.into()),
+        // The source has stepped down, but one of its writes to the shared directory may still land.
+        Err(error) if error.class() == Some(FaultClass::DiskFailed) => {
+            operator.console.remark(error.to_string());
+            failover.handle_demoted(Err(error.to_string()));
+        }
         Err(error) => failover.handle_refused(error.to_string()),
     }
     Ok(())

@@ -81,6 +81,8 @@ pub(crate) fn command<E: Env>(node: &Rc<Node<E>>, command: Command, requester: R
         .controller
         .update()
         .handle_command(node.env.now(), id, command);
+    // The role loop does not process commands while it is loading the namespace.
+    turn(node);
     node.kick();
 }
 
@@ -92,7 +94,17 @@ fn finish<E: Env>(node: &Rc<Node<E>>, id: CommandId, outcome: Result<(), Command
     let outcome = outcome.map_err(|error| Fault::new(class(&error), error.to_string()));
     match requester {
         Requester::Operator(responder) => {
-            responder.answer(outcome.map(|()| admin::Response::Done));
+            let is_demoted =
+                outcome.is_ok() && node.role.controller.read().state() != HaState::Active;
+            match node.edit_log.directory().filter(|_| is_demoted).cloned() {
+                // `haadmin` skips fencing once the demotion is confirmed, and a directory would not
+                // reject a write that lands after the successor's claim.
+                Some(directory) => node.env.spawn("namenode demotion", async move {
+                    let idle = directory.wait_until_idle().await;
+                    responder.answer(idle.map(|()| admin::Response::Done));
+                }),
+                None => responder.answer(outcome.map(|()| admin::Response::Done)),
+            }
         }
         Requester::Peer(responder) => responder.answer(outcome.map(|()| ha::Response::Done)),
     }

@@ -24,7 +24,7 @@ pub(crate) use files::NAME;
 use crate::config::NamenodeConfig;
 use files::{disk_fault, fault, lock_path, mark, record};
 use futures_util::lock::Mutex;
-use hadal_env::{Disk, Env};
+use hadal_env::{Disk, Env, within};
 use hadal_journalnode::{edits, edits_dir};
 use hadal_proto::frame::Ack;
 use hadal_proto::qjournal::{
@@ -41,6 +41,8 @@ use writing::DirectoryWriter;
 
 /// How often a standby polls for new edits.
 const POLL_MS: u64 = 20;
+/// How long a write may remain in flight after the directory is closed before it counts as stuck.
+const IDLE_TIMEOUT_MS: u64 = 3_000;
 
 /// A NameNode's view of the directory.
 pub(crate) struct SharedDirectory<E: Env> {
@@ -93,6 +95,17 @@ impl<E: Env> SharedDirectory<E> {
     /// Stops writing and releases the lock.
     pub(crate) fn close(&self) {
         self.writing.borrow_mut().take();
+    }
+
+    /// Waits for the write in flight, which [`Self::close`] cannot cancel. Fails with
+    /// [`FaultClass::DiskFailed`] if the write is stuck.
+    pub(crate) async fn wait_until_idle(&self) -> Result<(), Fault> {
+        let guard = within(&self.env, IDLE_TIMEOUT_MS, self.write_lock.lock()).await;
+        guard.map(drop).ok_or_else(|| {
+            let (name, dir) = (&self.principal.name, self.dir.display());
+            let message = format!("{name} must be fenced, because a write to {dir} is stuck");
+            Fault::new(FaultClass::DiskFailed, message)
+        })
     }
 
     /// Executes a call from the journal writer or from a standby that is tailing the journal.

@@ -471,3 +471,34 @@ fn after_a_failed_write_all_later_calls_fail() {
         assert_eq!(fault.class, FaultClass::DiskFailed, "{fault}");
     });
 }
+
+#[test]
+fn closed_directory_is_not_idle_while_a_write_is_stuck() {
+    let fixture = Fixture::new();
+    let disk = fixture.world.disk_of(fixture.node);
+    let (shared, mut writer) = fixture.run(|env| async move {
+        let mut nn = Namenode::new(&env, "nn1");
+        nn.claim().await.expect("claim the journal");
+        (Rc::new(nn.shared), nn.writer)
+    });
+    disk.hang("/", sim::Hang::Writes);
+    let directory = Rc::clone(&shared);
+    let stuck = fixture.run(|env| async move {
+        writer.begin(env.now()).expect("the journal is recovered");
+        let writing = Rc::clone(&directory);
+        env.spawn("start a segment", async move {
+            while let Some(output) = writer.poll_output() {
+                if let Output::Call { request, .. } = output {
+                    drop(writing.call(&request).await);
+                }
+            }
+        });
+        env.sleep_until(env.now().after_ms(1_000)).await;
+        directory.close();
+        directory.wait_until_idle().await
+    });
+    assert_eq!(stuck.unwrap_err().class, FaultClass::DiskFailed);
+    disk.end_hangs();
+    let idle = fixture.run(|_| async move { shared.wait_until_idle().await });
+    assert!(idle.is_ok(), "{idle:?}");
+}
