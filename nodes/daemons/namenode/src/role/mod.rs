@@ -11,7 +11,8 @@ use crate::error::RunError;
 use crate::node::Node;
 use catch_up::catch_up;
 use futures_util::future::{Either, select};
-use hadal_env::Env;
+use hadal_env::{Env, until};
+use hadal_failover::StepDownReason;
 use hadal_namesystem::Namesystem;
 use hadal_proto::admin::Promotion;
 use hadal_proto::qjournal::{CommitMark, LogDigest};
@@ -28,6 +29,9 @@ const HINT_MS: u64 = 2_000;
 
 /// The interval between checks of why the journal is stalled.
 const STALL_CHECK_MS: u64 = 1_000;
+
+/// How long a demotion waits for the last edits to reach a shared directory.
+const DRAIN_TIMEOUT_MS: u64 = 3_000;
 
 /// The state of the in-memory namespace when a role ends.
 enum NamespaceState {
@@ -289,6 +293,8 @@ enum LeaveReason {
     Lost(String),
     /// The role is being handed over to another NameNode.
     Handover { to: String, reason: String },
+    /// An operator demoted this NameNode, and the journal is a shared directory.
+    Demoted,
     /// DataNodes have seen a higher epoch and ignore this one, so the journal must be claimed again
     /// with an epoch above theirs.
     EpochTooLow,
@@ -299,11 +305,18 @@ enum LeaveReason {
 async fn serve_as_active<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     node.kick();
     let end = wait_for_leave_reason(node).await;
+    let mut deadline = Tick::NEVER;
     let is_graceful = match &end {
         LeaveReason::Handover { to, reason } => {
             tracing::info!("handing the active role over to {to}: {reason}");
             let until = node.env.now().after_ms(HINT_MS);
             node.role.set_successor(to, until);
+            true
+        }
+        LeaveReason::Demoted => {
+            tracing::info!("leaving the active role at an operator's request");
+            // The controller times out a handover, but not a demotion.
+            deadline = node.env.now().after_ms(DRAIN_TIMEOUT_MS);
             true
         }
         LeaveReason::EpochTooLow => {
@@ -318,10 +331,11 @@ async fn serve_as_active<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     if is_graceful {
         node.role.set_handing_over(true);
         let interruption = {
-            let finished = pin!(finish(node));
+            let finished = pin!(until(&node.env, deadline, finish(node)));
             let stopped = pin!(wait_for_stop_command(node));
             match drive(node, select(finished, stopped)).await {
-                Either::Left((outcome, _)) => outcome.err(),
+                Either::Left((Some(outcome), _)) => outcome.err(),
+                Either::Left((None, _)) => Some("the last edits were not committed in time".into()),
                 Either::Right((reason, _)) => Some(reason),
             }
         };
@@ -345,6 +359,13 @@ async fn wait_for_leave_reason<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
             }
         };
         match next {
+            // With a shared directory, this is how a planned failover begins. There is no lease
+            // that could expire while the last edits are written.
+            RoleCommand::StepDown(StepDownReason::Ordered)
+                if node.edit_log.directory().is_some() =>
+            {
+                return LeaveReason::Demoted;
+            }
             RoleCommand::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
             RoleCommand::Handover { to, reason } => return LeaveReason::Handover { to, reason },
             // This NameNode is already active, and only the commands above can make it a standby.
