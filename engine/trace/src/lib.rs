@@ -86,3 +86,6 @@ pub fn context_of(span: &Span) -> Option<TraceContext> {
 pub fn current() -> Option<TraceContext> {
     context_of(&Span::current())
 }
+
+/// The log target for warnings that commands print by default, although they hide other warnings.
+pub const USER_TARGET: &str = "hadal::user";

@@ -17,8 +17,8 @@ use tracing_subscriber::{EnvFilter, Layer};
 pub enum LogMode {
     /// Logs `info` and above, and never waits for standard error.
     Daemon,
-    /// Logs only errors, because a command prints its own messages. Each line is written at once,
-    /// so that it appears in order with those messages.
+    /// Logs only errors and warnings for [`crate::USER_TARGET`], because a command prints its own
+    /// messages. Each line is written at once, so that it appears in order with those messages.
     Command,
 }
 
@@ -40,8 +40,8 @@ impl Drop for Logging {
 /// `service` until the returned value is dropped.
 pub fn init_logging(mode: LogMode, service: &'static str) -> Logging {
     let (level, queued) = match mode {
-        LogMode::Daemon => ("info", QueuedStderr::start().ok()),
-        LogMode::Command => ("error", None),
+        LogMode::Daemon => ("info".to_owned(), QueuedStderr::start().ok()),
+        LogMode::Command => (format!("error,{}=warn", crate::USER_TARGET), None),
     };
     let writer = match queued {
         Some(queued) => BoxMakeWriter::new(move || queued),

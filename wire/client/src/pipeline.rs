@@ -206,7 +206,24 @@ impl<R: Runtime> Pipeline<R> {
     /// even if `client.sync_on_close` is off.
     pub(crate) async fn finish(&mut self, length: u64, durable: bool) -> Result<(), ClientError> {
         self.state.finish(length);
-        self.drive(Goal::Finished { durable }).await
+        self.drive(Goal::Finished { durable }).await?;
+        // Stay quiet if no node has failed, as on a cluster that has only one DataNode.
+        let has_lost_nodes = !self.bad_nodes().is_empty() || !self.avoid.is_empty();
+        if let [only] = self.nodes()
+            && has_lost_nodes
+            && self.file.replication > 1
+        {
+            tracing::warn!(
+                target: hadal_trace::USER_TARGET,
+                "{}: {} has only 1 of {} replicas, on {}, because other DataNodes failed or were \
+                 unreachable; check them and the network between them",
+                self.file.path,
+                self.block(),
+                self.file.replication,
+                only.name
+            );
+        }
+        Ok(())
     }
 
     /// Closes the stream without finishing the block.

@@ -451,3 +451,20 @@ fn dead_peers_and_single_broken_links_isolate_nobody() {
         assert!(!log.contains("is isolated"), "{log}");
     }
 }
+
+#[test]
+fn writer_warns_if_failures_leave_a_single_replica() {
+    let cluster = start(30, 2, &["/data"]);
+    let test = |scene: Scene| async move {
+        scene.make("/healthy", b"data").await;
+        let mut file = scene.create("/f", Some(2)).await;
+        file.write_all(b"before").await.expect("write the file");
+        file.hsync().await.expect("sync the file");
+        scene.kill(scene.datanodes[1]).await;
+        file.write_all(b" after").await.expect("write the file");
+        file.close().await.expect("close the file");
+    };
+    let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
+    assert!(log.contains("has only 1 of 2 replicas, on dn1"), "{log}");
+    assert_eq!(log.matches("has only 1 of").count(), 1, "{log}");
+}
