@@ -183,7 +183,9 @@ impl<E: Env> FirstShard<E> {
             return Err(RunError::Config("no nameservice is configured".into()));
         };
         let disk = first.common.watched(env.disk(), configs.iter().copied());
-        let found = volumes::find(&disk, &configs).await?;
+        let find = volumes::find(&disk, &configs);
+        let found =
+            hung_volumes::watch_startup(&env, &first.config, &first.common.disks, find).await?;
         let random_uuid = (u128::from(env.random_u64()) << 64) | u128::from(env.random_u64());
         let existing_uuid = found.iter().find_map(|found| found.datanode);
         let uuid = existing_uuid.unwrap_or(DatanodeUuid(random_uuid));

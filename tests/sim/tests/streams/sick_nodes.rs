@@ -468,3 +468,24 @@ fn writer_warns_if_failures_leave_a_single_replica() {
     assert!(log.contains("has only 1 of 2 replicas, on dn1"), "{log}");
     assert_eq!(log.matches("has only 1 of").count(), 1, "{log}");
 }
+
+#[test]
+fn datanode_names_the_hung_disk_that_blocks_its_startup() {
+    let cluster = start(31, 3, &["/a", "/b"]);
+    let test = |scene: Scene| async move {
+        scene.kill(scene.datanodes[0]).await;
+        scene.wait(1_000).await;
+        scene.hang(0, "/b", Hang::Everything);
+        scene.env.world().restart(scene.datanodes[0]);
+        scene.wait(NOTICE_MS).await;
+        scene.end_hangs(0);
+        scene.wait(RECOVER_MS).await;
+        assert!(scene.impairments(0).await.is_empty());
+    };
+    let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
+    assert!(
+        log.contains("/b is hung, and this DataNode cannot start"),
+        "{log}"
+    );
+    assert!(!log.contains("/a is hung"), "{log}");
+}

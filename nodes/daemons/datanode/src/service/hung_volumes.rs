@@ -1,9 +1,10 @@
 //! Detects hung disks, and tells the NameNodes when a hang begins and ends.
 
 use super::BlockPoolService;
+use crate::config::DatanodeConfig;
 use crate::shard::hangs::GRACE_TICKS;
 use futures_util::future::select;
-use hadal_env::{DiskHealth, Env};
+use hadal_env::{DiskHealth, Env, IoWatch, within};
 use hadal_proto::datanode::Impairment;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -27,6 +28,37 @@ pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) {
     for dir in service.dirs() {
         let probe = probe(Rc::clone(service), dir.clone());
         service.env.spawn("datanode disk probe", probe);
+    }
+}
+
+/// Runs `work`, a step of startup that precedes [`start`], and logs each disk that hangs meanwhile.
+/// `disks` has one watch per data directory.
+pub(crate) async fn watch_startup<E: Env, T>(
+    env: &E,
+    config: &DatanodeConfig,
+    disks: &[IoWatch],
+    work: impl Future<Output = T>,
+) -> T {
+    if config.disk_timeout_ms == 0 {
+        return work.await;
+    }
+    let mut work = pin!(work);
+    loop {
+        let output = within(env, config.disk_tick_ms(), work.as_mut()).await;
+        // Tick after the work has finished too, so that a recovered disk does not start out hung.
+        for (dir, disk) in config.dirs.iter().zip(disks) {
+            let was_hung = disk.health().is_hung();
+            if disk.tick().is_hung() && !was_hung {
+                tracing::error!(
+                    "volume {} is hung, and this DataNode cannot start until the disk responds; \
+                     repair the disk, or remove it from datanode.dirs and restart",
+                    dir.display()
+                );
+            }
+        }
+        if let Some(output) = output {
+            return output;
+        }
     }
 }
 
