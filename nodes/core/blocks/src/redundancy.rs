@@ -61,7 +61,9 @@ impl Pending {
     fn has_timed_out(&self, view: &View<'_>) -> bool {
         let source = self.source.map(|node| view.nodes.node(node));
         let factor = match source {
-            Some(source) if source.is_transferring && !source.stale => BUSY_TIMEOUT_FACTOR,
+            // The source is probably down, and other sources need its targets' windows.
+            Some(source) if source.stale => return true,
+            Some(source) if source.is_transferring => BUSY_TIMEOUT_FACTOR,
             _ => 1,
         };
         view.now.ms_since(self.since) / factor >= view.config.pending_timeout_ms

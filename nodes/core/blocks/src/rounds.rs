@@ -335,11 +335,9 @@ impl BlockManager {
         replicas.retain(|storage| self.nodes.can_be_source(*storage));
         let mut sources: Vec<u32> = self.nodes_of(&replicas);
         sources.retain(|node| self.nodes.node(*node).alive);
-        // A stale node is probably down, so a transfer from it would have to time out.
-        let is_responsive = |node: &u32| !self.nodes.node(*node).stale;
-        if sources.iter().any(is_responsive) {
-            sources.retain(is_responsive);
-        }
+        // A stale node is probably down, so a transfer from it would only tie up the targets'
+        // windows. Even if it has the only replica, it gets no command before its next heartbeat.
+        sources.retain(|node| !self.nodes.node(*node).stale);
         // The last transfer may overshoot the window. If it had to fit, small blocks would take
         // each part as it became free, and large blocks would starve.
         sources.retain(|node| self.nodes.node(*node).sending < self.window(*node, level));

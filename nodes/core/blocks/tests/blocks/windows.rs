@@ -158,3 +158,15 @@ fn stale_datanodes_are_neither_sources_nor_targets() {
     let work = w.transfers(0);
     assert!(work.len() == 2 && work.iter().all(|(_, to)| *to == ["dn2"]));
 }
+
+#[test]
+fn transfers_of_a_stale_source_are_abandoned() {
+    let (mut w, _) = one_transfer();
+    w.advance(config().stale_interval_ms);
+    w.heartbeat(1);
+    w.run_due();
+    assert_eq!(w.m.stats().pending_replication, 0);
+    // The source comes back.
+    w.round();
+    assert_eq!(w.transfers(0).len(), 1);
+}
