@@ -206,7 +206,7 @@ pub struct BlockStats {
     /// Blocks with transfers in progress.
     pub pending_replication: u64,
     /// Over-replicated blocks whose deletions are postponed until their DataNodes have reported to
-    /// this active NameNode.
+    /// this active NameNode, or until a hung disk recovers.
     pub postponed: u64,
     /// Replicas scheduled for deletion, whether or not the command has been sent.
     pub pending_deletion: u64,

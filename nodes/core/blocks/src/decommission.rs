@@ -45,7 +45,7 @@ const BLOCKERS_MAX: usize = 5;
 pub struct BlockingBlock {
     /// The block as recorded in the block map.
     pub stored: StoredBlock,
-    /// The number of replicas on in-service DataNodes.
+    /// The number of readable replicas on in-service DataNodes.
     pub in_service: usize,
     /// The number of replicas required on in-service DataNodes.
     pub needed: usize,
@@ -203,6 +203,14 @@ impl Partition {
         }
     }
 
+    /// Like [`Self::in_service`], but leaves out replicas on disks whose reads hang. Those may
+    /// never come back, so they do not justify giving up another replica.
+    pub(crate) fn readable(&self, key: u64, view: &View<'_>) -> usize {
+        let mut replicas = self.in_service_replicas(key, view);
+        replicas.retain(|storage| !view.nodes.is_unreadable(*storage));
+        replicas.len()
+    }
+
     /// Returns the storages of the replicas that [`Self::in_service`] counts.
     pub(crate) fn in_service_replicas(&self, key: u64, view: &View<'_>) -> Vec<u32> {
         let mut replicas = self.live_replicas(key);
@@ -256,14 +264,17 @@ impl Partition {
                 } else {
                     self.wanted(entry, view)
                 };
-                (self.in_service(entry, view), needed)
+                (self.readable(key, view), needed)
             }
             _ => {
                 let mut nodes: BTreeSet<u32> = BTreeSet::new();
                 let open = self.open.get(&key);
                 let expected = open.into_iter().flat_map(|open| open.expected(view.nodes));
                 for storage in expected.chain(self.table.replicas(key)) {
-                    if view.nodes.is_usable(storage) && !view.nodes.owner(storage).is_leaving() {
+                    if view.nodes.is_usable(storage)
+                        && !view.nodes.is_unreadable(storage)
+                        && !view.nodes.owner(storage).is_leaving()
+                    {
                         nodes.insert(view.nodes.node_of(storage));
                     }
                 }

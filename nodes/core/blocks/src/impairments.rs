@@ -72,6 +72,7 @@ impl BlockManager {
             let reads_hang = heartbeat.impairments.iter().any(|it| {
                 matches!(it, Impairment::HungVolume { storage, reads_hang: true, .. } if *storage == report.storage)
             });
+            self.recheck |= !reads_hang && self.nodes.is_unreadable(storage);
             let since = &mut self.nodes.storage_mut(storage).unreadable_since;
             *since = reads_hang.then(|| since.unwrap_or(self.now));
             report.failed |=

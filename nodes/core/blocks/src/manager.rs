@@ -78,8 +78,8 @@ pub struct BlockManager {
     /// The position (partition and key) of the scan that fills the replication queues, or `None` if
     /// the scan is finished.
     pub(crate) scan: Option<(usize, u64)>,
-    /// Set when a storage reports to this active NameNode, which means that postponed blocks must
-    /// be rechecked.
+    /// Set when a storage reports to this active NameNode or becomes readable again, which means
+    /// that postponed blocks must be rechecked.
     pub(crate) recheck: bool,
     /// The number of reports waiting for edits, across all partitions.
     pub(crate) queued: u64,

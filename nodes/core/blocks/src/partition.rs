@@ -172,7 +172,8 @@ pub(crate) struct Partition {
     pub(crate) remembered: Remembered,
     /// Digests of what each storage is believed to hold.
     pub(crate) digests: PartitionDigests,
-    /// Blocks whose deletions are postponed until their content-stale storages report.
+    /// Blocks whose deletions are postponed until their content-stale storages report, or their
+    /// unreadable storages recover.
     pub(crate) postponed: BTreeSet<u64>,
     pub(crate) levels: Levels,
     pub(crate) pending: BTreeMap<u64, Pending>,

@@ -255,8 +255,13 @@ impl Partition {
         let live = self.in_service(entry, view);
         let wanted = usize::from(entry.replication).max(usize::from(view.config.min_replication));
         let stamp = entry.stamp();
-        let has_min_replication = live >= usize::from(view.config.min_replication);
-        if live == 0 || (live < wanted && !has_min_replication) {
+        let readable = self.readable(key, view);
+        if readable < live {
+            // Check again when the hung disk recovers.
+            self.postponed.insert(key);
+        }
+        let has_min_replication = readable >= usize::from(view.config.min_replication);
+        if readable == 0 || (readable < wanted && !has_min_replication) {
             return;
         }
         if self
@@ -279,9 +284,11 @@ impl Partition {
         let is_deletable =
             |replica: &&mut CorruptReplica| !replica.deleting && !view.is_kept(&replica.block);
         for replica in corrupt.iter_mut().filter(is_deletable) {
+            // A DataNode with an unreadable replica cannot be a target either.
+            let lacks_target = live < wanted && live + kept >= nodes;
             let prevents_replication =
-                has_min_replication && (live + kept > wanted || live + kept >= nodes);
-            if live >= wanted || is_older(replica) || prevents_replication {
+                has_min_replication && (readable + kept > wanted || lacks_target);
+            if readable >= wanted || is_older(replica) || prevents_replication {
                 kept -= usize::from(!is_older(replica));
                 replica.deleting = true;
                 out.push(Effect::Delete {

@@ -233,7 +233,7 @@ impl BlockManager {
     }
 
     /// Reevaluates a batch of postponed blocks after a storage has reported to this active
-    /// NameNode.
+    /// NameNode or has become readable again.
     fn recheck_postponed(&mut self) {
         if !core::mem::take(&mut self.recheck) {
             return;
@@ -254,10 +254,10 @@ impl BlockManager {
                     .iter()
                     .copied()
                     .filter(|key| {
-                        partition
-                            .live_replicas(*key)
-                            .iter()
-                            .all(|storage| !view.nodes.storage(*storage).content_stale)
+                        partition.live_replicas(*key).iter().all(|storage| {
+                            !view.nodes.storage(*storage).content_stale
+                                && !view.nodes.is_unreadable(*storage)
+                        })
                     })
                     .take(budget)
                     .collect();

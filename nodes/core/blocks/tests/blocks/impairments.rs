@@ -1,7 +1,8 @@
 //! Tests for DataNodes that report a hung volume or that they cannot reach their peers.
 
 use crate::world::{World, config};
-use hadal_blocks::PlacementRequest;
+use hadal_blocks::{HostLists, PlacementRequest};
+use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{Impairment, Response};
 
 fn isolate(w: &mut World, dn: usize) {
@@ -116,4 +117,47 @@ fn deletions_are_not_repeated_after_a_written_off_storage_returns() {
     assert_eq!(w.deletions(1), [block]);
     w.advance(config().deletion_timeout_ms);
     assert_eq!(w.deletions(0), []);
+}
+
+#[test]
+fn corrupt_replica_is_kept_while_the_good_one_is_unreadable() {
+    let mut w = World::active(config(), &["/a"; 2]);
+    let block = w.stored_on(2, &[0, 1]);
+    hang(&mut w, 0);
+    let bad = BadReplica {
+        block,
+        datanode: w.dns[1].uuid,
+        storage: w.dns[1].storages[0],
+    };
+    w.m.report_bad_blocks(w.now, &[bad]);
+    // The block now needs no transfer, so only the disk's recovery can trigger the deletion.
+    w.set_replication(block.id, 1);
+    w.round();
+    assert_eq!(w.deletions(1), []);
+    w.dns[0].impairments.clear();
+    w.round();
+    assert_eq!(w.deletions(1), [block]);
+}
+
+#[test]
+fn unreadable_replica_does_not_let_another_datanode_leave_service() {
+    let (mut exclude, mut maintenance) = (HostLists::default(), HostLists::default());
+    exclude.exclude.insert("dn0".into());
+    maintenance.maintenance.insert("dn0".into(), None);
+    for (lists, waiting, done) in [
+        (exclude, "decommissioning", "decommissioned"),
+        (maintenance, "entering maintenance", "in maintenance"),
+    ] {
+        let mut w = World::active(config(), &["/a"; 2]);
+        let block = w.stored_on(1, &[0]);
+        w.m.set_hosts(w.now, lists);
+        w.round();
+        w.received(1, block);
+        hang(&mut w, 1);
+        (0..5).for_each(|_| w.round());
+        assert_eq!(w.state(0), waiting);
+        w.dns[1].impairments.clear();
+        (0..5).for_each(|_| w.round());
+        assert_eq!(w.state(0), done);
+    }
 }
