@@ -1,6 +1,6 @@
 //! The record of the highest acknowledged epoch. Every data directory has a copy, so the record
-//! survives as long as one volume does. Without it, a restarted DataNode could accept commands from
-//! a deposed NameNode.
+//! survives as long as one up-to-date volume does. Without it, a restarted DataNode could accept
+//! commands from a deposed NameNode.
 
 use super::BlockPoolService;
 use crate::error::EXIT_EPOCH_RECORD;
