@@ -120,6 +120,15 @@ pub enum BlockEvent {
         /// Whether the DataNode had registered before.
         again: bool,
     },
+    /// A DataNode registered the address of another DataNode that has not been declared dead.
+    DuplicateAddress {
+        /// The node ID of the DataNode that has just registered.
+        name: String,
+        /// The node ID of the DataNode that already had the address.
+        other: String,
+        /// The address of both DataNodes' first shards.
+        address: SocketAddr,
+    },
     /// A DataNode sent no heartbeat within the dead interval, so its replicas were dropped.
     Dead {
         /// The DataNode's UUID.

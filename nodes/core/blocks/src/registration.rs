@@ -117,12 +117,28 @@ impl BlockManager {
             name: registration.name.clone(),
             again,
         });
+        self.note_duplicate_address(node);
         self.check_safe_mode();
         Ok(Response::Registered {
             info: self.info.clone(),
             keys: Vec::new(),
             format: self.upgrades.format_at(committed),
         })
+    }
+
+    /// Emits an event if another live DataNode has this node's address. This is no reason to reject
+    /// the node, because a new pod may legitimately get the address of one that has just stopped.
+    fn note_duplicate_address(&mut self, node: u32) {
+        let address = self.nodes.node(node).address;
+        let mut alive = self.nodes.alive.iter().copied();
+        let other = alive.find(|it| *it != node && self.nodes.node(*it).address == address);
+        if let Some(other) = other {
+            self.event(BlockEvent::DuplicateAddress {
+                name: self.nodes.node(node).name.clone(),
+                other: self.nodes.node(other).name.clone(),
+                address,
+            });
+        }
     }
 
     /// Removes the replicas of any previous DataNode that had the same name or storage as this one.

@@ -534,3 +534,22 @@ fn heartbeat_updates_statistics_and_returns_the_claim() {
     };
     assert_eq!((claim.state, claim.epoch), (HaState::Observer, Epoch(0)));
 }
+
+#[test]
+fn address_of_another_live_datanode_is_accepted_with_a_warning() {
+    let mut w = World::new(config(), &[RACK; 3]);
+    let address = w.dns[0].address;
+    w.dns[2].address = address;
+    for dn in [0, 0, 1, 2] {
+        w.register(dn);
+    }
+    let warnings: Vec<_> = std::iter::from_fn(|| w.m.poll_event())
+        .filter(|event| matches!(event, BlockEvent::DuplicateAddress { .. }))
+        .collect();
+    let expected = BlockEvent::DuplicateAddress {
+        name: "dn2".into(),
+        other: "dn0".into(),
+        address,
+    };
+    assert_eq!(warnings, [expected]);
+}

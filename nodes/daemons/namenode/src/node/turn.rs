@@ -171,6 +171,16 @@ fn log_block_event(event: &BlockEvent) {
             let again = if *again { " again" } else { "" };
             tracing::info!("DataNode {name} ({datanode}) registered{again}");
         }
+        BlockEvent::DuplicateAddress {
+            name,
+            other,
+            address,
+        } => {
+            tracing::warn!(
+                "DataNode {name} registered {address}, which is also the address of DataNode \
+                 {other}; unless {other} has stopped or moved, give each its own address"
+            );
+        }
         BlockEvent::Dead {
             datanode,
             name,
