@@ -79,16 +79,31 @@ pub(crate) async fn update<E: Env>(
     slot: &ActorSlot,
     namenode: SocketAddr,
 ) -> bool {
-    if let Some(current) = find(service, namenode).await
-        && let Some(previous) = slot.advertised.replace(Some(current))
-        && previous != current
-    {
-        let (address, name) = (current.data, &slot.peer.name);
+    let Some(current) = find(service, namenode).await else {
+        return slot.advertised.get().is_some();
+    };
+    let previous = slot.advertised.replace(Some(current));
+    if previous == Some(current) {
+        return true;
+    }
+    let (address, name) = (current.data, &slot.peer.name);
+    if is_unintended_loopback(address.ip(), &service.config.address) {
+        tracing::warn!(
+            "registering the loopback address {address} with NameNode {name}, so other hosts \
+             cannot reach this DataNode; check /etc/hosts, or configure a routable address"
+        );
+    }
+    if previous.is_some() {
         tracing::info!("this DataNode's address is now {address}; notifying NameNode {name}");
         slot.actor.borrow_mut().handle_moved();
         slot.wake.notify();
     }
-    slot.advertised.get().is_some()
+    true
+}
+
+/// Returns whether `ip` is a loopback address although the operator did not configure one.
+fn is_unintended_loopback(ip: IpAddr, configured: &Address) -> bool {
+    ip.is_loopback() && !configured.is_loopback()
 }
 
 /// Calls [`update`] periodically. The addresses can change if the host gets a new address, or if
@@ -122,6 +137,20 @@ pub(crate) fn any<E: Env>(service: &BlockPoolService<E>) -> Option<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn loopback_is_unintended_unless_configured() {
+        for (configured, ip, expected) in [
+            ("dn1:9866", "127.0.1.1", true),
+            ("0.0.0.0:9866", "127.0.0.1", true),
+            ("127.0.0.1:9866", "127.0.0.1", false),
+            ("dn1:9866", "10.0.0.1", false),
+        ] {
+            let address: Address = configured.parse().unwrap();
+            let actual = is_unintended_loopback(ip.parse().unwrap(), &address);
+            assert_eq!(actual, expected, "{configured} as {ip}");
+        }
+    }
 
     #[test]
     fn dual_stack_host_registers_ipv4_unless_configured_for_ipv6() {
