@@ -44,7 +44,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      # Several steps create network namespaces, which takes root.
+      # Several steps create network namespaces, which requires root.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/full ${{ matrix.steps }}
       - if: always()
         uses: actions/upload-artifact@v4

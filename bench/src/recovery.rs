@@ -35,7 +35,7 @@ const BLOCKS: u64 = 9;
 const ROOT: &str = "/bench/recovery";
 
 /// Shortens the wait for the first transfers, so that the benchmark measures the rate of recovery.
-/// The rate itself is not tuned.
+/// It does not override any setting that affects the rate.
 const PROMPT_START: &[(&str, &str)] = &[("HADAL_NAMENODE__REPLICATION_INTERVAL", "50ms")];
 
 /// Runs the benchmark.

@@ -1,4 +1,4 @@
-//! The address of a node, as an operator writes it.
+//! A node's address, as written in the configuration.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -279,7 +279,7 @@ pub trait Disk: Clone + 'static {
     fn lock(&self, path: &Path) -> impl Future<Output = Result<Self::Lock, DiskError>>;
 
     /// Returns whether the disk that holds `path` is completing its operations. Only a
-    /// [`WatchedDisk`](crate::WatchedDisk) can tell that it is not.
+    /// [`WatchedDisk`](crate::WatchedDisk) can detect a hang.
     fn health(&self, _path: &Path) -> DiskHealth {
         DiskHealth::Responsive
     }

@@ -36,8 +36,9 @@ impl DiskHealth {
     }
 }
 
-/// Operations that hang together. Progress is tracked per class, because a frozen file system still
-/// completes reads and syncs, and a hung device still accepts writes into the page cache.
+/// A class of operations that tend to hang together. Progress is tracked per class, because a
+/// frozen file system still completes reads and syncs, and a hung device still accepts writes into
+/// the page cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum IoClass {
     Read,
@@ -73,7 +74,7 @@ impl Operations {
     }
 }
 
-/// Tracks the operations in flight on one disk. Clones share the state, also across threads.
+/// Tracks the operations in flight on one disk. Clones share the state, even across threads.
 ///
 /// The disk is hung if an operation has waited for the whole timeout and no operation of the same
 /// class has completed in that time, so a disk with a long queue is not mistaken for a hung one.
@@ -158,12 +159,13 @@ impl IoWatch {
         .await;
         let mut operations = self.operations();
         let now = operations.ticks;
-        // A quick buffered read may have come from the page cache, which proves nothing.
+        // A quick buffered read may have come from the page cache, so it does not show that the
+        // disk is working.
         if class != IoClass::Read || is_direct || started < now {
             operations.progress[class as usize] = now;
         }
-        // A sync can take long if there is much to write back. As long as the device completes
-        // direct writes, it is only busy.
+        // A sync can take a long time if there is a lot of data to write back. As long as the
+        // device completes direct writes, it is only busy.
         if class == IoClass::Write && is_direct {
             operations.progress[IoClass::Sync as usize] = now;
         }

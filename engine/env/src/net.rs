@@ -145,7 +145,7 @@ pub trait Net: Clone + 'static {
     /// Never blocks the thread, and gives up after a few seconds.
     fn lookup(&self, name: &str) -> impl Future<Output = Result<Vec<IpAddr>, NetError>>;
 
-    /// Returns the socket addresses that `address` stands for, using [`Net::lookup`] for a name.
+    /// Returns the socket addresses that `address` resolves to, using [`Net::lookup`] for a name.
     fn resolve(
         &self,
         address: &Address,

@@ -217,7 +217,7 @@ async fn connect_by_name<N: Net>(
         }
         match select(dials.next(), pin!(net.delay(NEXT_ADDRESS_MS))).await {
             Either::Left((Some(Ok(conn)), _)) => return Ok(conn),
-            // A rejection says more about the cause than silence at another address does.
+            // Prefer a rejection, which is more informative than a timeout at another address.
             Either::Left((Some(Err(error)), _)) => {
                 let rejection = failure.filter(|it| it.kind != NetErrorKind::Unreachable);
                 failure = rejection.or(Some(error));

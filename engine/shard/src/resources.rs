@@ -6,7 +6,8 @@ use nix::unistd::{SysconfVar, sysconf};
 use std::path::Path;
 use std::sync::LazyLock;
 
-/// The buffer pool of a shard that serves no block streams, in bytes, if memory allows.
+/// The buffer pool size, in bytes, for a shard that does not serve block streams. The pool is
+/// smaller if memory is limited.
 const POOL_BYTES: usize = 256 << 20;
 /// The smallest buffer pool that a shard gets by default, in bytes.
 pub const POOL_BYTES_MIN: usize = 16 << 20;
@@ -28,8 +29,8 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// Returns the resources of this process. They are read only once, because nothing that is
-    /// sized from them can be resized.
+    /// Returns the resources of this process. They are read only once, because shards and pools
+    /// cannot be resized after startup.
     #[must_use]
     pub fn available() -> Self {
         static AVAILABLE: LazyLock<Resources> = LazyLock::new(|| {

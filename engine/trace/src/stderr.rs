@@ -83,7 +83,7 @@ struct State {
     text: Vec<u8>,
     writing_since: Option<Instant>,
     dropped: u64,
-    /// How many of the dropped lines the log has already mentioned.
+    /// The number of dropped lines that have already been reported in the log.
     dropped_reported: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Chooses the address that a node listens on, which can differ from the one that others dial.
+//! Chooses the address that a node listens on, which can differ from its advertised address.
 
 use crate::process::{Endpoints, rpc_transport};
 use hadal_config::config::{Config, Member};
@@ -6,11 +6,11 @@ use hadal_config::{Address, BindHost};
 use hadal_quic::{Identity, host};
 use std::net::SocketAddr;
 
-/// Returns the UDP address to listen on for a node that others reach at `address`.
+/// Returns the UDP address to listen on for a node that advertises `address`.
 ///
 /// Unless `bind_host` is set, a node listens on `address` if that is one of this host's IP
 /// addresses, and on all interfaces otherwise. A name is never resolved for this purpose: it may
-/// not resolve yet, or may lead to a NAT or to the node's previous address.
+/// not resolve yet, or may point to a NAT or to the node's previous address.
 #[must_use]
 pub fn bind_address(address: &Address, bind_host: BindHost) -> SocketAddr {
     match (bind_host, address.socket_addr()) {

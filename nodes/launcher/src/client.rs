@@ -53,7 +53,7 @@ pub fn client_options(config: &Config) -> Result<ClientOptions> {
         .unwrap_or(u32::MAX)
         .max(300);
     options.mtu = (config.cluster.mtu > 0).then_some(config.cluster.mtu);
-    // DataNodes on this host are known by the same address.
+    // DataNodes on this host register this same source address.
     options.host = first.address.socket_addr().and_then(host::source_ip);
     Ok(options)
 }

@@ -6,7 +6,7 @@ use std::fs::read_to_string;
 
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
-/// Returns the host name to use for a node that others reach at `address`.
+/// Returns the host name to use for a node that advertises `address`.
 pub(crate) fn for_address(address: &Address) -> String {
     if let Some(name) = address.name() {
         return name.into();

@@ -145,7 +145,7 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    /// Prepares the endpoints of a node that others reach at `address` and that listens on `bind`.
+    /// Prepares the endpoints of a node that advertises `address` and listens on `bind`.
     pub(crate) fn new(
         address: &Address,
         bind: SocketAddr,

@@ -71,9 +71,10 @@ var model = porcupine.Model{
 
 // operations converts one directory's calls for Porcupine.
 //
-// A failed call may take effect at any later time, or never, so each one can double the search. Most
-// can be left out: a read has no effect, and a name that no listing shows was never added, because
-// clients do not touch unacknowledged names and the history ends with a listing.
+// A failed call may take effect at any later time, or never, so each one can double the search.
+// Most can be left out: a read has no effect, and a name that does not appear in any listing was
+// never added, because clients do not touch unacknowledged names and the history ends with a
+// listing.
 func operations(calls []call) []porcupine.Operation {
 	listed := map[string]bool{}
 	for _, c := range calls {

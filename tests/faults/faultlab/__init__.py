@@ -1,1 +1,1 @@
-"""The fault-injection harness. README.md describes what it does and how its modules fit."""
+"""The fault-injection harness. README.md describes what it does and how it is organized."""

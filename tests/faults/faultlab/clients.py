@@ -80,7 +80,8 @@ class HadoopClient:
         # By default, the client waits two minutes for a silent NameNode before it tries the other.
         "ipc.client.rpc-timeout.ms": 10_000,
         "ipc.client.connect.timeout": 5_000,
-        # By default, a writer avoids a failed DataNode for ten minutes, and would soon avoid all.
+        # By default, a writer avoids a failed DataNode for ten minutes, and would soon exclude
+        # every DataNode.
         "dfs.client.write.exclude.nodes.cache.expiry.interval.millis": 10_000,
     }
 

@@ -69,7 +69,7 @@ class Cluster:
         return next(node for node in self.with_role(NAMENODE) if node is not active)
 
     def await_recovery(self) -> None:
-        """Waits until the cluster could survive any next fault."""
+        """Waits until the cluster could survive another fault of any kind."""
         deadline = time.monotonic() + RECOVERY_LIMIT
         while problems := [problem for node in self.nodes for problem in self._problems(node)]:
             if time.monotonic() > deadline:

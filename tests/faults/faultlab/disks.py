@@ -39,7 +39,7 @@ class Disk:
 
     @contextlib.contextmanager
     def full(self):
-        """Takes all free space, and keeps taking any that the node frees."""
+        """Fills the disk, and keeps consuming any space that the node frees."""
         filler, done = self._mount / "filler", threading.Event()
 
         def refill():

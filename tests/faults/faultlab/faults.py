@@ -134,7 +134,8 @@ def _loss(fault: Fault):
 
 @contextlib.contextmanager
 def _delay(fault: Fault):
-    # One node may be too far away to hold the 250 ms lease, but not all of them.
+    # A single node's latency may be too high to hold the 250 ms lease. When all nodes are delayed,
+    # the latency must stay low enough to hold it.
     round_trip = fault.rng.randint(20, 140 if fault.target is Target.ALL else 400)
     with fault.cluster.network.degraded(fault.links(), delay=round_trip / 2000):
         _force_election(fault)
@@ -142,7 +143,7 @@ def _delay(fault: Fault):
 
 
 def _force_election(fault: Fault) -> None:
-    """Lets the lease expire, because a bad network may sustain an active but never elect one."""
+    """Lets the lease expire, because a bad network may allow renewals but prevent elections."""
     if fault.target is Target.ALL:
         active = fault.cluster.active()
         active.signal(signal.SIGSTOP)
@@ -184,7 +185,8 @@ def _wiped_disk(fault: Fault):
     node.stop(signal.SIGKILL)
     node.disk.wipe()
     yield ""
-    # Service must continue unaided, but a new disk is put to use as the handbook describes.
+    # Service must continue without intervention, but the new disk has to be set up as the handbook
+    # describes.
     if node.role is NAMENODE:
         node.administer("-bootstrapStandby")
     elif node.role is DATANODE:
@@ -248,7 +250,7 @@ Case = tuple[Kind, Target]
 
 
 def shuffled(cluster: Cluster, cases: list[Case], seed: int) -> Iterator[Fault]:
-    """Yields faults in rounds, each of which has every case once."""
+    """Yields faults in rounds, each of which covers every case once."""
     order = random.Random(seed)
     while True:
         for kind, target in order.sample(cases, len(cases)):

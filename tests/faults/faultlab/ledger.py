@@ -19,7 +19,7 @@ class Status(enum.Enum):
 
 @dataclass(eq=False)
 class File:
-    """A file whose content follows from its path, so that two lengths describe it."""
+    """A file whose content is derived from its path, so that two lengths describe it."""
 
     path: str
     #: Whether the file stays until the end of the run, instead of being verified and deleted.
@@ -84,8 +84,8 @@ class Ledger:
 
     def verify(self, file: File, client: Client) -> None:
         """Reads the file, and records a violation if it is wrong. Raises if the read fails."""
-        # The writer may still be running. What it had acknowledged before the read must be there,
-        # and what it has sent by the end of the read may be.
+        # The writer may still be running. The read must return all bytes acknowledged before it
+        # began, and may return any bytes sent before it ended.
         required = file.acknowledged
         try:
             data = client.read(file.path)

@@ -77,7 +77,7 @@ class Network:
             run("mount", "--bind", WORK / name, f"/etc/{name}")
 
     def move(self, host: Host) -> None:
-        """Gives the host a new address behind the same name."""
+        """Gives the host a new IP address without changing its name."""
         host.moves += 1
         _assign_address(host)
         self._publish_names()

@@ -61,7 +61,7 @@ class Node:
 
     def start(self) -> None:
         # A real node would not compete for CPU time with the clients and the harness. Some kernels
-        # divide CPU time among sessions first, so the node gets its own.
+        # divide CPU time among sessions first, so the node gets its own session.
         command = ["setsid", "nice", "-n", "-15", *self._command()]
         with self._lock:
             self._restart_at = None

@@ -30,7 +30,7 @@ class Usage:
         return self.lifetime >= MIN_LIFETIME
 
     def quarters(self, unit: str) -> list[float]:
-        """Returns the median of each quarter of the lifetime, which ignores a fault's peak."""
+        """Returns the median of each quarter of the lifetime, to ignore spikes during faults."""
         values = self.samples[unit]
         bounds = [(len(values) * n // 4, len(values) * (n + 1) // 4) for n in range(4)]
         return [statistics.median(values[start : max(end, start + 1)]) for start, end in bounds]

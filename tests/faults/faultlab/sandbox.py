@@ -1,4 +1,4 @@
-"""Keeps a run away from the host, and cleans up however the run ends.
+"""Isolates a run from the host, and cleans up no matter how the run ends.
 
 The run has its own network, mount and PID namespaces, so the kernel removes its processes, links
 and mounts. A frozen file system is the exception: it stays frozen, and its writers cannot be
@@ -30,7 +30,7 @@ def enter() -> None:
     if os.geteuid() != 0:
         sys.exit("network namespaces and loop devices require root")
 
-    # The guardian sees the end of this pipe when this process dies, even from SIGKILL.
+    # The guardian reads EOF from this pipe when this process dies, even from SIGKILL.
     watched, held = os.pipe()
     guardian = os.fork()
     if guardian == 0:

@@ -1,4 +1,4 @@
-"""Paths, commands and threads, as the other modules need them."""
+"""Shared helpers for paths, commands and threads."""
 
 import os
 import subprocess
@@ -42,7 +42,7 @@ def run(*command: object, stdin: str = "", env: dict[str, str] | None = None) ->
 
 
 def spawn(target) -> threading.Thread:
-    """Starts a thread. If it raises, the run fails at once instead of checking less."""
+    """Starts a thread. If it raises, the run fails at once instead of skipping checks."""
 
     def guarded():
         try:

@@ -410,7 +410,7 @@ impl<R: Runtime> DfsInputStream<R> {
         Ok(())
     }
 
-    /// Buffers the bytes that `source` has sent, and keeps it for the bytes after them.
+    /// Buffers the bytes that `source` has sent, and keeps the stream open for the next read.
     async fn accept(&mut self, source: Source<R>, verified: Verified) {
         self.chunk = Some(source.bytes_per_checksum);
         // A replica may send more than was requested, so trim both ends.

@@ -24,7 +24,8 @@ use std::sync::{Mutex, PoisonError};
 /// The minimum size of a short-circuit read. Smaller reads are not worth the two extra round trips,
 /// and small replicas do not have their own file anyway.
 const MIN_READ_BYTES: u64 = 1 << 20;
-/// How many hedging thresholds a short-circuit read may take if there are other replicas.
+/// The timeout for a short-circuit read when other replicas exist, as a multiple of the hedged read
+/// threshold.
 const HEDGE_THRESHOLDS: u64 = 10;
 /// How long to skip a DataNode that does not allow short-circuit reads.
 const SKIP_DURATION_MS: u64 = 600_000;
@@ -134,7 +135,8 @@ impl LocalReads {
 }
 
 /// Returns when to give up on a local file. If there are other replicas, a hung disk must not hold
-/// up the reader for the whole stream timeout, so it soon switches to the network, where it hedges.
+/// up the reader for the whole stream timeout, so the reader soon falls back to network reads,
+/// which can be hedged.
 fn deadline<R: Runtime>(shared: &ClientInner<R>, block: &LocatedBlock) -> Tick {
     let options = &shared.options;
     let timeout_ms = match options.hedged_read_threshold_ms {

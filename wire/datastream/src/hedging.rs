@@ -2,8 +2,8 @@
 //! replica as well.
 //!
 //! Hedging helps if one replica is slow, and hurts if all of them are. Two rules limit the harm. A
-//! budget allows one hedge for every ten fetches, plus one per second. And each hedge that loses
-//! its race doubles the wait before the next one.
+//! budget allows one hedge for every ten fetches, plus one per second. In addition, each hedge that
+//! loses its race doubles the wait before the next one.
 
 use alloc::vec::Vec;
 use hadal_types::{DatanodeUuid, Tick};
@@ -16,7 +16,7 @@ const CREDITS_MAX: u64 = 32 * HEDGE_CREDITS;
 const CREDIT_MS: u64 = 100;
 /// How many times the wait can double.
 const DOUBLINGS_MAX: u64 = 4;
-/// The wait is halved again after this long without a lost race.
+/// The wait is halved again after this long without a wasted hedge.
 const HALVING_MS: u64 = 10_000;
 /// How long readers prefer other DataNodes over one that lost a race.
 const SLOW_FOR_MS: u64 = 10_000;
@@ -72,7 +72,7 @@ impl Hedging {
         self.slow.push((slow_node, now));
     }
 
-    /// Returns whether `node` was recently overtaken, and should be tried last.
+    /// Returns whether `node` recently lost a race to a hedged read, and should be tried last.
     #[must_use]
     pub fn is_slow(&self, now: Tick, node: DatanodeUuid) -> bool {
         let mut slow = self.slow.iter();

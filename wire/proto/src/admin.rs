@@ -217,7 +217,7 @@ wire_struct! {
     pub struct Problem {
         /// The name of the check, such as `audit_log`. It is used as a metric label.
         pub cause: String,
-        /// What is wrong, in words for an operator.
+        /// A human-readable description of the problem.
         pub detail: String,
     }
 }
@@ -608,7 +608,7 @@ pub struct ReportTimes {
     pub heartbeats: Histogram,
     /// Full block reports, each covering one storage.
     pub full: Histogram,
-    /// Single rounds of digest reports.
+    /// Individual rounds of digest reports.
     pub digest: Histogram,
     /// Incremental block reports.
     pub incremental: Histogram,

@@ -336,7 +336,7 @@ wire_enum! {
     /// once the cause is gone.
     pub enum Impairment {
         /// Writes to a volume hang, and so do reads if `reads_hang` is set. The storage also
-        /// reports no remaining space, so that no NameNode of any version places replicas on it.
+        /// reports no remaining space, so that even older NameNodes avoid placing replicas on it.
         0 => HungVolume { storage: StorageUuid, dir: String, reads_hang: bool },
         /// The DataNode cannot reach any other DataNode, although the named `peers` are alive.
         1 => Isolated { peers: Vec<String> },

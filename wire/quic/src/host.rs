@@ -21,7 +21,7 @@ fn ipv4_first(mut found: Vec<SocketAddr>) -> Vec<IpAddr> {
     found.iter().map(SocketAddr::ip).collect()
 }
 
-/// Returns the socket addresses that `address` stands for, or an empty list if its name does not
+/// Returns the socket addresses that `address` resolves to, or an empty list if its name does not
 /// resolve. Blocks like [`lookup`].
 #[must_use]
 pub fn resolve(address: &Address) -> Vec<SocketAddr> {

@@ -279,8 +279,8 @@ impl Identity {
             .listeners
             .read()
             .unwrap_or_else(PoisonError::into_inner);
-        // A node is often dialed at another address than it listens on. If the caller asks for this
-        // node by name, the port alone selects the listener.
+        // A node's advertised address often differs from its bind address. If the caller asks for
+        // this node by name, the port alone selects the listener.
         let (bound, accepted) = listeners.iter().find(|(bound, _)| match expect.name {
             Some(_) => bound.port() == address.port(),
             None => Some(*bound) == address.socket_addr(),

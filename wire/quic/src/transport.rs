@@ -49,7 +49,8 @@ const MAX_PAYLOAD: u16 = 65527;
 const INCOMING_BUFFER: u64 = 64 << 10;
 const INCOMING_BUFFERS: u64 = 4 << 20;
 
-/// Shared by all endpoints, so that every thread can fall back on an address that one has seen.
+/// Shared by all endpoints, so that every thread can fall back to an address that any thread has
+/// resolved.
 static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::default);
 
 /// TLS and transport settings for outgoing and incoming connections.
@@ -369,7 +370,8 @@ impl Net for QuicNet {
     ) -> Result<QuicConn, NetError> {
         let (address, shared) = (address.into(), &self.0.shared);
         let version = shared.options.formats.newest;
-        // This comes before resolution, so that a node's health check does not depend on DNS.
+        // Check this before resolving the name, so that a node's health check does not depend on
+        // DNS.
         match shared
             .identity
             .connect_in_process(&address, expect, version)

@@ -202,7 +202,7 @@ fn authority_matches(authority: &str, cluster: &Cluster) -> bool {
 fn namenode_at<'a>(authority: &str, cluster: &'a Cluster) -> Option<&'a Member> {
     let with_port = || format!("{authority}:{NAMENODE_PORT}").parse();
     let address: Address = authority.parse().or_else(|_| with_port()).ok()?;
-    // An address that is written as in the configuration matches without DNS.
+    // An address that exactly matches the configured one needs no DNS lookup.
     let mut namenodes = cluster.namenodes.iter();
     let exact = namenodes.clone().find(|member| member.address == address);
     exact.or_else(|| {

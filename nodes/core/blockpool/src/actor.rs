@@ -370,8 +370,8 @@ impl Actor {
         self.error_reports.push_failed_copy(block, target);
     }
 
-    /// Records that a transfer requested by this NameNode has succeeded. The NameNode replaces each
-    /// finished transfer, so the actor fetches the new commands early.
+    /// Records that a transfer requested by this NameNode has succeeded. The NameNode schedules a
+    /// new transfer whenever one finishes, so the actor fetches the new commands early.
     pub fn handle_copied(&mut self, now: Tick) {
         self.schedule.expect_work(now);
     }

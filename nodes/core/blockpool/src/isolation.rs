@@ -37,7 +37,7 @@ enum Links {
 /// This DataNode's view of its links to other DataNodes.
 #[derive(Clone, Debug)]
 pub struct Isolation {
-    /// How long after the first failed round a verdict can take.
+    /// The maximum time from the first failed round to a decision on whether this node is isolated.
     verdict_timeout_ms: u64,
     peers: Vec<Peer>,
     peers_received: Tick,
@@ -50,8 +50,9 @@ impl Isolation {
     #[must_use]
     pub fn new(heartbeat_interval_ms: u64) -> Self {
         Self {
-            // Each peer needs one heartbeat to become a witness. That news arrives by the end of
-            // the round then in progress, and the next round confirms it. One round is slack.
+            // Each peer needs one heartbeat to become a witness. This node learns of that heartbeat
+            // by the end of the round in progress, and the next round confirms that the peer is
+            // unreachable. One extra round is a safety margin.
             verdict_timeout_ms: heartbeat_interval_ms + 3 * ROUND_MS,
             peers: Vec::new(),
             peers_received: Tick(0),
@@ -113,8 +114,9 @@ impl Isolation {
         }
     }
 
-    /// Returns whether the probes are failing and a verdict may be near. In that case, the driver
-    /// should send a heartbeat for fresh peers, and start the next round soon.
+    /// Returns whether the probes are failing and this node may soon be declared isolated. In that
+    /// case, the driver should send a heartbeat to refresh the peer list, and start the next round
+    /// soon.
     #[must_use]
     pub fn is_undecided(&self, now: Tick) -> bool {
         let Links::Failing { since, .. } = self.links else {
@@ -137,7 +139,7 @@ impl Isolation {
         }
     }
 
-    /// Returns whether the NameNode has said, later than `after`, that `node` is isolated.
+    /// Returns whether the NameNode has reported `node` as isolated since the time `after`.
     #[must_use]
     pub fn is_peer_isolated(&self, node: DatanodeUuid, after: Tick) -> bool {
         let mut peers = self.peers.iter();
@@ -169,8 +171,9 @@ mod tests {
         (1..).zip(silent_ms).map(peer).collect()
     }
 
-    /// Fails every round from second 10 on, until there is a verdict. `silence` gives the peers'
-    /// silence, from the time since the first failure. Returns the state and the time.
+    /// Fails every round from second 10 on, until there is a verdict. `silence` maps the time since
+    /// the first failure to the time since the peers' last heartbeats. Returns the state and the
+    /// time.
     fn fail_until_verdict(silence: impl Fn(u64) -> Vec<u64>) -> (Isolation, Tick) {
         let (mut isolation, start) = (Isolation::new(3_000), Tick::from_ms(10_000));
         isolation.handle_peers(start, peers(&silence(0)));

@@ -12,7 +12,7 @@ pub struct ReportSchedule {
     heartbeat_interval_ms: u64,
     report_interval_ms: u64,
     next_heartbeat: Tick,
-    /// The gap before the next heartbeat. It is shorter than the interval while work is expected.
+    /// The delay before the next heartbeat. It is shorter than the interval while work is expected.
     heartbeat_gap_ms: u64,
     next_report: Tick,
     /// Whether to randomize the gap between the next report and the one after it. This spreads out

@@ -413,7 +413,8 @@ impl BlockManager {
             let Some(storage) = self.nodes.find_storage(node, *wanted) else {
                 continue;
             };
-            // The DataNode keeps asking, so it reports the storage as soon as it is usable again.
+            // The DataNode keeps requesting a report slot, so it will report the storage as soon as
+            // it is usable again.
             if self.nodes.storage(storage).lost {
                 continue;
             }

@@ -1,5 +1,5 @@
-//! Tracks DataNodes that send heartbeats but cannot do all of their work, and gives each DataNode
-//! the peers that it tests its network against.
+//! Tracks DataNodes that send heartbeats but cannot do all of their work, and gives each DataNode a
+//! list of peers to probe for connectivity.
 
 use crate::BlockManager;
 use crate::registry::{Datanode, Registry};

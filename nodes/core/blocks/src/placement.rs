@@ -48,8 +48,8 @@ impl BlockManager {
     /// The first replica goes on the writer's host if a DataNode runs there, the second on a
     /// different rack, and the third on the same rack as the second. The rest go anywhere, with at
     /// most two per rack where possible. Stale and busy DataNodes are used only as a last resort.
-    /// An isolated DataNode is used only alone, if no other node can take a new block.
-    /// The result may have fewer than `count` targets.
+    /// An isolated DataNode is used only in a single-node pipeline, and only if no other node can
+    /// take a new block. The result may have fewer than `count` targets.
     ///
     /// # Errors
     /// Fails if no target is found, or if there are too few to reach minimum replication.

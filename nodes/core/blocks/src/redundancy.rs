@@ -22,8 +22,8 @@ pub(crate) const BADLY_DISTRIBUTED: usize = 3;
 /// The block has no live replica to copy from. It is queued only for statistics.
 const NO_LIVE: usize = 4;
 
-/// How many times longer a transfer may take while its source is busy. There has to be a limit,
-/// because a source that has lost one transfer can stay busy with others.
+/// The factor by which a transfer's timeout is extended while its source is busy. There has to be a
+/// limit, because a source that has lost one transfer can stay busy with others.
 const BUSY_TIMEOUT_FACTOR: u64 = 10;
 
 /// Blocks that need more replicas, grouped by priority as in HDFS's `LowRedundancyBlocks`.

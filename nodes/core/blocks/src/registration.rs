@@ -306,8 +306,9 @@ impl BlockManager {
         known.challenge = Some(Challenge { first, last });
         if known.last_heartbeat <= first {
             // Clients are sent to the old address until this succeeds, so waiting for the stale
-            // interval would let a rolling restart take down several replicas of a block at once.
-            // Different storage has to wait that long, because accepting it discards replicas.
+            // interval would let a rolling restart take down several replicas of a block at once. A
+            // node with a different UUID must still wait for the full interval, because accepting
+            // it discards replicas.
             let mut wait_ms = self.config.stale_interval_ms;
             if known.uuid == registration.uuid {
                 wait_ms = wait_ms.min(MOVED_HEARTBEATS * self.config.heartbeat_interval_ms);

@@ -63,7 +63,7 @@ pub(crate) struct Datanode {
     /// The load from outstanding transfers that this node sends, in sixteenths of a full transfer.
     /// A transfer is outstanding until its targets have reported their replicas.
     pub(crate) sending: u32,
-    /// The same for transfers that this node receives.
+    /// Like `sending`, but for transfers that this node receives.
     pub(crate) receiving: u32,
     /// Whether the last heartbeat reported transfers in progress.
     pub(crate) is_transferring: bool,

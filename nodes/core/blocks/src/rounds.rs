@@ -16,8 +16,8 @@ use hadal_types::{PARTITION_COUNT, Planted, Tick};
 /// A periodic round moves on to the next priority level after this many consecutive blocks that
 /// cannot be replicated right now.
 const PERIODIC_MISSES_MAX: usize = 8_192;
-/// The same limit for a round that refills the windows. These rounds are frequent, and each one
-/// ends with a futile search once the windows are full.
+/// The corresponding limit for a round that refills the windows. These rounds are frequent, and
+/// each one ends with a futile search once the windows are full.
 const REFILL_MISSES_MAX: usize = 256;
 /// The delay before the windows are refilled. It lets one round serve many finished transfers, and
 /// leaves time for other work between rounds.
@@ -316,7 +316,8 @@ impl BlockManager {
         }
     }
 
-    /// Returns a DataNode's window for outgoing transfers of blocks in a priority level, in parts.
+    /// Returns a DataNode's window for outgoing transfers of blocks in a priority level, in
+    /// sixteenths of a transfer.
     fn window(&self, node: u32, level: usize) -> u32 {
         let per_volume = if level == HIGHEST {
             self.config.max_transfers_hard
@@ -462,7 +463,8 @@ impl BlockManager {
         excluded.extend(deleting);
         let failed = partition.failed.get(&key);
         let mut avoided = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
-        // Placement ranks stale nodes alongside busy ones, and during a recovery all are busy.
+        // Placement ranks stale and busy nodes equally, and during re-replication every node is
+        // busy.
         let alive = self.nodes.alive.iter();
         avoided.extend(alive.filter(|node| self.nodes.node(**node).stale));
         let excluded_or_avoided = [&excluded[..], &avoided].concat();

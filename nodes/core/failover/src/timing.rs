@@ -1,21 +1,21 @@
-//! How the lease duration and the round-trip time to the JournalNodes limit each other.
+//! Lease timing, derived from the lease duration and the round-trip time to the JournalNodes.
 
 use core::fmt;
 
 /// The percentage of the lease duration that its holder relies on. If the holder's clock runs 5%
 /// slow and the JournalNode's runs 5% fast, the safe limit is 0.95 / 1.05 = 90.5%.
 pub(crate) const VALIDITY_PERCENT: u64 = 90;
-/// The shortest interval between renewals, however little of the lease a round trip leaves.
+/// The minimum interval between renewals, even if a round trip takes up almost the entire lease.
 const RENEW_INTERVAL_MIN_MS: u64 = 10;
 /// A lease should last at least this many round trips, so that it survives a retransmission.
 const ROUND_TRIPS_PER_LEASE: u64 = 4;
 
-/// A lease duration and the round-trip time that its renewals face.
+/// A lease duration and the round-trip time of a renewal.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LeaseTiming {
     /// The lease duration (`ha.lease_ttl`).
     pub ttl_ms: u64,
-    /// The time until a majority of JournalNodes has responded to a call.
+    /// How long a majority of JournalNodes takes to respond to a call.
     pub round_trip_ms: u64,
 }
 
@@ -50,7 +50,7 @@ impl LeaseTiming {
     }
 
     /// Returns how long a candidate waits for a majority of grants. Waiting longer than necessary
-    /// would prolong a split vote, and a grant that arrives after the lease's validity is useless.
+    /// would prolong a split vote, and a grant that arrives after the lease has expired is useless.
     pub(crate) fn election_timeout_ms(self) -> u64 {
         (self.ttl_ms / 2 + 2 * self.round_trip_ms).min(self.validity_ms())
     }
@@ -65,7 +65,7 @@ impl LeaseTiming {
     }
 }
 
-/// Describes the timing, and gives the remedy unless the fit is [`LeaseFit::Ample`].
+/// Describes the timing, and suggests a fix unless the fit is [`LeaseFit::Ample`].
 impl fmt::Display for LeaseTiming {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

@@ -271,8 +271,8 @@ impl Tail {
         caught_up_nodes >= crate::majority(self.at_end.len())
     }
 
-    /// Returns whether [`Output::Missing`] was emitted and no JournalNode has continued the log
-    /// since.
+    /// Returns whether [`Output::Missing`] was emitted and no JournalNode has supplied the next
+    /// edit since then.
     #[must_use]
     pub fn is_missing_edits(&self) -> bool {
         self.missing_reported

@@ -32,7 +32,8 @@ const WRITES_MAX: usize = 64;
 /// The maximum number of queued acks per append stream: the newest ack and a rejection.
 const ACKS_MAX: usize = 2;
 /// The disk counts as stuck after this long without finishing a write. This must be well below the
-/// writer's `slow_quorum_ms`, after which the active NameNode asks why it is not being answered.
+/// writer's `slow_quorum_ms`, after which the active NameNode asks why its edits have not been
+/// acknowledged.
 const STUCK_AFTER_MS: u64 = 5_000;
 /// The interval between checks for a stuck disk.
 const DISK_CHECK_MS: u64 = 1_000;

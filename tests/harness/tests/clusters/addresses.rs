@@ -40,7 +40,8 @@ fn cluster_serves_with_host_names_and_a_wildcard() {
         .run(&["dfsadmin", "-getDatanodeInfo", &by_name])
         .ok();
 
-    // The HTTP thread must find its own node, which listens on another address than it advertises.
+    // The HTTP thread must find its own node, which listens on a different address from the one it
+    // advertises.
     for id in ["jn1", "dn1", "dn2"] {
         let (status, body) = http_request(&cluster, id, "GET /healthz", "").unwrap();
         assert_eq!(status, 200, "{id}: {body}");

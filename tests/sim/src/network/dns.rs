@@ -13,7 +13,8 @@ pub(super) struct Dns {
     records: BTreeMap<String, Vec<IpAddr>>,
     /// The lookups that are waiting for a hung server, or `None` if the server responds.
     hung: Option<Vec<Lookup>>,
-    /// The resolver of each process, by node and incarnation. A restart forgets all addresses.
+    /// The resolver of each process, by node and incarnation. A restart clears the cached
+    /// addresses.
     resolvers: BTreeMap<(NodeId, u32), Resolver>,
 }
 

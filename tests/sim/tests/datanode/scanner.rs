@@ -78,8 +78,8 @@ fn planted_silent_scanner_is_detected() {
     assert_eq!(reported_corrupt(&scene, 0), []);
 }
 
-/// A starting cluster needs its block reports first, so the scanner leaves the disk alone until a
-/// NameNode has accepted one.
+/// Block reports take priority at startup, so the scanner leaves the disk alone until a NameNode
+/// has accepted one.
 #[test]
 fn scanner_starts_only_after_the_first_block_report() {
     let mut plan = Plan::new(1);

@@ -1,4 +1,4 @@
-//! Tests that the Java client is told the right node, within seconds, when a DataNode in its
+//! Tests that the Java client is told which node has failed, within seconds, when a DataNode in its
 //! pipeline has a hung disk or is isolated.
 
 use crate::run_configured;

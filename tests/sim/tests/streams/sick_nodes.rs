@@ -13,7 +13,7 @@ use sim::{Hang, Status};
 
 /// The time within which a DataNode notices a fault and its writers move on.
 const NOTICE_MS: u64 = 15_000;
-/// The time within which a DataNode notices a repair and tells the NameNode.
+/// The time within which a DataNode notices that a fault has cleared and tells the NameNode.
 const RECOVER_MS: u64 = 10_000;
 const DEAD_INTERVAL_MS: u64 = 120_000;
 
@@ -76,7 +76,8 @@ impl Scene {
         self.env.now().ms_since(started)
     }
 
-    /// Returns what a DataNode says about itself, which is the basis of its health check.
+    /// Returns the impairments that a DataNode reports, which determine the result of its health
+    /// check.
     async fn impairments(&self, index: usize) -> Vec<Impairment> {
         let info = self.dfs.datanode_info(datanode_address(index), None).await;
         info.expect("describe the DataNode").impairments
@@ -109,7 +110,8 @@ impl Scene {
         names
     }
 
-    /// Writes a file and returns its holders, after checking that it took less than `limit_ms`.
+    /// Writes a file and returns the DataNodes that store it. Asserts that the write took less than
+    /// `limit_ms`.
     async fn make_within(&self, path: &str, limit_ms: u64) -> Vec<String> {
         let data = content(20_000, 1);
         let took_ms = self.time(self.make(path, &data)).await;
@@ -244,7 +246,7 @@ fn slow_disk_is_not_mistaken_for_a_hung_one() {
     assert!(!log.contains("is hung"), "{log}");
 }
 
-/// Leaving a hung disk does not help if every disk hangs, as during a snapshot of all hosts.
+/// Moving off a hung disk does not help if every disk hangs, as during a snapshot of all hosts.
 #[test]
 fn writers_wait_if_all_disks_hang() {
     run_on_dn1(&start(7, 3, &["/data"]), |scene| async move {
@@ -302,7 +304,7 @@ fn block_recovery_waits_for_the_only_replica_on_a_hung_disk() {
         file.hsync().await.expect("sync the file");
         scene.hang(0, "/", Hang::Everything);
         drop(file);
-        // This is long enough for the NameNode to write the storage off.
+        // This is long enough for the NameNode to mark the storage as lost.
         let closed = scene
             .dfs
             .recover_lease_and_wait("/f", 2 * DEAD_INTERVAL_MS)

@@ -1,5 +1,5 @@
-//! Fetches the next bytes of a block, from a second replica if the first one is slow. [`Hedging`]
-//! decides when.
+//! Fetches the next bytes of a block, and also tries a second replica if the first one is slow.
+//! [`Hedging`] decides when to do so.
 
 use super::source::{ReadFailure, Source, Verified};
 use crate::dfs::ClientInner;
@@ -32,7 +32,7 @@ impl SharedHedging {
     }
 }
 
-/// The bytes that a replica sent, and the stream that supplies the bytes after them.
+/// The bytes that a replica sent, and the stream that supplies the remaining bytes.
 type Fetched<R> = Result<(Source<R>, Verified), ReadFailure>;
 
 /// A request for the first bytes of `range`, which is an offset range within `block`.

@@ -402,7 +402,8 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<Option<RecoveryInfo>, StoreError> {
         match self.freeze(id, stamp, recovery_id).await {
             Ok(info) => Ok(Some(info)),
-            // Denying a replica that exists could make the primary discard acknowledged data.
+            // Reporting an existing replica as absent could make the primary discard acknowledged
+            // data.
             Err(_) if self.is_on_failed_volume(id) => Err(StoreError::OnFailedVolume { id }),
             Err(StoreError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),

@@ -19,7 +19,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// How long to wait for a node to respond, in milliseconds.
 const RESPONSE_TIMEOUT_MS: u64 = 3_000;
-/// The number of calls from which the shortest round trip is taken.
+/// The number of calls to sample when measuring the minimum round-trip time.
 const ROUND_TRIP_SAMPLES: usize = 3;
 /// Clock skew above this many milliseconds is reported as a warning.
 const SKEW_WARNING_MS: u64 = 1_000;

@@ -70,7 +70,7 @@ struct Port {
     responds: Option<bool>,
 }
 
-/// Returns whether an address, or the name in it, leads to this host.
+/// Returns whether an IP address or host name refers to this host.
 fn is_local_address(address: &Address) -> bool {
     let found = host::resolve(address);
     found.iter().any(|address| host::is_local(address.ip()))

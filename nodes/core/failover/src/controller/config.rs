@@ -41,7 +41,7 @@ pub struct ControllerConfig {
     pub starts: u64,
     /// The lease duration, as measured by the JournalNodes' clocks.
     pub lease_ttl_ms: u32,
-    /// The longest interval between lease renewals. It is shortened if the round trip takes up much
+    /// The maximum interval between lease renewals. It is shortened if the round trip takes up much
     /// of the lease. A standby polls for the current active at this interval.
     pub renew_interval_ms: u64,
     /// The interval between health probes of a peer.
@@ -54,8 +54,8 @@ pub struct ControllerConfig {
     /// renews it.
     pub hang_ms: u64,
     /// How long a peer must have been healthy before an unhealthy active yields to it. When a fault
-    /// that both NameNodes share ends, one of them recovers slightly earlier than the other, and
-    /// that must not cause a failover.
+    /// that affects both NameNodes clears, one of them recovers slightly earlier than the other,
+    /// and that must not cause a failover.
     pub peer_settle_ms: u64,
     /// How long a NameNode that stepped down because it was unhealthy waits before standing for
     /// election again. The delay doubles each time this happens.

@@ -17,15 +17,16 @@ const LAG_MAX_MS: u64 = 2_000;
 pub enum Condition {
     /// Nothing is wrong that a failover would fix.
     Healthy,
-    /// The NameNode would serve badly, or might not be able to. It yields to a healthy peer, and
-    /// takes the active role only if no other NameNode wants it.
+    /// The NameNode is degraded and may be unable to serve. It yields to a healthy peer, and takes
+    /// the active role only if no other NameNode wants it.
     Impaired(String),
     /// The NameNode cannot serve. It yields to a healthy peer and does not stand for election.
     Failed(String),
 }
 
 /// Returns why the NameNode that reported `health` must not be handed the active role, or `None` if
-/// it is ready. Automatic and manual failovers both use this rule, whatever stores the journal.
+/// it is ready. Automatic and manual failovers both use this rule, regardless of where the journal
+/// is stored.
 #[must_use]
 pub fn takeover_obstacle(health: &Health) -> Option<String> {
     if health.state != HaState::Standby {
@@ -133,8 +134,8 @@ impl Controller {
         self.is_healthy() || self.can_serve
     }
 
-    /// Returns whether the driver has stopped reporting its health. Without a lease, nothing acts
-    /// on a hang, so it is ignored.
+    /// Returns whether the driver has stopped reporting its health. Always returns `false` in
+    /// leaseless mode, where a hang triggers no action.
     pub(super) fn is_hung(&self, now: Tick) -> bool {
         !self.config.leaseless() && now >= self.probed_at.after_ms(self.config.hang_ms)
     }
@@ -313,7 +314,7 @@ impl Controller {
     }
 
     /// Returns an eligible peer that evidently does not share the fault that made this NameNode
-    /// unhealthy. It must have responded since then, and must not just have recovered itself.
+    /// unhealthy. It must have responded since then, and must not have been unhealthy recently.
     fn spared_peer(&self, now: Tick) -> Option<usize> {
         self.eligible_peers(now).find(|peer| {
             let it = &self.peers[*peer];

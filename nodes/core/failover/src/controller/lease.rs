@@ -191,7 +191,7 @@ impl Lease {
         })
     }
 
-    /// Returns the time until a majority has responded to a call, or `None` if no majority has
+    /// Returns how long a majority takes to respond to a call, or `None` if no majority has
     /// responded within the last `window_ms`.
     pub(super) fn round_trip_ms(&self, now: Tick, window_ms: u64) -> Option<u64> {
         let measured = |link: &Link| {

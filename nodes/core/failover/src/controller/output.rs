@@ -47,10 +47,10 @@ pub enum Output {
     /// promise, followed by `handle_claimed` and `handle_serving`. On failure, call
     /// `handle_claim_failed`.
     StartClaim,
-    /// An attempt to acquire the lease failed. The controller tries again by itself, so the driver
+    /// An attempt to acquire the lease failed. The controller retries automatically, so the driver
     /// only needs to log this.
     ElectionFailed {
-        /// What each JournalNode answered, and the remedy if one is known.
+        /// Each JournalNode's response, and a suggested fix if one is known.
         reason: String,
     },
     /// Stop serving or claiming immediately, and do not respond to any more calls. Then call

@@ -47,8 +47,8 @@ impl Links {
         self.updated.notify();
     }
 
-    /// Records an ack from a downstream node. It counts like a successful probe, so that a node
-    /// whose probes time out under load does not conclude that it is isolated.
+    /// Records an ack from a downstream node. It counts as a successful probe, so that a node whose
+    /// probes time out under load does not conclude that it is isolated.
     pub(crate) fn record_ack(&self) {
         // Check first, so that the shards do not contend for the cache line on every ack.
         if !self.has_ack.load(Relaxed) {
@@ -67,9 +67,9 @@ impl Links {
         Some(Fault::new(FaultClass::Retry, message))
     }
 
-    /// Finds out whether a link that just failed did so because this node is isolated, and returns
-    /// the fault if so. This takes one round trip if any peer is reachable. Otherwise, it takes
-    /// until the verdict, which comes within a heartbeat interval and a few rounds of probes.
+    /// Checks whether a link failure was caused by this node being isolated, and returns the fault
+    /// if so. This takes one round trip if any peer is reachable. Otherwise, it takes up to a
+    /// heartbeat interval plus a few rounds of probes.
     pub(crate) async fn diagnose(&self, clock: &impl Clock) -> Option<Fault> {
         let failed_at = clock.now();
         loop {
@@ -92,7 +92,8 @@ impl Links {
         if targets.is_empty() {
             return std::future::pending().await;
         }
-        // Ignore older news about the targets, which may have recovered before they were chosen.
+        // Ignore earlier reports about the targets, which may have recovered before they were
+        // chosen.
         let started = clock.now();
         loop {
             let mark = self.updated.mark();

@@ -56,8 +56,8 @@ fn rank_source(ip: IpAddr, configured: &Address) -> (bool, bool) {
     (ip.is_loopback(), ip.is_ipv6() != prefers_ipv6)
 }
 
-/// Returns the address that `configured` stands for. Uses `own_ip` instead if others could not
-/// dial that address, or if it is a name that does not resolve yet.
+/// Returns the address that `configured` resolves to. Uses `own_ip` instead if other hosts could
+/// not dial that address, or if it is a name that does not resolve yet.
 async fn choose(net: &impl Net, configured: &Address, own_ip: IpAddr) -> SocketAddr {
     let found = net.resolve(configured).await.unwrap_or_default();
     let usable = found.into_iter().filter(|address| {

@@ -142,7 +142,8 @@ async fn invalidate_one<E: Env>(
         ..
     } = block;
     if shard.disk_of(id).check(DiskHealth::WritesHang).is_err() {
-        // The deletion would block those on other volumes. The NameNode repeats the command.
+        // Deleting from this disk would block deletions on other volumes. The NameNode repeats the
+        // command.
         return shard.end_deletion(&block);
     }
     let deleted = match upgrade {

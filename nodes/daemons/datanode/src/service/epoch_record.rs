@@ -43,8 +43,9 @@ impl<E: Env> EpochRecord<E> {
     }
 }
 
-/// Writes `epoch` to every directory. It counts as persisted once every directory that is not hung
-/// has it, and at least one does. Hung directories catch up when they recover.
+/// Writes `epoch` to every directory. It counts as persisted once it has been written to all
+/// directories that are not hung, of which there must be at least one. Hung directories catch up
+/// when they recover.
 pub(crate) async fn persist<E: Env>(service: Rc<BlockPoolService<E>>, epoch: Epoch) {
     let record = &service.epoch_record;
     // Commands are rejected until the epoch is durable. The next heartbeat retries the write, and
@@ -70,8 +71,8 @@ pub(crate) async fn persist<E: Env>(service: Rc<BlockPoolService<E>>, epoch: Epo
     record.is_persisting.set(false);
 }
 
-/// Brings one copy up to date, and returns whether it did. A failed write takes the volume out of
-/// service, or stops the process if no copy is left.
+/// Brings one copy up to date, and returns whether the write succeeded. A failed write takes the
+/// volume out of service, or stops the process if no copy is left.
 async fn write<E: Env>(service: Rc<BlockPoolService<E>>, index: usize) -> bool {
     let EpochRecord { copies, wanted, .. } = &service.epoch_record;
     let copy = &copies[index];

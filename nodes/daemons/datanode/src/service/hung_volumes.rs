@@ -118,11 +118,11 @@ async fn watch<E: Env>(service: Rc<BlockPoolService<E>>, disk: usize) {
             } else {
                 tracing::info!("volume {dir} is responding again and is back in service");
             }
-            // The responses say whether the peers hang too, which writers need to know by the end
-            // of their grace period.
+            // Heartbeat responses show whether the peers also have hung disks, which writers need
+            // to know by the end of their grace period.
             heartbeats_due = if hang.is_some() { GRACE_TICKS } else { 1 };
             if std::mem::replace(&mut reported, hang) == Some(DiskHealth::ReadsHang) {
-                // The NameNodes may have given up on the volume's replicas.
+                // The NameNodes may have marked the volume's replicas as lost.
                 for service in service.all() {
                     service.each_actor(|actor, now| actor.report_now(now));
                 }

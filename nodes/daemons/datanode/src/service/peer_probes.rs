@@ -13,8 +13,8 @@ use hadal_types::Role;
 use std::future::ready;
 use std::rc::Rc;
 
-/// The head start of the first peer in a round. It normally responds in this time, so a round costs
-/// a single call.
+/// How long to wait for the first peer before probing the others. It normally responds within this
+/// time, so a round costs a single call.
 const HEAD_START_MS: u64 = 250;
 /// The pause after a failed round, which may have failed instantly.
 const RETRY_MS: u64 = 100;
@@ -23,14 +23,14 @@ const RETRY_MS: u64 = 100;
 /// next node.
 pub(crate) async fn run<E: Env>(service: Rc<BlockPoolService<E>>) {
     let (env, links) = (&service.env, &service.common.links);
-    // Separate connections, so that probes do not queue behind block data.
+    // Use separate connections, so that probes do not queue behind block data.
     let pool = ConnectionPool::new(env.clone(), PROBED_PEERS_MAX);
     loop {
         let round = links.get(|isolation| isolation.begin_round(env.now()));
         links.take_ack();
         let reached = reach_any(env, &pool, &round.peers).await || links.take_ack();
         let was_isolated = links.get(Isolation::impairment).is_some();
-        // Streams that still need a round after this update will request one.
+        // Streams that still need a round of probes after this update will request one.
         let mark = links.probe_requested.mark();
         links.update(|isolation| isolation.end_round(env.now(), round, reached));
         let impairment = links.get(Isolation::impairment);
@@ -70,7 +70,8 @@ async fn reach_any<E: Env>(env: &E, pool: &ConnectionPool<E>, peers: &[Peer]) ->
     let any = probes.collect::<FuturesUnordered<_>>().any(ready);
     let reached = within(env, ROUND_MS, any).await == Some(true);
     if !reached {
-        // A connection that has been silent backs off, and would notice a repair late.
+        // An unresponsive connection backs off, so it would be slow to detect that the link has
+        // recovered.
         peers.iter().for_each(|peer| pool.forget(peer.address));
     }
     reached

@@ -16,11 +16,11 @@ use std::future::pending;
 use std::path::Path;
 use std::pin::pin;
 
-/// How many ticks of the [`IoWatch`] writers stay on a hung disk. In this time, the DataNode learns
-/// whether its peers' disks hang too. Their probes may notice a few ticks later.
+/// How long writers wait for a hung disk, in [`IoWatch`] ticks. During this time, the DataNode
+/// learns whether its peers' disks hang too. Their probes may notice a few ticks later.
 pub(crate) const GRACE_TICKS: u64 = 5;
 
-/// The disk that holds a replica. If the replica does not exist, the disk never hangs.
+/// The disk that holds a replica. If the replica does not exist, no hang is ever reported.
 pub(crate) struct ReplicaDisk<'a, E: Env> {
     shard: &'a Shard<E>,
     disk: Option<(&'a Path, &'a IoWatch)>,
@@ -37,8 +37,8 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Runs `work` until `signal` resolves. In that case, returns the signal's output, and lets
-    /// `work` finish in a task of its own.
+    /// Runs `work` until it completes or `signal` resolves. If `signal` resolves first, returns its
+    /// output and lets `work` finish in a separate task.
     pub(crate) async fn detach_on<T, S>(
         &self,
         signal: impl Future<Output = S>,
@@ -53,7 +53,7 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Returns the result of `work`, or drops it if reads from the block's disk hang.
+    /// Returns the result of `work`, or cancels `work` if reads from the block's disk hang.
     pub(crate) async fn unless_reads_hang<T>(
         &self,
         id: BlockId,

@@ -67,8 +67,9 @@ pub(crate) async fn open_downstream<E: Env>(
     }))
 }
 
-/// Returns the result of `work`, or drops it once a node of the pipeline is known to be isolated.
-/// Without this, a pipeline that tolerates pauses would wait for the whole stream timeout.
+/// Returns the result of `work`, or cancels `work` once a node in the pipeline is known to be
+/// isolated. Without this, a pipeline that tolerates pauses would wait for the whole stream
+/// timeout.
 pub(crate) async fn unless_isolated<E: Env, T>(
     shard: &Shard<E>,
     header: &WriteBlock,

@@ -96,7 +96,8 @@ pub(crate) async fn receive_from<E: Env>(
     {
         failure = PipelineError::here(fault);
     }
-    // Stop the frames only now, because the writer then waits just briefly for the error.
+    // Keep the frame stream open until now, because once it is stopped, the writer waits only
+    // briefly for the error.
     drop(frames);
     traced.record("otel.status_description", &failure.fault.message);
     match failure.fault.class {

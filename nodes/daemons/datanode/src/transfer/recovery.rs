@@ -230,7 +230,7 @@ pub(crate) async fn init_replica<E: Env>(
         let Some(found) = found.await.map_err(|error| fault_of(&error))? else {
             return Ok(None);
         };
-        // Another shard may just have failed the volume. That does not make the replica absent.
+        // Another shard may have just marked the volume as failed, but the replica may still exist.
         let gone = || Fault::new(FaultClass::Retry, format!("{block} is no longer available"));
         Ok(Some(ReplicaInfo {
             block: found.block,

@@ -90,7 +90,7 @@ struct Inner {
     filled: Condvar,
     /// Wakes calls that are waiting for room.
     emptied: Notify,
-    /// Whether calls must wait for room.
+    /// Whether calls must wait for space in the queue.
     is_blocking: AtomicBool,
     on_full: OnFull,
     capacity: usize,
@@ -106,7 +106,7 @@ struct Queue {
     /// Whether the writer found the queue empty and is waiting for the next event.
     writer_is_waiting: bool,
     has_ended: bool,
-    /// The number of progress checks since the writer last returned for more lines.
+    /// The number of progress checks since the writer last polled the queue.
     idle_checks: u32,
     /// Whether events that do not fit are dropped even with [`OnFull::Wait`].
     has_given_up: bool,
@@ -164,7 +164,7 @@ impl AuditLog {
         !self.shared.is_blocking.load(Ordering::Relaxed)
     }
 
-    /// Returns whether calls are configured to wait for a full queue.
+    /// Returns whether calls are configured to wait when the queue is full.
     pub(crate) fn blocks_calls(&self) -> bool {
         self.shared.on_full == OnFull::Wait
     }
@@ -186,7 +186,7 @@ impl AuditLog {
         }
     }
 
-    /// Returns whether the writer has not returned for more lines in several seconds.
+    /// Returns whether several seconds have passed since the writer last polled the queue.
     pub(crate) fn is_stuck(&self) -> bool {
         self.queue().idle_checks > STUCK_CHECKS
     }

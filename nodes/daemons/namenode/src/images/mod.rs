@@ -63,7 +63,8 @@ pub(crate) struct Images<E: Env> {
     /// Whether an upload is being received. A concurrent upload is rejected.
     pub(crate) receiving: Cell<bool>,
     pub(crate) partial: RefCell<Option<Partial<E>>>,
-    /// The txid of an image that was fetched because edits are missing, until the role loop takes it.
+    /// The txid of an image that was fetched because edits are missing. The role loop takes and
+    /// clears this value.
     pub(crate) fetched: Cell<Option<TxId>>,
     /// The number of fetches being served.
     pub(crate) serving: Cell<usize>,

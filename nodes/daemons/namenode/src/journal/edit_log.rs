@@ -31,7 +31,8 @@ pub(crate) struct EditLog<E: Env> {
     /// The number of committed edits that this standby knows about but has not applied, and the
     /// time it started lagging.
     behind: Cell<(u64, Option<Tick>)>,
-    /// When the journal last responded to this NameNode's tail, or `None` if it is not tailing.
+    /// When the journal last responded to this NameNode's tail requests, or `None` if it is not
+    /// tailing.
     tail_heard_at: Cell<Option<Tick>>,
     /// Why the next edit cannot be read, if the journal has moved past it.
     missing: RefCell<Option<String>>,
@@ -146,7 +147,7 @@ impl<E: Env> EditLog<E> {
         self.behind.set((edits, since));
     }
 
-    /// Records that the tail has started or received a response.
+    /// Records that this NameNode has started tailing the journal or received a response from it.
     pub(crate) fn note_tail_heard(&self, now: Tick) {
         self.tail_heard_at.set(Some(now));
     }
@@ -157,7 +158,7 @@ impl<E: Env> EditLog<E> {
         self.behind.take();
     }
 
-    /// Returns how long the tail has been waiting for a response, in milliseconds.
+    /// Returns how long the journal tailer has been waiting for a response, in milliseconds.
     pub(crate) fn tail_silence_ms(&self, now: Tick) -> u64 {
         self.tail_heard_at.get().map_or(0, |at| now.ms_since(at))
     }

@@ -1,8 +1,8 @@
 //! The NameNode's self-checks. Their results go to the failover controller, to the other NameNodes,
 //! to the log, and to operators.
 //!
-//! A standby runs the same checks as the active NameNode. That is what keeps a fault that both
-//! share from causing a failover.
+//! A standby runs the same checks as the active NameNode. This prevents a failover when a fault
+//! affects both of them.
 
 use super::Node;
 use crate::calls::groups;
@@ -57,7 +57,7 @@ impl Findings {
 }
 
 impl<E: Env> Node<E> {
-    /// Runs all checks. None of them waits for anything.
+    /// Runs all checks. None of them blocks.
     pub(crate) fn findings(&self) -> Findings {
         use Severity::{Failed, Impaired, Reported};
         let (now, edit_log) = (self.env.now(), &self.edit_log);
@@ -94,8 +94,8 @@ impl<E: Env> Node<E> {
             }
         }
 
-        // Not `Failed`, because only a claim can reveal that the edits are available again when
-        // there is no active NameNode.
+        // This is not `Failed`, because when no NameNode is active, claiming an epoch is the only
+        // way to discover that the edits are available again.
         check(Impaired, "missing_edits", edit_log.missing());
 
         let is_too_far = timing.fit() == LeaseFit::TooShort && timing.round_trip_ms > 0;
@@ -229,7 +229,8 @@ fn in_safe_mode(namesystem: &Namesystem) -> String {
     format!("it is in safe mode. {message}")
 }
 
-/// Logs each problem once it has outlasted one round of checks, and again when it ends.
+/// Logs each problem once it has persisted for more than one round of checks, and again when it
+/// clears.
 #[derive(Default)]
 pub(crate) struct ProblemLog {
     /// The causes found in the previous round, and whether each has been logged.
@@ -253,8 +254,8 @@ impl ProblemLog {
     }
 }
 
-/// Checks forever that `namenode.dir` is writable. Otherwise, a fault would only show at the next
-/// checkpoint, up to an hour later.
+/// Periodically checks that `namenode.dir` is writable. Otherwise, a fault would go unnoticed until
+/// the next checkpoint, up to an hour later.
 pub(crate) async fn watch_directory<E: Env>(node: Rc<Node<E>>) {
     let (env, dir) = (&node.env, &node.config.dir);
     let report = |reason: Option<String>| {

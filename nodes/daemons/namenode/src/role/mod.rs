@@ -148,8 +148,8 @@ async fn follow_then_serve<E: Env>(
     Ok(tree)
 }
 
-/// Applies committed edits until the controller requests a claim. Breaks off if the namespace must
-/// be reloaded first.
+/// Applies committed edits until the controller requests a claim. Returns early if the namespace
+/// must be reloaded first.
 async fn follow_until_claim<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,

@@ -34,7 +34,7 @@ type Buf = <SimDisk as Disk>::Buf;
 #[derive(Clone)]
 struct Mount {
     env: SimEnv,
-    /// Whether each path existed, and until when that is trusted.
+    /// Whether each path existed, and when that cache entry expires.
     lookups: Rc<RefCell<BTreeMap<PathBuf, (bool, Tick)>>>,
     /// If set, this many reads succeed, and the next one fails with `ESTALE`.
     reads_until_stale: Rc<Cell<Option<u32>>>,
