@@ -132,9 +132,9 @@ section! {
     pub struct Namenode {
         /// Directory for the node's identity and fsimages.
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
-        /// The IP address to listen on for QUIC (`dfs.namenode.rpc-bind-host`). If this is not set,
-        /// the NameNode listens on its own address if that is an IP address of this host, and on
-        /// all interfaces otherwise.
+        /// The IP address to listen on for QUIC (`dfs.namenode.rpc-bind-host`). By default, the
+        /// NameNode binds its address from `cluster.namenodes`. If that address is a host name or
+        /// does not belong to this host, the NameNode listens on all interfaces.
         pub bind_host: BindHost = BindHost(None),
         /// Number of shards, which are the threads that serve requests. 0 means one per available
         /// CPU, up to 8, and at most one per 128 MiB of memory. Cgroup limits apply to both counts.
@@ -254,9 +254,9 @@ section! {
     pub struct Journalnode {
         /// Directory for the journal.
         pub dir: PathBuf = "/var/lib/hadal/journalnode".into(),
-        /// The IP address to listen on for QUIC (`dfs.journalnode.rpc-bind-host`).
-        /// If empty, the JournalNode listens on its own address if that is an IP address of this
-        /// host, and on all interfaces otherwise.
+        /// The IP address to listen on for QUIC (`dfs.journalnode.rpc-bind-host`). By default, the
+        /// JournalNode binds its address from `cluster.journalnodes`. If that address is a host
+        /// name or does not belong to this host, the JournalNode listens on all interfaces.
         pub bind_host: BindHost = BindHost(None),
     }
 }
@@ -275,8 +275,9 @@ section! {
         /// `[::]`, the DataNode registers the address from which it reaches the NameNodes
         /// (`dfs.datanode.address`, `dfs.datanode.hostname`).
         pub address: Address = ([127, 0, 0, 1], 9866).into(),
-        /// The IP address to listen on for QUIC. If this is not set, the DataNode listens on its
-        /// own address if that is an IP address of this host, and on all interfaces otherwise.
+        /// The IP address to listen on for QUIC. By default, the DataNode binds
+        /// `datanode.address`. If that address is a host name or does not belong to this host, the
+        /// DataNode listens on all interfaces.
         pub bind_host: BindHost = BindHost(None),
         /// The HTTP address at which clients reach the DataNode. A wildcard or loopback host stands
         /// for the host in `address`. The server listens on `hadoop.listen`.
@@ -308,10 +309,10 @@ section! {
         pub handshake_retry: Duration = Duration(5_000),
         /// Number of volumes that can fail before the DataNode shuts down.
         pub failed_volumes_tolerated: u32 = 0,
-        /// A volume counts as hung if its disk completes no reads, no writes or no syncs for this
-        /// long, or if one operation takes six times as long. A hung volume gets no new replicas,
-        /// and its writers continue on other DataNodes. It returns to service by itself, and does
-        /// not count as failed. 0 disables the check.
+        /// A volume is considered hung if its reads, writes or syncs stop making progress for this
+        /// long, or if a single operation takes six times as long. A hung volume gets no new
+        /// replicas, and its writers continue on other DataNodes. The volume returns to service
+        /// automatically, and does not count as failed. 0 disables the check.
         pub disk_timeout: Duration = Duration(5_000),
         /// Interval between checks that other DataNodes are reachable. A DataNode that reaches none
         /// of them gets no new replicas until it does. 0 disables the check.

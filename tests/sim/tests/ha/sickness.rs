@@ -186,7 +186,7 @@ fn round_trip_longer_than_the_lease_is_named() {
     });
     for text in [
         "failed to win the active lease",
-        "raise ha.lease_ttl to at least 1300 ms",
+        "raise ha.lease_ttl to at least 1200 ms",
     ] {
         assert!(log.contains(text), "{log}");
     }
