@@ -71,4 +71,7 @@ pub(crate) struct Body<D: Disk> {
     /// Set if the replica was truncated after the last tail record was written. The record is then
     /// stale even if the replica grows back to the same length, because the new bytes may differ.
     pub(crate) cut: bool,
+    /// The length that the replica was truncated to when it was loaded, if that is inside a
+    /// complete unit. The data file then already holds the bytes of the new tail.
+    pub(crate) cut_inside_unit: Option<u64>,
 }

@@ -76,6 +76,7 @@ impl<D: Disk> Body<D> {
             in_flight: FuturesUnordered::new(),
             broken: false,
             cut: false,
+            cut_inside_unit: None,
         }
     }
 

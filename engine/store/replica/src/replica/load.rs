@@ -105,6 +105,7 @@ impl<D: Disk> Body<D> {
                 let end = whole + geometry.unit as u64;
                 self.checksums = file.read_checksums(start..end).await?;
                 let buf = file.read_units(buf, at..at + geometry.unit, whole).await?;
+                self.cut_inside_unit = Some(length);
                 (buf, geometry.unit)
             } else {
                 self.checksums = file.read_checksums(start..whole).await?;

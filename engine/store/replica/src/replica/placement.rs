@@ -397,7 +397,11 @@ impl<D: Disk> Body<D> {
         file: &Rc<ReplicaFile<D>>,
     ) -> Result<(), StoreError> {
         let (from, length) = (self.submitted, self.received());
-        if from == length {
+        // The old header may still mark that unit as settled, so a restart would read the unit with
+        // direct I/O without syncing our cached write first.
+        let is_in_place =
+            file.has_stale_trailing_data.get() && self.cut_inside_unit == Some(length);
+        if from == length || is_in_place {
             return Ok(());
         }
         self.ensure_gather(replica, self.fill).await?;
