@@ -348,7 +348,12 @@ impl<D: Disk> Journal<D> {
             (self.path(&segment.info), options)
         };
         let file = Rc::new(self.disk.open(&path, options).await?);
-        if let Ok(segment) = self.inner.borrow_mut().segment_mut(first) {
+        let mut inner = self.inner.borrow_mut();
+        // A quiet cluster retains thousands of segments, so keep only one finalized segment open.
+        for segment in inner.segments.values_mut().filter(|it| it.info.finalized) {
+            segment.file = None;
+        }
+        if let Ok(segment) = inner.segment_mut(first) {
             segment.file = Some(file.clone());
         }
         Ok(file)
