@@ -353,10 +353,16 @@ async fn ready(
     if diagnosis.not_ready.is_empty() {
         return Ok(Ok(()));
     }
-    // If the source is not serving, a healthy target in safe mode is better than no active NameNode.
     let source_status = operator.status(source).await.1;
-    let is_serving = source_status.is_ok_and(|status| status.state == HaState::Active);
-    Ok(if is_serving || !diagnosis.problems.is_empty() {
+    let is_refused = if source_status.is_ok_and(|status| status.state == HaState::Active) {
+        // With JournalNodes, the source applies the same rule before it hands over. It may know a
+        // better reason, for example that the target belongs to another cluster.
+        uses_shared_edits_dir(operator)
+    } else {
+        // A healthy target in safe mode is better than no active NameNode.
+        !diagnosis.problems.is_empty()
+    };
+    Ok(if is_refused {
         Err(diagnosis.not_ready)
     } else {
         Ok(())
