@@ -186,6 +186,19 @@ fn seed_70_torn_journal_is_recovered_despite_rolled_back_peer() {
     assert_cluster_seed_passes(70, 2);
 }
 
+/// The simulator killed a NameNode during the final checks, after faults should have ended.
+#[test]
+fn seed_372_no_fault_is_injected_during_the_final_checks() {
+    assert_cluster_seed_passes(372, 1);
+}
+
+/// A truncation rewrote a settled unit through the page cache, and the DataNode stopped before it
+/// synced. After the restart, the scanner read the dirty page with direct I/O.
+#[test]
+fn seed_420_truncation_does_not_rewrite_settled_data() {
+    assert_cluster_seed_passes(420, 1);
+}
+
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
 const FENCED: &str = "fenced writes";
 

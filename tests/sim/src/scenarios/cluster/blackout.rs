@@ -70,7 +70,7 @@ pub(super) fn start(world: &Handle, cluster: &Cluster, mut rng: Rng, end: Durati
     }
     if cut_offs {
         world.spawn(
-            "last words",
+            "cut off and kill",
             cut_off_and_kill(world.clone(), groups, rng, end),
         );
     }
@@ -130,7 +130,8 @@ async fn cut_off_and_kill(handle: Handle, groups: Groups, mut rng: Rng, end: Dur
         handle
             .sleep(Duration::from_millis(rng.range(50, 4_000)))
             .await;
-        let kill = groups.namenodes.len() == 1 || rng.chance(1, 2);
+        // The final checks may have begun during the sleep, and they expect no more faults.
+        let kill = (groups.namenodes.len() == 1 || rng.chance(1, 2)) && handle.now() < end;
         if kill {
             handle.crash(namenode, Crash::Process);
         }

@@ -118,7 +118,7 @@ impl Duel {
                     return;
                 }
                 self.handle.count("duels", 1);
-                self.round().await;
+                self.round(end).await;
                 self.wait(0, 1_500).await;
             }
         }
@@ -132,7 +132,7 @@ impl Duel {
     /// Runs one round. Links are cut so that the two NameNodes reach different sets of
     /// JournalNodes. One NameNode is then silenced so that the other claims the journal, and
     /// JournalNodes are crashed during the claim.
-    async fn round(&mut self) {
+    async fn round(&mut self, end: Duration) {
         let handle = self.handle.clone();
         self.rng.shuffle(&mut self.namenodes);
         self.rng.shuffle(&mut self.journalnodes);
@@ -185,7 +185,9 @@ impl Duel {
         if self.rng.chance(1, 2) {
             // Kill the claimant in the middle of its claim.
             self.wait(0, CLAIM_MS).await;
-            handle.crash(claimant, Crash::Process);
+            if handle.now() < end {
+                handle.crash(claimant, Crash::Process);
+            }
             let wait = Duration::from_millis(self.rng.range(1, 1_000));
             handle.at(wait, move |handle| handle.restart(claimant));
         }

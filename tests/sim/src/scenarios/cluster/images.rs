@@ -210,13 +210,13 @@ impl Operator {
                 return;
             }
             let index = self.rng.below(self.namenodes.len() as u64) as usize;
-            self.save(index).await;
+            self.save(index, end).await;
         }
     }
 
     /// Enters safe mode, saves an image and leaves safe mode. If the NameNode restarts in the
     /// meantime, the restart takes it out of safe mode.
-    async fn save(&mut self, index: usize) {
+    async fn save(&mut self, index: usize, end: Duration) {
         let (handle, node) = (self.handle.clone(), self.namenodes[index]);
         let send_request = Request::SafeMode {
             action: SafeModeAction::Get,
@@ -253,7 +253,9 @@ impl Operator {
             } else {
                 Crash::Process
             };
-            handle.crash(node, crash);
+            if handle.now() < end {
+                handle.crash(node, crash);
+            }
             let wait = Duration::from_millis(self.rng.range(10, 5_000));
             handle.at(wait, move |handle| handle.restart(node));
         }
