@@ -17,7 +17,7 @@ use hadal_types::{
 const PART_BYTES: usize = REPORT_PART_MAX * ReportEntries::ENTRY_LEN;
 const DISK_BYTES: u64 = 1 << 50;
 
-/// A DataNode with one storage of FINALIZED replicas.
+/// A DataNode with a single storage that holds only FINALIZED replicas.
 #[derive(Clone)]
 pub struct FakeDatanode {
     /// The DataNode's zero-based index.
@@ -326,7 +326,7 @@ pub fn replica_nodes(number: u64, datanodes: usize, replication: usize) -> Resul
     let mut chosen = Vec::with_capacity(replication);
     while chosen.len() < replication {
         random = mix(BlockId(random.wrapping_add(0x9e37_79b9_7f4a_7c15)));
-        let datanode = usize::try_from(random >> 32).context("32 bits")? % datanodes;
+        let datanode = usize::try_from(random >> 32).context("usize is too small")? % datanodes;
         if !chosen.contains(&datanode) {
             chosen.push(datanode);
         }

@@ -131,8 +131,8 @@ pub trait Scenario: Sync {
     fn run(&self, run: &mut Run<'_>) -> Result<Counters, Violation>;
 }
 
-/// The faults that can be planted in the simulated disk. To detect all of them, a scenario's
-/// daemons must use every kind of write and sync.
+/// The faults that can be planted in the simulated disk. A scenario can detect all of them only if
+/// its daemons use every kind of write and sync.
 pub const DISK_BUGS: [&str; 4] = [
     "skip-fsync",
     "skip-dir-sync",
@@ -140,8 +140,8 @@ pub const DISK_BUGS: [&str; 4] = [
     "swallow-write-errors",
 ];
 
-/// Returns the steps (such as syncs) that the disk skips when the named fault is planted. Faults
-/// that are not disk faults skip nothing.
+/// Returns the steps (such as syncs) that the disk skips when the named fault is planted. Nothing
+/// is skipped unless it is a disk fault.
 #[must_use]
 pub fn omissions(planted: Option<&str>) -> Omissions {
     let mut omissions = Omissions::default();

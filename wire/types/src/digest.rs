@@ -76,8 +76,8 @@ impl fmt::Debug for Digest {
 pub struct DigestKey(u64, u64);
 
 impl DigestKey {
-    /// Derives a block pool's key from the namespace ID and the pool name. Each half of the key
-    /// hashes both inputs with `finalize`, using a different seed.
+    /// Derives a block pool's key from the namespace ID and the pool name. Both inputs are hashed
+    /// with `finalize` to produce each half of the key, using a different seed per half.
     #[must_use]
     pub fn new(info: &NamespaceInfo) -> Self {
         let run = |seed: u64| {

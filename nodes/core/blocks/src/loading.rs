@@ -15,8 +15,8 @@ use hadal_types::{
 #[derive(Debug, Default)]
 pub(crate) struct Piece {
     pub(crate) entries: Vec<Entry>,
-    /// Remembered locations that did not fit inline, as pairs of block key and index into the
-    /// image's storage list.
+    /// Replica locations from the image that did not fit inline. Each pair holds a block key and an
+    /// index into the image's storage list.
     pub(crate) overflow: Vec<(u64, u32)>,
 }
 
@@ -56,7 +56,7 @@ impl Piece {
         added
     }
 
-    /// Returns the number of remembered locations.
+    /// Returns the number of replica locations loaded from the image.
     pub(crate) fn image_indices(&self) -> usize {
         let image_indices = self
             .entries

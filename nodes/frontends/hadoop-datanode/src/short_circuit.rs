@@ -98,7 +98,7 @@ struct Segment {
 struct Registry<E: Sockets> {
     front_end: Rc<FrontEnd<E>>,
     segments: RefCell<BTreeMap<ShortCircuitShmIdProto, Segment>>,
-    /// Leases held by clients that have no shared memory. These clients never release them
+    /// Leases held by clients that have no shared memory. Such leases are never released
     /// explicitly.
     without_slot: RefCell<Vec<Arc<Lease>>>,
     /// One permit per KiB of [`LEASES_KIB_MAX`].

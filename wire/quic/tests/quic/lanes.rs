@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 const LANE_COUNT: NonZeroU8 = NonZeroU8::new(3).unwrap();
 
-/// A NameNode's port and its lanes.
+/// A NameNode's port and the endpoints (lanes) that share it.
 struct Port {
     lanes: Vec<QuicNet>,
     address: SocketAddr,
@@ -120,8 +120,8 @@ async fn connections_are_spread_across_all_lanes() {
             connected.assert_usable().await;
             counts[connected.lane] += 1;
         }
-        // The counts may not be exactly four each, because the dial counter wraps around and
-        // another test may share it.
+        // A lane may not get exactly four connections, because the counter that picks the lane
+        // wraps around and may be shared with another test.
         assert!(!counts.contains(&0), "{counts:?}");
     }
 }

@@ -44,7 +44,7 @@ pub(crate) fn classify_file<D: Disk>(found: InspectedFile) -> Candidate<D> {
         row,
         sequence: header.map_or(u64::MAX, |header| header.sequence),
         // A file header fits in one sector and cannot be torn. A corrupt header must therefore be
-        // bit rot, so it is treated as settled.
+        // due to bit rot, so the replica is treated as settled (known to have been durable).
         settled: found.evidence.settled || found.evidence.header == Header::Unknown,
         intact: found.evidence.data == Data::All,
         overstated: false,

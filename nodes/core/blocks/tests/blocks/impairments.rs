@@ -1,4 +1,4 @@
-//! Tests for DataNodes that report a hung volume or that they cannot reach their peers.
+//! Tests for DataNodes that report a hung volume or unreachable peers.
 
 use crate::world::{World, config};
 use hadal_blocks::{HostLists, PlacementRequest};
@@ -20,7 +20,7 @@ fn hang(w: &mut World, dn: usize) {
     w.heartbeat(dn);
 }
 
-/// Places a new block for a writer on the host of dn0.
+/// Places a new block for a writer on dn0's host.
 fn place(w: &mut World) -> Result<Vec<String>, hadal_blocks::NotEnoughTargets> {
     let targets = w.m.choose_targets(&PlacementRequest {
         count: 3,

@@ -29,8 +29,8 @@ fn join_as_learner(world: &mut World, jn: usize) {
     assert_eq!(world.acceptor(jn).standing(), Standing::Learner);
 }
 
-/// A promise that a node made before being wiped is ignored once another response mentions the
-/// node's new incarnation.
+/// Once another response reports that a wiped node has a new incarnation, the writer ignores any
+/// promise that the node made before the wipe.
 #[test]
 fn promises_do_not_outlive_a_wipe() {
     let mut world = World::with(3, true);
@@ -100,7 +100,7 @@ fn a_restarted_node_votes_with_one_peer_missing() {
     assert_eq!(world.acceptor(0).standing(), Standing::Voter);
 }
 
-/// Builds a world in which a dead writer wrote edits 1 and 2, and edit 1 is committed. `bad`
+/// Builds a world in which a writer wrote edits 1 and 2 and then died. Edit 1 is committed. `bad`
 /// specifies which edit each node cannot read.
 fn world_with_corrupt_edits(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
     let mut world = World::with(3, false);
@@ -161,8 +161,8 @@ fn edits_after_an_unreadable_edit_are_also_doubtful() {
     );
 }
 
-/// Builds a world in which a dead writer wrote edits 1 to 3. `lengths` gives the number of edits on
-/// each node, and JN2 cannot read edit `bad`.
+/// Builds a world in which a writer wrote edits 1 to 3 and then died. `lengths` gives the number of
+/// edits on each node, and JN2 cannot read edit `bad`.
 fn world_with_torn_edit(lengths: [u64; 3], bad: u64) -> World {
     let mut world = World::with(3, true);
     let w = world.active();
@@ -186,7 +186,7 @@ fn world_with_torn_edit(lengths: [u64; 3], bad: u64) -> World {
 }
 
 /// One node is a learner and never responds, and another has a torn record. Recovery proceeds if
-/// the third node's log reaches the end of the torn node's data. Afterward, all three nodes have
+/// the third node's log extends at least as far as the damaged log. Afterward, all three nodes have
 /// the full log.
 #[test]
 fn doubt_bound_allows_recovery_with_a_torn_node_and_a_learner() {

@@ -1,4 +1,4 @@
-//! The core of the first shard: its state, call dispatch, and the turn that executes all outputs.
+//! The core of the NameNode's first shard: its state, call dispatch, and event loop.
 //!
 //! This file defines the state that all tasks on that shard share.
 
@@ -77,8 +77,8 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Wakes the role loop to take a turn. The loop runs after all currently ready tasks, so the
-    /// edits from their calls go into a single batch (group commit).
+    /// Schedules another iteration of the role loop. The loop runs after all currently ready tasks,
+    /// so the edits from their calls go into a single batch (group commit).
     pub(crate) fn kick(&self) {
         self.wake.notify();
     }
@@ -182,15 +182,15 @@ impl<E: Env> Node<E> {
         })
     }
 
-    /// Returns a guard that makes every commit wake the role loop until the guard is dropped.
+    /// Wakes the role loop on every commit until the returned guard is dropped.
     pub(crate) fn watch_commits(&self) -> Watch<'_> {
         let watch = self.edit_log.watch();
         self.kick();
         watch
     }
 
-    /// Processes the commits since the last call, and returns `true` if there were any. Commits
-    /// wake this thread only while a call or task on it is waiting for one.
+    /// Processes the commits since the last call, and returns `true` if there were any. A commit
+    /// wakes this thread only if one of the thread's calls or tasks is waiting for a commit.
     pub(crate) fn note_commits(&self) -> bool {
         let slot = self.namesystem.borrow();
         let waits = slot.as_ref().is_some_and(Namesystem::waits_for_commits);

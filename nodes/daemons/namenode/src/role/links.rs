@@ -1,6 +1,6 @@
-//! Maintains the JournalNode connections that this NameNode reads edits over, and checks which
-//! namespace each journal belongs to. Writes go through the [`crate::JournalKeeper`], which has its
-//! own connections.
+//! Maintains the connections that this NameNode uses to read edits from the JournalNodes, and
+//! checks which namespace each journal belongs to. Writes go through the [`crate::JournalKeeper`],
+//! which has its own connections.
 
 use crate::config::JournalnodePeer;
 use crate::connection::Change;
@@ -51,11 +51,11 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     member.keep_connected(&node.env, on_change).await;
 }
 
-/// Stops the process if a majority of JournalNodes hold a different namespace than this NameNode's
-/// directory, or hold the same namespace after a rollback that this NameNode missed. That happens
-/// if the directory belongs to another cluster, if either side was reformatted, or if this NameNode
-/// was down when a rolling upgrade was rolled back. A mismatch on a minority is only logged, since
-/// the journal works without those nodes.
+/// Stops the process if a majority of JournalNodes do not match this NameNode's directory: either
+/// they hold a different namespace, or they were rolled back and the directory was not. That
+/// happens if the directory belongs to another cluster, if either side was reformatted, or if this
+/// NameNode was down when a rolling upgrade was rolled back. A mismatch on a minority is only
+/// logged, since the journal works without those nodes.
 async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let local_info = &node.config.namesystem.info;
     let request = Request {
@@ -77,7 +77,7 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let foreign = other.map(|info| {
         let name = &node.config.journalnodes[jn].name;
         if is_outdated {
-            return format!("JournalNode {name} holds the history from after a rollback");
+            return format!("JournalNode {name} has been rolled back");
         }
         let (id, cluster) = (info.namespace_id, info.cluster_id);
         format!("JournalNode {name} holds namespace {id} of cluster {cluster}")
@@ -92,7 +92,7 @@ async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
             )
         } else {
             format!(
-                "{dir} holds namespace {id} of cluster {cluster}, but {foreign}: either configure the JournalNodes of this directory's cluster, or give this NameNode a directory from their cluster (`hadal namenode -bootstrapStandby -force` fetches one from another NameNode)"
+                "{dir} holds namespace {id} of cluster {cluster}, but {foreign}: either point this NameNode at the JournalNodes that hold namespace {id}, or run `hadal namenode -bootstrapStandby -force` to replace its metadata with a copy from another NameNode"
             )
         };
         node.env.stop(crate::error::EXIT_REFUSED, &text);
