@@ -12,8 +12,8 @@ const NAME_MAX: usize = 253;
 
 /// A host name or an IP address, with a port.
 ///
-/// A name stays unresolved until [`Net::connect`](crate::Net::connect) dials it, so the node behind
-/// the name may change its IP address at any time.
+/// A host name stays unresolved until [`Net::connect`](crate::Net::connect) dials it, so the named
+/// node may change its IP address at any time.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Address(Repr);
 

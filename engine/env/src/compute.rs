@@ -31,7 +31,7 @@ pub trait Compute {
 
     /// Like [`Self::compute`], but for non-urgent work that may take seconds. The work runs at a
     /// lower priority and pauses while other threads need the CPUs. `step` does part of the work
-    /// and returns the result once all of it is done. Pauses happen only between steps, so each
+    /// and returns the result once all the work is done. Pauses happen only between steps, so each
     /// step should take well under a millisecond.
     fn compute_low_priority<T: Send + 'static>(
         &self,

@@ -238,7 +238,7 @@ pub trait Disk: Clone + 'static {
 
     /// Returns a buffer of at least `capacity` bytes, rounded up to [`ALIGN`], with unspecified
     /// contents. Waits if the shard's pool is exhausted. To avoid deadlock, a task that holds a
-    /// buffer must not wait for another task on the same shard that needs one.
+    /// buffer must not wait for another task that needs a buffer from the same shard.
     fn buf(&self, capacity: usize) -> impl Future<Output = Self::Buf>;
 
     /// Opens a file. A newly created file is durable only after [`Disk::sync_dir`] is called on its
@@ -288,8 +288,8 @@ pub trait Disk: Clone + 'static {
 /// An open file. Operations may run concurrently, in which case they reach the disk in an
 /// unspecified order. A dropped (canceled) operation may still take effect later.
 ///
-/// Do not mix buffered and direct I/O on a page: after writing it in one mode, sync the file before
-/// accessing it in the other. The simulated disks panic if this rule is broken.
+/// Do not mix buffered and direct I/O on a page: after writing a page in one mode, sync the file
+/// before accessing that page in the other mode. The simulated disks panic if this rule is broken.
 pub trait File: 'static {
     /// The buffer type used for I/O.
     type Buf: DiskBuf;
@@ -321,8 +321,8 @@ pub trait File: 'static {
 
     /// Extends the file to `offset + length`; the new bytes read as zero. The space is reserved if
     /// the file system supports it. NFS before version 4.2, many FUSE file systems and ext3 cannot
-    /// reserve space, so a later write there may fail with a full disk. No other call may change
-    /// the file's length concurrently.
+    /// reserve space, so on those file systems a later write may fail because the disk is full. No
+    /// other call may change the file's length concurrently.
     fn allocate(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let end = offset.saturating_add(length);
         async move {

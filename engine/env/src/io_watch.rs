@@ -1,4 +1,4 @@
-//! Detects I/O that hangs without returning an error, while it is still hanging.
+//! Detects I/O that hangs without returning an error. A hang is reported while it is in progress.
 
 use crate::Notify;
 use core::future::{Future, poll_fn};
@@ -14,7 +14,7 @@ const STALLED_TICKS: u64 = IoWatch::TICKS_PER_TIMEOUT / 5;
 /// catches a disk that hangs only on some sectors or files.
 const OPERATION_TICKS_MAX: u64 = 6 * IoWatch::TICKS_PER_TIMEOUT;
 
-/// Whether a disk is completing its operations, from best to worst.
+/// Whether a disk is completing its operations. The variants are ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum DiskHealth {
     /// The disk is idle or making progress, however slowly.
@@ -77,7 +77,8 @@ impl Operations {
 /// Tracks the operations in flight on one disk. Clones share the state, even across threads.
 ///
 /// The disk is hung if an operation has waited for the whole timeout and no operation of the same
-/// class has completed in that time, so a disk with a long queue is not mistaken for a hung one.
+/// class has completed in that time. The second condition keeps a disk with a long queue from being
+/// mistaken for a hung one.
 ///
 /// The watch has no clock. Its owner calls [`Self::tick`] at regular intervals, so time during
 /// which the process was paused does not count against the disk. A
@@ -130,8 +131,9 @@ impl IoWatch {
         }
     }
 
-    /// Runs `operation` and counts the time that it waits for the disk. `is_direct` means that it
-    /// bypasses the page cache. If the future is dropped, the operation is no longer tracked.
+    /// Runs `operation` and measures how long it waits for the disk. `is_direct` means that the
+    /// operation bypasses the page cache. If the future is dropped, the operation is no longer
+    /// tracked.
     pub(crate) async fn track<T>(
         &self,
         class: IoClass,
@@ -165,7 +167,7 @@ impl IoWatch {
             operations.progress[class as usize] = now;
         }
         // A sync can take a long time if there is a lot of data to write back. As long as the
-        // device completes direct writes, it is only busy.
+        // device completes direct writes, the device is busy rather than hung.
         if class == IoClass::Write && is_direct {
             operations.progress[IoClass::Sync as usize] = now;
         }
@@ -174,8 +176,9 @@ impl IoWatch {
     }
 }
 
-/// Ends an operation's wait when the disk wakes it, not when it is next polled. Callers leave
-/// futures unpolled for a long time, for example a read-ahead while the reader is idle.
+/// Stops timing an operation as soon as the disk wakes its future, instead of at the next poll.
+/// Callers can leave futures unpolled for a long time. For example, a read-ahead is not polled
+/// while the reader is idle.
 struct OperationWaker {
     watch: IoWatch,
     id: u64,

@@ -87,9 +87,9 @@ pub struct Expect {
     pub role: Role,
     /// The name that the peer's certificate must have, if known in advance.
     pub name: Option<String>,
-    /// Whether to keep the connection open while the peer's process is paused, if the peer allows
-    /// it. With this set, a dead peer takes much longer to detect, so the caller needs its own
-    /// timeout.
+    /// Whether to keep the connection open while the peer's process is paused. The peer must allow
+    /// this too. With this option set, a dead peer takes much longer to detect, so the caller needs
+    /// its own timeout.
     pub may_pause: bool,
 }
 

@@ -14,7 +14,7 @@ struct Inner {
     event: Event,
 }
 
-/// Wakes all tasks that are waiting on it. Clones share the same state.
+/// A notifier that wakes all its waiting tasks. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct Notify {
     inner: Arc<Inner>,
@@ -27,7 +27,8 @@ impl Notify {
         Self::default()
     }
 
-    /// Wakes all waiting tasks. Any later wait that uses an older mark returns immediately.
+    /// Wakes all waiting tasks. Later waits also return immediately if their mark was taken before
+    /// this call.
     pub fn notify(&self) {
         self.inner.count.fetch_add(1, Ordering::SeqCst);
         if self.inner.has_waiters.swap(false, Ordering::SeqCst) {
@@ -94,8 +95,8 @@ mod tests {
 
     /// A waiting future is polled every time its task runs, possibly with a different waker each
     /// time. It must keep only the latest waker. Otherwise, a NameNode that serves only reads would
-    /// keep getting slower: its wait for the next commit never completes, so it would accumulate
-    /// one waker per read.
+    /// keep getting slower: its wait for the next commit never completes, so that future would
+    /// accumulate one waker per read.
     #[test]
     fn wait_keeps_only_latest_waker_and_releases_it_on_drop() {
         let notify = Notify::new();

@@ -18,7 +18,7 @@ const FRESH_MS: u64 = 1_000;
 const TIMEOUT_MS: u64 = 8_000;
 /// How long to wait for a lookup before using the last known addresses instead.
 const FALLBACK_MS: u64 = 100;
-/// The maximum number of names to remember.
+/// The maximum number of names to cache.
 const NAMES_MAX: usize = 1024;
 /// The maximum number of concurrent lookups of names that have never resolved. Hadoop clients can
 /// send arbitrary names, which must not crowd out the names of the cluster's own nodes.
@@ -28,7 +28,7 @@ const NEXT_ADDRESS_MS: u64 = 250;
 /// The maximum number of IP addresses to try for one connection.
 const DIALS_MAX: usize = 8;
 
-/// Remembers the last known addresses of host names, and runs one lookup per name at a time. Clones
+/// Caches the last known addresses of host names, and runs one lookup per name at a time. Clones
 /// share the same state.
 #[derive(Clone, Default)]
 pub struct Resolver {
@@ -62,7 +62,8 @@ impl Lookup {
         &self.name
     }
 
-    /// Records the name's addresses in order of preference, or the reason that it has none.
+    /// Records the name's addresses in order of preference, or the reason that the lookup found
+    /// none.
     pub fn finish(self, result: Result<Vec<IpAddr>, String>) {
         let Self { resolver, name } = self;
         let mut warning = None;
@@ -70,8 +71,8 @@ impl Lookup {
             entry.is_pending = false;
             match result {
                 Ok(addresses) => (entry.addresses, entry.error) = (addresses, None),
-                // The last known addresses are safe to dial, because a different node at one of
-                // them fails the certificate check.
+                // The last known addresses are safe to dial. If a different node now has one of
+                // those addresses, that node fails the certificate check.
                 Err(error) => {
                     if entry.error.is_none() && !entry.addresses.is_empty() {
                         warning = Some((error.clone(), entry.addresses.clone()));
@@ -159,8 +160,8 @@ impl Resolver {
     }
 
     /// Returns how much longer to wait for the lookup of `name`, or `None` if there is nothing to
-    /// wait for. The time counts from the start of the lookup, so that a hung DNS server does not
-    /// delay every dial.
+    /// wait for. The timeout is measured from the start of the lookup, so that a hung DNS server
+    /// does not delay every dial.
     fn wait_ms(&self, now: Tick, name: &str) -> Option<u64> {
         let names = self.names();
         let entry = names.get(name).filter(|entry| entry.is_pending)?;
@@ -184,8 +185,8 @@ impl Resolver {
 /// Implements [`Net::connect`] on top of [`Net::dial`].
 ///
 /// The addresses of a name are dialed one after another without waiting for the earlier dials to
-/// time out, and the first connection wins. The name is resolved again at each step, so a dial to a
-/// node's old address does not delay the connection to its new one.
+/// time out. The first dial to succeed wins. The name is resolved again at each step, so a dial to
+/// a node's old address does not delay the connection to its new one.
 ///
 /// # Errors
 /// Fails if the name does not resolve or if every dial fails.

@@ -105,9 +105,9 @@ pub async fn write_all(
     Ok(())
 }
 
-/// Gracefully closes a connection on which the peer may still be sending, by discarding up to
-/// `limit` bytes for up to `timeout_ms`. Closing immediately would cause a TCP reset, and the peer
-/// might never see the last reply.
+/// Gracefully closes a connection on which the peer may still be sending. Incoming data is
+/// discarded first, up to a maximum of `limit` bytes or `timeout_ms`. Closing immediately would
+/// cause a TCP reset, and the peer might never see the last reply.
 pub async fn linger(clock: &impl Clock, stream: &impl TcpStream, limit: usize, timeout_ms: u64) {
     stream.shutdown();
     let drain = async {

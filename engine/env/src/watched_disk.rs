@@ -36,10 +36,10 @@ impl<D: Disk> WatchedDisk<D> {
 
     /// Writes and reads the file at `path` with direct I/O every `interval_ms`, forever. This lets
     /// the watch notice a hang on an idle disk, see that a busy disk is making progress, and know
-    /// when a hang has ended. Errors are ignored, because a disk that returns them is not hung.
+    /// when a hang has ended. Errors are ignored, because a disk that returns errors is not hung.
     pub async fn probe(&self, clock: &impl Clock, path: &Path, interval_ms: u64) -> Infallible {
         let pause = || clock.sleep_until(clock.now().after_ms(interval_ms));
-        // The buffers are kept, because hung operations may exhaust the pool.
+        // Hold on to the buffers between probes, because hung operations may exhaust the pool.
         let (mut written, mut read) = (self.buf(ALIGN).await, self.buf(ALIGN).await);
         written.as_mut().fill(0);
         let file = loop {
@@ -84,7 +84,8 @@ fn track<T>(
     is_direct: bool,
     operation: impl Future<Output = T>,
 ) -> impl Future<Output = T> {
-    // Each async layer stores its own copy of the future that it wraps, so keep that copy small.
+    // Each async layer stores its own copy of the future that it wraps. Boxing the future keeps
+    // those copies small.
     let operation = Box::pin(operation);
     async move {
         match watch {

@@ -1,7 +1,7 @@
 //! Reads the memory limit of this process's control group, for cgroup v1 and v2. See `cgroups(7)`.
 //!
-//! CPU quotas need no code here: `std::thread::available_parallelism` applies them for both
-//! versions, including those of parent groups.
+//! CPU quotas need no code here: `std::thread::available_parallelism` applies them for both cgroup
+//! versions, and includes the quotas of parent groups.
 
 use std::fs::read_to_string;
 use std::path::{Component, Path, PathBuf};
@@ -24,7 +24,8 @@ pub(crate) fn memory_limit(root: &Path) -> Option<u64> {
     let mounts = mounts.lines().filter_map(|line| mount(line, version));
     let limits = mounts.filter_map(|(mounted_group, mount_point)| {
         // A container often sees only its own part of the hierarchy. In a cgroup namespace, both
-        // paths are relative to the namespace's root, and a group outside of it starts with `..`.
+        // paths are relative to the namespace's root. The path of a group outside the namespace
+        // starts with `..`.
         let below = group.strip_prefix(mounted_group).ok()?;
         if below.components().any(|part| part == Component::ParentDir) {
             return None;
@@ -76,7 +77,8 @@ fn has_item(list: &str, item: &str) -> bool {
 fn limit_in(dir: &Path, version: Version) -> Option<u64> {
     let read = |name: &str| read_to_string(dir.join(name)).ok();
     let values = match version {
-        // Above `memory.high`, the kernel throttles the process so hard that it is unusable.
+        // Above `memory.high`, the kernel throttles the process so hard that the process is
+        // unusable.
         Version::V2 => [read("memory.max"), read("memory.high")],
         // The hierarchical limit covers parent groups that a container cannot see.
         Version::V1 => [

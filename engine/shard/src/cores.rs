@@ -101,7 +101,7 @@ impl Compute for Cores {
             Self.unpin_thread();
             let result = gentle::run(&mut step);
             // Drop the closure before signaling completion. It may hold a lot of memory, and the
-            // caller may rely on it being released.
+            // caller may rely on that memory being released.
             drop(step);
             // The caller may have dropped its future.
             drop(done.send(result));
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
     use futures_util::future::join_all;
 
-    /// Every piece of work runs, and none of them runs on the thread that awaits it.
+    /// Every piece of work runs, and does so off the thread that awaits it.
     #[test]
     fn every_piece_runs_on_another_thread() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();

@@ -40,8 +40,8 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
         let parent_dir = part.parent().unwrap_or(part);
         match fs::File::open(parent_dir).and_then(|directory| directory.sync_all()) {
             Ok(()) => {}
-            // Ignore the error if the directory already existed and we may not open or sync its
-            // parent. Such a directory belongs to the system and is already durable.
+            // Ignore the error if the directory already existed and we are not allowed to open or
+            // sync its parent. Such a directory belongs to the system and is already durable.
             Err(source) if !created && is_denied_or_unsupported(&source) => {}
             Err(source) => return Err(DiskError::new(DiskOp::Sync, parent_dir, source)),
         }
@@ -50,7 +50,7 @@ pub(crate) fn create_all(path: &Path) -> Result<(), DiskError> {
 }
 
 /// Returns whether the error means that opening or syncing the directory is not permitted or not
-/// supported, as opposed to the sync having failed.
+/// supported. Returns `false` if the sync itself failed.
 fn is_denied_or_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
     matches!(

@@ -9,8 +9,8 @@ use nix::sys::resource::{UsageWho, getrusage};
 use std::time::{Duration, Instant};
 
 /// The nice value for low-priority work. With this value, the thread gets a tenth as much time as a
-/// normal thread on the same CPU. We do not use `SCHED_IDLE`, because on a busy machine it would
-/// starve the work even though a caller is waiting for the result.
+/// normal thread on the same CPU. We do not use `SCHED_IDLE`, because on a busy machine that policy
+/// would starve the work even though a caller is waiting for the result.
 const NICENESS: i32 = 10;
 /// The time slice that the low-priority thread requests, chosen to exceed normal slices (at most
 /// 2.8 ms). Since Linux 6.12, a thread that wakes up immediately preempts any thread with a longer
@@ -24,7 +24,7 @@ const SHARE: u32 = 4;
 /// pause only after preempted steps. Most steps are too short to be preempted even on a busy
 /// machine, yet several in a row are as disruptive as one long step.
 const CONTENDED_FOR: Duration = Duration::from_millis(30);
-/// The minimum length of a pause. Shorter pauses are deferred until they add up to this.
+/// The minimum length of a pause. Shorter pauses are deferred until they add up to this length.
 const PAUSE_MIN: Duration = Duration::from_micros(400);
 /// The maximum amount by which the work may get ahead of or fall behind its CPU share. Some slack
 /// is needed because a step takes longer when it has to wait for a CPU, and a pause overruns when
@@ -132,9 +132,9 @@ mod tests {
     use crate::Cores;
     use hadal_env::Compute;
 
-    /// Simulates one second of work in 50 us steps. One step in every `preempt_period` is preempted, and every
-    /// pause overruns by `overrun`. Returns the percentage of time spent working, and the longest
-    /// stretch between pauses.
+    /// Simulates one second of work in 50 us steps. One step in every `preempt_period` is
+    /// preempted, and every pause overruns by `overrun`. Returns the percentage of time spent
+    /// working, and the longest stretch between pauses.
     fn work(preempt_period: i64, overrun: Duration) -> (u128, Duration) {
         let (start, step) = (Instant::now(), Duration::from_micros(50));
         let (mut pauses, mut now) = (Pauses::new(start, 0), start);

@@ -1,8 +1,8 @@
 //! A shard's bounded pool of aligned, reusable I/O buffers, backed by huge pages.
 //!
 //! This is a slab allocator. Each slab is one huge page, divided into buffers of a single size
-//! class. Once all its buffers are free, a slab can be reassigned to another class, or returned to
-//! the kernel if the mapped memory exceeds the bound.
+//! class. Once all its buffers are free, a slab can be reassigned to another class. If the mapped
+//! memory exceeds the bound, the slab can be returned to the kernel instead.
 
 use crate::region::{HUGE_BYTES, Region};
 use futures_util::future::{Either, select};
@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 use tokio_uring::buf::{IoBuf, IoBufMut};
 
 /// The number of extra pages, beyond the pool's bound, that are reserved for single-page buffers
-/// such as headers and records. A task that holds a large buffer often needs a small one in order
-/// to write it out. If that request had to wait for other large buffers to be freed, the tasks
-/// could deadlock.
+/// such as headers and records. A task that holds a large buffer often needs a small one before it
+/// can write the large one to disk. If that request had to wait for other large buffers to be
+/// freed, the tasks could deadlock.
 const RESERVED_PAGES: usize = 64;
 
 /// Size classes, in bytes. Larger buffers get a dedicated memory mapping.

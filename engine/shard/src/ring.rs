@@ -18,10 +18,11 @@ pub(crate) const COMPLETION_ENTRIES: u32 = 4096;
 const WORKERS_MAX: u32 = 512;
 
 /// Lets this thread's file operations use up to [`WORKERS_MAX`] kernel threads. The kernel's
-/// default is [`SUBMISSION_ENTRIES`], and if that number of operations were stuck on one disk, they
-/// would block all other disks. Threads are started only when all the existing ones are blocked.
+/// default is [`SUBMISSION_ENTRIES`]. With that default, a few operations stuck on one disk would
+/// block I/O on all other disks. Threads are started only when all the existing ones are blocked.
 pub(crate) fn raise_worker_limit() -> std::io::Result<()> {
-    // The limit belongs to the thread, so any ring can set it. tokio-uring does not expose its own.
+    // The limit belongs to the thread, so any ring can set it. Use a temporary ring, because
+    // tokio-uring does not expose its own.
     let ring = tokio_uring::uring_builder().build(1)?;
     let submitter = ring.submitter();
     submitter.register_iowq_max_workers(&mut [WORKERS_MAX, 0])

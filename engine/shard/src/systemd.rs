@@ -5,7 +5,7 @@ use sd_notify::NotifyState;
 
 /// Reports that the process is ready to serve, which lets `systemctl start` return.
 pub(crate) fn notify_ready() {
-    // Sending blocks while systemd's queue is full, and the caller is a shard.
+    // Sending blocks while systemd's queue is full, and the calling shard must not block.
     drop(tokio::task::spawn_blocking(|| {
         send_state(NotifyState::Ready)
     }));

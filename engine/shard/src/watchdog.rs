@@ -76,8 +76,8 @@ impl WatchedShard {
     }
 }
 
-/// Returns a snapshot of the running shards. Copying the list avoids holding its lock while
-/// logging, which would block any shard that is starting.
+/// Returns a snapshot of the running shards. The list is copied because holding its lock while
+/// logging would block any shard that is starting.
 fn shards() -> Vec<Arc<WatchedShard>> {
     let shards = SHARDS.lock().unwrap_or_else(PoisonError::into_inner);
     shards.iter().filter_map(Weak::upgrade).collect()

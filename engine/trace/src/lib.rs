@@ -87,5 +87,5 @@ pub fn current() -> Option<TraceContext> {
     context_of(&Span::current())
 }
 
-/// The log target for warnings that commands print by default, although they hide other warnings.
+/// The log target for warnings that commands print by default. Commands hide all other warnings.
 pub const USER_TARGET: &str = "hadal::user";

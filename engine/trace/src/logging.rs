@@ -17,8 +17,9 @@ use tracing_subscriber::{EnvFilter, Layer};
 pub enum LogMode {
     /// Logs `info` and above, and never waits for standard error.
     Daemon,
-    /// Logs only errors and warnings for [`crate::USER_TARGET`], because a command prints its own
-    /// messages. Each line is written at once, so that it appears in order with those messages.
+    /// Logs all errors, but logs warnings only for [`crate::USER_TARGET`], because a command prints
+    /// its own messages. Each line is written immediately, so that it appears in order with those
+    /// messages.
     Command,
 }
 

@@ -1,8 +1,9 @@
 //! Writes log lines to standard error from a dedicated thread.
 //!
-//! A write to standard error blocks for as long as nobody drains the pipe, or the disk behind it
-//! hangs. A daemon must keep serving in that case, so lines are queued, and dropped once the queue
-//! is full. `tracing-appender` does the same, but its shutdown path prints to the blocked stream.
+//! A write to standard error blocks if it goes to a pipe that nobody drains or to a disk that
+//! hangs. A daemon must keep serving in that case, so lines are queued. Once the queue is full,
+//! lines are dropped. `tracing-appender` does the same, but its shutdown path prints to the blocked
+//! stream.
 
 use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

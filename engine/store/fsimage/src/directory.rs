@@ -21,9 +21,9 @@ pub fn rollback_image_name(txid: TxId) -> String {
 
 const ROLLBACK_PREFIX: &str = "fsimage_rollback_";
 
-/// Returns the file name of a rollback image that is still being written. It uses a different
-/// pattern from unfinished checkpoints, so that the cleanup after a newer checkpoint does not
-/// remove the file.
+/// Returns the file name of a rollback image that is still being written. The name follows a
+/// different pattern from the names of unfinished checkpoints, so that the cleanup after a newer
+/// checkpoint does not remove the file.
 #[must_use]
 pub fn rollback_ckpt_name(txid: TxId) -> String {
     format!("{}.ckpt", rollback_image_name(txid))
@@ -178,8 +178,8 @@ pub async fn newest_read<D: Disk, T>(
 }
 
 /// Keeps the newest `keep` images (HDFS keeps 2) and removes the rest. Also removes unfinished
-/// files whose txid is at or below the newest image's txid. A running checkpoint has a higher txid,
-/// so it is never affected.
+/// files whose txid is at or below the newest image's txid. A checkpoint in progress has a higher
+/// txid, so its file is never removed.
 ///
 /// Returns the txid of the oldest retained image. Edits after that txid must not be purged.
 ///

@@ -27,8 +27,8 @@ struct HeaderLayout {
 /// All fields fit in the first 512 bytes, so the header cannot be torn. A segment's file is renamed
 /// into place only after the header is durable, so a bad header in an `edits_` file always means
 /// corruption, never a crash during creation. The digest lets a node serve and check a segment
-/// without having the preceding segments. The initial length is the starting point for the file's
-/// growth steps (see [`crate::Options`]).
+/// without having the preceding segments. The file grows in fixed steps, starting from the initial
+/// length (see [`crate::Options`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
     /// The format version that the segment was started with. Each edit also has its own version.

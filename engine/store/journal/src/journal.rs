@@ -92,8 +92,8 @@ impl<D: Disk> Journal<D> {
     /// [`Journal::start_segment`].
     ///
     /// `committed` is the highest txid that this disk knows to be committed. A bad record at or
-    /// below this txid is classified as corrupt, while a bad record above it is classified as
-    /// doubtful.
+    /// below this txid is classified as corrupt. A bad record above this txid is classified as
+    /// doubtful, meaning that it may or may not have been acknowledged.
     ///
     /// # Errors
     /// Returns an error if the disk fails, or if a segment belongs to another namespace or has an
@@ -273,7 +273,7 @@ impl<D: Disk> Journal<D> {
         Ok(segment.info.clone())
     }
 
-    /// Rescans a whole segment and reports how it ends.
+    /// Rescans a whole segment and reports whether it ends cleanly or, if not, why reading stops.
     ///
     /// # Errors
     /// Returns an error if the segment does not exist or the disk fails.

@@ -7,7 +7,8 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 /// A guard for the write lock. Dropping the guard while it is armed poisons the journal. Operations
-/// disarm the guard only on success, so both an error and a cancellation poison the journal.
+/// disarm the guard only on success, so an operation that fails or is canceled leaves the journal
+/// poisoned.
 pub(crate) struct Guard<'a, D: Disk> {
     journal: &'a Journal<D>,
     armed: Option<&'static str>,

@@ -162,8 +162,8 @@ impl<D: Disk> Journal<D> {
         !leftovers.busy && (!queues_empty || (self.wants_spare() && !leftovers.out_of_space))
     }
 
-    /// Returns whether a spare should be created. One is needed only while a segment is being
-    /// written.
+    /// Returns whether a spare file should be created for the next segment. A spare is needed only
+    /// while a segment is being written.
     fn wants_spare(&self) -> bool {
         let inner = self.inner.borrow();
         !inner.spare && inner.open.is_some()

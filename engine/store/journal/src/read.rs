@@ -114,8 +114,8 @@ impl<D: Disk> Journal<D> {
     }
 
     /// Returns the number of bytes from `offset` to the end of the last record, which is the most
-    /// that is worth reading. This avoids reading the trailing zeros when a reader is tailing the
-    /// writer and needs just a few hundred bytes. There is no limit if the segment has not been
+    /// that is worth reading. This limit avoids reading the trailing zeros when a reader is tailing
+    /// the writer and needs just a few hundred bytes. There is no limit if the segment has not been
     /// scanned.
     fn bytes_after(&self, first: TxId, offset: u64) -> Result<usize, JournalError> {
         let end = self.inner.borrow().segment(first)?.offset;

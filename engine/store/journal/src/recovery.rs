@@ -133,7 +133,7 @@ const IN_PROGRESS: Row = Row {
 ///   record had been written.
 /// * `@N`: a bad record above the committed txid. It may be torn, or may have been corrupted after
 ///   it was acknowledged; the bytes do not show which.
-/// * `@O`: a bad record at or below the committed txid, which must be bit rot.
+/// * `@O`: a bad record at or below the committed txid, which must be due to bit rot.
 pub const RECOVERY: [Row; 15] = [
     Row {
         label: "@A",
@@ -324,8 +324,9 @@ mod tests {
         );
     }
 
-    /// The safety rules hold for the whole table: only an uncommitted gap is zeroed, a bad record
-    /// is never zeroed, and a committed record is never classified as merely doubtful.
+    /// The safety rules hold for the whole table: data is zeroed only after a gap above the
+    /// committed txid, a bad record is never zeroed, and a committed record is never classified as
+    /// merely doubtful.
     #[test]
     fn no_row_drops_a_possibly_acknowledged_record() {
         for facts in all_facts() {

@@ -8,8 +8,8 @@ use hadal_types::{Epoch, TxId};
 pub struct Options {
     /// The journal's namespace. Segments from other namespaces are rejected.
     pub namespace_id: u64,
-    /// The initial space for records in a new segment, in bytes. Must be a positive multiple of 4096.
-    /// When a segment fills up, its space doubles, growing by at most 16 MiB at a time.
+    /// The initial space for records in a new segment, in bytes. Must be a positive multiple
+    /// of 4096. When a segment fills up, its space doubles, growing by at most 16 MiB at a time.
     pub initial_bytes: u64,
     /// The number of bytes past the last record to fill with zeros in advance. If this is 0, each
     /// append also has to commit file system metadata.
@@ -50,9 +50,10 @@ pub struct SegmentInfo {
     /// The total size of the readable records, in bytes. Identical logs have identical sizes.
     /// `None` if the segment has not been scanned or its header is unreadable.
     pub bytes: Option<u64>,
-    /// The end of the doubtful region if the segment is [`crate::End::Doubtful`], in bytes from the
-    /// start of the first record. Every record that was ever durable in this segment starts before
-    /// this offset, because only zeros follow it and a record header is never all zeros.
+    /// If the segment is [`crate::End::Doubtful`], this is the end of the doubtful region, in bytes
+    /// from the start of the first record. Every record that was ever durable in this segment
+    /// starts before this offset, because only zeros follow it and a record header is never all
+    /// zeros.
     ///
     /// This is `None` if nothing is in doubt. It is also `None` if the segment header is unreadable
     /// or the file was truncated, because the bound is then unknown.
@@ -101,8 +102,8 @@ pub struct Appended {
 pub enum Start {
     /// Replace only an in-progress segment that ends cleanly and has at most one record.
     Fresh,
-    /// Replace any in-progress segment. Use this when a writer with a newer epoch restarts a
-    /// segment that recovery dropped, which makes the existing records obsolete.
+    /// Replace any in-progress segment. Use this when recovery has dropped a segment and a writer
+    /// with a newer epoch restarts it. The existing records are obsolete in that case.
     Restart,
 }
 

@@ -276,7 +276,7 @@ fn edits_survive_any_crash() {
 }
 
 /// If a crash interrupts the zeroing of data after a gap, either the zeroing is already complete or
-/// the next open finds the gap again and finishes it.
+/// the next open finds the gap again and finishes the zeroing.
 #[test]
 fn a_crash_while_closing_a_gap_loses_nothing() {
     let disk = new_disk();

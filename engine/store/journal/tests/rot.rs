@@ -236,8 +236,8 @@ fn every_misplaced_sector_is_detected() {
 }
 
 /// A valid record with an unexpected txid or an older epoch ends the log. If the record is above
-/// the committed txid, it is zeroed like a gap. Otherwise, it is treated as corruption and left in
-/// place.
+/// the committed txid, it is zeroed like the data after a gap. Otherwise, it is treated as
+/// corruption and left in place.
 #[test]
 fn records_out_of_sequence_end_the_log() {
     let end = 4096 + batch(2, 1, 5, EMPTY_DIGEST).bytes().len();

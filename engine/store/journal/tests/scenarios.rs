@@ -496,7 +496,7 @@ fn appends_continue_during_a_sweep() {
     assert_eq!(read.len() as u64, last - 150);
 }
 
-/// Having no room for a spare is not an error, and appends continue.
+/// Running out of space for a spare file is not an error, and appends continue.
 #[test]
 fn appends_continue_when_disk_has_no_room_for_a_spare() {
     let mut rejected = 0;

@@ -26,7 +26,7 @@ pub enum Contents {
 /// A failed record operation.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
-    /// The disk failed. A failed store poisons the record.
+    /// The disk failed. A failed `store` call poisons the record.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The payload exceeds [`PAYLOAD_MAX`]. Nothing was written.
@@ -37,15 +37,15 @@ pub enum RecordError {
         /// The size of the rejected payload in bytes.
         length: usize,
     },
-    /// An earlier store failed or was canceled partway through. Only reopening the record can
-    /// determine which version is on disk.
+    /// An earlier `store` call failed or was canceled partway through. Only reopening the record
+    /// can determine which version is on disk.
     #[error("cannot write record {path} because an earlier write failed; check the disk, then restart the node", path = .path.display())]
     Poisoned {
         /// The record's file.
         path: PathBuf,
     },
-    /// The record was unreadable when it was opened. Writing to it is not allowed, because that
-    /// would hide the data loss. Use [`Record::recreate`] to replace it.
+    /// The record was unreadable when it was opened. Writes are rejected, because they would hide
+    /// the data loss. Use [`Record::recreate`] to replace the record.
     #[error("record {path} is unreadable and must be explicitly recreated before it can be written", path = .path.display())]
     Unreadable {
         /// The record's file.
@@ -82,8 +82,8 @@ pub struct Record<D: Disk> {
 }
 
 /// Reads the record at `path` without modifying it, so that one process can watch a record that
-/// another process writes. Returns [`Contents::Empty`] if the file does not exist. If a store is in
-/// progress, returns either the old payload or the new one.
+/// another process writes. Returns [`Contents::Empty`] if the file does not exist. If a `store`
+/// call is in progress, returns either the old payload or the new one.
 ///
 /// # Errors
 /// Returns [`RecordError::Disk`] if the disk fails.

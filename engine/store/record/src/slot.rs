@@ -68,7 +68,7 @@ impl Slot {
 
 /// The state of the two slots, which is the only input to the decision.
 ///
-/// The fields are in write order: slot A is durable before slot B is touched, and a store is
+/// The fields are in write order: slot A is durable before slot B is touched, and an update is
 /// acknowledged only once both slots hold it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Pair {
@@ -96,10 +96,10 @@ pub enum SlotChoice {
 /// The explanation for the state of the two slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SlotCondition {
-    /// The last store completed.
+    /// The last update completed.
     Settled,
-    /// The node crashed after A was durable but before B was. The store was never acknowledged. Its
-    /// payload is returned only after it has been copied to B.
+    /// The node crashed after A was durable but before B was. The update was never acknowledged.
+    /// Its payload is returned only after it has been copied to B.
     StoreInterrupted,
     /// Either the node crashed while writing A, or A was corrupted later. In the first case, B
     /// holds the previous version and the new one was never acknowledged. In the second case, B
@@ -109,7 +109,7 @@ pub enum SlotCondition {
     /// Either the node crashed while writing B, or B was corrupted later. In both cases, A has the
     /// newest version.
     BUnreadable,
-    /// The disk lost a write to A that it had reported as durable. B was written afterward and has
+    /// The disk reported a write to A as durable and then lost it. B was written afterward and has
     /// the newest version.
     ALost,
     /// Two different payloads have the same sequence number. No combination of writes and crashes

@@ -414,8 +414,8 @@ impl MemDisk {
         }
     }
 
-    /// Runs `action` as the next operation. If the disk crashes here, the operation still takes effect
-    /// but is not synced.
+    /// Runs `action` as the next operation. If the disk crashes here, the operation still takes
+    /// effect but is not synced.
     async fn operate<T>(
         &self,
         op: DiskOp,

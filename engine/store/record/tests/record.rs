@@ -234,7 +234,7 @@ fn stored_values_survive_any_failed_operation() {
 }
 
 /// Crashes during each operation in turn, and checks every subset of the unsynced writes as well as
-/// torn writes. Acknowledged stores must survive. Once a value has been read, it must also survive
+/// torn writes. Acknowledged updates must survive. Once a value has been read, it must also survive
 /// a second crash, or corruption of either slot.
 #[test]
 fn stored_values_survive_any_crash() {
@@ -299,7 +299,8 @@ fn stored_values_survive_any_crash() {
     assert!(crashes > 500, "only {crashes} crashes were tested");
 }
 
-/// Canceling a store partway through poisons the record and leaves either version on disk.
+/// Canceling a `store` call partway through poisons the record and leaves either the old version or
+/// the new one on disk.
 #[test]
 fn canceled_store_poisons_the_record() {
     let disk = disk_with_payloads(&[b"1"]);

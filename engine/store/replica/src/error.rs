@@ -220,7 +220,7 @@ pub enum StoreError {
         /// The error that first caused the volume to fail.
         reason: String,
     },
-    /// The only volumes with room are hung.
+    /// Every volume that has enough free space is hung.
     #[error("volume {} is hung", .dir.display())]
     VolumeHung {
         /// The directory of one such volume.

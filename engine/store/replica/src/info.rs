@@ -48,7 +48,7 @@ pub struct RecoveryInfo {
 /// A token for a deleted replica whose space has not been reclaimed yet. The replica has been
 /// removed from the map, and the deletion is durable: its file has been renamed or its slot has
 /// been freed. Pass the token to [`crate::ReplicaStore::collect`] to reclaim the space. Otherwise,
-/// it is reclaimed at the next startup.
+/// the space is reclaimed at the next startup.
 #[derive(Debug)]
 #[must_use = "the space is not reclaimed until this token is passed to ReplicaStore::collect"]
 pub struct Deleted {
@@ -106,7 +106,7 @@ pub struct StartupReport {
     /// Corrupt replicas, which the caller should report as bad blocks. They are not in the map, and
     /// their files have been renamed and kept.
     pub corrupt: Vec<CorruptReplica>,
-    /// Number of slots with a corrupt header, whose block is therefore unknown.
+    /// Number of slots with a corrupt header. It is unknown which blocks these slots hold.
     pub damaged_slots: usize,
     /// The extent path and byte offset of each slot whose header cannot be read. It is unknown
     /// which blocks these slots hold. The store neither modifies nor reuses these slots before the

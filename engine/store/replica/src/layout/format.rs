@@ -176,9 +176,9 @@ pub(crate) enum Found<T> {
 /// * `tail_sequence` identifies a FINALIZED replica's tail record, or is 0 if there is none.
 /// * `tail_floor` is the lowest sequence number that a valid tail record can have. It invalidates
 ///   tail records that were written before a truncation.
-/// * `settled` is written only after the flush that makes a FINALIZED replica's data durable. If it
-///   is not set, the data is verified at the next startup. This lets finalization use a single
-///   flush instead of one for the data and another for the state.
+/// * `settled` is written only after the flush that makes a FINALIZED replica's data durable. If
+///   the flag is not set, the data is verified at the next startup. This lets finalization use a
+///   single flush instead of one for the data and another for the state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileHeader {
     pub(crate) state: StoredState,

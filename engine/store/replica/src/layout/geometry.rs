@@ -30,8 +30,8 @@ pub(crate) const fn round_up(value: u64, multiple: u64) -> u64 {
 /// * A **group** is about 1 MiB of data, transferred in a single read or write. Each group has a
 ///   **head** in the meta file, which holds the checksums of the group's chunks.
 /// * The incomplete last unit is stored in a **tail record**, which holds both data and checksums.
-///   A new record never overwrites the slot of the durable tail or of the last flushed tail, so a
-///   torn write never loses acknowledged bytes. The tail stays in its slot when the replica is
+///   A new record never overwrites the slot that holds the durable tail or the last flushed tail,
+///   so a torn write never loses acknowledged bytes. The tail stays in its slot when the replica is
 ///   finalized, so appends and truncations never have to rewrite data. The data file of a FINALIZED
 ///   replica ends with a copy of the tail for other programs to read, but the store never relies on
 ///   that copy.
@@ -104,8 +104,8 @@ impl Geometry {
     }
 
     /// Returns the offset just past the last checksum in the meta file, for a replica of `length`
-    /// bytes. After a crash during a write, a valid file can end anywhere between this offset and
-    /// [`Self::meta_end`].
+    /// bytes. After a crash during a write, a valid meta file can end anywhere between this offset
+    /// and [`Self::meta_end`].
     pub(crate) fn checksums_end(&self, length: u64) -> u64 {
         let Some(last) = self.whole(length).checked_sub(1) else {
             return self.head_offset(0);

@@ -18,7 +18,7 @@ pub(crate) struct Candidate<D: Disk> {
     pub(crate) sequence: u64,
     pub(crate) settled: bool,
     pub(crate) intact: bool,
-    /// Set for a slot whose header says FINALIZED but whose data does not fully pass verification.
+    /// Set if a slot's header says FINALIZED but some of its data fails verification.
     pub(crate) overstated: bool,
     pub(crate) durable: u64,
     pub(crate) location: CandidateLocation<D>,

@@ -53,9 +53,9 @@ impl InspectedFile {
             evidence: Evidence {
                 location: LocationKind::File,
                 header,
-                // Do not treat a replica with a missing file as settled. A crash can preserve one
-                // of the two new directory entries and lose the other, in which case a slot may
-                // hold the authoritative version.
+                // Do not treat a replica with a missing file as settled (known to have been
+                // durable). A crash can preserve one of the two new directory entries and lose the
+                // other, in which case a slot may hold the authoritative version.
                 settled: header == Header::Unreadable,
                 whole: true,
                 data: Data::All,
@@ -221,8 +221,8 @@ async fn read_tails<D: Disk>(
     Ok(tails)
 }
 
-/// Inspects a FINALIZED replica that is marked as settled. Checks that the files are long enough
-/// and that the tail record exists, without reading the rest of the data.
+/// Inspects a FINALIZED replica that is marked as settled (known to have been durable). Checks that
+/// the files are long enough and that the tail record exists, without reading the rest of the data.
 async fn inspect_settled<D: Disk>(
     volume: &Rc<Volume<D>>,
     file: &D::File,

@@ -17,7 +17,7 @@ use std::rc::Rc;
 /// Small slots are scanned in reads of this many bytes.
 const SCAN_BYTES: u64 = 1 << 20;
 /// Slots up to this size are read sequentially and in full. Reading only the headers would save
-/// little, because they make up much of the extent.
+/// little, because headers make up much of the extent.
 const FULL_READ_MAX_BYTES: u64 = 32 << 10;
 /// Maximum number of reads in flight during the scan.
 const SCAN_READS: usize = 8;

@@ -18,7 +18,7 @@ pub(crate) enum Header {
     Empty,
     /// The data file exists, but its meta file is missing.
     Missing,
-    /// Too corrupt to identify the block.
+    /// So corrupt that the block cannot be identified.
     Unknown,
     /// The block can be identified, but its checksums are lost.
     Damaged,

@@ -42,7 +42,7 @@ pub(crate) struct Body<D: Disk> {
     /// The number of bytes reserved for a header at the front of a gather buffer.
     pub(crate) front: usize,
     /// The gather buffer, which holds the bytes of the current group that are not yet in their
-    /// final location on disk. `None` while it is being written.
+    /// final location on disk. `None` while the buffer is being written to disk.
     pub(crate) gather: Option<D::Buf>,
     /// The data capacity of the first gather buffer. This is less than a full group if the replica
     /// is expected to be small.
@@ -71,7 +71,7 @@ pub(crate) struct Body<D: Disk> {
     /// Set if the replica was truncated after the last tail record was written. The record is then
     /// stale even if the replica grows back to the same length, because the new bytes may differ.
     pub(crate) cut: bool,
-    /// The length that the replica was truncated to when it was loaded, if that is inside a
+    /// The replica's new length, if it was truncated on load and the truncation point is inside a
     /// complete unit. The data file then already holds the bytes of the new tail.
     pub(crate) cut_inside_unit: Option<u64>,
 }

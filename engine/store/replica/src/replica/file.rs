@@ -1,8 +1,8 @@
 //! A replica stored in its own files. [`Geometry`] describes their layout.
 //!
 //! The meta file always goes through the page cache. The data file starts out with direct I/O,
-//! which uses the least CPU time for bulk transfers, and permanently switches to the page cache at
-//! the first flush. As a result, no page is written in both modes. A reader must use the same mode
+//! which uses the least CPU time for bulk transfers. At the first flush, it permanently switches to
+//! the page cache. As a result, no page is written in both modes. A reader must use the same mode
 //! as any unsynced writes, but may use either mode after a sync. See
 //! [`ReplicaFile::required_access`].
 
@@ -243,7 +243,7 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(handle)
     }
 
-    /// Returns the access mode to use for reading the group at `position`. It must match the mode
+    /// Returns the access mode to use for reading the group at `position`. The mode must match that
     /// of any unsynced writes. Returns `None` if either mode works.
     pub(crate) fn required_access(&self, position: u64) -> Option<Access> {
         if position < self.direct_end.get() {

@@ -239,7 +239,8 @@ impl<D: Disk> Body<D> {
         }
     }
 
-    /// Ensures that the gather buffer is available and can hold `min_capacity` bytes of the current group.
+    /// Ensures that the gather buffer is available and can hold `min_capacity` bytes of the current
+    /// group.
     pub(crate) async fn ensure_gather(
         &mut self,
         replica: &Replica<D>,
@@ -292,9 +293,9 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Flushes and frees an idle writer's buffers. [`Self::reload_buffer`] reads the data back when the
-    /// writer resumes. A small TEMPORARY replica keeps its buffer, because its data is not stored
-    /// anywhere else.
+    /// Flushes and frees an idle writer's buffers. [`Self::reload_buffer`] reads the data back when
+    /// the writer resumes. A small TEMPORARY replica keeps its buffer, because its data is not
+    /// stored anywhere else.
     pub(crate) async fn rest(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         if self.gather.is_some() || !self.in_flight.is_empty() {
             self.flush(replica).await?;

@@ -11,9 +11,9 @@ use hadal_env::Disk;
 use std::rc::Rc;
 
 impl<D: Disk> Body<D> {
-    /// Loads a body with the first `length` bytes of the replica, so that writing can continue from
-    /// there. Reads and verifies the bytes that will be rewritten: the data in a slot, or the
-    /// incomplete last unit of a file. Does not modify the disk.
+    /// Builds the write state for the first `length` bytes of the replica, so that writing can
+    /// continue from there. Reads and verifies the bytes that will be rewritten: the data in a
+    /// slot, or the incomplete last unit of a file. Does not modify the disk.
     pub(crate) async fn load(replica: &Replica<D>, length: u64) -> Result<Self, StoreError> {
         let small = replica.volume.options.small_bytes as usize;
         let mut body = Self::new(replica.geometry, small, 0);

@@ -60,8 +60,8 @@ pub(crate) struct Meta<D: Disk> {
     /// Bytes known to be on the device.
     pub(crate) durable: u64,
     pub(crate) location: Location<D>,
-    /// Slots that hold older versions of this replica. Deletion frees these before the newest slot.
-    /// Otherwise, a crash partway through would resurrect an old version.
+    /// Slots that hold older versions of this replica. Deletion frees these slots before it frees
+    /// the newest one. Otherwise, a crash partway through would resurrect an old version.
     pub(crate) stale: Vec<Rc<SlotLease<D>>>,
     /// The token of the only writer allowed to write. Every takeover increments it.
     pub(crate) writer: u64,

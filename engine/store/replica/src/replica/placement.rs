@@ -47,8 +47,8 @@ impl<D: Disk> Body<D> {
         };
         let header = file.header(state, stamp, replica.meta.borrow().durable);
         self.write_header(replica, &file, header).await?;
-        // Store the file in `self` only after submitting its header. Without a header, a restart
-        // would treat the file as an empty leftover and remove it.
+        // Store the file in `self` only after submitting its header. If the file had no header, the
+        // next startup would treat it as an empty leftover and remove it.
         self.file = Some(file.clone());
         self.handles = Some(handles);
         Ok(file)
@@ -397,8 +397,9 @@ impl<D: Disk> Body<D> {
         file: &Rc<ReplicaFile<D>>,
     ) -> Result<(), StoreError> {
         let (from, length) = (self.submitted, self.received());
-        // The old header may still mark that unit as settled, so a restart would read the unit with
-        // direct I/O without syncing our cached write first.
+        // Skip the copy if a truncation left these bytes in place. The old header may still mark
+        // the unit as settled (durable). After a restart, the store would then read the unit with
+        // direct I/O without first syncing our cached write.
         let is_in_place =
             file.has_stale_trailing_data.get() && self.cut_inside_unit == Some(length);
         if from == length || is_in_place {
@@ -447,8 +448,8 @@ impl<D: Disk> Body<D> {
         self.write_header(replica, file, header).await?;
         self.drain(replica).await?;
         // A single flush makes both the data and the header durable. A second header then marks the
-        // replica as settled, and needs no flush of its own. If that header is lost, the next
-        // startup simply verifies the data.
+        // replica as settled (known to be durable). That header needs no flush of its own. If it is
+        // lost, the next startup simply verifies the data.
         if durable {
             self.sync_location(replica).await?;
             file.truncate_to(length).await?;
@@ -488,8 +489,8 @@ impl<D: Disk> Body<D> {
             if stale && !was_open {
                 // The durable header is FINALIZED and records an exact length, so it is safe to
                 // remove the bytes past that length first. Writing the new header first would be
-                // unsafe. A restart accepts any bytes of an open replica that pass verification, so
-                // a crash could bring back truncated data.
+                // unsafe. At startup, the store accepts any bytes of an open replica that pass
+                // verification, so a crash could bring back truncated data.
                 self.scrub(replica, &file).await?;
             }
             if stale || !was_open {
@@ -505,10 +506,10 @@ impl<D: Disk> Body<D> {
             self.write_header(replica, &file, header).await?;
             self.drain(replica).await?;
             if stale && was_open {
-                // For a replica that was already open, write the header first and scrub afterward.
-                // Until the new header is durable, the old one still claims the bytes past the
-                // truncation point. Those bytes came from the same writer, so they are harmless in
-                // the meantime.
+                // For a replica that was already open, write the header first and remove the
+                // truncated bytes afterward. Until the new header is durable, the old one still
+                // claims the bytes past the truncation point. Those bytes came from the same
+                // writer, so they are harmless in the meantime.
                 file.sync().await?;
                 self.scrub(replica, &file).await?;
             }
@@ -536,8 +537,9 @@ impl<D: Disk> Body<D> {
         Ok(())
     }
 
-    /// Durably removes the units and checksums past the current length. A restart accepts any bytes
-    /// of an open replica that pass verification, so truncated data would otherwise reappear.
+    /// Durably removes the units and checksums past the current length. At startup, the store
+    /// accepts any bytes of an open replica that pass verification, so truncated data would
+    /// otherwise reappear.
     async fn scrub(
         &mut self,
         replica: &Replica<D>,

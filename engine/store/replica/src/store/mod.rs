@@ -324,7 +324,7 @@ impl<D: Disk> ReplicaStore<D> {
     /// Deletes a replica. When this returns, the replica has been removed from the map and will not
     /// reappear after a crash. Call [`ReplicaStore::collect`] to reclaim the space of its files. If
     /// the replica's generation stamp is newer than `stamp`, returns [`StoreError::StaleStamp`] and
-    /// leaves it alone. Open readers can continue reading.
+    /// leaves the replica alone. Open readers can continue reading.
     pub async fn delete(&self, id: BlockId, stamp: GenerationStamp) -> Result<Deleted, StoreError> {
         let replica = self.find_up_to(id, stamp)?;
         self.delete_replica(&replica).await

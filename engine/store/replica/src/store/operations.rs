@@ -150,7 +150,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(self.writer(replica))
     }
 
-    /// Returns the body of an open replica, loading it from disk if it is not in memory.
+    /// Returns the body (write state) of an open replica, loading it from disk if it is not in
+    /// memory.
     async fn open_body<'a>(
         &self,
         replica: &Replica<D>,
@@ -386,11 +387,11 @@ impl<D: Disk> ReplicaStore<D> {
 
     /// Starts block recovery: stops any writer, flushes the data it received, and puts the replica
     /// under recovery (RUR). Returns `None` if there is no replica of the block, and
-    /// [`StoreError::OnFailedVolume`] if there was one until its volume failed.
+    /// [`StoreError::OnFailedVolume`] if the replica was on a volume that has failed.
     ///
     /// The result includes the replica's previous state, which the primary uses to choose among the
     /// replicas. A replica with a checksum mismatch is rejected, because the primary might
-    /// otherwise prefer it to intact replicas in a worse state.
+    /// otherwise prefer it to intact replicas in a lower-priority state.
     ///
     /// A higher recovery ID preempts a recovery in progress. Recovery IDs are not persisted, so the
     /// primary must start over if this DataNode restarts.

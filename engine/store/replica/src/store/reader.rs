@@ -49,7 +49,7 @@ pub struct CachedPart<D: Disk> {
 }
 
 /// Reads a range of a replica. See [`ReplicaStore::open_reader`]. The reader holds at most two
-/// buffers, in addition to those of any parts that the caller has not dropped yet.
+/// buffers. Each returned part also holds on to its buffer until the caller drops the part.
 pub struct ReplicaReader<D: Disk> {
     replica: Rc<Replica<D>>,
     location: Location<D>,

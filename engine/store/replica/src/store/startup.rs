@@ -1,4 +1,4 @@
-//! Opens a store, formatting empty volumes and recovering the replicas on the others.
+//! Opens a store. Formats the empty volumes, and recovers the replicas on all other volumes.
 //!
 //! The previous process may have been killed while its last writes were still only in the page
 //! cache. Startup therefore syncs everything it depends on, so that a later power failure cannot

@@ -30,8 +30,8 @@ use std::rc::Rc;
 
 /// Number of bytes to copy at a time.
 const COPY_BYTES: usize = 1 << 20;
-/// The number of slots to free or blocks to restore at a time. Running these concurrently lets them
-/// share flushes.
+/// The number of slots to free or blocks to restore at a time. Running these operations
+/// concurrently lets them share flushes.
 const MAX_CONCURRENT_SLOTS: usize = 32;
 /// Number of replicas to inspect concurrently, and the maximum number of inspection results to keep
 /// in memory before restoring them.

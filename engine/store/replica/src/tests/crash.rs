@@ -260,8 +260,8 @@ enum Workload {
 const WORKLOADS: [Workload; 2] = [Workload::Everything, Workload::Pipelines];
 
 /// Opens the store after a crash. Checks that no guaranteed data was lost and that the surviving
-/// data is correct. If `process_crash_only` is set, only the process died, so hflushed data must have survived
-/// as well.
+/// data is correct. If `process_crash_only` is set, only the process died, so hflushed data must
+/// have survived as well.
 async fn check(
     disk: &TestDisk,
     options: StoreOptions,
@@ -448,10 +448,10 @@ fn flushed_bytes_survive_process_crash() {
 }
 
 /// Tests two crashes in a row. The first process is killed or loses power at each operation in
-/// turn. A second process then writes and closes a block, and also crashes. It must sync anything
-/// that the first process left in the page cache, including the directory entries of extents,
-/// before depending on it. A replica torn by the first crash must still be verified at the startup
-/// after the second crash.
+/// turn. A second process then writes and closes a block, and also crashes. Before the second
+/// process relies on anything that the first left in the page cache, it must sync that state. This
+/// includes the directory entries of extents. A replica torn by the first crash must still be
+/// verified at the startup after the second crash.
 #[test]
 fn guarantees_hold_after_second_crash() {
     for (workload, options) in workloads() {

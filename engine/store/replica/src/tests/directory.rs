@@ -117,7 +117,8 @@ fn test_disk_put_does_not_replace_other_files() {
     });
 }
 
-/// A file whose block is not in the map is reported and left alone. A lost extent is also reported.
+/// A file whose block is not in the map is reported and left alone. A missing extent is also
+/// reported.
 #[test]
 fn extra_file_and_lost_extent_are_reported() {
     block_on(async {

@@ -87,7 +87,7 @@ fn writer_crc_survives_restart() {
     }
 }
 
-/// A replica is synced in a slot and then outgrows the slot and moves to its own file. The process
+/// A replica is synced in a slot. It then outgrows the slot and moves to its own file. The process
 /// is killed while that file is still only in the page cache. The next startup must sync the file
 /// before freeing the slot, or a power failure would lose both copies.
 #[test]

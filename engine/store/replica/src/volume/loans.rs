@@ -49,8 +49,8 @@ pub struct Loan {
 #[derive(Default)]
 pub(crate) struct Loans {
     borrowers: RefCell<BTreeMap<BlockId, Vec<Weak<dyn Borrower>>>>,
-    /// The number of loans that can still be added before dropped borrowers are next swept from the
-    /// map.
+    /// The number of loans that can be added before the next sweep, which removes dropped borrowers
+    /// from the map.
     until_sweep: Cell<usize>,
 }
 

@@ -142,8 +142,7 @@ impl<D: Disk> Volume<D> {
     }
 
     /// Records the namespace's format version in the directory. Does nothing if a newer version is
-    /// already recorded, because the older version can only have come from a lagging standby
-    /// NameNode.
+    /// already recorded. In that case, `format` can only have come from a lagging standby NameNode.
     pub(crate) async fn set_format(&self, format: FormatVersion) -> Result<(), StoreError> {
         let found = identity::read(&self.disk, &self.dir).await?;
         if let Some(found) = found.filter(|found| found.format < format) {
@@ -221,11 +220,11 @@ impl<D: Disk> Volume<D> {
         }
     }
 
-    /// Converts the result of a disk operation, and fails the volume if the error means that its
-    /// contents may be damaged. Only three errors leave the volume in service: a failed read, a
-    /// full disk during allocation, and running out of file descriptors. A *flush* that hits a full
-    /// disk (because of delayed allocation or a quota) does fail the volume, because data has been
-    /// lost.
+    /// Converts the result of a disk operation, and fails the volume if the error means that the
+    /// volume's contents may be damaged. Only three errors leave the volume in service: a failed
+    /// read, a full disk during allocation, and running out of file descriptors. A *flush* that
+    /// hits a full disk (because of delayed allocation or a quota) does fail the volume, because
+    /// data has been lost.
     pub(crate) fn check<T>(&self, result: Result<T, DiskError>) -> Result<T, StoreError> {
         result.map_err(|error| {
             let allocates = matches!(error.op, DiskOp::Write | DiskOp::Allocate | DiskOp::Open);

@@ -105,9 +105,9 @@ pub(crate) fn extent_path<D: Disk>(volume: &Volume<D>, class: SlotClass, number:
 }
 
 /// A slot that is in use by a replica and its readers. The slot returns to the free list once it
-/// has been detached **and** the last reference to the lease has been dropped. If a write to the
-/// slot was canceled, the slot is not reused until the next startup, because the write may still
-/// reach the disk.
+/// has been detached (freed on disk) **and** the last reference to the lease has been dropped. If a
+/// write to the slot was canceled, the slot is not reused until the next startup, because the write
+/// may still reach the disk.
 pub(crate) struct SlotLease<D: Disk> {
     pub(crate) volume: Rc<Volume<D>>,
     pub(crate) extent: Rc<Extent<D>>,
