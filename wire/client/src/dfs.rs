@@ -28,8 +28,7 @@ const LISTING_PAGE: u32 = 1000;
 const LOCATIONS_PAGE: u32 = 250;
 /// The maximum interval between lease renewals while files are open.
 const RENEWAL_MAX_MS: u64 = 30_000;
-/// How often to poll while waiting for in-flight calls to finish, in case one of them opens the
-/// file.
+/// The polling interval while waiting for in-flight calls that may open a file.
 const OPENING_WAIT_MS: u64 = 10;
 
 /// The state shared by all clones of a client.
@@ -171,9 +170,9 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Makes a call that may open a file for writing.
     ///
     /// The file may still be open because one of this client's own streams was dropped or failed.
-    /// In that case, this method first closes the file through lease recovery. The client has to
-    /// handle this itself, because the NameNode cannot distinguish it from a second concurrent
-    /// writer.
+    /// In that case, this method first closes the file through lease recovery. The client has to do
+    /// this itself, because the NameNode cannot tell an abandoned stream from one that is still
+    /// writing.
     pub(crate) async fn call_opening(
         &self,
         request: Request,

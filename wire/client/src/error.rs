@@ -17,8 +17,8 @@ pub enum ClientError {
     /// handle it.
     #[error("{0}")]
     Fault(Fault),
-    /// The client could not reach any NameNode within the retry window. For calls to a specific
-    /// node, that node could not be reached.
+    /// The client could not reach any NameNode within the retry window. For a call to a specific
+    /// node, this error means that the node was unreachable.
     #[error(
         "no response from {namenodes}: {reason}; check that the cluster is up and that the addresses in the client configuration are correct"
     )]

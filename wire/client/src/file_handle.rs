@@ -7,7 +7,7 @@ use hadal_proto::FaultClass;
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response, ServerDefaults};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
 
-/// Nodes that have failed for a block are retried only if there are at most this many of them.
+/// If more than this many nodes have failed while writing a block, none of them is retried.
 const MAX_RETRYABLE_BAD_NODES: usize = 3;
 
 /// The details of an open file that are needed to make calls about its blocks.

@@ -5,8 +5,8 @@
 //! Instead, the client rereads the bytes over the network, trying the same DataNode first. Only the
 //! network read can mark the replica as corrupt.
 //!
-//! A file that no reader on this host has opened recently is read with direct I/O, at the full
-//! speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
+//! If no reader on this host has opened a file recently, the file is read with direct I/O, at the
+//! full speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
 
 use crate::dfs::ClientInner;
 use crate::error::AttemptError;
@@ -81,7 +81,7 @@ impl LocalReads {
     }
 
     /// Returns the index in `block.locations` of the DataNode whose file could not be read, and
-    /// clears the suspect.
+    /// clears `self.suspect`.
     pub(crate) fn take_suspect(&mut self, block: &LocatedBlock) -> Option<usize> {
         let suspect = self.suspect.take()?;
         let mut nodes = block.locations.iter();
@@ -135,8 +135,8 @@ impl LocalReads {
 }
 
 /// Returns when to give up on a local file. If there are other replicas, a hung disk must not hold
-/// up the reader for the whole stream timeout, so the reader soon falls back to network reads,
-/// which can be hedged.
+/// up the reader for the whole stream timeout. The reader therefore gives up early and falls back
+/// to network reads, which can be hedged.
 fn deadline<R: Runtime>(shared: &ClientInner<R>, block: &LocatedBlock) -> Tick {
     let options = &shared.options;
     let timeout_ms = match options.hedged_read_threshold_ms {

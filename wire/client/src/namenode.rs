@@ -356,8 +356,8 @@ impl<R: Runtime> Namenodes<R> {
     /// of the active NameNode. This is necessary because a dead or paused NameNode does not close
     /// its connections, and the transport takes seconds to notice.
     ///
-    /// Returns `None` when the call times out. Probing and the timeout share one timer, so that
-    /// each call pays for setting only one.
+    /// Returns `None` when the call times out. Probing and the timeout share one timer, which
+    /// avoids the cost of a second timer per call.
     ///
     /// A call does not time out as long as its NameNode remains active, because some calls are
     /// slow, such as the permission check before a very large delete. However, once the retry

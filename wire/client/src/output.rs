@@ -306,9 +306,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(())
     }
 
-    /// Abandons the preallocated first block of an empty file. The block is marked as unusable
-    /// before the call is sent, because if this future is dropped, the stream cannot tell whether
-    /// the block still belongs to the file.
+    /// Abandons the preallocated first block of an empty file. If this future is dropped, the
+    /// stream cannot tell whether the block still belongs to the file. The block is therefore
+    /// marked as unusable before the call is sent.
     async fn abandon_first_block(&mut self) -> Result<(), ClientError> {
         let block = match &self.cursor {
             BlockCursor::BeforeFirst(first) => first.block,

@@ -207,7 +207,8 @@ impl<R: Runtime> Pipeline<R> {
     pub(crate) async fn finish(&mut self, length: u64, durable: bool) -> Result<(), ClientError> {
         self.state.finish(length);
         self.drive(Goal::Finished { durable }).await?;
-        // Stay quiet if no node has failed, as on a cluster that has only one DataNode.
+        // Warn only if a node has failed. A single replica is expected on a cluster that has only
+        // one DataNode.
         let has_lost_nodes = !self.bad_nodes().is_empty() || !self.avoid.is_empty();
         if let [only] = self.nodes()
             && has_lost_nodes

@@ -17,12 +17,11 @@ use hadal_types::{Block, DatanodeUuid, GenerationStamp, Tick};
 use phase::{End, Phase, Restart};
 use thiserror::Error;
 
-/// The maximum number of consecutive recoveries without progress, meaning without newly
-/// acknowledged data. Beyond this limit, the write fails
-/// (`dfs.client.pipeline.recovery.max-retries` in HDFS).
+/// The maximum number of consecutive recoveries in which no new data is acknowledged. Beyond this
+/// limit, the write fails (`dfs.client.pipeline.recovery.max-retries` in HDFS).
 pub const RECOVERIES_MAX: u32 = 5;
-/// The maximum number of consecutive retries after node address changes, without progress in
-/// between. Beyond this limit, the nodes are treated as failed.
+/// The maximum number of retries caused by node address changes. The count resets when the stream
+/// makes progress. Beyond the limit, the nodes are treated as failed.
 const MOVES_MAX: u32 = 10;
 
 /// An unrecoverable failure of a block's write pipeline.
@@ -115,8 +114,8 @@ pub struct BlockStream {
 #[derive(Debug, Default)]
 struct Failures {
     nodes: Vec<DatanodeUuid>,
-    /// The number of entries at the start of `nodes` that were added before the stream last made
-    /// progress.
+    /// The number of nodes that failed before the stream last made progress. They are the first
+    /// entries in `nodes`.
     before_progress: usize,
     /// The number of recoveries since the stream last made progress.
     recoveries: u32,

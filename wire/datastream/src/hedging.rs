@@ -1,24 +1,25 @@
-//! Decides when a reader may hedge, that is, request the data that it is waiting for from another
-//! replica as well.
+//! Decides when a reader may hedge. A hedge is a second request for the same data, sent to another
+//! replica while the first request is still pending.
 //!
 //! Hedging helps if one replica is slow, and hurts if all of them are. Two rules limit the harm. A
-//! budget allows one hedge for every ten fetches, plus one per second. In addition, each hedge that
-//! loses its race doubles the wait before the next one.
+//! budget allows one hedge for every ten fetches, plus one per second. In addition, whenever the
+//! original replica responds first, the delay before the next hedge doubles.
 
 use alloc::vec::Vec;
 use hadal_types::{DatanodeUuid, Tick};
 
-/// The cost of a hedge. Each fetch earns one credit.
+/// The cost of a hedge, in credits. Each fetch earns one credit.
 const HEDGE_CREDITS: u64 = 10;
-/// The maximum balance, which is also the initial one.
+/// The initial and maximum credit balance.
 const CREDITS_MAX: u64 = 32 * HEDGE_CREDITS;
-/// The interval at which credits accrue without fetches, so that a stuck reader can always hedge.
+/// One credit also accrues per interval of this length, regardless of fetches, so that a stuck
+/// reader can always hedge.
 const CREDIT_MS: u64 = 100;
-/// How many times the wait can double.
+/// How many times the delay before a hedge can double.
 const DOUBLINGS_MAX: u64 = 4;
-/// The wait is halved again after this long without a wasted hedge.
+/// The delay before a hedge is halved after this long without a wasted hedge.
 const HALVING_MS: u64 = 10_000;
-/// How long readers prefer other DataNodes over one that lost a race.
+/// How long readers prefer other DataNodes over one that was slower than a hedged read.
 const SLOW_FOR_MS: u64 = 10_000;
 /// The maximum number of slow nodes to remember. The oldest are forgotten first.
 const SLOW_NODES_MAX: usize = 64;
@@ -28,9 +29,9 @@ const SLOW_NODES_MAX: usize = 64;
 pub struct Hedging {
     /// How far the balance is below [`CREDITS_MAX`].
     spent: u64,
-    /// The total number of credits earned as of the last request.
+    /// The total number of credits earned as of the last call to `admit`.
     earned: u64,
-    /// How many times the wait had doubled as of `last_loss`.
+    /// How many times the delay before a hedge had doubled as of `last_loss`.
     doublings: u64,
     last_loss: Tick,
     slow: Vec<(DatanodeUuid, Tick)>,
@@ -38,7 +39,8 @@ pub struct Hedging {
 
 impl Hedging {
     /// Returns whether a reader may hedge now, and charges the budget if so. The reader has waited
-    /// `thresholds` times the configured threshold, and `fetches` is the client's total so far.
+    /// `thresholds` times the configured threshold, and `fetches` is the number of fetches that the
+    /// client has made so far.
     pub fn admit(&mut self, now: Tick, fetches: u64, thresholds: u64) -> bool {
         let earned = self.earned.max(fetches + now.as_ms() / CREDIT_MS);
         self.spent = self.spent.saturating_sub(earned - self.earned);
@@ -62,7 +64,7 @@ impl Hedging {
         self.last_loss = now;
     }
 
-    /// Records that a hedge overtook the replica on `slow_node`.
+    /// Records that a hedged read finished before the original read from `slow_node`.
     pub fn handle_won(&mut self, now: Tick, slow_node: DatanodeUuid) {
         self.doublings = 0;
         self.slow.retain(|(node, _)| *node != slow_node);
@@ -72,7 +74,8 @@ impl Hedging {
         self.slow.push((slow_node, now));
     }
 
-    /// Returns whether `node` recently lost a race to a hedged read, and should be tried last.
+    /// Returns whether `node` was recently slower than a hedged read and should therefore be tried
+    /// last.
     #[must_use]
     pub fn is_slow(&self, now: Tick, node: DatanodeUuid) -> bool {
         let mut slow = self.slow.iter();

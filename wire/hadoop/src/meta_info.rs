@@ -13,7 +13,8 @@ pub const NAME: &str = "org.apache.hadoop.ipc.ProtocolMetaInfoPB";
 const RPC_KIND: &str = "RPC_PROTOCOL_BUFFER";
 /// The version shared by all HDFS protocols.
 const VERSION: u64 = 1;
-/// The Java type of each method's first parameter, before and since Hadoop 3.3, respectively.
+/// The Java type of each method's first parameter. The first entry applies before Hadoop 3.3, and
+/// the second applies to 3.3 and later.
 const CONTROLLERS: [&str; 2] = [
     "com.google.protobuf.RpcController",
     "org.apache.hadoop.thirdparty.protobuf.RpcController",

@@ -28,8 +28,8 @@ pub(crate) enum Target {
     New,
 }
 
-/// A temporary file in the same directory as its target. Dropping it without publishing it deletes
-/// the file.
+/// A temporary file in the same directory as its target. Dropping this value without calling
+/// `publish` deletes the file.
 pub(crate) struct Staged {
     dfs: Dfs,
     target: String,

@@ -99,7 +99,7 @@ wire_enum! {
         24 => RollingUpgrade { action: UpgradeAction },
         /// DataNode: send a full block report now, but only to the NameNode at this address.
         25 => TriggerBlockReportTo { namenode: SocketAddr },
-        /// NameNode or JournalNode: list everything that keeps it from doing its job.
+        /// NameNode or JournalNode: list the problems that prevent the node from working properly.
         @since(2)
         26 => Diagnose,
         /// Active NameNode: attach a note to the namespace, which `NamenodeStats` then shows. This
@@ -197,8 +197,8 @@ wire_struct! {
     pub struct Diagnosis {
         /// The checks that failed, most serious first. Empty if the node is healthy.
         pub problems: Vec<Problem>,
-        /// Why a NameNode that is not active would be refused a handover. Empty if it could take
-        /// over, if it is active, or if the node is not a NameNode.
+        /// The reason this NameNode is not ready to take over the active role in a handover. Empty
+        /// if the node is ready, is already active, or is not a NameNode.
         pub not_ready: String,
     }
 }
@@ -409,7 +409,7 @@ wire_struct! {
         /// The number of replicas that the block map records for this DataNode. The counts in
         /// `storages` can lag by up to one heartbeat.
         pub replicas: u64,
-        /// What currently keeps the DataNode from doing all of its work.
+        /// The conditions that currently prevent the DataNode from being fully operational.
         @since(2, Vec::new())
         pub impairments: Vec<Impairment>,
     }

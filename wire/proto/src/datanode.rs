@@ -146,8 +146,8 @@ wire_enum! {
             keys: Vec<BlockKey>,
             /// See `Registered`.
             format: FormatVersion,
-            /// A sample of the other live DataNodes, followed by those that are isolated. The
-            /// DataNode probes the first [`PROBED_PEERS_MAX`].
+            /// A sample of the other live DataNodes, followed by the DataNodes that are isolated
+            /// from their peers. The receiver probes the first [`PROBED_PEERS_MAX`] entries.
             @since(2, Vec::new())
             peers: Vec<Peer>,
         },
@@ -165,8 +165,8 @@ wire_enum! {
             /// The sequence number of the last incremental report that was applied or queued.
             sequence: u64,
             claim: Claim,
-            /// What to send in the next round, which uses the same report slot. `None` if the
-            /// report is complete.
+            /// What to send in the next round. The DataNode does not need a new `report_slot` for
+            /// that round. `None` if the report is complete.
             ask: Option<DigestRequest>,
         },
         /// Response to `BeginAppend`.
@@ -325,15 +325,15 @@ wire_struct! {
         pub round_trips: Vec<RoundTrip>,
         /// The upgrades for which the DataNode is retaining deleted replicas.
         pub set_aside: Vec<TxId>,
-        /// What currently keeps the DataNode from doing all of its work.
+        /// The conditions that currently prevent the DataNode from being fully operational.
         @since(2, Vec::new())
         pub impairments: Vec<Impairment>,
     }
 }
 
 wire_enum! {
-    /// A condition that keeps a running DataNode from doing part of its work. It clears by itself
-    /// once the cause is gone.
+    /// A condition that leaves a running DataNode only partly operational. The condition clears
+    /// automatically once its cause is gone.
     pub enum Impairment {
         /// Writes to a volume hang, and so do reads if `reads_hang` is set. The storage also
         /// reports no remaining space, so that even older NameNodes avoid placing replicas on it.
@@ -370,11 +370,11 @@ wire_struct! {
         pub name: String,
         /// The address of shard 0.
         pub address: SocketAddr,
-        /// Milliseconds since its last heartbeat.
+        /// Milliseconds since the peer's last heartbeat.
         pub silent_ms: u64,
-        /// Whether it reports [`Impairment::Isolated`].
+        /// Whether the peer reports [`Impairment::Isolated`].
         pub is_isolated: bool,
-        /// Whether it reports [`Impairment::HungVolume`].
+        /// Whether the peer reports [`Impairment::HungVolume`].
         pub has_hung_volume: bool,
     }
 }
@@ -470,8 +470,9 @@ wire_enum! {
         1 => Leaves { of: Vec<u16> },
         /// The replicas in these leaves, which are listed in ascending order.
         2 => Replicas { leaves: Vec<u16> },
-        /// A full report, using the same report slot. The NameNode requests this if there are too
-        /// many differences, or if it knows nothing about the storage.
+        /// A full report, which the DataNode may send without waiting for a new `report_slot`. The
+        /// NameNode requests this if there are too many differences, or if it knows nothing about
+        /// the storage.
         3 => Full,
     }
 }
@@ -587,9 +588,8 @@ wire_struct! {
         /// The block as the NameNode knows it. Replicas with an older generation stamp do not take
         /// part. The length is a lower bound or, for a truncate, the target length.
         pub block: Block,
-        /// The new generation stamp. A replica that is already under recovery switches to this
-        /// recovery if its current recovery ID is lower, and rejects this recovery if its ID is
-        /// higher.
+        /// The new generation stamp. If a replica is already under recovery, the higher recovery ID
+        /// wins: this recovery either supersedes the other one or is rejected.
         pub recovery_id: GenerationStamp,
         /// The DataNodes that may have a replica, including the primary.
         pub locations: Vec<ReplicaTarget>,

@@ -47,7 +47,7 @@ wire_enum! {
         /// The first edit in a segment. The namespace records the writer's epoch so that, if the
         /// journal is ever reformatted, the new journal can start at a higher epoch.
         0 => StartSegment { epoch: Epoch },
-        /// The last edit before a roll. It changes nothing.
+        /// The last edit in a segment, written when the edit log is rolled. It changes nothing.
         1 => EndSegment,
         /// Creates one directory under the inode `parent`.
         2 => Mkdir { parent: InodeId, inode: InodeId, name: String, permission: u16, owner: String, group: String },

@@ -1,9 +1,10 @@
 //! ElectionProtocol, in which a majority of JournalNodes decides which NameNode may be active.
 //!
 //! A NameNode requests the **active lease** from every JournalNode. Once a majority has granted it,
-//! the NameNode may claim the journal, and it starts serving when the claim succeeds. A NameNode
-//! can request the lease only for itself, because it is identified by its certificate rather than
-//! by a field in the message. Callers that are not NameNodes may only ask which NameNode is active.
+//! the NameNode may claim the journal, that is, become its writer under a new epoch. The NameNode
+//! starts serving when the claim succeeds. A NameNode can request the lease only for itself,
+//! because it is identified by its certificate rather than by a field in the message. Callers that
+//! are not NameNodes may only ask which NameNode is active.
 //!
 //! JournalNodes keep leases only in memory. After startup, a JournalNode therefore grants nothing
 //! for one TTL, because it may have granted a lease that it no longer remembers.
@@ -67,13 +68,13 @@ wire_struct! {
         /// The sequence number, which increases with each message within a term.
         pub seq: u64,
         /// The lease duration in the caller's configuration, in milliseconds. A JournalNode
-        /// configured with a shorter duration rejects the request with a fault. If it accepted, its
-        /// grant would expire early, and it could grant the lease to another NameNode while the
-        /// caller still relied on it.
+        /// configured with a shorter duration rejects the request with a fault. Otherwise, the
+        /// JournalNode would expire the lease early, and could grant it to another NameNode while
+        /// the caller still relied on it.
         pub ttl_ms: u32,
         /// The epoch that the caller is proposing or writing in, or 0 before its first claim
         /// message. A JournalNode rejects a renewal if it has promised a higher epoch, since that
-        /// means there is a newer claimant.
+        /// means there is a newer claim to the journal.
         pub epoch: Epoch,
         /// The last epoch in which this process served, or 0 if it has never served. If this equals
         /// the JournalNode's promised epoch, the caller is the owner of the last epoch. After an
@@ -81,7 +82,7 @@ wire_struct! {
         /// failover.
         pub last_epoch: Epoch,
         /// Whether the caller is serving, meaning that it has claimed the journal and applied all
-        /// of it.
+        /// of its edits.
         pub serving: bool,
     }
 }
@@ -112,12 +113,12 @@ wire_enum! {
         1 => Held,
         /// The lease is reserved for another NameNode.
         2 => Reserved,
-        /// The JournalNode is giving priority to the owner of the last epoch. The priority period
-        /// starts when the JournalNode first becomes able to grant leases after startup, and lasts
-        /// for one TTL.
+        /// The JournalNode is giving priority to the NameNode that served in the last epoch. The
+        /// priority period starts when the JournalNode first becomes able to grant leases after
+        /// startup, and lasts for one TTL.
         3 => OwnerFirst,
         /// The renewal's epoch is below the promised epoch ([`ActiveView::promised`]), so there is
-        /// a newer claimant.
+        /// a newer claim to the journal.
         4 => BelowPromise,
         /// The request was ignored because the caller already sent a message with the same or a
         /// higher (term, seq).
@@ -126,8 +127,8 @@ wire_enum! {
 }
 
 wire_struct! {
-    /// A JournalNode's view of which NameNode is active. This is only a hint, because it takes a
-    /// majority of grants to decide.
+    /// A JournalNode's view of which NameNode is active. This is only a hint, because a NameNode
+    /// needs grants from a majority of JournalNodes to become active.
     #[derive(Default, Hash)]
     pub struct ActiveView {
         /// The current lease holder. Empty if there is none.
@@ -144,8 +145,8 @@ wire_struct! {
         /// nothing changes, or 0 if it could do so now. If the caller is not a NameNode, this is
         /// the time until any NameNode could get the lease. Does not include `owner_first_ms`.
         pub free_in_ms: u32,
-        /// The remaining time, in milliseconds, during which only the owner of the last epoch can
-        /// acquire the lease.
+        /// The remaining time, in milliseconds, during which only the NameNode that served in the
+        /// last epoch can acquire the lease.
         pub owner_first_ms: u32,
         /// The highest epoch that this JournalNode has promised.
         pub promised: Epoch,

@@ -66,7 +66,8 @@ wire_struct! {
         /// How long the NameNode has had committed edits waiting to be applied, in milliseconds.
         /// Zero if it is caught up.
         pub lag_ms: u64,
-        /// The epoch that the NameNode is serving in or following.
+        /// The epoch in which the NameNode is serving, or the epoch of the writer that it is
+        /// following.
         pub epoch: Epoch,
     }
 }

@@ -240,7 +240,8 @@ wire_struct! {
 wire_enum! {
     /// A call to a JournalNode.
     pub enum Call {
-        /// Returns the JournalNode's identity, standing and promised epoch. Served in any standing.
+        /// Returns the JournalNode's identity, voting status and promised epoch. The node responds
+        /// regardless of its voting status.
         0 => GetState,
         /// Assigns a namespace to an unformatted node. If `initial` is set, the cluster is new, and
         /// the node may vote immediately. Otherwise, the node is replacing a lost disk and becomes
@@ -273,8 +274,9 @@ wire_enum! {
         10 => Purge { epoch: Epoch, below: TxId },
         /// Announces that the log is committed up to `mark`.
         11 => CommitMark { epoch: Epoch, mark: CommitMark },
-        /// Sends a peer JournalNode the caller's incarnation and the incarnations it knows for
-        /// other nodes. The receiver records them durably before responding.
+        /// Sends the caller's incarnation to a peer JournalNode, along with the incarnations that
+        /// the caller has recorded for other nodes. The receiver records them durably before
+        /// responding.
         12 => ExchangeCounts { name: String, incarnation: Incarnation, standing: Standing, known: Vec<PeerCount> },
         /// Returns the committed records after `after` as soon as there are any, or an empty
         /// response after `wait_ms` (at most [`AWAIT_CAP_MS`]).
@@ -432,8 +434,8 @@ wire_struct! {
         pub incarnation: Incarnation,
         /// Whether the responding node may vote.
         pub standing: Standing,
-        /// The caller's incarnation as the responding node had recorded it before this call, if
-        /// any.
+        /// The incarnation that the responding node had on record for the caller before this call,
+        /// if any.
         pub caller_incarnation: Option<Incarnation>,
         /// All incarnations that the node knows.
         pub known: Vec<PeerCount>,

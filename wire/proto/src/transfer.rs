@@ -37,9 +37,9 @@ pub fn ack_timeout_ms(stream_timeout_ms: u64, downstream_nodes: usize) -> u64 {
     stream_timeout_ms.saturating_add(extra_ms)
 }
 
-/// Returns how long a pause-tolerant connection may be silent, in milliseconds. This is longer than
-/// the stream timeout because an idle Java writer notices a pause only at its next heartbeat, which
-/// can be up to half a stream timeout later.
+/// Returns the idle timeout, in milliseconds, for a connection whose peer is allowed to pause. This
+/// is longer than the stream timeout because an idle Java writer notices a pause only at its next
+/// heartbeat, which can be up to half a stream timeout later.
 #[must_use]
 pub fn pause_timeout_ms(stream_timeout_ms: u64) -> u32 {
     u32::try_from(stream_timeout_ms.saturating_mul(2)).unwrap_or(u32::MAX)
@@ -287,7 +287,7 @@ wire_struct! {
         pub namenodes: Vec<ServedNamenode>,
         /// One block pool for each nameservice that the DataNode has contacted.
         pub pools: Vec<PoolInfo>,
-        /// What currently keeps the DataNode from doing all of its work.
+        /// The conditions that currently prevent the DataNode from being fully operational.
         @since(2, Vec::new())
         pub impairments: Vec<Impairment>,
     }

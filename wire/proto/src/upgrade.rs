@@ -25,8 +25,8 @@ wire_struct! {
     pub struct RolledBack {
         /// The txid of the edit that started the upgrade.
         pub upgrade: TxId,
-        /// The last generation stamp that had been allocated at the point that the cluster was
-        /// rolled back to. A replica with a newer stamp has been modified since then.
+        /// The last allocated generation stamp as of the state that the rollback restored. A
+        /// replica with a newer stamp has been modified since then.
         pub last_stamp: GenerationStamp,
         /// The highest generation stamp that may have been allocated during the abandoned upgrade.
         /// Newer stamps belong to data written after the rollback.

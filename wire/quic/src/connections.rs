@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
 /// The preferred delay between closing one connection and the next, so that a NameNode does not
-/// lose all of its JournalNodes at once. It is shortened if necessary to stay within
+/// lose all of its JournalNodes at once. The delay is shortened if necessary to stay within
 /// `MAX_TOTAL_PAUSE`.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum total time to spend closing connections.

@@ -14,8 +14,8 @@ pub fn lookup(name: &str) -> Result<Vec<IpAddr>, String> {
     Ok(ipv4_first(found.collect()))
 }
 
-/// Moves routable IPv4 addresses to the front. DataNodes register IPv4 addresses if they can, and
-/// a client counts as local only if it connects from the same address.
+/// Moves routable IPv4 addresses to the front. DataNodes register IPv4 addresses if they can, and a
+/// client counts as local only if it connects from the address that the DataNode registered.
 fn ipv4_first(mut found: Vec<SocketAddr>) -> Vec<IpAddr> {
     found.sort_by_cached_key(|address| address.is_ipv6() || source_ip(*address).is_none());
     found.iter().map(SocketAddr::ip).collect()
@@ -32,9 +32,10 @@ pub fn resolve(address: &Address) -> Vec<SocketAddr> {
 }
 
 /// Runs a lookup on a new thread. In a shared pool, lookups would queue behind a hung disk, and
-/// disk operations behind a hung DNS server.
+/// disk operations would queue behind a hung DNS server.
 pub(crate) fn start_lookup(pending: Lookup) {
-    // The lookup is handed over afterward, so that it can be finished here if the spawn fails.
+    // Send the lookup to the thread only after spawning it. If the spawn fails, this function still
+    // owns the lookup and can report the error.
     let (tx, rx) = std::sync::mpsc::sync_channel::<Lookup>(1);
     let thread = std::thread::Builder::new().name("resolver".into());
     let spawned = thread.spawn(move || {
@@ -55,8 +56,9 @@ pub fn is_local(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
 
-/// Returns the wildcard address for a socket that talks to `address`. A name may resolve to either
-/// family, so it gets the IPv6 wildcard, which also carries IPv4, unless this host has no IPv6.
+/// Returns the wildcard address for a socket that talks to `address`. A host name may resolve to
+/// either address family, so it gets the dual-stack IPv6 wildcard. If this host has no IPv6, the
+/// IPv4 wildcard is used instead.
 #[must_use]
 pub fn wildcard_for(address: &Address) -> IpAddr {
     let (v4, v6) = (Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into());

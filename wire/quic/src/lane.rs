@@ -87,8 +87,8 @@ impl ConnectionIdGenerator for LaneIds {
 /// connections round-robin. With purely random lanes, a service with a few busy connections could
 /// end up with all of them on one thread.
 pub(crate) fn first_id(to: SocketAddr, path: PathKind) -> ConnectionId {
-    /// Dial counters, indexed by a hash of the address. Addresses with the same hash share a
-    /// counter, which keeps the table small.
+    /// The number of connection attempts to each address, indexed by a hash of the address.
+    /// Addresses with the same hash share a counter, which keeps the table small.
     static DIALS: [AtomicU8; 1024] = [const { AtomicU8::new(0) }; 1024];
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let [start, low, high, ..] = HASHER.hash_one(to).to_le_bytes();

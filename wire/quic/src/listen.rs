@@ -47,8 +47,8 @@ pub(crate) async fn accept_all(
             continue;
         }
         if half_open >= options.retry_above && !incoming.remote_address_validated() {
-            // Make the peer prove its address. A peer with a spoofed address never receives the
-            // retry token, so it cannot continue the handshake.
+            // Require address validation. A peer with a spoofed address never receives the retry
+            // token, so it cannot continue the handshake.
             listener.retry(incoming);
             continue;
         }

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How long after a dial starts other callers may join it. If the dial fails, the callers that
-/// joined receive the same error. Later callers wait for the next dial instead, because the node
-/// may have come back in the meantime.
+/// Callers that arrive within this time after a dial (connection attempt) starts share its result.
+/// If the dial fails, they all receive the same error. Later callers wait for the next dial
+/// instead, because the node may have come back in the meantime.
 const SHARED_DIAL_WINDOW_MS: u64 = 500;
 
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
@@ -167,9 +167,9 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     ///
     /// If the pooled connection has been silent for a while, the node may have been killed and
     /// restarted. Its new process will then reset the connection, which must not count as a node
-    /// failure. In that case, this method waits for the first ack before any frames are sent, and
-    /// reconnects if the connection fails in the meantime. The caller is responsible for applying a
-    /// timeout.
+    /// failure. On a connection that has been silent, this method therefore waits for the first ack
+    /// before any frames are sent, and reconnects if the connection fails in the meantime. The
+    /// caller is responsible for applying a timeout.
     pub async fn open_pipeline(
         &self,
         address: impl Into<Address>,

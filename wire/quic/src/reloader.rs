@@ -74,8 +74,8 @@ impl<T> Default for Reminder<T> {
 }
 
 impl<T: PartialEq> Reminder<T> {
-    /// Returns whether to log the condition `condition` now, either because it is new or because it was
-    /// last logged at least `REMINDER` ago.
+    /// Returns whether to log `condition` now, either because it is new or because it was last
+    /// logged at least `REMINDER` ago.
     fn should_log(&mut self, condition: T) -> bool {
         let should_log = !matches!(&self.0, Some((logged, at)) if *logged == condition && at.elapsed() < REMINDER);
         if should_log {

@@ -15,7 +15,7 @@ pub(crate) enum Route<N, P> {
     InProcess(P),
 }
 
-/// Evaluates the same expression on either route.
+/// Evaluates the same expression for either the network variant or the in-process variant.
 macro_rules! either {
     ($route:expr, $inner:ident => $value:expr) => {
         match $route {

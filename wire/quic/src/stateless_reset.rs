@@ -1,4 +1,4 @@
-//! Resets connections whose process at one end has been restarted.
+//! Resets connections after the process at one end has restarted.
 //!
 //! A killed process cannot close its connections. Its successor on the same port receives packets
 //! for unknown connections and responds with a stateless reset (RFC 9000, 10.3), so peers find out

@@ -39,8 +39,8 @@ pub use crate::options::{
 
 /// The byte that the listener sends once it has accepted a peer.
 pub const GREETING: u8 = 1;
-/// The timeout for the second dial that enlarges the windows on a long path, in round trips. If it
-/// expires, the first connection is used instead.
+/// On a high-latency path, the dialer reconnects to get larger flow control windows. This is the
+/// timeout for reconnecting, in round trips. If it expires, the first connection is used instead.
 const REDIAL_ROUND_TRIPS: u32 = 10;
 /// The largest datagram payload accepted, which is the maximum for UDP.
 const MAX_PAYLOAD: u16 = 65527;
@@ -391,8 +391,8 @@ impl Net for QuicNet {
         match attempt(path, deadline).await {
             Some(Ok(mut conn)) => {
                 // quinn sets the stream window permanently during the handshake, before the
-                // round-trip time is known. A long path therefore needs a second dial to get a
-                // larger window.
+                // round-trip time is known. On a high-latency path, the dialer therefore has to
+                // reconnect to get a larger window.
                 let round_trip = conn.shortest_round_trip();
                 let deadline = deadline.min(shared.runtime.now() + REDIAL_ROUND_TRIPS * round_trip);
                 if path == PathKind::Local

@@ -3,8 +3,8 @@
 use alloc::collections::BTreeSet;
 use hadal_types::{BlockId, Tick};
 
-/// How long after signing a token can still be used to create replicas, in milliseconds. Writers
-/// normally create their replicas immediately.
+/// The maximum age at which a token can still create replicas, in milliseconds. Writers normally
+/// create their replicas immediately.
 pub(crate) const CREATE_MS: u64 = 120_000;
 /// The maximum number of blocks in each of the two sets in `Created`. This takes about 20 MB of
 /// memory.

@@ -282,8 +282,8 @@ mod tests {
     }
 
     /// A token's age does not depend on when the DataNode received the key. Tokens signed before
-    /// the DataNode started are also rejected, because it has no record of the replicas that they
-    /// created.
+    /// the DataNode started are also rejected, because the DataNode cannot tell whether they have
+    /// already been used.
     #[test]
     fn old_token_cannot_create_replicas() {
         const LONG_MS: u64 = 3_600_000;

@@ -31,7 +31,7 @@ pub struct NamespaceInfo {
 }
 
 impl NamespaceInfo {
-    /// Returns whether this is the same namespace as `older`, but after a later rollback.
+    /// Returns whether this is the same namespace as `older`, and has been rolled back since.
     #[must_use]
     pub fn replaces(&self, older: &Self) -> bool {
         let same_namespace = self.namespace_id == older.namespace_id

@@ -44,7 +44,8 @@ faults! {
     CommitOnOne,
     /// Recovery prefers the longest log regardless of its epoch.
     LongestWins,
-    /// A claimant counts promises that a node made before it was wiped.
+    /// A NameNode that is claiming the journal counts promises from a JournalNode that has since
+    /// been wiped.
     CountOldIncarnations,
     /// A writer sends batches without limiting how many are in flight.
     SendAhead,
@@ -68,8 +69,8 @@ faults! {
     /// JournalNodes reject renewals for an old epoch. Combine it with
     /// [`Planted::AcceptOldRenewals`].
     ResumeAfterLapse,
-    /// A JournalNode grants a renewal whose epoch is below its promise. This is harmless on its
-    /// own, because a NameNode never resumes an expired lease. Combine it with
+    /// A JournalNode grants a renewal whose epoch is lower than the promised epoch. This is
+    /// harmless on its own, because a NameNode never resumes an expired lease. Combine it with
     /// [`Planted::ResumeAfterLapse`].
     AcceptOldRenewals,
     /// A JournalNode acts on delayed and duplicated lease messages.

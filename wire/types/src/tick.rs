@@ -1,4 +1,4 @@
-//! Monotonic time, which drivers pass to the pure crates.
+//! Monotonic time, which drivers pass to the crates that do no I/O and have no clock of their own.
 
 use core::fmt;
 use core::ops::{Add, Sub};

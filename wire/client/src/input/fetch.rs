@@ -21,7 +21,8 @@ use std::task::Poll;
 /// The hedging state of a client.
 #[derive(Default)]
 pub(crate) struct SharedHedging {
-    /// Counted outside the lock, which a fetch takes only if it is slow.
+    /// The total number of fetches. This counter is outside the lock, so that only slow fetches
+    /// have to take the lock.
     fetches: AtomicU64,
     hedging: Mutex<Hedging>,
 }
@@ -57,8 +58,8 @@ impl<'a, R: Runtime> Fetch<'a, R> {
             .min_by_key(|node| hedging.is_slow(now, node.datanode))
     }
 
-    /// Fetches from `node`, using `source` if its stream is already open. An error always comes
-    /// from `node`. A hedge that fails is ignored.
+    /// Fetches from `node`, using `source` if its stream is already open. Only errors from `node`
+    /// are returned. Errors from hedged reads of other replicas are ignored.
     pub(super) async fn run(&self, node: &ReplicaTarget, source: Option<Source<R>>) -> Fetched<R> {
         let ClientInner {
             runtime,
@@ -78,8 +79,8 @@ impl<'a, R: Runtime> Fetch<'a, R> {
         }
     }
 
-    /// Races `first`, which has already taken `threshold_ms`, against the other replicas. They join
-    /// one at a time, since more than one replica may be slow.
+    /// Races `first`, which has already taken `threshold_ms`, against the other replicas. More than
+    /// one replica may be slow, so replicas keep being added to the race, one at a time.
     async fn race(
         &self,
         mut first: impl Future<Output = Fetched<R>> + Unpin,

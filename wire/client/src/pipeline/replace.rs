@@ -66,7 +66,7 @@ impl<R: Runtime> Pipeline<R> {
                     || exclude.contains(&node.datanode)
             };
             let Some(candidate) = located.locations.into_iter().find(|node| !known(node)) else {
-                // No untried node is left, but nodes that failed earlier may be back by now.
+                // Every node has been tried, but nodes that failed earlier may be back by now.
                 let avoided = std::mem::take(&mut self.avoid);
                 if self.state.readmit_failed() || !avoided.is_empty() {
                     continue;
@@ -102,8 +102,8 @@ impl<R: Runtime> Pipeline<R> {
         Ok(Err(reason))
     }
 
-    /// Tells `source` to transfer its replica of the block to `target`. This works, and is
-    /// required, even if the replica is still empty.
+    /// Tells `source` to transfer its replica of the block to `target`. Even an empty replica can
+    /// and must be transferred.
     async fn transfer(
         &self,
         source: &ReplicaTarget,

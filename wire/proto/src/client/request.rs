@@ -184,8 +184,8 @@ calls! {
         /// The block size, in bytes.
         block_size: u64,
         /// Whether to also allocate the first block, which saves an `AddBlock` call. Set this only
-        /// when data will follow immediately, because if the writer dies first, the unwritten block
-        /// has to go through recovery.
+        /// when data will follow immediately. If the writer dies before sending any data, the empty
+        /// block has to go through recovery.
         first_block: bool,
         /// See `AddBlock`.
         writer_host: Option<IpAddr>,
