@@ -252,8 +252,8 @@ impl Actor {
         self.abandon_report();
     }
 
-    /// Handles a change of this DataNode's address, which the NameNode learns from a new
-    /// registration.
+    /// Handles a change of this DataNode's address. The DataNode re-registers so that the NameNode
+    /// learns the new address.
     pub fn handle_moved(&mut self) {
         self.has_moved = true;
     }

@@ -263,7 +263,7 @@ mod tests {
         let copy = time.add(Rereplication);
         drive(&mut time, &[copy], 1, 0..60_000);
         // A scan starts after a minute of transfers. If it were allowed to catch up, it would
-        // starve them for a long time.
+        // starve the transfers for a long time.
         let scan = time.add(Scan);
         let read = drive(&mut time, &[copy, scan], 1, 60_000..61_400);
         assert!(read[0].abs_diff(600) < 20, "{read:?}");

@@ -1,9 +1,10 @@
-//! Decides whether this DataNode is isolated: it reaches the NameNodes, but no other DataNode.
+//! Decides whether this DataNode is isolated: it can reach the NameNodes, but not any other
+//! DataNode.
 //!
 //! Failed probes alone prove nothing, because the peers may be dead. A peer is a *witness* only if
-//! the active NameNode heard from it after the probes began to fail, and it was still unreachable
-//! after that. It takes two witnesses, because a single broken link does not show which end is at
-//! fault.
+//! the active NameNode heard from it after the probes began to fail, and a later probe still could
+//! not reach it. This DataNode needs two witnesses to declare itself isolated, because a single
+//! broken link does not show which end is at fault.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -29,8 +30,8 @@ enum Links {
     /// The last round succeeded, or there was no peer to probe.
     #[default]
     Working,
-    /// Every round since `since` has failed. `witnesses` are those of the last round, unless it
-    /// only upheld an earlier verdict.
+    /// Every round since `since` has failed. `witnesses` holds the last round's witnesses. If this
+    /// node was already isolated and that round had only one witness, the earlier list is kept.
     Failing { since: Tick, witnesses: Vec<String> },
 }
 
@@ -89,8 +90,8 @@ impl Isolation {
             self.last_success = Some(now);
             return;
         }
-        // Losing a witness is no sign that the network works again. Keep the verdict as long as any
-        // live peer is unreachable.
+        // Losing a witness does not mean that the network has recovered. This node still counts as
+        // isolated as long as any live peer is unreachable.
         if self.impairment().is_some() && (1..WITNESSES_MIN).contains(&round.witnesses.len()) {
             return;
         }
@@ -171,9 +172,9 @@ mod tests {
         (1..).zip(silent_ms).map(peer).collect()
     }
 
-    /// Fails every round from second 10 on, until there is a verdict. `silence` maps the time since
-    /// the first failure to the time since the peers' last heartbeats. Returns the state and the
-    /// time.
+    /// Fails every round from second 10 on, until the node has decided whether it is isolated.
+    /// `silence` maps the time since the first failure to the time since the peers' last
+    /// heartbeats. Returns the state and the time.
     fn fail_until_verdict(silence: impl Fn(u64) -> Vec<u64>) -> (Isolation, Tick) {
         let (mut isolation, start) = (Isolation::new(3_000), Tick::from_ms(10_000));
         isolation.handle_peers(start, peers(&silence(0)));

@@ -67,8 +67,8 @@ pub struct OfferService {
     durable_epoch: Epoch,
     /// The highest txid that an active NameNode has reported as committed, and the epoch of that
     /// report. Unlike `last_claim`, this does not change when a newer epoch arrives with a lower
-    /// txid. NameNodes use this value to detect that an operator has restored stale metadata, which
-    /// is the only way a txid can go backward.
+    /// txid. NameNodes use this value to detect that an operator has restored stale metadata. Such
+    /// a restore is the only way a txid can go backward.
     committed: (TxId, Epoch),
     /// The sequence number of the last command that ran in `executed_epoch`.
     executed: u64,

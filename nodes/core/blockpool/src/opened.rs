@@ -3,7 +3,7 @@
 //! A scan reads each block once, so caching its data wastes time and evicts data that is still
 //! needed. The first reader of a block therefore bypasses the page cache, and the next reader uses
 //! it. However, if the blocks opened between the two reads would not fit in the cache, the second
-//! reader bypasses it too, because the block would be evicted before its next use.
+//! reader bypasses the cache too, because the block would be evicted before its next use.
 
 use alloc::collections::BTreeMap;
 

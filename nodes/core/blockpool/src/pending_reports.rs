@@ -53,8 +53,8 @@ impl PendingReports {
     }
 
     /// Returns whether a batch must be sent immediately. RECEIVING and RECEIVED changes are urgent
-    /// because clients are waiting on them. DELETED changes wait for their interval or go out with
-    /// the next batch.
+    /// because clients are waiting on them. DELETED changes wait for the deletion report interval
+    /// or go out with the next batch.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         (self.urgent && !self.changes.is_empty()) || self.needs_resend()

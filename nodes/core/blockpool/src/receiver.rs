@@ -221,8 +221,8 @@ impl BlockReceiver {
 
     /// Handles a period with no incoming frames. This is not a failure, because a writer can pause
     /// indefinitely and a dead writer is detected through its connection. Returns whether the
-    /// caller should free the replica's buffers for other streams. The next frame allocates new
-    /// ones.
+    /// caller should free the replica's buffers for other streams. New buffers are allocated when
+    /// the next frame arrives.
     pub fn handle_silence(&mut self) -> bool {
         !core::mem::replace(&mut self.is_paused, true)
     }

@@ -90,8 +90,8 @@ pub enum RecoveryError {
         /// Why the other locations did not respond.
         reasons: String,
     },
-    /// The only replicas found are waiting to be recovered after a restart (RWR) and may have lost
-    /// flushed data. A location that did not respond may still have that data.
+    /// All the replicas that were found are RWR (waiting to be recovered after a restart), so they
+    /// may have lost flushed data. A location that did not respond may still have that data.
     #[error(
         "cannot recover {block} yet: only DataNodes that have restarted (RWR) have data for it, and others did not respond: {reasons}"
     )]

@@ -5,7 +5,8 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use hadal_types::{BlockId, Planted, Tick, mix};
 
-/// Maximum number of queued suspects. Suspects beyond this limit are left for the regular scan.
+/// Maximum number of queued suspects, which are replicas that need a check because a read failed.
+/// Suspects beyond this limit are left for the regular scan.
 const SUSPECTS_MAX: usize = 1024;
 
 /// Scanner settings. The defaults match HDFS.

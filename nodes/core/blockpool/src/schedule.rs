@@ -60,8 +60,8 @@ impl ReportSchedule {
     }
 
     /// Sends the next heartbeats early, with gaps that double until they reach the interval again.
-    /// One early heartbeat would not be enough, because it can overtake the report that makes the
-    /// NameNode schedule more work.
+    /// One early heartbeat would not be enough, because it can overtake the report that prompts the
+    /// NameNode to schedule more work.
     pub fn expect_work(&mut self, now: Tick) {
         self.heartbeat_gap_ms = EAGER_GAP_MS;
         self.next_heartbeat = self.next_heartbeat.min(now.after_ms(EAGER_GAP_MS));

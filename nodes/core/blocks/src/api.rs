@@ -30,14 +30,14 @@ pub struct PlacementRequest<'a> {
     pub block_size: u64,
     /// The writer's host, if known. A DataNode on that host is chosen first.
     pub writer_host: Option<IpAddr>,
-    /// DataNodes that already have the block. They count toward the rack rule and are never chosen
-    /// again.
+    /// DataNodes that already have the block. They count when replicas are spread across racks, and
+    /// they are never chosen again.
     pub existing: &'a [DatanodeUuid],
     /// DataNodes that the client has excluded.
     pub exclude: &'a [DatanodeUuid],
-    /// DataNodes that the client prefers. They are chosen even if that violates the rack rule. If
-    /// no DataNode has the exact address, any DataNode on that host is used. Unknown or unsuitable
-    /// DataNodes are skipped.
+    /// DataNodes that the client prefers. They are chosen even if that violates the rack placement
+    /// policy. If no DataNode has the exact address, any DataNode on that host is used. Unknown or
+    /// unsuitable DataNodes are skipped.
     pub favored: &'a [SocketAddr],
 }
 
@@ -120,13 +120,14 @@ pub enum BlockEvent {
         /// Whether the DataNode had registered before.
         again: bool,
     },
-    /// A DataNode registered the address of another DataNode that has not been declared dead.
+    /// A DataNode registered with the same address as another DataNode that has not been declared
+    /// dead.
     DuplicateAddress {
         /// The node ID of the DataNode that has just registered.
         name: String,
         /// The node ID of the DataNode that already had the address.
         other: String,
-        /// The address of both DataNodes' first shards.
+        /// The address that both DataNodes registered for their first shard.
         address: SocketAddr,
     },
     /// A DataNode sent no heartbeat within the dead interval, so its replicas were dropped.

@@ -3,7 +3,8 @@
 //!
 //! The balancer never deletes a replica. It requests a copy, and the target reports the new replica
 //! along with a hint that names the DataNode whose replica should be removed. The block is then
-//! over-replicated, and the NameNode deletes the hinted replica if the rack rule allows it.
+//! over-replicated, and the NameNode deletes the hinted replica if the rack placement policy allows
+//! it.
 
 use crate::BlockManager;
 use crate::partition::Partition;

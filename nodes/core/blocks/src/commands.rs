@@ -7,8 +7,8 @@ use core::mem::discriminant;
 use hadal_proto::datanode::{Action, Command};
 use hadal_types::{Block, Epoch, Tick, TxId};
 
-/// Maximum number of transfers and recoveries waiting for their edits to be committed. Any more are
-/// dropped, and the NameNode reissues them after a timeout.
+/// Maximum number of transfer and recovery commands waiting for their edits to be committed. Any
+/// more are dropped, and the NameNode reissues them after a timeout.
 const WAITING_MAX: usize = 4_096;
 /// Maximum number of transfers per command.
 const TRANSFERS_MAX: usize = 64;
@@ -217,8 +217,8 @@ impl Deletions {
             .map(|(key, deletion)| (*key, &deletion.block))
     }
 
-    /// Requeues all sent deletions, because a DataNode that has re-registered may have forgotten
-    /// them.
+    /// Requeues all deletions that were already sent, because a DataNode that has re-registered may
+    /// have forgotten them.
     pub(crate) fn resend_all(&mut self) {
         while let Some((_, key)) = self.sent.pop_front() {
             self.requeue(key);

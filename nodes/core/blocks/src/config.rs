@@ -6,8 +6,8 @@ pub struct BlockConfig {
     /// The number of FINALIZED replicas that a block needs to count as safe and for its file to be
     /// closed (`dfs.namenode.replication.min`).
     pub min_replication: u16,
-    /// The minimum number of replicas that a block keeps on in-service DataNodes while others are
-    /// in maintenance (`dfs.namenode.maintenance.replication.min`).
+    /// The minimum number of replicas that a block keeps on in-service DataNodes while its other
+    /// replicas are on DataNodes in maintenance (`dfs.namenode.maintenance.replication.min`).
     pub maintenance_min_replication: u16,
     /// Maximum replication factor for a file (`dfs.replication.max`).
     pub max_replication: u16,
@@ -36,7 +36,7 @@ pub struct BlockConfig {
     /// counts proportionally less, down to a minimum of one sixteenth, because it takes many
     /// small transfers at a time to keep a disk busy. HDFS counts every block as one transfer.
     pub full_transfer_bytes: u64,
-    /// Maximum number of outstanding transfers from a DataNode, for each of its volumes
+    /// Maximum number of outstanding transfers that a DataNode may send per volume
     /// (`dfs.namenode.replication.max-streams`, which HDFS applies to the whole DataNode).
     pub max_transfers: u32,
     /// The transfer limit for the highest-priority blocks (`...max-streams-hard-limit`).

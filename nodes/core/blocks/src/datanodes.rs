@@ -305,7 +305,7 @@ impl BlockManager {
             }
             Err(fault) if fault.class == FaultClass::Forbidden => return Err(fault),
             // The DataNode never registered here, was declared dead, had its reports dropped, or
-            // must restore replicas.
+            // must restore replicas from its trash after a rollback.
             _ => {
                 return Ok(Response::Heartbeat {
                     claim,
@@ -413,8 +413,8 @@ impl BlockManager {
             let Some(storage) = self.nodes.find_storage(node, *wanted) else {
                 continue;
             };
-            // The DataNode keeps requesting a report slot, so it will report the storage as soon as
-            // it is usable again.
+            // The DataNode keeps requesting a report slot, so the storage will be reported as soon
+            // as it is usable again.
             if self.nodes.storage(storage).lost {
                 continue;
             }

@@ -124,8 +124,8 @@ pub(crate) enum Standing {
 /// The progress of recounting a DataNode's replicas, in key order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Recount {
-    /// Replicas at or above this key have not been recounted yet, so their standing is still
-    /// `before`.
+    /// Replicas at or above this key have not been recounted yet, so they still count toward
+    /// replication according to `before`.
     pub(crate) next: u64,
     pub(crate) before: Standing,
 }
@@ -203,8 +203,9 @@ impl Partition {
         }
     }
 
-    /// Like [`Self::in_service`], but leaves out replicas on disks whose reads hang. Those may
-    /// never come back, so they do not justify giving up another replica.
+    /// Like [`Self::in_service`], but leaves out replicas on disks whose reads hang. Those disks
+    /// may never recover, so their replicas must not count when deciding whether another replica is
+    /// still needed.
     pub(crate) fn readable(&self, key: u64, view: &View<'_>) -> usize {
         let mut replicas = self.in_service_replicas(key, view);
         replicas.retain(|storage| !view.nodes.is_unreadable(*storage));
@@ -240,8 +241,8 @@ impl Partition {
         wanted.saturating_sub(maintained).max(minimum)
     }
 
-    /// Returns the replicas that count for the rack rule, which are all good replicas except those
-    /// on decommissioning or decommissioned DataNodes.
+    /// Returns the replicas that count toward the rack placement policy. These are all good
+    /// replicas except those on decommissioning or decommissioned DataNodes.
     pub(crate) fn spread(&self, key: u64, view: &View<'_>) -> Vec<u32> {
         let mut replicas = self.live_replicas(key);
         if view.nodes.leaving > 0 {

@@ -6,7 +6,7 @@ use crate::view::{Effect, View};
 use crate::{BlockEvent, BlockManager};
 use alloc::vec::Vec;
 
-/// What was lost in a departure.
+/// The kind of loss that requires replicas to be removed from the block map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DepartureKind {
     /// A DataNode that died or is no longer allowed in the cluster.

@@ -204,8 +204,8 @@ impl BlockManager {
     }
 
     /// Drops corrupt replicas and pending deletions that no longer exist on the DataNode, as a full
-    /// report would. This handles the leaves that matched, because `merge` has already handled the
-    /// leaves that differed.
+    /// report would. This covers only the leaves that matched, because `merge` has already handled
+    /// the leaves that differed.
     fn forget_unlisted(&mut self, storage: u32, session: &DigestSession, newer: &[u64]) {
         let is_in_matching_leaf = |key: u64| {
             !session.merged.contains(&(digest_leaf(key) as u16))

@@ -135,8 +135,8 @@ impl Partition {
             if entry.has_corrupt() {
                 for replica in self.corrupt.get(&key).into_iter().flatten() {
                     // While the block is open, a replica marked corrupt may still turn out to be
-                    // good. Leave it out, so that the digests differ and the DataNode reports it
-                    // again.
+                    // good. Leave it out, so that the digests differ and the DataNode reports the
+                    // replica again.
                     let settled =
                         entry.is_final() || replica.block.generation_stamp.0 < entry.stamp();
                     let is_believed = replica.finalized && settled;
@@ -147,7 +147,7 @@ impl Partition {
                 let open = self.open.get(&key).into_iter();
                 for replica in open.flat_map(|open| &open.reported) {
                     // Leave out a replica with an older generation stamp, so that the DataNode
-                    // reports it again and it is detected as stale.
+                    // reports it again. The NameNode then detects that the replica is stale.
                     let is_finalized = replica.state == ReplicaState::Finalized
                         && replica.block.generation_stamp.0 >= entry.stamp();
                     note(replica.storage, is_finalized.then_some(replica.block));
@@ -170,8 +170,9 @@ impl Partition {
         believed
     }
 
-    /// Returns whether the digests match the block map, and whether the cached digest sums for
-    /// remembered locations are correct. This scans the whole partition and is intended for tests.
+    /// Returns whether the digests match the block map, and whether the cached digest sums for the
+    /// replica locations loaded from the image are correct. This scans the whole partition and is
+    /// intended for tests.
     pub(crate) fn digests_are_consistent(&self) -> bool {
         if !self.sums_are_consistent() {
             return false;

@@ -164,9 +164,9 @@ impl Entry {
         self.bits == 0
     }
 
-    /// Stores a block's remembered locations in the inline replica slots. Each location is an index
-    /// into the image's storage list. The slots are free because an entry has no replicas until it
-    /// is sorted into the table.
+    /// Uses the inline replica slots to store the replica locations loaded from the image. Each
+    /// location is an index into the image's storage list. The slots are free because an entry has
+    /// no replicas until it is sorted into the table.
     pub(crate) fn set_image_indices(&mut self, image_indices: &[u32]) {
         assert!(
             self.count == 0,
@@ -177,13 +177,13 @@ impl Entry {
         }
     }
 
-    /// Returns the remembered locations stored in this entry.
+    /// Returns the replica locations that were loaded from the image into this entry.
     pub(crate) fn image_indices(&self) -> impl Iterator<Item = u32> + Clone {
         let image_indices = self.replicas.iter().map(|image_index| unpack(*image_index));
         image_indices.take_while(|image_index| *image_index != NO_IMAGE_INDEX)
     }
 
-    /// Clears the remembered locations so that the slots can hold replicas.
+    /// Clears the locations loaded from the image so that the slots can hold replicas.
     pub(crate) fn clear_image_indices(&mut self) {
         self.replicas = [[0; 3]; INLINE];
     }

@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use hadal_proto::datanode::{Heartbeat, Impairment, PROBED_PEERS_MAX, Peer, StorageReport};
 use hadal_proto::edit::PipelineMember;
 
-/// How many nodes to examine for each peer, which bounds the cost of a heartbeat.
+/// The maximum number of candidate nodes examined when choosing each peer. This bounds the cost of
+/// a heartbeat.
 const CANDIDATES_MAX: usize = 8;
 /// The maximum number of isolated nodes that a heartbeat response lists.
 const ISOLATED_LISTED_MAX: usize = 16;
@@ -37,7 +38,8 @@ impl Registry {
     }
 
     /// Returns whether a pipeline member has a storage that is treated as lost only because it
-    /// hangs. Any storage counts, because the DataNode chooses where a replica goes.
+    /// hangs. All of the member's storages are checked, because the DataNode chooses where a
+    /// replica goes.
     pub(crate) fn has_written_off_storage(&self, member: &PipelineMember) -> bool {
         let node = self.find(member.datanode).map(|node| self.node(node));
         let mut storages = node
@@ -49,9 +51,9 @@ impl Registry {
 }
 
 impl BlockManager {
-    /// Records the impairments in a heartbeat, and returns its storage reports. A storage that has
-    /// been unreadable for the dead interval is marked as failed, so that its blocks are
-    /// re-replicated. It is used again as soon as it recovers.
+    /// Records the impairments in a heartbeat, and returns the heartbeat's storage reports. A
+    /// storage that has been unreadable for the dead interval is marked as failed, so that its
+    /// blocks are re-replicated. The storage is used again as soon as it recovers.
     pub(crate) fn note_impairments(
         &mut self,
         node: u32,

@@ -259,7 +259,7 @@ impl BlockManager {
         if self.newer.has_stale_metadata {
             // Claim to be a standby, because this NameNode issues no commands while its metadata is
             // stale. DataNodes must not acknowledge the current epoch: the newer metadata may have
-            // a lower epoch, and they would then reject it when an operator restores it.
+            // a lower epoch, and they would then reject that metadata when an operator restores it.
             return Claim {
                 state: HaState::Standby,
                 epoch: Epoch(0),
@@ -511,8 +511,8 @@ impl BlockManager {
         }
     }
 
-    /// Handles an overflow of the report queue. Drops the DataNode's queued reports, and makes it
-    /// re-register and send full reports.
+    /// Handles an overflow of the report queue. Drops the DataNode's queued reports, and makes the
+    /// node re-register and send full reports.
     fn drop_queued(&mut self, node: u32) {
         if self.nodes.node(node).must_reregister {
             return;

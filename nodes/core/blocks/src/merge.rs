@@ -162,9 +162,9 @@ impl Partition {
     /// partition. Known replicas that are not listed are removed.
     ///
     /// A known replica costs one comparison, and a new replica costs one push. To detect missing
-    /// replicas, this compares the number of known replicas in the report with the storage's count
-    /// in the table. If the counts match, the map does not have to be searched, which keeps small
-    /// reports cheap.
+    /// replicas, this compares the number of known replicas in the report with the number of
+    /// replicas that the table records for the storage. If the counts match, the map does not have
+    /// to be searched, which keeps small reports cheap.
     pub(crate) fn merge(
         &mut self,
         report: Reported<'_>,

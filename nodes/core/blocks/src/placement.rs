@@ -311,11 +311,10 @@ impl BlockManager {
     }
 
     /// Returns a block and its readable replicas. Replicas on `reader_host` come first, then those
-    /// on the same rack, then the rest in random order. Stale and isolated DataNodes follow, then
-    /// nodes that are leaving service, and last the storages whose reads hang. For an open block,
-    /// the locations are the nodes in its pipeline.
-    /// If all replicas are corrupt, they are returned with `corrupt` set. The caller fills in
-    /// `offset` and the token.
+    /// on the same rack, then the rest in random order. Stale and isolated DataNodes come next,
+    /// followed by nodes that are leaving service. Storages whose reads hang come last. For an open
+    /// block, the locations are the nodes in its pipeline. If all replicas are corrupt, they are
+    /// returned with `corrupt` set. The caller fills in `offset` and the token.
     #[must_use]
     pub fn locate(&self, block: BlockId, reader_host: Option<IpAddr>) -> Option<LocatedBlock> {
         let key = mix(block);

@@ -146,9 +146,9 @@ impl BlockManager {
             .map(|member| member.name)
             .collect();
         if awaited.is_empty() {
-            // The lost members may not really be lost. A DataNode that started without its disks
-            // looks like a replacement node, but the operator may soon restart it with the disks
-            // attached.
+            // Members that appear to be permanently lost may still return. A DataNode that started
+            // without its disks looks like a replacement node, but the operator may soon restart it
+            // with the disks attached.
             return if self.expects_datanodes() {
                 RecoveryError::AwaitsOthers(block)
             } else {

@@ -23,7 +23,7 @@ pub(crate) const BADLY_DISTRIBUTED: usize = 3;
 const NO_LIVE: usize = 4;
 
 /// The factor by which a transfer's timeout is extended while its source is busy. There has to be a
-/// limit, because a source that has lost one transfer can stay busy with others.
+/// limit, because a source may have dropped this transfer and still be busy with others.
 const BUSY_TIMEOUT_FACTOR: u64 = 10;
 
 /// Blocks that need more replicas, grouped by priority as in HDFS's `LowRedundancyBlocks`.
@@ -39,13 +39,14 @@ pub(crate) struct Pending {
     /// pipeline and just have not been reported yet.
     pub(crate) source: Option<u32>,
     /// How much of the source's window and of each target's window this block uses, in sixteenths
-    /// of a transfer.
+    /// of a transfer. A window is a DataNode's limit on outstanding transfers.
     pub(crate) parts: u32,
     pub(crate) since: Tick,
 }
 
 impl Pending {
-    /// Returns the effects that free this block's share of the windows.
+    /// Returns the effects that free this block's share of the source's and targets' transfer
+    /// windows.
     pub(crate) fn release(&self) -> impl Iterator<Item = Effect> {
         let parts = self.parts;
         let source = self
@@ -57,11 +58,13 @@ impl Pending {
     }
 
     /// Returns whether the replicas are overdue. While the source reports transfers in progress,
-    /// this one may be queued or throttled there, and a second attempt would only add to the load.
+    /// this transfer may be queued or throttled on the source. A second attempt would only add to
+    /// the load.
     fn has_timed_out(&self, view: &View<'_>) -> bool {
         let source = self.source.map(|node| view.nodes.node(node));
         let factor = match source {
-            // The source is probably down, and other sources need its targets' windows.
+            // The source is probably down. Time out now, so that the targets have room for
+            // transfers from other sources.
             Some(source) if source.stale => return true,
             Some(source) if source.is_transferring => BUSY_TIMEOUT_FACTOR,
             _ => 1,
@@ -316,7 +319,7 @@ impl Partition {
 /// another. Among those replicas, one on a stale DataNode is preferred, followed by the one whose
 /// storage has the least free space.
 fn choose_replica_to_delete(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
-    // Never delete a readable replica in favor of one that may not come back.
+    // Never delete a readable replica in favor of one on a hung disk, which may never recover.
     let mut storages = candidates.iter().copied();
     if let Some(unreadable) = storages.find(|storage| view.nodes.is_unreadable(*storage)) {
         return Some(unreadable);

@@ -20,13 +20,14 @@ const CHALLENGE_MS: u64 = 120_000;
 /// How many heartbeats a DataNode must miss before it may register from a new address.
 const MOVED_HEARTBEATS: u64 = 3;
 
-/// For how long after its last heartbeat a DataNode is asked to retry, rather than rejected, if its
-/// new address is not on the include list. This covers a restart and the expiry of a DNS record.
+/// The grace period for a DataNode whose new address is not on the include list, measured from its
+/// last heartbeat. During this period, the node is asked to retry instead of being rejected. The
+/// period is long enough for the node to restart and for a DNS record to expire.
 const MOVED_GRACE_MS: u64 = 120_000;
 
 impl BlockManager {
-    /// Records that the connection of the DataNode `name` from `origin` has ended, which lets that
-    /// DataNode register from a new address without waiting.
+    /// Records that DataNode `name`, which was connected from `origin`, has disconnected. The
+    /// DataNode can then register from a new address without waiting.
     pub fn handle_disconnected(&mut self, name: &str, origin: SocketAddr) {
         if let Some(node) = self.nodes.find_name(name) {
             let node = self.nodes.node_mut(node);
@@ -82,8 +83,8 @@ impl BlockManager {
         let storages = entry.storages.clone();
         self.forget_queued(node);
         if self.nodes.node(node).sending > 0 {
-            // A node that has restarted has forgotten its transfers, which would occupy its window
-            // until they timed out.
+            // A node that has restarted has forgotten its transfers. Abandon them, or they would
+            // count against its transfer limit until they timed out.
             self.abandon_transfers(node);
         }
         self.with_first_step(|this| {
@@ -126,8 +127,8 @@ impl BlockManager {
         })
     }
 
-    /// Emits an event if another live DataNode has this node's address. This is no reason to reject
-    /// the node, because a new pod may legitimately get the address of one that has just stopped.
+    /// Emits an event if another live DataNode has this node's address. The node is still accepted,
+    /// because a new pod may legitimately get the address of a pod that has just stopped.
     fn note_duplicate_address(&mut self, node: u32) {
         let address = self.nodes.node(node).address;
         let mut alive = self.nodes.alive.iter().copied();
@@ -175,8 +176,10 @@ impl BlockManager {
             known.address != address && self.now.ms_since(known.last_heartbeat) < MOVED_GRACE_MS
         });
         let class = if has_just_moved {
-            // The list may have a host name that still resolves to the old address, and a rejected
-            // DataNode would stay away for up to a minute. A clone is still reported as one.
+            // The list may have a host name that still resolves to the old address. Ask the
+            // DataNode to retry, because after a rejection it would wait for up to a minute. Check
+            // for conflicts first, so that a clone still gets the error that identifies it as a
+            // clone.
             self.check_conflicts(origin, registration)?;
             FaultClass::Retry
         } else {
@@ -297,7 +300,7 @@ impl BlockManager {
             ));
         }
         // The node has either moved or been cloned. Another heartbeat from the old address would
-        // prove that it is a clone.
+        // prove that the caller is a clone.
         let ongoing = known
             .challenge
             .filter(|it| self.now.ms_since(it.last) < CHALLENGE_MS);
@@ -305,10 +308,10 @@ impl BlockManager {
         let last = self.now;
         known.challenge = Some(Challenge { first, last });
         if known.last_heartbeat <= first {
-            // Clients are sent to the old address until this succeeds, so waiting for the stale
-            // interval would let a rolling restart take down several replicas of a block at once. A
-            // node with a different UUID must still wait for the full interval, because accepting
-            // it discards replicas.
+            // Clients are sent to the old address until this registration succeeds. Waiting for the
+            // stale interval would therefore let a rolling restart take down several replicas of a
+            // block at once. A node with a different UUID must still wait for the full interval,
+            // because accepting it discards the old node's replicas.
             let mut wait_ms = self.config.stale_interval_ms;
             if known.uuid == registration.uuid {
                 wait_ms = wait_ms.min(MOVED_HEARTBEATS * self.config.heartbeat_interval_ms);

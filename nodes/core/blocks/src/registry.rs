@@ -101,7 +101,8 @@ impl Datanode {
         }
     }
 
-    /// Returns whether any of this node's replicas may have the given standing.
+    /// Returns whether any of this node's replicas may count toward replication in the way that
+    /// `standing` describes.
     fn may_have_standing(&self, standing: Standing) -> bool {
         let before = self.recount.map(|recount| recount.before);
         self.has_replicas && (self.admin_state.standing() == standing || before == Some(standing))
@@ -476,7 +477,7 @@ impl Registry {
     }
 
     /// Returns whether this DataNode is still part of the cluster, meaning that it has not been
-    /// forgotten.
+    /// removed from the name and UUID lookups.
     pub(crate) fn is_known(&self, node: u32) -> bool {
         self.find(self.node(node).uuid) == Some(node)
     }

@@ -1,5 +1,5 @@
-//! Replica locations loaded from an image. They let a restarted NameNode avoid a full report from
-//! every storage.
+//! Replica locations loaded from an image, called *remembered locations*. They let a restarted
+//! NameNode avoid a full report from every storage.
 //!
 //! A remembered location is only a guess until the storage's digest confirms it. Until then, it is
 //! kept outside the block map in a per-storage key list. It is not returned to readers, and safe
@@ -44,8 +44,8 @@ pub(crate) struct Remembered {
     lists: Vec<Vec<u64>>,
     /// The total number of keys in all lists.
     key_count: usize,
-    /// For each image index, the combined digests of the closed blocks that were in its list at
-    /// load time. An entry becomes `None` once any block is removed from the list.
+    /// For each image index, the combined digests of the closed blocks that were in that storage's
+    /// key list at load time. An entry becomes `None` once any block is removed from the list.
     sums: Vec<Option<Box<Leaves>>>,
     /// The original version of each block that has changed since the image was loaded. The value is
     /// `None` if the block was open at load time.

@@ -240,7 +240,7 @@ impl Partition {
     /// * Stale replicas, since a newer version exists.
     /// * Replicas that prevent re-replication, since a DataNode with a corrupt replica cannot
     ///   receive a good one. Only as many as necessary are deleted. HDFS deletes all of them at
-    ///   once (`hasMoreCorruptReplicas`). However, it misses the case where the only remaining
+    ///   once (`hasMoreCorruptReplicas`). However, HDFS misses the case where the only remaining
     ///   target holds the corrupt replica, and the block then stays one replica short forever.
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous

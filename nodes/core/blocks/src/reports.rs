@@ -152,8 +152,8 @@ impl BlockManager {
         Ok(response)
     }
 
-    /// Checks that a part is the next one in its report, and that every change since the report was
-    /// generated is still in the log of recent changes.
+    /// Checks that a part is the next one in its report, and that the log of recent changes still
+    /// holds every change made since the report was generated.
     fn check_session(
         &self,
         node: u32,
@@ -203,8 +203,9 @@ impl BlockManager {
         }
     }
 
-    /// Starts a session for the first part of a report. This requires a free report slot, and every
-    /// change since the report was generated must be in the log of recent changes.
+    /// Starts a session for the first part of a report. This requires a free report slot. In
+    /// addition, the log of recent changes must hold every change made since the report was
+    /// generated.
     fn open_session(
         &mut self,
         node: u32,

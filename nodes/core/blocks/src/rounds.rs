@@ -19,8 +19,8 @@ const PERIODIC_MISSES_MAX: usize = 8_192;
 /// The corresponding limit for a round that refills the windows. These rounds are frequent, and
 /// each one ends with a futile search once the windows are full.
 const REFILL_MISSES_MAX: usize = 256;
-/// The delay before the windows are refilled. It lets one round serve many finished transfers, and
-/// leaves time for other work between rounds.
+/// The delay before the windows are refilled. It lets a single round replace many finished
+/// transfers, and leaves time for other work between rounds.
 const REFILL_DELAY_MS: u64 = 5;
 /// Transfer capacity is measured in parts, and a full-size transfer uses this many. Transfers of
 /// small blocks use fewer.
@@ -339,13 +339,13 @@ impl BlockManager {
         // A stale node is probably down, so a transfer from it would only tie up the targets'
         // windows. Even if it has the only replica, it gets no command before its next heartbeat.
         sources.retain(|node| !self.nodes.node(*node).stale);
-        // The last transfer may overshoot the window. If it had to fit, small blocks would take
-        // each part as it became free, and large blocks would starve.
+        // The last transfer may overshoot the window. If every transfer had to fit, small blocks
+        // would take any capacity as soon as it became free, and large blocks would starve.
         sources.retain(|node| self.nodes.node(*node).sending < self.window(*node, level));
         sources
     }
 
-    /// Returns how many parts a transfer of `length` bytes counts as.
+    /// Returns the cost of transferring `length` bytes, in sixteenths of a full transfer.
     fn parts(&self, length: u64) -> u32 {
         let part = (self.config.full_transfer_bytes / u64::from(COPY_PARTS)).max(1);
         // The cast is safe because the value is at most `COPY_PARTS`.
@@ -397,8 +397,8 @@ impl BlockManager {
             return false;
         }
         // Without this limit, all sources could converge on one target, such as the only node with
-        // free space. Try again later instead of excluding busy nodes from the placement, which
-        // would then break the rack rules.
+        // free space. If a target is busy, try again later. Excluding busy nodes instead would
+        // violate the rack placement policy.
         let is_full = |storage: &u32| {
             let node = self.nodes.node_of(*storage);
             self.nodes.node(node).receiving / RECEIVE_WINDOW_FACTOR >= self.window(node, level)
@@ -463,8 +463,8 @@ impl BlockManager {
         excluded.extend(deleting);
         let failed = partition.failed.get(&key);
         let mut avoided = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
-        // Placement ranks stale and busy nodes equally, and during re-replication every node is
-        // busy.
+        // Avoid stale nodes explicitly. Placement ranks stale and busy nodes equally, and during
+        // re-replication every node is busy.
         let alive = self.nodes.alive.iter();
         avoided.extend(alive.filter(|node| self.nodes.node(**node).stale));
         let excluded_or_avoided = [&excluded[..], &avoided].concat();

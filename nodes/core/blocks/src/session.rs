@@ -115,8 +115,8 @@ impl RecentChanges {
 }
 
 /// Limits how many full reports are processed at a time. After a NameNode restart, all DataNodes
-/// try to report at once. Without a limit, the NameNode would slow down so much that they would
-/// time out and resend everything.
+/// try to report at once. Without a limit, the NameNode would slow down so much that the DataNodes
+/// would time out and resend everything.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     granted: Vec<(u32, Tick)>,

@@ -186,8 +186,8 @@ impl BlockManager {
         self.is_active()
             && !self.newer.has_stale_metadata
             && !Planted::IgnoreNewer.is_on()
-            // After metadata is discarded, DataNodes keep acknowledging its epoch until the next
-            // epoch begins.
+            // After metadata is discarded, DataNodes keep acknowledging the discarded metadata's
+            // epoch until the next epoch begins.
             && self.newer.last_discarded.epoch < self.epoch
             && (newest.epoch > self.newer.epoch
                 || newest.txid > self.txid

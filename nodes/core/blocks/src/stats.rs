@@ -143,8 +143,9 @@ impl BlockManager {
     #[must_use]
     pub fn datanodes_if_all_silent(&self, now: Tick) -> usize {
         // If the DataNodes themselves are down, the standby must notice first, or the active would
-        // yield to it. The standby's last heartbeat can be up to one interval newer. The `stale`
-        // flags are no use here, because each NameNode updates them on its own schedule.
+        // yield to it. The active therefore waits one extra heartbeat interval, because the standby
+        // may have received a heartbeat up to that much later. The `stale` flags cannot be used
+        // here, because each NameNode updates them on its own schedule.
         let mut limit_ms = self.config.stale_interval_ms;
         if self.is_active() {
             limit_ms = limit_ms.saturating_add(self.config.heartbeat_interval_ms);
@@ -394,9 +395,10 @@ impl BlockManager {
     }
 
     /// Estimates the block map's memory use in bytes, including spare capacity. This covers the
-    /// tables, digests and remembered locations, but not the small side tables for corrupt, excess
-    /// and pending replicas. Any user can request this figure, so it must be cheap to compute. It
-    /// is extrapolated from a sample of the partitions, which are all similar in size.
+    /// tables, digests and unconfirmed replica locations from the image, but not the small side
+    /// tables for corrupt, excess and pending replicas. Any user can request this figure, so it
+    /// must be cheap to compute. It is extrapolated from a sample of the partitions, which are all
+    /// similar in size.
     #[must_use]
     pub fn map_bytes(&self) -> u64 {
         const SAMPLE_SIZE: usize = 16;

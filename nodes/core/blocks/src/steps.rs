@@ -110,7 +110,8 @@ impl Partition {
 }
 
 impl BlockManager {
-    /// Returns the number of departures and recounts in progress.
+    /// Returns the number of jobs in progress that remove lost replicas or recount a DataNode's
+    /// replicas.
     fn in_progress(&self) -> usize {
         self.departures.len() + self.recounts.len()
     }
@@ -137,8 +138,8 @@ impl BlockManager {
     /// Runs one step of the work in progress.
     pub(crate) fn step(&mut self) {
         let mut budget = Budget::new(ENTRIES_MAX, BLOCKS_MAX);
-        // Replication goes first because data may be at risk. The other work gets its turn in the
-        // pause between rounds.
+        // Replication goes first because data may be at risk. The other work runs during the pause
+        // between rounds.
         self.continue_replication(&mut budget);
         self.continue_backlog(&mut budget);
         self.continue_departures(&mut budget);

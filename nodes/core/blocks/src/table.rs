@@ -26,9 +26,9 @@ pub(crate) struct BlockTable {
     len: usize,
     /// The replicas that do not fit inline in their block's entry.
     pub(crate) spill: BTreeMap<u64, Vec<u32>>,
-    /// The number of replicas in this table, indexed by storage. If a report lists as many known
-    /// replicas as its storage has here, no replica is missing and the table does not need to be
-    /// searched.
+    /// The number of replicas in this table, indexed by storage. If the number of known replicas in
+    /// a storage's report equals this count, no replica is missing and the table does not need to
+    /// be searched.
     pub(crate) counts: Vec<u32>,
     /// Unsorted entries loaded from an image. They are sorted when the table is first used, which
     /// is ten times faster than inserting them one by one.
@@ -57,7 +57,7 @@ impl BlockTable {
         self.staged.push(piece);
     }
 
-    /// Returns the piece that collects entries loaded one at a time.
+    /// Returns the unsorted batch that collects entries loaded one at a time.
     pub(crate) fn open_piece(&mut self) -> &mut Piece {
         if self.staged.is_empty() {
             self.staged.push(Piece::default());
@@ -71,13 +71,13 @@ impl BlockTable {
         self.staged.iter().any(|piece| !piece.entries.is_empty())
     }
 
-    /// Returns the number of remembered locations in the unsorted entries.
+    /// Returns the number of replica locations that the image supplied for the unsorted entries.
     pub(crate) fn staged_locations(&self) -> usize {
         self.staged.iter().map(Piece::image_indices).sum()
     }
 
-    /// Sorts the staged entries into the table and moves their remembered locations to
-    /// `remembered`. Returns the entries that were dropped as duplicates.
+    /// Sorts the staged entries into the table and moves the replica locations loaded from the
+    /// image to `remembered`. Returns the entries that were dropped as duplicates.
     pub(crate) fn unstage(
         &mut self,
         remembered: &mut Remembered,
@@ -86,8 +86,8 @@ impl BlockTable {
         let staged = core::mem::take(&mut self.staged);
         let mut duplicates = Vec::new();
         if self.len > 0 {
-            // These blocks were loaded after the table's first use. That is rare, so just drop
-            // their remembered locations.
+            // These blocks were loaded after the table's first use. That is rare, so just drop the
+            // replica locations that the image recorded for them.
             for mut entry in staged.into_iter().flat_map(|piece| piece.entries) {
                 entry.clear_image_indices();
                 if self.get(entry.key).is_some() {

@@ -223,8 +223,8 @@ impl Partition {
     /// replication.
     ///
     /// Returns the replicas that are now obsolete. The caller must pass them to
-    /// [`Self::reevaluate_reports`], because their DataNodes will not report them again soon and cannot
-    /// receive a good replica until the obsolete one is deleted.
+    /// [`Self::reevaluate_reports`], because their DataNodes will not report them again soon. A
+    /// DataNode cannot receive a good replica until its obsolete one is deleted.
     pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> ObsoleteReplicas {
         let open = self.open.remove(&key).unwrap_or_default();
         let Some(entry) = self.table.get_mut(key) else {
@@ -254,8 +254,8 @@ impl Partition {
                 return false;
             }
             // A node that is still in the pipeline has the new generation stamp, even though its
-            // report has not arrived, so its replica is not old. A node that restarted has lost the
-            // end of the block, so its replica is truncated.
+            // report has not arrived. Its replica is therefore not outdated. A node that restarted
+            // has lost the end of the block, so its replica is truncated.
             let is_old = replica_stamp < stamp && !in_pipeline(node);
             let is_truncated = replica_stamp == stamp && it.state == ReplicaState::Rwr;
             (is_old || is_truncated) && !has_replica(node)

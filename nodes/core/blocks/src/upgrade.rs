@@ -8,9 +8,9 @@ use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
 use hadal_types::{Block, BlockId, FormatVersion, TxId};
 
 /// Returns the commands that delete these replicas. During an upgrade, replicas of blocks that
-/// existed when it began are moved to the trash instead. Excess replicas (`is_spare`) are always
-/// deleted. HDFS moves them to the trash too, which prevents its balancer from freeing space on a
-/// DataNode during an upgrade.
+/// existed when the upgrade began are moved to the trash instead. Excess replicas (`is_spare`) are
+/// always deleted. HDFS moves them to the trash too, which prevents its balancer from freeing space
+/// on a DataNode during an upgrade.
 pub(crate) fn deletions(
     upgrade: Option<OpenUpgrade>,
     blocks: Vec<Block>,

@@ -30,8 +30,8 @@ pub(crate) struct Barrier {
     /// Whether the driver holds client responses until their edits commit. If so, they are not
     /// queued here.
     pub(crate) driver_holds: bool,
-    /// For each txid that is not yet known to be committed, the number of responses that the driver
-    /// is holding until it commits.
+    /// The number of responses that the driver is holding, grouped by the txid they are waiting
+    /// for. Covers only txids that are not yet known to be committed.
     held: VecDeque<(TxId, usize)>,
     /// The sum of the counts in `held`.
     held_count: usize,
@@ -96,8 +96,8 @@ impl Barrier {
         self.journal.push_back(Output::RollSegment { next });
     }
 
-    /// Sends a response once all edits up to `observed_txid` are committed. `observed_txid` is the last txid that the
-    /// call could have observed.
+    /// Sends a response once all edits up to `observed_txid` are committed. That is the last txid
+    /// that the call could have observed.
     pub(crate) fn answer(&mut self, observed_txid: TxId, ticket: u64, answer: Answer) {
         if observed_txid <= self.committed {
             self.send(ticket, answer);

@@ -307,8 +307,8 @@ impl Checkpointer {
             if pending.is_empty() {
                 self.work = None;
                 // If a checkpoint became necessary during the upload, do not wait a full check
-                // period. Skip this if the NameNode has left standby. Otherwise, the driver would
-                // loop forever, canceling each upload and then being told to restart it.
+                // period. Do not schedule a check if the NameNode has left standby, or the driver
+                // would loop forever, canceling each upload and then being told to restart it.
                 if self.next_check != Tick::NEVER {
                     self.next_check = self.next_check.min(now.after_ms(self.check_ms()));
                 }

@@ -26,8 +26,9 @@ const DISCARDED_MAX: usize = 16;
 /// journaled and stored in images.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct History {
-    /// The highest known epoch. Includes epochs that wrote to this namespace, discarded epochs, and
-    /// epochs that DataNodes saw but that produced no newer state.
+    /// The highest known epoch. This covers epochs in which this namespace was written, and
+    /// discarded epochs. It also covers epochs that DataNodes have seen but in which no newer state
+    /// was written.
     pub(crate) epoch: Epoch,
     /// The newest IDs that DataNodes had seen when the metadata was found to be stale. Remains set
     /// until an operator intervenes.
@@ -41,9 +42,10 @@ impl History {
     /// newer, nothing was lost: older metadata was in use for a while, and then the current
     /// metadata was restored. In that case, it is enough to claim the journal with a higher epoch.
     ///
-    /// Comparing txids distinguishes the two cases. Metadata that really is newer has a higher
-    /// txid, because it gained at least one edit per epoch after the backup was taken. A restored
-    /// NameNode, in contrast, writes hardly any edits before DataNodes contact it.
+    /// Comparing txids distinguishes that case from an actual loss of metadata. Metadata that
+    /// really is newer has a higher txid, because it gained at least one edit per epoch after the
+    /// backup was taken. A restored NameNode, in contrast, writes hardly any edits before DataNodes
+    /// contact it.
     pub(crate) fn record_newer_state(&mut self, newest: Newest, counters: &Counters) {
         let is_nothing_lost = newest.txid <= counters.txid
             && newest.block <= counters.block
@@ -130,8 +132,8 @@ impl Namesystem {
     }
 
     /// On the active NameNode, journals the fact that DataNodes have seen a newer state than this
-    /// namespace. A deposed NameNode can also get here, because DataNodes have seen its successor's
-    /// state. That is harmless, because the deposed NameNode's edit never commits.
+    /// namespace. A deposed NameNode can also reach this code, because DataNodes have seen its
+    /// successor's state. That is harmless, because the deposed NameNode's edit never commits.
     pub(crate) fn journal_newer_history(&mut self, wall_ms: u64) {
         if self.ha != HaState::Active || !self.blocks.datanodes_report_newer_metadata() {
             return;

@@ -19,8 +19,8 @@ pub(crate) fn is_namenode(holder: ClientId) -> bool {
     holder == NAMENODE_HOLDER || holder == TRUNCATE_HOLDER
 }
 
-/// Extra entries allowed in the bulk renewal table, beyond two per open file. When the table
-/// exceeds this size, clients that hold no lease are removed from it.
+/// The bulk renewal table may hold two entries per open file, plus this many more. When the table
+/// exceeds that size, clients that hold no lease are removed from it.
 const IDLE_HOLDERS_MAX: usize = 1_000;
 
 /// The state of an open file that is persisted in edits and images.
@@ -29,8 +29,8 @@ pub(crate) struct Lease {
     pub(crate) holder: ClientId,
     /// The pipeline of the last block. Empty unless a writer has that block open.
     pub(crate) pipeline: Pipeline,
-    /// The old generation stamp of a reopened block, which the holder keeps using if it appended
-    /// without requesting a new stamp. See `ops/kept_stamp.rs`.
+    /// The old generation stamp of a reopened block. A holder that appended without requesting a
+    /// new stamp keeps using this one. See `ops/kept_stamp.rs`.
     pub(crate) kept_stamp: Option<GenerationStamp>,
 }
 
@@ -168,9 +168,9 @@ impl Leases {
         }
     }
 
-    /// Checks up to `max_checks` client leases, oldest first, and returns the files whose leases are
-    /// older than `limit_ms`. Also returns whether the caller should check again soon, which is
-    /// true if `max_checks` leases were checked and some of them turned out to have been renewed in bulk.
+    /// Checks up to `max_checks` client leases, oldest first, and returns the files whose leases
+    /// are older than `limit_ms`. Also returns whether the caller should check again soon. That is
+    /// the case if the limit was reached and some of the checked leases had been renewed in bulk.
     pub(crate) fn expired(
         &mut self,
         now: Tick,

@@ -97,10 +97,10 @@ impl Namesystem {
         namesystem
     }
 
-    /// Returns the block map sorting that [`Self::load`] deferred, split into work items that can
+    /// Returns work items that sort the block map, a step that [`Self::load`] defers. The items can
     /// run on any thread. The result of every item must be passed to [`Self::handle_sorted`] before
-    /// any other method is called. This step is optional, because [`Self::start`] finishes any
-    /// remaining work.
+    /// any other method is called. Calling this method is optional, because [`Self::start`]
+    /// finishes any remaining work.
     #[must_use]
     pub fn take_sorting(&mut self) -> Vec<Sorting> {
         self.blocks.take_sorting()
@@ -170,7 +170,7 @@ impl Namesystem {
     }
 
     /// Records that every edit committed before this NameNode started has been applied. The block
-    /// total is now known, so safe mode can start counting. Call this only once.
+    /// total is now known, so safe mode can start counting reported blocks. Call this only once.
     /// [`Self::become_active`] has the same effect.
     pub fn handle_caught_up(&mut self, now: Tick) {
         self.has_caught_up = true;
@@ -212,7 +212,7 @@ impl Namesystem {
         self.serve_ready_standby_reads(now);
     }
 
-    /// Undoes parts of a replayed edit if the simulator planted the corresponding fault.
+    /// Undoes parts of a replayed edit if the simulator injected the corresponding fault.
     fn apply_planted_faults(&mut self, edit: &Edit) {
         if Planted::ForgetRetriesOnReplay.is_on() {
             self.state.retry =
@@ -259,7 +259,7 @@ impl Namesystem {
     }
 }
 
-/// Returns the edit to replay, which is unchanged unless the simulator planted a fault.
+/// Returns the edit to replay, which is unchanged unless the simulator injected a fault.
 fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
     match edit.op {
         EditOp::SetPermission { .. }
@@ -502,8 +502,8 @@ impl Namesystem {
 
     fn drain_block_events(&mut self) {
         while let Some(event) = self.blocks.poll_event() {
-            // If a recovery was waiting for this event, the lease monitor resumes it on its next
-            // run.
+            // If a recovery was waiting for this event, the lease monitor resumes the recovery on
+            // its next run.
             match &event {
                 BlockEvent::Completed { inode, .. } => {
                     self.lease_monitor.wake(*inode);

@@ -294,9 +294,9 @@ impl Namesystem {
     /// Rebuilds the original response for a retried call. `time_ms` is the timestamp of the call's
     /// edit.
     ///
-    /// If the response contains a block, it also gets a new block token, so the caller must still
-    /// be the block's writer. This has to be checked because the file may have a different writer
-    /// by now, and only the call ID identifies the request as a retry.
+    /// A response that contains a block includes a new block token, so the caller must still be the
+    /// block's writer. This has to be checked because the file may have a different writer by now,
+    /// and only the call ID identifies the request as a retry.
     pub(crate) fn respond_to_retry(
         &mut self,
         context: Context<'_>,

@@ -3,8 +3,9 @@
 //!
 //! Every edit records the call that caused it, and the response can be derived from the edit alone.
 //! Replay therefore rebuilds the cache, and images include it. The cache stores the parts of the
-//! edit that the response needs ([`Outcome`]), and the call table specifies which response to build
-//! from them ([`Retry`]). If a call writes several edits, only one of them records the call ID.
+//! edit that the response needs ([`Outcome`]), and the protocol's table of calls specifies which
+//! response to build from those parts ([`Retry`]). If a call writes several edits, only one of them
+//! records the call ID.
 //!
 //! A call that changes nothing (it fails, returns `false`, or creates a directory that already
 //! exists) leaves no edit and no entry. Running such a call again is safe, because the result is
@@ -21,7 +22,7 @@
 //! * A forward jump of the wall clock shortens an outcome's ten-minute lifetime by only one second,
 //!   instead of expiring the outcome.
 //! * The clock never runs faster than real time. Clients stop retrying before an outcome expires,
-//!   so a retry always finds it.
+//!   so a retry always finds its outcome.
 //! * In an idle namespace, the clock lags behind real time. As a result, up to [`STEPS`] outcomes
 //!   may be kept longer than necessary.
 

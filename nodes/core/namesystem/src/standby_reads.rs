@@ -62,7 +62,7 @@ impl StandbyReads {
         self.waiting.insert((seen, ticket), read);
     }
 
-    /// Removes and returns the next read whose edits have been applied.
+    /// Removes and returns the next read whose awaited txid has been applied.
     fn pop_ready(&mut self, applied: TxId) -> Option<(u64, WaitingRead)> {
         let first = self.waiting.first_entry()?;
         if first.key().0 > applied {
@@ -88,7 +88,8 @@ impl StandbyReads {
 }
 
 impl Namesystem {
-    /// Returns the number of reads waiting for this NameNode to catch up with their clients.
+    /// Returns the number of reads waiting for this NameNode to apply edits that the client has
+    /// already seen.
     #[must_use]
     pub fn waiting_reads(&self) -> usize {
         self.standby_reads.waiting.len()
@@ -131,8 +132,8 @@ impl Namesystem {
         self.standby_reads.insert(deadline, ticket, read);
     }
 
-    /// Serves a batch of reads whose edits have now been applied. The rest are served on the next
-    /// edit or [`Self::handle_timeout`] call.
+    /// Serves a batch of reads whose awaited txids have now been applied. The rest are served on
+    /// the next edit or [`Self::handle_timeout`] call.
     pub(crate) fn serve_ready_standby_reads(&mut self, now: Tick) {
         for _ in 0..READS_PER_BATCH {
             let Some((ticket, read)) = self.standby_reads.pop_ready(self.applied()) else {
@@ -202,7 +203,8 @@ impl Namesystem {
     }
 }
 
-/// Finds a block in the response that the reader may need but that has no known healthy replica.
+/// Finds a block in the response that has no known healthy replica. Considers only blocks that the
+/// reader may need.
 fn unlocated_block(response: &Response) -> Option<BlockId> {
     let mut blocks = response.located_files().flat_map(|file| {
         // Include an open last block even if it is outside the requested range, because the reader

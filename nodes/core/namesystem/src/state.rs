@@ -75,7 +75,7 @@ const IMAGE_BYTES_PER_BLOCK: u64 = 24;
 
 /// A snapshot of the namespace at one txid, for checkpoints and digests. Taking a view is cheap and
 /// does not block the writer, and the view can be read on another thread. While the view exists,
-/// the writer copies each page (a few KiB) the first time it modifies it.
+/// the writer copies each page (a few KiB) before modifying it for the first time.
 #[derive(Clone)]
 pub struct View {
     pub(crate) tree: Tree,

@@ -354,8 +354,8 @@ impl Tree {
     }
 
     /// Removes an unlinked inode and its descendants bottom-up, starting with the last entries.
-    /// Each inode and each block uses one unit of `remaining`. Returns `false` if the subtree was not
-    /// removed completely.
+    /// Each inode and each block uses one unit of `remaining`. Returns `false` if the subtree was
+    /// not removed completely.
     ///
     /// Every call has to descend from the subtree's root again, and renames can make the tree
     /// arbitrarily deep. To bound that cost, the descent stops at `depth_max` and detaches the

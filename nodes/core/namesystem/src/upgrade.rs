@@ -1,5 +1,6 @@
-//! Rolling upgrades. Between `prepare` and `finalize`, nodes running both versions serve the same
-//! namespace, so it stays in the old format until the upgrade is finalized.
+//! Rolling upgrades. Between `prepare` and `finalize`, nodes running the old and the new software
+//! serve the same namespace, so the namespace stays in the old format until the upgrade is
+//! finalized.
 
 use crate::namesystem::Namesystem;
 use crate::state::View;

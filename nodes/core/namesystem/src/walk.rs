@@ -170,7 +170,7 @@ impl Walker {
         if entry.id != self.top {
             // Skip an inode that is outside the subtree or too deep to locate. A deep inode was
             // reachable by path when it changed, so one of its ancestors must have been renamed
-            // since then. The recursive visit of that ancestor will check it.
+            // since then. The inode will be checked when the walk visits that ancestor's subtree.
             if tree.ancestry(entry.id, self.top) != Ancestry::Within {
                 return Ok(());
             }
@@ -238,8 +238,9 @@ impl Tally {
     }
 
     /// Returns the content summary, counting each block under construction at its full size. The
-    /// block manager is needed to identify those blocks, because an open file does not always end
-    /// with one: after an append that starts a new block, the last block is still complete.
+    /// block manager is needed to identify those blocks, because an open file's last block is not
+    /// always under construction. After an append that starts a new block, the last block is still
+    /// complete.
     pub(crate) fn into_summary(mut self, blocks: &BlockManager) -> ContentSummary {
         for (block, unused_bytes) in self.open_blocks {
             if !blocks.is_complete(block) {

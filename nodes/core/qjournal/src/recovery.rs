@@ -5,7 +5,7 @@
 //! wins. Otherwise, the highest epoch wins, and ties go to the longest log.
 //!
 //! An unreadable record may have been acknowledged. That record and all later ones are discarded
-//! only if a majority definitely does not have it, or if every node has responded and none can read
+//! only if a majority definitely lacks the record, or if every node has responded and none can read
 //! it.
 //!
 //! # Bounding the doubt
@@ -39,7 +39,7 @@
 //!
 //! The bound can be too low only if a disk loses a write after syncing it, leaving zeros where
 //! acknowledged records were. To guard against this, recovery does not use the bound while a node
-//! that may have those records is merely unreachable, and waits for that node instead. If the
+//! that may have those records is merely unreachable. It waits for that node instead. If the
 //! remaining nodes are all learners, a lost write would be one more disk failure than the journal
 //! is designed to tolerate.
 //!
@@ -413,7 +413,7 @@ mod tests {
         );
     }
 
-    /// Doubt about one record extends to all the records after it.
+    /// If one record is unreadable, all the records after it are in doubt as well.
     #[test]
     fn records_after_an_unreadable_one_are_also_in_doubt() {
         let mut corrupted = response(0, 1);
@@ -451,7 +451,7 @@ mod tests {
             with_unreachable_node,
             Decision::Wait(Doubt::Doubtful(_))
         ));
-        // The doubt has no known bound.
+        // The doubtful node does not know where its data ends.
         assert_waits(&[doubtful(1, 1), response(9, 1)]);
         // Neither a log from another epoch nor a missing log can resolve the doubt.
         assert_waits(&[bounded(0, 3, 1), response(9, 1)]);
@@ -470,7 +470,7 @@ mod tests {
 
     /// Enumerates all cases in which two nodes hold the same writer's log, one copy being torn or
     /// corrupt and the other intact. Recovery must never discard a record that was durable on the
-    /// torn node. It may wait only if the intact log does not reach the torn node's bound.
+    /// torn node. Recovery may wait only if the intact log does not reach the torn node's bound.
     #[test]
     fn bounded_doubt_never_loses_durable_records() {
         let lengths = [40, 24, 513];
@@ -554,7 +554,7 @@ mod tests {
     }
 
     /// Every combination of responses from three nodes yields a decision or a contradiction. Once
-    /// all nodes have responded, the decision never waits or panics.
+    /// all nodes have responded, recovery never waits or panics.
     #[test]
     fn every_combination_of_responses_has_an_outcome() {
         let mut kinds = vec![absent()];

@@ -360,7 +360,7 @@ fn datanode_moves_without_waiting_once_its_connection_has_ended() {
     let mut w = World::active(config(), &[RACK]);
     let (name, old) = (w.dns[0].name.clone(), w.dns[0].address);
     w.dns[0].address = ([10, 9, 9, 9], 9866).into();
-    // Closing the new process's connection does not show that the old process has stopped.
+    // The new process disconnects, but that does not prove that the old process has stopped.
     w.m.handle_disconnected(&name, w.dns[0].address);
     assert_eq!(class(w.try_register(0)), FaultClass::Retry);
     w.m.handle_disconnected(&name, old);

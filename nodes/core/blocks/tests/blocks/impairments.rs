@@ -130,7 +130,7 @@ fn corrupt_replica_is_kept_while_the_good_one_is_unreadable() {
         storage: w.dns[1].storages[0],
     };
     w.m.report_bad_blocks(w.now, &[bad]);
-    // The block now needs no transfer, so only the disk's recovery can trigger the deletion.
+    // The block no longer needs a transfer, so only the disk's recovery can trigger the deletion.
     w.set_replication(block.id, 1);
     w.round();
     assert_eq!(w.deletions(1), []);

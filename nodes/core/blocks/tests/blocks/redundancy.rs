@@ -123,8 +123,8 @@ fn blocks_with_one_replica_are_queued_first() {
 }
 
 /// Gives two DataNodes far more blocks to replicate than they can send at once. Asserts that each
-/// node is assigned exactly `per_node` transfers, and that it gets the same number again after they
-/// time out.
+/// node is assigned exactly `per_node` transfers, and that it gets the same number again after
+/// those transfers time out.
 fn assert_transfer_limit(full_transfer_bytes: u64, blocks: usize, per_node: usize) {
     let mut w = World::active(
         BlockConfig {

@@ -125,7 +125,7 @@ fn one_small_call_confirms_a_storage_after_a_restart() {
     }
 }
 
-/// Locations that do not fit inline in a map entry are remembered too.
+/// Locations that do not fit inline in a map entry are also loaded from the image.
 #[test]
 fn blocks_with_many_replicas_are_remembered() {
     let (old, blocks, disks) = stored(6, 300, 5);
@@ -138,8 +138,8 @@ fn blocks_with_many_replicas_are_remembered() {
     assert!(w.m.digests_are_consistent());
 }
 
-/// Only the leaves that changed while the NameNode was down are transferred. The rest are confirmed
-/// while descending the digest tree.
+/// Only the leaves that changed while the NameNode was down are transferred. The NameNode confirms
+/// the rest as it descends the digest tree.
 #[test]
 fn only_differing_leaves_are_transferred() {
     let (old, blocks, mut disks) = stored(3, 6_000, 3);
@@ -165,8 +165,8 @@ fn only_differing_leaves_are_transferred() {
     assert!(w.m.digests_are_consistent());
 }
 
-/// If everything differs, the DataNode falls back to a full report and the remembered locations are
-/// dropped.
+/// If everything differs, the DataNode falls back to a full report and the locations loaded from
+/// the image are dropped.
 #[test]
 fn full_report_replaces_remembered_locations() {
     let (old, blocks, _) = stored(3, 5_000, 3);
@@ -184,8 +184,8 @@ fn full_report_replaces_remembered_locations() {
     assert!(w.m.digests_are_consistent());
 }
 
-/// An incremental report that arrives before the digest replaces the remembered locations of its
-/// blocks.
+/// An incremental report that arrives before the digest replaces the locations that the image
+/// recorded for the reported blocks.
 #[test]
 fn incremental_reports_override_remembered_locations() {
     let (old, blocks, mut disks) = stored(3, 500, 3);
@@ -236,8 +236,8 @@ fn later_edits_apply_to_remembered_locations() {
     assert!(w.m.digests_are_consistent());
 }
 
-/// If a storage is lost or never registers, its remembered locations are never counted and are
-/// eventually dropped.
+/// If a storage is lost or never registers, the locations that the image recorded for it are never
+/// counted and are eventually dropped.
 #[test]
 fn locations_of_storages_that_never_register_are_dropped() {
     let (old, blocks, disks) = stored(3, 200, 3);
@@ -282,8 +282,9 @@ fn state_before_first_report() -> (bool, u64) {
     (!w.locations(blocks[0].0.id).is_empty(), w.safe().0)
 }
 
-/// No matter how disks and blocks have changed since the image, a NameNode that uses remembered
-/// locations and digest reports ends up with the same map as one that uses only full reports.
+/// No matter how disks and blocks have changed since the image was written, a NameNode that uses
+/// the image's replica locations and digest reports ends up with the same map as one that uses only
+/// full reports.
 #[test]
 fn remembered_locations_and_full_reports_produce_the_same_map() {
     let mut root_only_reports = 0;

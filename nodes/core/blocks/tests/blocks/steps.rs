@@ -72,7 +72,7 @@ fn replicas_of_a_departing_datanode_do_not_make_the_others_excess() {
     let ids = large_file(&mut w);
     w.advance(config().dead_interval_ms);
     w.heartbeat(1);
-    // This declares dn0 dead, but removes only its first replicas.
+    // This declares dn0 dead, but removes only the first batch of its replicas.
     w.m.handle_timeout(w.now);
     let txid = w.next_txid();
     w.m.replication_changed(txid, &ids, 1);

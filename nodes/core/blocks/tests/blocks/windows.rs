@@ -10,7 +10,7 @@ const RACK: &str = "/default-rack";
 const TRANSFER_MS: u64 = 10;
 
 /// Has the DataNodes carry out transfers until there are none left. Returns the number of new
-/// replicas. No periodic round runs after the first, unless this takes three seconds.
+/// replicas. Only one periodic round runs, unless the transfers take three seconds or more.
 fn transfer_all(w: &mut World) -> usize {
     w.round();
     let mut created = 0;
@@ -58,7 +58,8 @@ fn finished_transfers_are_replaced_without_waiting_for_the_next_round() {
 #[test]
 fn blocks_that_cannot_be_replicated_do_not_hold_up_the_others() {
     let mut w = World::active(defaults(), &[RACK; 3]);
-    // The first two groups have no target. One has a higher priority than the third group.
+    // The first two groups of blocks have no DataNode to replicate to. One of these groups has a
+    // higher priority than the third group.
     store(&mut w, 2_000, 100, 10, &[0, 1, 2]);
     store(&mut w, 2_000, 100, 4, &[0, 1, 2]);
     store(&mut w, 2_000, 100, 3, &[0, 1]);

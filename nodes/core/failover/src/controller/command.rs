@@ -11,8 +11,8 @@ use hadal_types::{Epoch, HaState, Planted, Tick};
 /// The role change in progress. Only one can run at a time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Pending {
-    /// This NameNode is trying to become active. `id` is `None` if it is doing so because a peer
-    /// handed over the role.
+    /// This NameNode is trying to become active. `id` is `None` if the attempt was triggered by a
+    /// peer's handover.
     Activate {
         id: Option<CommandId>,
         since: Tick,

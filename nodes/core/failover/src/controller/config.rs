@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The default duration of the lease on the active role, which JournalNodes grant.
+/// The default duration of the lease that JournalNodes grant to the active NameNode.
 ///
 /// If the active NameNode is killed, another one takes over after about this long. A shorter lease
 /// would expire spuriously on hosts where threads sometimes wait a long time to be scheduled.
@@ -53,9 +53,9 @@ pub struct ControllerConfig {
     /// NameNode steps down. The lease alone would not reveal a hang, because a different thread
     /// renews it.
     pub hang_ms: u64,
-    /// How long a peer must have been healthy before an unhealthy active yields to it. When a fault
-    /// that affects both NameNodes clears, one of them recovers slightly earlier than the other,
-    /// and that must not cause a failover.
+    /// How long a peer must have been healthy before an unhealthy active yields to it. After a
+    /// fault that affects both NameNodes, one of them recovers slightly earlier than the other.
+    /// That difference must not cause a failover.
     pub peer_settle_ms: u64,
     /// How long a NameNode that stepped down because it was unhealthy waits before standing for
     /// election again. The delay doubles each time this happens.

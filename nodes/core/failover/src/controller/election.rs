@@ -13,8 +13,8 @@ use hadal_types::{Epoch, Planted, Tick};
 
 /// The window over which lease expirations are counted, so that frequent expirations can be
 /// reported to the operator. The lease is much shorter than the 10 s that HDFS waits for an
-/// unresponsive NameNode. On a CPU-starved host it expires repeatedly, and only an operator can fix
-/// that.
+/// unresponsive NameNode. On a CPU-starved host, the lease expires repeatedly, and only an operator
+/// can fix that.
 const LAPSE_WINDOW_MS: u64 = 600_000;
 
 impl Controller {
@@ -162,7 +162,8 @@ impl Controller {
             return self.manually_activated;
         }
         let is_first_choice = self.is_healthy() && self.yielded_until <= now;
-        // A successor that keeps failing to claim the journal never leaves the lease vacant.
+        // After a failed handover, do not wait for the lease to become vacant. That never happens
+        // if the successor keeps acquiring the lease and then failing to claim the journal.
         is_first_choice || self.is_able() && (self.is_reclaiming || self.is_vacant(now))
     }
 

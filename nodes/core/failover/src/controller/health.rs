@@ -15,7 +15,7 @@ const LAG_MAX_MS: u64 = 2_000;
 /// The result of a NameNode's health check, with the reason if it failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// Nothing is wrong that a failover would fix.
+    /// The NameNode has no problem that a failover would fix.
     Healthy,
     /// The NameNode is degraded and may be unable to serve. It yields to a healthy peer, and takes
     /// the active role only if no other NameNode wants it.
@@ -146,7 +146,7 @@ impl Controller {
         &self.reason
     }
 
-    /// Records the longest lease that a JournalNode grants, which is its own `ha.lease_ttl`.
+    /// Records the longest lease that a JournalNode grants, which is that node's `ha.lease_ttl`.
     pub fn handle_lease_limit(&mut self, jn: Jn, limit_ms: u64) {
         self.lease.links[jn].limit_ms = Some(limit_ms);
     }
@@ -162,9 +162,10 @@ impl Controller {
         })
     }
 
-    /// Returns whether too few of the JournalNodes that could grant this NameNode the lease are
-    /// responding. Unlike [`Controller::journal_reachable`], this waits for a full call timeout, so
-    /// that slow responses under load do not count.
+    /// Returns whether too few JournalNodes are available to grant the lease. A node is available
+    /// if it responds and allows the requested lease duration. Unlike
+    /// [`Controller::journal_reachable`], this waits for a full call timeout, so that a node that
+    /// is merely slow under load still counts as available.
     #[must_use]
     pub fn lacks_grantors(&self, now: Tick) -> bool {
         let timeout_ms = self.config.call_timeout_ms();
@@ -314,7 +315,8 @@ impl Controller {
     }
 
     /// Returns an eligible peer that evidently does not share the fault that made this NameNode
-    /// unhealthy. It must have responded since then, and must not have been unhealthy recently.
+    /// unhealthy. The peer must have responded since this NameNode became unhealthy, and must not
+    /// have been unhealthy recently.
     fn spared_peer(&self, now: Tick) -> Option<usize> {
         self.eligible_peers(now).find(|peer| {
             let it = &self.peers[*peer];
@@ -383,7 +385,7 @@ impl Controller {
     }
 
     /// Takes the role back from a peer that reported itself ready but did not take over. Every
-    /// attempt interrupts service, so the next one is delayed.
+    /// handover attempt interrupts service, so the next attempt is delayed.
     pub(super) fn note_failed_yield(&mut self, now: Tick, peer: usize) {
         self.is_reclaiming = true;
         self.peers[peer].retry_at = now.after_ms(self.yield_delay_ms());

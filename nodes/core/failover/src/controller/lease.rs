@@ -48,7 +48,7 @@ impl RoundTrip {
 /// The controller's view of one JournalNode.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
-    /// When the most recently granted lease request in this term was sent.
+    /// The send time of the latest lease request that this node granted in the current term.
     pub(super) acked: Option<Tick>,
     /// Whether the lease was requested from this node in this term, in which case the node may hold
     /// a grant that must be released.
@@ -153,9 +153,8 @@ impl Lease {
     }
 
     /// Returns the time until which the lease can be relied on, or `None` if no majority has
-    /// granted it. The result is the expiration time of the oldest grant among the most recent
-    /// grants that form a majority. Until then, no other NameNode can get the lease from a
-    /// majority.
+    /// granted it. The lease ends when fewer than a majority of the grants are still valid. Until
+    /// then, no other NameNode can get the lease from a majority.
     pub(super) fn end(&self) -> Option<Tick> {
         let mut acked: Vec<Tick> = self.links.iter().filter_map(|link| link.acked).collect();
         acked.sort_unstable_by(|a, b| b.cmp(a));

@@ -137,7 +137,7 @@ mod planted {
     use crate::world::World;
     use hadal_types::{Planted, plant};
 
-    /// Plants the given faults, tries `seeds` seeds, and returns the first seed that produces a
+    /// Injects the given faults, tries `seeds` seeds, and returns the first seed that produces a
     /// violation.
     fn find_violation(faults: &[Planted], seeds: u64) -> Option<(u64, String)> {
         let _planted = plant(faults);
@@ -166,7 +166,7 @@ mod planted {
     }
 
     /// Disabling just one of these two rules causes no violation, because the other rule
-    /// compensates. If this test fails, the rules no longer overlap, and the test above can plant
+    /// compensates. If this test fails, the rules no longer overlap, and the test above can inject
     /// the two faults separately.
     #[test]
     fn lease_resumption_or_old_renewal_alone_causes_no_violation() {

@@ -136,8 +136,8 @@ fn claim_with_an_expired_lease_cannot_serve() {
     assert_eq!(harness.step_downs[0], 1);
 }
 
-/// Neither promising a higher epoch nor restarting causes a JournalNode to grant the lease while
-/// another NameNode may still hold it.
+/// A JournalNode does not grant the lease while another NameNode may still hold it, even after
+/// promising a higher epoch or restarting.
 #[test]
 fn promise_does_not_override_a_lease() {
     let mut table = Table::new();
@@ -210,8 +210,9 @@ fn late_promises_do_not_undo_a_claim() {
     assert!(harness.nns[0].may_serve(harness.tick(), Epoch(1)));
 }
 
-/// The lease is valid for 90% of its duration, measured from when a granted request was sent. With
-/// three JournalNodes, the request that counts is the second newest of their latest grants.
+/// The lease is valid for 90% of its duration, measured from when a granted request was sent. Each
+/// of the three JournalNodes has a latest grant, and the second newest of those grants determines
+/// when the lease ends.
 #[test]
 fn lease_is_timed_from_the_oldest_grant_in_the_majority() {
     let mut harness = Harness::new();

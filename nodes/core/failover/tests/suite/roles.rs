@@ -742,8 +742,8 @@ fn a_loading_namenode_does_not_stand_for_election() {
     assert_eq!(world.outcome(id), Some(&Ok(())));
 }
 
-/// A barred NameNode rejects every command to become active, forced or not, and the attempt changes
-/// nothing. If it is already active, it stays active.
+/// A NameNode that is barred from becoming active rejects every command to do so, forced or not,
+/// and the attempt changes nothing. If it is already active, it stays active.
 #[test]
 fn a_barred_namenode_never_becomes_active() {
     let mut world = world(20);

@@ -287,8 +287,8 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
     }
 }
 
-/// A NameNode that assumed a longer lease than the JournalNodes grant would keep serving after it
-/// expired. The error names the setting to fix.
+/// A NameNode that assumed a longer lease than the JournalNodes grant would keep serving after the
+/// lease expired. The error names the setting to fix.
 #[test]
 fn request_for_a_longer_lease_is_rejected() {
     let mut grantor = Grantor::new(grantor_config(0), Tick(0));

@@ -22,8 +22,8 @@ fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointCommand> {
 }
 
 /// Simulates the interval from `from` to `to` at one edit per second. Saves are instantaneous, and
-/// `outcome_for` supplies the outcome of each upload. Returns the time of each save, and the time and
-/// target of each upload attempt.
+/// `outcome_for` supplies the outcome of each upload. Returns the time of each save, and the time
+/// and target of each upload attempt.
 fn simulate(
     policy: &mut Checkpointer,
     from: u64,

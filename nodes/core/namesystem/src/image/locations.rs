@@ -1,6 +1,6 @@
-//! The side sections of an image, which record the last known block locations. They allow a
-//! restarting NameNode to use a short digest report from each DataNode instead of a full block
-//! report.
+//! The side sections of an image, which record the last known block locations. With these
+//! locations, a restarting NameNode needs only a short digest of each DataNode's replicas instead
+//! of a full block report.
 
 use super::records::{self, Reader};
 use super::{ImageError, Section};
@@ -73,7 +73,8 @@ impl<'a> LocationCursor<'a> {
         }
     }
 
-    /// Replaces the contents of `storage_indices` with the storage indices of the file's next block.
+    /// Replaces the contents of `storage_indices` with the storage indices of the file's next
+    /// block.
     pub(crate) fn next_block(&mut self, storage_indices: &mut Vec<u32>) -> Result<(), ImageError> {
         let count = self.input.number()?;
         if count > LOCATIONS_MAX {

@@ -187,8 +187,8 @@ impl Directories {
             let (inode, name) = page
                 .and_then(|page| page.raw(slot(*id)))
                 .ok_or_else(|| invalid_entry(directory, *id))?;
-            // Names must be strictly ascending. `previous` starts out empty, so this also rejects an
-            // empty name.
+            // Names must be strictly ascending. `previous` starts out empty, so this also rejects
+            // an empty name.
             let is_ascending = children::name_order(previous, name).is_lt();
             if !is_ascending || *id == InodeId::ROOT.0 || inode.parent() != directory {
                 return Err(invalid_entry(directory, *id));

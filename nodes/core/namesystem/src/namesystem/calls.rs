@@ -18,8 +18,8 @@ impl Namesystem {
     /// Handles a client call. Once every edit that the call could have observed is committed,
     /// [`Self::poll_output`] yields the reply, tagged with `ticket`.
     ///
-    /// The driver must hold the active lease, and must check the lease after reading the request.
-    /// Otherwise, the reply could miss changes made by another active NameNode.
+    /// The driver must hold the lease on the active role, and must check the lease after reading
+    /// the request. Otherwise, the reply could miss changes made by another active NameNode.
     pub fn handle_client(
         &mut self,
         now: Tick,
@@ -229,8 +229,8 @@ impl Namesystem {
         })
     }
 
-    /// Builds the HDFS error for an operation that safe mode blocks. `summary` is the first sentence
-    /// of the message.
+    /// Builds the HDFS error for an operation that safe mode blocks. `summary` is the first
+    /// sentence of the message.
     pub(crate) fn safe_mode_fault(&self, summary: &str) -> Fault {
         // Shells print only the first line of an error. If the metadata is stale, keep the
         // explanation on the first line so that the operator sees it.

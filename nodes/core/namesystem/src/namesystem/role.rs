@@ -132,8 +132,8 @@ impl Namesystem {
         self.drain_block_events();
     }
 
-    /// Sets the name of the active NameNode for use in redirects. An empty name means that it is
-    /// unknown.
+    /// Sets the name of the active NameNode for use in redirects. An empty name means that the
+    /// active NameNode is unknown.
     pub fn set_active_hint(&mut self, name: impl Into<String>) {
         self.active_hint = name.into();
     }

@@ -45,7 +45,7 @@ impl Namesystem {
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
         // A file can close as soon as the first replicas are reported, and the next append may
         // arrive before the remaining reports. Include the DataNodes that have not reported yet.
-        // Otherwise, each append that wins this race would cost the block some of its replicas.
+        // Otherwise, the block would lose replicas every time an append arrived before the reports.
         if let Some(block) = reopened {
             replicas.extend(self.blocks.unreported_replicas(block.id));
         }

@@ -17,7 +17,7 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 /// Maximum number of paths in a batched listing (`dfs.batched.ls.limit` in HDFS).
 const BATCH_PATHS_MAX: usize = 100;
 /// The maximum number of blocks in one listing page, as a multiple of the maximum blocks per file.
-/// Blocks are limited because computing a file's length requires summing its blocks.
+/// The limit exists because computing a file's length requires summing its block lengths.
 const PAGE_BLOCKS_FACTOR: usize = 25;
 
 /// The remaining budget for a page. The page ends as soon as any of the three limits is reached.

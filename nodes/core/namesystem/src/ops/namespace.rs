@@ -108,7 +108,8 @@ impl Namesystem {
     /// directories.
     ///
     /// # Errors
-    /// Returns [`MissingDirectories::name_error`] after creating the ancestors of the rejected component.
+    /// Returns [`MissingDirectories::name_error`] after creating the ancestors of the rejected
+    /// component.
     pub(super) fn make_directories(
         &mut self,
         context: Context<'_>,

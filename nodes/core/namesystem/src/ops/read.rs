@@ -251,8 +251,8 @@ impl Namesystem {
         Response::Done
     }
 
-    /// Returns whether a file should appear in a listing of the files under `subtree_root`. A file that is
-    /// too deep to check is included, so that the operator does not miss it.
+    /// Returns whether a file should appear in a listing of the files under `subtree_root`. A file
+    /// that is too deep to check is included, so that the operator does not miss it.
     fn may_be_within(&self, file: InodeId, subtree_root: InodeId) -> bool {
         self.state.tree.ancestry(file, subtree_root) != Ancestry::Outside
     }

@@ -136,8 +136,8 @@ impl Namesystem {
             let fault = Fault::new(class, message).with_value(inode.0);
             Err(fault.with_hint(format!("{reported_holder}")))
         };
-        // The caller holds the lease, but may have lost the stream that acquired it. Only the
-        // client can know that, so leave it to the client to request lease recovery.
+        // The caller holds the lease, but may no longer have the output stream that opened the
+        // file. Only the client can tell, so let the client request lease recovery.
         if caller_is_holder {
             return reject(
                 FaultClass::AlreadyBeingCreated,

@@ -278,9 +278,9 @@ impl Namesystem {
     }
 
     /// Adds the first block of a file that this call just created. The edit carries no call ID,
-    /// because the retry cache already records the new file as the call's outcome, and a retry can
-    /// look up the block in that file. If no DataNode is available, the file is still created, and
-    /// the writer gets the error when it calls AddBlock.
+    /// because the retry cache already records the new file as the call's outcome. A retry can look
+    /// up the block in that file. If no DataNode is available, the file is still created, and the
+    /// writer gets the error when it calls AddBlock.
     pub(super) fn add_first_block(
         &mut self,
         context: Context<'_>,

@@ -156,7 +156,7 @@ fn append_rejects_invalid_targets() {
 }
 
 /// An append fails while another client holds the lease. Once the soft limit passes, the append
-/// triggers recovery, and it succeeds after recovery completes.
+/// triggers recovery. After recovery completes, the append succeeds.
 #[test]
 fn append_to_a_file_leased_by_another_waits_for_recovery() {
     let (mut world, mut nodes) = cluster();

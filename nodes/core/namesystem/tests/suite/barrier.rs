@@ -184,9 +184,9 @@ fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
-/// In the mode for drivers that send replies from other threads, client replies are emitted
-/// immediately, each with the txid that the driver must wait for. Replies to DataNodes and
-/// operators still wait at the barrier.
+/// A driver that sends replies from other threads can hold them back itself. In that mode, client
+/// replies are emitted immediately, each with the txid that the driver must wait for. Replies to
+/// DataNodes and operators still wait at the barrier.
 #[test]
 fn driver_held_replies_carry_the_txid_to_wait_for() {
     let mut world = World::new();

@@ -328,8 +328,8 @@ fn abandon_fsync_and_pipeline_updates() {
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
 
-/// Replicas are not invalidated until the delete is committed. If a failover lost the uncommitted
-/// delete, the file would still exist but its data would be gone.
+/// Replicas are not invalidated until the delete is committed. Otherwise, a failover could lose the
+/// uncommitted delete, and the file would still exist but its data would be gone.
 #[test]
 fn no_replica_is_deleted_before_the_delete_is_committed() {
     let (mut world, mut nodes) = cluster();

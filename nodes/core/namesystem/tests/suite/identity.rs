@@ -1,5 +1,5 @@
-//! Tests for calls that identify a file by inode ID, and must not affect another file that has
-//! since taken its path.
+//! Tests for calls that identify a file by inode ID. Such calls must not affect another file that
+//! has since taken over the original file's path.
 
 use crate::datanode::{
     NO, YES, add, append, cluster, complete, expect_block, locate, report_received, truncate,
@@ -157,7 +157,7 @@ fn renewal_covers_only_the_listed_files() {
 }
 
 /// The error for a lease conflict includes the holder and the inode ID. The client uses them to
-/// detect whether the conflicting writer is a stream that it lost itself.
+/// detect whether the conflicting writer is one of its own lost streams.
 #[test]
 fn lease_conflict_reports_the_holder_and_inode() {
     let mut world = World::new();

@@ -66,8 +66,8 @@ fn writer_can_close_the_file_with_the_old_stamp() {
     let closed = locate(&mut world, "/f", 0, u64::MAX).blocks.remove(0);
     assert_eq!(closed.block, with_length(new, 300));
     assert_eq!(closed.locations.len(), 2);
-    // Once the file is closed, the old stamp is rejected. Otherwise, a writer that lost its lease
-    // to recovery, and therefore also has an old stamp, would see its close succeed.
+    // Once the file is closed, the old stamp is rejected. A writer that lost its lease to recovery
+    // also has an old stamp, and its close must not succeed.
     assert_eq!(world.fails(close()).0, LeaseExpired);
 }
 

@@ -301,7 +301,7 @@ fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     assert_eq!((work.locations.len(), work.has_missing_member), (3, false));
 }
 
-/// If a DataNode reports a replica as still being written, it has not restarted, so its replica
+/// A DataNode that reports a replica as still being written has not restarted, so its replica
 /// contains every flushed byte.
 #[test]
 fn recovery_starts_once_a_member_reports_an_open_replica() {

@@ -501,7 +501,7 @@ fn only_the_writer_of_an_open_block_gets_a_new_stamp() {
 }
 
 /// A DataNode that was declared dead re-registers during a write. The pipeline is updated both
-/// before and after it returns.
+/// before and after the DataNode returns.
 #[test]
 fn pipeline_updates_succeed_when_a_dead_datanode_returns() {
     let (mut world, mut nodes) = cluster();

@@ -44,7 +44,7 @@ fn blocks_from_before_the_upgrade_are_not_appended_to() {
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     prepare(&mut world);
     assert_eq!(append_to(&mut world, "/f"), (None, Some(blocks[0])));
-    // Hadoop clients omit the previous block in this case.
+    // Hadoop clients omit the previous block if the append did not reopen it.
     let new = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(new.offset, 100);
     let new = with_length(new.block, 50);

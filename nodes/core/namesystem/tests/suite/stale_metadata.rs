@@ -10,7 +10,7 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Newest};
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, TxId};
 
-/// Eight days. Replicas that are newer than the namespace are retained for seven.
+/// Eight days. Replicas that are newer than the namespace are retained for seven days.
 const PAST_RETENTION_MS: u64 = 8 * 24 * 3_600_000;
 
 /// Writes a single-block file to a DataNode.
@@ -139,7 +139,7 @@ fn forged_replica_ids_do_not_block_writes_without_block_tokens() {
         node.deleted.borrow().is_empty(),
         "the replica must be kept in case it is needed"
     );
-    // A forged replica also does not block clients if the NameNode first learns of it when the
+    // Clients are not blocked even if the NameNode first learns of the forged replica when the
     // DataNode re-registers.
     let later = Block {
         id: BlockId(next.id.0 + 5_000),

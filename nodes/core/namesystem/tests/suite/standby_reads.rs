@@ -121,7 +121,7 @@ fn read_waits_for_the_txid_the_client_has_seen() {
     assert_eq!(read_from_lagging_follower(), None);
 }
 
-/// Plants a fault that makes the standby serve reads without waiting, and checks that the scenario
+/// Injects a fault that makes the standby serve reads without waiting, and checks that the scenario
 /// above detects it.
 #[cfg(planted_faults)]
 #[test]

@@ -48,8 +48,8 @@ impl Acceptor {
             Call::NewEpoch { .. } => {}
             _ if from.role == Role::Journalnode => self.check_history(namespace_id)?,
             // NameNodes identify the journal by its history ID when they read. The history ID
-            // changes on a rollback. Txids alone would not be enough, because the edits that a
-            // rollback discarded also continue the earlier log without a gap.
+            // changes on a rollback. Txids alone would not be enough, because the discarded edits
+            // and the new ones both continue the earlier log without a gap.
             Call::GetManifest { .. }
             | Call::ReadEdits { .. }
             | Call::ReadSegment { .. }

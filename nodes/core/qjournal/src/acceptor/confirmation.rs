@@ -37,7 +37,7 @@ impl Acceptor {
     ///
     /// The count is sent exactly as stored on disk. If it were incremented first, a node restored
     /// from an old disk image could send the same count as the later incarnation that it has
-    /// forgotten, and peers could not tell the two apart.
+    /// forgotten. Peers would then be unable to tell the two incarnations apart.
     pub(super) fn start_confirming(&mut self, now: Tick) {
         if self.record.info.is_none() {
             return;

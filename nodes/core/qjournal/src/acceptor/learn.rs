@@ -6,12 +6,12 @@
 //!    all nodes. It then durably promises the highest reported epoch, and raises that promise
 //!    whenever a peer reports a higher one. From then on, it accepts the append stream only from
 //!    the writer of that exact epoch. The writer must first send an `EndLearning`, which proves
-//!    that it knows the node is a learner and is not counting its acks as votes.
+//!    that it knows the node is a learner and does not count the learner's acks as votes.
 //! 3. The learner copies the finalized segments from those voters ([`super::sync`]).
-//! 4. The writer ends the learning phase once the learner has acked every edit that the writer sent
-//!    before it found out that the node was a learner. The learner's log must be an unbroken chain
-//!    from its oldest segment through those edits. The node starts voting as soon as its new status
-//!    is durable.
+//! 4. The writer ends the learning phase once the learner has caught up. The learner must have
+//!    acked every edit sent before the writer found out that the node was a learner. The learner's
+//!    log must be an unbroken chain from its oldest segment through those edits. The node starts
+//!    voting as soon as its new status is durable.
 
 use super::{Acceptor, Ticket, fenced};
 use crate::majority;
@@ -95,7 +95,7 @@ impl Acceptor {
         }
     }
 
-    /// Returns whether enough voters to form a majority of all nodes have reported their promises.
+    /// Returns whether the voters that have reported their promises form a majority of all nodes.
     /// If so, the promise record holds the highest reported epoch.
     fn has_adopted(&self) -> bool {
         self.learning.promises.len() >= majority(self.config.peers.len() + 1)
@@ -200,10 +200,10 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Joins the peers' namespace if this node's disk is empty. Enough voters to form a majority of
-    /// all nodes must report the same namespace, and a writer must have claimed an epoch in it. If
-    /// no epoch has been claimed, the cluster's initial format is still in progress and will
-    /// include this node.
+    /// Joins the peers' namespace if this node's disk is empty. A majority of all nodes must be
+    /// voters that report the same namespace. A writer must also have claimed an epoch in that
+    /// namespace. If no epoch has been claimed, the cluster's initial format is still in progress
+    /// and will include this node.
     pub(super) fn join_namespace(&mut self, now: Tick, peer: usize, state: JournalState) {
         let peer = self.config.peers[peer].clone();
         match state.info {

@@ -52,9 +52,9 @@ impl Acceptor {
             .segments
             .newest()
             .is_some_and(|s| s.state.first == first);
-        // Reply "no new edits" only if this node is not missing any edits that it knows are
-        // committed. Otherwise, the reader would keep waiting on this node for edits that other
-        // nodes already have.
+        // Reply "no new edits" only if this node has every edit that it knows to be committed.
+        // Otherwise, the reader would keep waiting on this node for edits that other nodes already
+        // have.
         let behind = self.record.mark.txid >= from;
         if (from > state.last.next() && !durable) || !newest || behind {
             let fault = self.edits_unavailable(from);

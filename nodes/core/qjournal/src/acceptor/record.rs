@@ -83,7 +83,7 @@ impl AcceptorRecord {
     pub(super) fn accept(&mut self, accepted: Accepted) {
         self.forget_accepted(accepted.first);
         if self.accepted.len() >= ACCEPTED_CAP {
-            // Evict the oldest entry. That segment's recovery was settled long ago.
+            // Evict the oldest entry. That segment's recovery finished long ago.
             self.accepted.remove(0);
         }
         let index = self

@@ -22,8 +22,8 @@ pub(super) struct SegmentSync {
     pub(super) at: Option<Tick>,
     pending_request: Option<(QueryId, usize)>,
     peer_index: usize,
-    /// The peers that this node is in sync with. When each was last queried, this node already had
-    /// all of its finalized segments.
+    /// The peers that this node is in sync with. A peer is listed if, at the last query, this node
+    /// already had all of that peer's finalized segments.
     pub(super) complete: BTreeSet<String>,
     /// Number of segments copied since startup.
     pub(super) copied: u64,

@@ -422,8 +422,8 @@ impl Acceptor {
     }
 }
 
-/// Drops the first `skip` records of a batch. This is needed when a batch is resent after a crash
-/// left only its first records on disk.
+/// Drops the first `skip` records of a batch. A crash can leave only the first records of a batch
+/// on disk, and those records must be skipped when the batch is resent.
 fn skip_records(records: Bytes, first: TxId, skip: u64) -> Result<Bytes, Fault> {
     let total = records.len();
     let mut walk = Records::new(records.clone());

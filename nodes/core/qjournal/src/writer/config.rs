@@ -25,9 +25,9 @@ pub struct WriterConfig {
     /// Whether to resend missed batches to a JournalNode from memory. If disabled, the node is left
     /// out until the next segment, as in HDFS.
     pub catch_up: bool,
-    /// How long an idle writer waits before sending its commit mark on its own. The mark normally
-    /// travels with the next batch, so without this, standbys would not see the last edit until
-    /// another edit is written.
+    /// How long an idle writer waits before sending its commit mark without a batch. The mark
+    /// normally travels with the next batch, so without this, standbys would not see the last edit
+    /// until another edit is written.
     pub mark_idle_ms: u64,
 }
 

@@ -111,8 +111,8 @@ impl Writer {
             return false;
         }
         let _ = log.roll(now);
-        // The log is rolled only once per learner, because from now on the window keeps every batch
-        // that the learner has not acknowledged.
+        // The log is rolled only once per learner, because from now on every batch stays in memory
+        // until the learner has acknowledged it.
         self.skip_to_newest(jn);
         true
     }

@@ -101,8 +101,8 @@ pub(super) struct Link {
     pub(super) acked: TxId,
     /// The last commit mark sent.
     pub(super) marked: TxId,
-    /// The number of the segment after the last one that the node finalized, or 0 if it has
-    /// finalized none.
+    /// One more than the sequence number of the last segment that the node finalized, or 0 if the
+    /// node has not finalized any.
     pub(super) finalized: u64,
     /// Whether the node missed part of the current segment while catch-up is disabled.
     pub(super) out_of_sync: bool,

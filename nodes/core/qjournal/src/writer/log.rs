@@ -210,7 +210,7 @@ impl Log {
         }
     }
 
-    /// Records an ack. Anything beyond what was sent is ignored.
+    /// Records an ack. Txids beyond the last one sent to the node are ignored.
     pub(super) fn acked(&mut self, link: &mut Link, upto: TxId) {
         while link.in_flight.front().is_some_and(|last| *last <= upto) {
             let last = link

@@ -289,7 +289,7 @@ fn a_segment_may_start_while_older_ones_are_unfinished() {
 }
 
 /// An empty segment can be restarted. A segment with edits can be restarted only in a newer epoch,
-/// and a finalized one never can.
+/// and a finalized segment can never be restarted.
 #[test]
 fn only_a_newer_epoch_restarts_a_segment_with_edits() {
     let mut world = World::new(1);

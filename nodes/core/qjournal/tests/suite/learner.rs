@@ -132,9 +132,9 @@ fn rot_is_repaired_from_a_peer() {
     }
 }
 
-/// A wiped node formats itself from its peers, catches up from them and from the writer, and votes
-/// again. The cluster then keeps working with one of the other nodes down, and no acknowledged edit
-/// is lost.
+/// A wiped node formats itself with its peers' namespace, gets the missing edits from the peers and
+/// the writer, and votes again. The cluster then keeps working with one of the other nodes down,
+/// and no acknowledged edit is lost.
 #[test]
 fn wiped_node_votes_again_after_catching_up() {
     for jn in 0..3 {

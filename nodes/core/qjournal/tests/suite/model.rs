@@ -216,9 +216,9 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
     join_as_learner(&mut world, 1);
     let w = world.writer();
     assert!(world.recover(w).is_err());
-    // If a node is merely down, recovery waits for it even when another node's log reaches the
-    // bound. A lost write could have made the bound too low, and the node that is down may have the
-    // missing edits.
+    // If a node is merely down, recovery waits for it even when another node's log reaches the end
+    // of the damaged node's data (the bound). A lost write could have made the bound too low, and
+    // the node that is down may have the missing edits.
     for lengths in [[2, 3, 3], [3, 3, 3]] {
         let mut world = world_with_torn_edit(lengths, 2);
         world.only(&[0, 2]);
@@ -230,7 +230,7 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
     }
 }
 
-/// An unreadable edit stays doubtful until its replacement is on disk.
+/// An unreadable edit counts as possibly acknowledged until its replacement is on disk.
 #[test]
 fn edit_stays_doubtful_after_an_interrupted_repair() {
     let mut world = world_with_corrupt_edits([2, 2, 2], [None, None, Some(1)]);

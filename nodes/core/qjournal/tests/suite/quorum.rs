@@ -623,7 +623,8 @@ fn quorum_outage_is_reported_once() {
     assert_eq!(world.writers[w].committed().unwrap().txid, TxId(1));
 }
 
-/// The window is bounded, so further edits are rejected once it fills up during a quorum outage.
+/// The writer's buffer of batches is bounded, so further edits are rejected once it fills up during
+/// a quorum outage.
 #[test]
 fn window_is_bounded() {
     let mut world = World::new(3);

@@ -153,7 +153,7 @@ fn standby_is_notified_of_purged_edits() {
     assert_eq!((standby.missing, standby.read.len()), (1, 0));
 }
 
-/// The standby skips a node that serves a different log or records that fail verification,
+/// If a node serves a different log, or its records fail verification, the standby skips it
 /// regardless of what the node claims.
 #[test]
 fn divergent_logs_and_corrupt_responses_are_skipped() {

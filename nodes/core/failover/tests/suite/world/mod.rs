@@ -17,8 +17,8 @@ use hadal_types::{Epoch, HaState, Principal, Role, Tick};
 use std::collections::{BTreeMap, VecDeque};
 
 pub const MS: u64 = 1_000_000;
-/// The lease duration in milliseconds. It is longer than the default because simulated storms delay
-/// messages by hundreds of milliseconds.
+/// The lease duration in milliseconds. It is longer than the default because the simulated network
+/// can delay messages by hundreds of milliseconds.
 pub const TTL: u32 = 600;
 
 pub fn names() -> [&'static str; 2] {
@@ -172,7 +172,8 @@ pub struct World {
     pub outcomes: Vec<(CommandId, Result<(), String>)>,
     pub ready: [Result<(), &'static str>; 2],
     pub healthy: [bool; 2],
-    /// Whether each NameNode reports itself as impaired, unless it has failed altogether.
+    /// Whether each NameNode reports itself as impaired. Ignored if the NameNode has failed
+    /// altogether.
     pub impaired: [bool; 2],
     /// The reason for the most recent failed election.
     pub last_failed_election: Option<String>,
@@ -309,8 +310,8 @@ impl World {
         it.driver = Driver::default();
         let parked = std::mem::take(&mut it.parked);
         it.paused_until = 0;
-        // If a health check was parked during a pause, reschedule it so that checks resume after
-        // the next restart.
+        // If a health check was deferred while the process was paused, reschedule it so that checks
+        // resume after the next restart.
         if parked
             .iter()
             .any(|event| matches!(event, Event::Probe { .. }))
@@ -554,7 +555,8 @@ impl World {
         }
     }
 
-    /// Runs until `condition` is true, for at most `ms` milliseconds. Returns whether it became true.
+    /// Runs until `condition` is true, for at most `ms` milliseconds. Returns whether it became
+    /// true.
     pub fn run_until(&mut self, ms: u64, condition: impl Fn(&Self) -> bool) -> bool {
         for _ in 0..ms {
             if condition(self) {

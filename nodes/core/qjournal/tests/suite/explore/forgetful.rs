@@ -313,7 +313,7 @@ fn is_older_than_known(state: &State, jn: u8, image: &Disk) -> bool {
         })
 }
 
-/// Fires a node's timers until neither it nor its peers change state.
+/// Fires a node's timers until the node and its peers stop changing state.
 fn run_timers(state: &mut State, jn: u8) -> Result<(), String> {
     let all = |state: &State| {
         let mut hasher = DefaultHasher::new();

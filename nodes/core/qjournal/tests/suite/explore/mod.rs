@@ -61,7 +61,7 @@ struct Budget {
     edits: u8,
     breaks: u8,
     crashes: u8,
-    /// Disk losses. They happen one at a time, so no other disk is wiped until the node votes
+    /// Disk losses. They happen one at a time, so no other disk is wiped until the wiped node votes
     /// again.
     wipes: u8,
     /// Disk snapshots, which may be restored later.
