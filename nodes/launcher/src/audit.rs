@@ -83,9 +83,10 @@ impl AuditLines {
             return false;
         };
         if self.text.count() == 0 {
-            // An empty write blocks on a frozen file system, so even an idle standby notices.
-            // Opening the file is not enough on recent kernels, and `write_all` would skip the
-            // system call. Errors are reported once there is a line to lose.
+            // An empty write blocks on a frozen file system, so even an idle standby detects the
+            // freeze. Opening the file is not enough on recent kernels, and `write_all` would skip
+            // the system call. Errors are ignored here and reported when writing an actual line
+            // fails.
             drop(self.files.open().and_then(|(mut file, _)| file.write(&[])));
             return true;
         }

@@ -33,8 +33,8 @@ fn is_bindable(mut address: SocketAddr) -> bool {
 pub fn datanode_bind_address(config: &Config) -> SocketAddr {
     let section = &config.datanode;
     let mut bind = bind_address(&section.address, section.bind_host);
-    // The DataNode also dials from this socket. Bound to loopback, it could not reach a NameNode on
-    // another host, and bound to `0.0.0.0`, it could not reach one that has only IPv6.
+    // The DataNode also dials from this socket. A socket bound to loopback cannot reach a NameNode
+    // on another host, and a socket bound to `0.0.0.0` cannot reach an IPv6-only NameNode.
     let is_ipv4_wildcard = section.address.is_wildcard() && bind.is_ipv4();
     let is_remote = |member: &Member| !member.address.is_loopback();
     if section.bind_host.0.is_none()

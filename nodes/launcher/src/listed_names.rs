@@ -1,5 +1,6 @@
 //! Resolves the host names in the hosts files. The NameNode knows DataNodes only by ID and IP
-//! address, so each name is expanded to its addresses. A background thread keeps them current.
+//! address, so each name is expanded to its addresses. A background thread keeps the addresses up
+//! to date.
 
 use hadal_blocks::HostLists;
 use hadal_env::Address;
@@ -14,8 +15,8 @@ use std::time::Duration;
 
 /// The interval between lookups of each name.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a read of the files waits for the first lookup of new names. Until then, a name matches
-/// no DataNode, so an include list would evict the DataNode that it is meant to admit.
+/// How long to wait for new names to resolve when reading the hosts files. An unresolved name does
+/// not match any DataNode, so without this wait, a DataNode on the include list would be evicted.
 const FIRST_LOOKUP_WAIT: Duration = Duration::from_secs(2);
 
 type Changes = Arc<dyn Fn() -> bool + Send + Sync>;
@@ -85,7 +86,8 @@ impl ListedNames {
     /// DNS outage would evict every DataNode on the include list.
     fn refresh(&self, lookup: impl Fn(&str) -> Result<Vec<IpAddr>, String>) {
         let mut names = Vec::from_iter(self.addresses().clone());
-        // New names go first, because a read is waiting for them.
+        // New names go first, because the caller that is reading the hosts files is waiting for
+        // them.
         names.sort_by_key(|(_, addresses)| addresses.is_some());
         for (name, _) in names {
             let mut found = lookup(&name).unwrap_or_default();
@@ -103,7 +105,8 @@ impl ListedNames {
 }
 
 /// Wraps the functions that read and watch the hosts files, so that the lists include the addresses
-/// of host names and a new address counts as a change. Only reading may block.
+/// of host names and a new address counts as a change. Of the two returned functions, only the one
+/// that reads may block.
 pub(crate) fn resolving(
     read: HostLookup,
     files_changed: Option<Changes>,

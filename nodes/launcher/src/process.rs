@@ -326,7 +326,7 @@ async fn refresh_on(mut hangup: Signal, identity: &Identity) -> Infallible {
 const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// How long a daemon may take to exit once it has stopped serving. Its threads normally end within
-/// milliseconds, but one that is waiting for a hung disk or directory service never does.
+/// milliseconds, but a thread that is waiting for a hung disk or directory service never exits.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a daemon's future on a shard until it completes or the process receives SIGTERM or SIGINT.

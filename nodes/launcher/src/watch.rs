@@ -37,9 +37,9 @@ impl Watch {
         Self { files, seen }
     }
 
-    /// Calls `changed` once a file has changed and then stayed the same for one period. The delay
-    /// avoids reading half-written files. Polling continues until `changed` returns `false`, and
-    /// runs on a dedicated thread so that a slow disk cannot delay RPCs.
+    /// Calls `changed` once a file has changed and then stayed the same for one polling interval.
+    /// The delay avoids reading half-written files. Polling continues until `changed` returns
+    /// `false`, and runs on a dedicated thread so that a slow disk cannot delay RPCs.
     pub(crate) fn start(mut self, changed: impl Fn() -> bool + Send + 'static) {
         let poll = move || {
             let mut before = self.seen.clone();

@@ -51,8 +51,8 @@ pub struct DatanodeConfig {
     /// `dfs.datanode.failed.volumes.tolerated`, default 0). The process always exits when the last
     /// volume fails.
     pub failed_volumes_tolerated: u32,
-    /// How long a disk may make no progress before its volume counts as hung, in milliseconds. 0
-    /// disables the check.
+    /// How long a disk may go without making progress before its volume counts as hung, in
+    /// milliseconds. 0 disables the check.
     pub disk_timeout_ms: u64,
     /// The interval between checks that other DataNodes are reachable, in milliseconds. 0 disables
     /// the check.

@@ -10,8 +10,8 @@ use hadal_types::Principal;
 use std::rc::Rc;
 
 /// Handles an election request. The response is immediate, because leases are not persisted.
-/// Instead, a restarted node grants no leases until any that it granted before the restart have
-/// expired.
+/// Instead, a restarted node waits until all leases from before the restart have expired before it
+/// grants new ones.
 ///
 /// The request is checked against the promised epoch even if that promise is not durable yet. This
 /// is safe, because it can only cause a request to be rejected sooner.

@@ -226,7 +226,8 @@ impl<E: Env> Node<E> {
         self.write_progress_at.set(self.env.now());
     }
 
-    /// Returns the problem if writes are waiting and none has finished for several seconds.
+    /// Returns a stuck-disk problem if writes are waiting and none has finished for several
+    /// seconds.
     pub(crate) fn stuck_disk(&self) -> Option<Problem> {
         let waited_ms = self.env.now().ms_since(self.write_progress_at.get());
         (self.unfinished_writes.get() > 0 && waited_ms >= STUCK_AFTER_MS).then(|| {

@@ -22,8 +22,8 @@ pub(crate) enum Change<C> {
     Unreachable(NetError),
 }
 
-/// Maintains a connection and call stream to a JournalNode forever, and calls `on_change` with each state
-/// change.
+/// Maintains a connection and call stream to a JournalNode forever, and calls `on_change` with each
+/// state change.
 pub(crate) async fn keep<E: Env, P: Protocol>(
     env: &E,
     peer: &JournalnodePeer,

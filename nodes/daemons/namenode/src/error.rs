@@ -163,7 +163,8 @@ pub enum RecoverError {
     /// image.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// No majority of JournalNodes is available, or the shared directory cannot be claimed.
+    /// Fewer than a majority of the JournalNodes are available, or the shared directory cannot be
+    /// claimed.
     #[error(
         "the journal could not be claimed (see the log for details): a majority of JournalNodes must be up, and all NameNodes must be stopped"
     )]

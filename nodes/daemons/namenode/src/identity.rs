@@ -22,7 +22,8 @@ fn lock_path(dir: &Path) -> PathBuf {
 /// system, and fails on one that has been remounted read-only.
 pub(crate) async fn check_writable<D: Disk>(disk: &D, dir: &Path) -> Result<(), DiskError> {
     let file = disk.open(&lock_path(dir), OpenOptions::create()).await?;
-    // Recent kernels open an existing file even if it is frozen. The lock file is always empty.
+    // Opening the file is not enough, because recent kernels allow that on a frozen file system.
+    // Truncating is harmless, since the lock file is always empty.
     file.truncate(0).await
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Links {
     updated: Notify,
     /// Notified when a stream needs a round of probes now.
     pub(crate) probe_requested: Notify,
-    /// Whether a downstream node has sent an ack since the flag was last taken.
+    /// Whether a downstream node has sent an ack since the last call to [`Self::take_ack`].
     has_ack: AtomicBool,
 }
 
@@ -47,8 +47,8 @@ impl Links {
         self.updated.notify();
     }
 
-    /// Records an ack from a downstream node. It counts as a successful probe, so that a node whose
-    /// probes time out under load does not conclude that it is isolated.
+    /// Records an ack from a downstream node. The ack counts as a successful probe, so that a node
+    /// whose probes time out under load does not conclude that it is isolated.
     pub(crate) fn record_ack(&self) {
         // Check first, so that the shards do not contend for the cache line on every ack.
         if !self.has_ack.load(Relaxed) {
@@ -92,8 +92,8 @@ impl Links {
         if targets.is_empty() {
             return std::future::pending().await;
         }
-        // Ignore earlier reports about the targets, which may have recovered before they were
-        // chosen.
+        // Ignore earlier reports that a target is isolated. The target may have recovered before it
+        // was chosen for this pipeline.
         let started = clock.now();
         loop {
             let mark = self.updated.mark();

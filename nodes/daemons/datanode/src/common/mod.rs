@@ -19,7 +19,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokens::Keys;
 
 /// The maximum number of concurrent transfers requested by NameNodes, per data directory.
-/// Additional transfers wait, and the NameNode's window limits how many there are.
+/// Additional transfers wait. Their number is bounded by the NameNode's limit on outstanding
+/// transfers.
 const COPIES_PER_DISK: usize = 16;
 
 /// Holds the keys for one nameservice, along with counters whose limits apply to the whole DataNode
@@ -39,7 +40,7 @@ pub(crate) struct Common {
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
     pub(crate) keys: Keys,
-    /// The watch for each disk, in configuration order.
+    /// The hang detector for each disk, in configuration order.
     pub(crate) disks: Arc<[IoWatch]>,
     pub(crate) links: Links,
     /// The durations of this nameservice's heartbeats and reports, by NameNode ID.
@@ -67,8 +68,8 @@ impl Common {
     }
 
     /// Creates the state for another nameservice, sharing everything except the keys and the links.
-    /// Tokens do not identify the block pool, so one nameservice's key must not grant access to
-    /// another's blocks.
+    /// Tokens do not identify the block pool, so sharing the keys would let a token from one
+    /// nameservice grant access to another's blocks.
     pub(crate) fn for_other_nameservice(&self, config: &DatanodeConfig) -> Arc<Self> {
         Arc::new(Self {
             streams: self.streams.clone(),
@@ -86,7 +87,8 @@ impl Common {
         })
     }
 
-    /// Returns a disk that reports the operations in each data directory to that directory's watch.
+    /// Returns a disk that reports the operations in each data directory to that directory's
+    /// [`IoWatch`].
     pub(crate) fn watched<'a, D: Disk>(
         &self,
         disk: &D,
@@ -148,7 +150,7 @@ impl Drop for CounterGuard {
 }
 
 /// Limits how many tasks run at a time, across threads. Clones share the limit. Each running task
-/// occupies one place in a bounded channel.
+/// occupies one slot in a bounded channel.
 #[derive(Clone)]
 pub(crate) struct Semaphore(async_channel::Sender<()>, async_channel::Receiver<()>);
 

@@ -57,7 +57,7 @@ fn rank_source(ip: IpAddr, configured: &Address) -> (bool, bool) {
 }
 
 /// Returns the address that `configured` resolves to. Uses `own_ip` instead if other hosts could
-/// not dial that address, or if it is a name that does not resolve yet.
+/// not dial that address, or if `configured` is a name that does not resolve yet.
 async fn choose(net: &impl Net, configured: &Address, own_ip: IpAddr) -> SocketAddr {
     let found = net.resolve(configured).await.unwrap_or_default();
     let usable = found.into_iter().filter(|address| {
@@ -72,8 +72,8 @@ async fn choose(net: &impl Net, configured: &Address, own_ip: IpAddr) -> SocketA
     best.unwrap_or(SocketAddr::new(own_ip, configured.port()))
 }
 
-/// Determines the addresses for the NameNode at `namenode`, and registers again if they have
-/// changed. Returns whether there are any addresses to register.
+/// Determines the addresses to register with the NameNode at `namenode`, and registers again if
+/// they have changed. Returns whether there are any addresses to register.
 pub(crate) async fn update<E: Env>(
     service: &BlockPoolService<E>,
     slot: &ActorSlot,

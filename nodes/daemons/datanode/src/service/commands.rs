@@ -92,7 +92,7 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
     }
 }
 
-/// Has each shard delete its replicas, or move them to the trash during an upgrade.
+/// Tells each shard to delete its replicas, or to move them to the trash during an upgrade.
 fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade: Option<TxId>) {
     let mut parts = vec![Vec::new(); service.config.shards.into()];
     for block in blocks {
@@ -142,8 +142,8 @@ async fn invalidate_one<E: Env>(
         ..
     } = block;
     if shard.disk_of(id).check(DiskHealth::WritesHang).is_err() {
-        // Deleting from this disk would block deletions on other volumes. The NameNode repeats the
-        // command.
+        // Skip the hung disk, because waiting for it would block deletions on other volumes. The
+        // NameNode will resend the command.
         return shard.end_deletion(&block);
     }
     let deleted = match upgrade {

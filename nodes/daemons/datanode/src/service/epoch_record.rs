@@ -43,9 +43,8 @@ impl<E: Env> EpochRecord<E> {
     }
 }
 
-/// Writes `epoch` to every directory. It counts as persisted once it has been written to all
-/// directories that are not hung, of which there must be at least one. Hung directories catch up
-/// when they recover.
+/// Writes `epoch` to every directory. The epoch counts as persisted once every responsive directory
+/// has it. At least one directory must be responsive. Hung directories catch up when they recover.
 pub(crate) async fn persist<E: Env>(service: Rc<BlockPoolService<E>>, epoch: Epoch) {
     let record = &service.epoch_record;
     // Commands are rejected until the epoch is durable. The next heartbeat retries the write, and

@@ -13,10 +13,10 @@ use store_replica::VolumeStatus;
 
 /// The file in each data directory that is written and read to test the disk.
 const PROBE_FILE: &str = "disk_probe";
-/// The pause between probes, in ticks of the disk's watch.
+/// The pause between probes, in ticks of the disk's hang detector.
 const PROBE_TICKS: u64 = 2;
 
-/// Starts watching the disks. All nameservices share them, so call this for only one service.
+/// Starts watching the disks. All nameservices share the disks, so call this for only one service.
 pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) {
     if service.config.disk_timeout_ms == 0 {
         return;
@@ -32,7 +32,7 @@ pub(crate) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) {
 }
 
 /// Runs `work`, a step of startup that precedes [`start`], and logs each disk that hangs meanwhile.
-/// `disks` has one watch per data directory.
+/// `disks` has one hang detector per data directory.
 pub(crate) async fn watch_startup<E: Env, T>(
     env: &E,
     config: &DatanodeConfig,
@@ -45,7 +45,8 @@ pub(crate) async fn watch_startup<E: Env, T>(
     let mut work = pin!(work);
     loop {
         let output = within(env, config.disk_tick_ms(), work.as_mut()).await;
-        // Tick after the work has finished too, so that a recovered disk does not start out hung.
+        // Tick after the work has finished too, so that a disk that has recovered is no longer
+        // marked as hung when startup ends.
         for (dir, disk) in config.dirs.iter().zip(disks) {
             let was_hung = disk.health().is_hung();
             if disk.tick().is_hung() && !was_hung {
@@ -62,7 +63,7 @@ pub(crate) async fn watch_startup<E: Env, T>(
     }
 }
 
-/// Returns the impairments of the volumes that are hung.
+/// Returns an [`Impairment`] for each hung volume.
 pub(crate) fn impairments<E: Env>(service: &BlockPoolService<E>) -> Vec<Impairment> {
     let volumes = service.store().map(|store| store.volumes());
     let is_hung = |volume: &VolumeStatus| volume.failed.is_none() && volume.health.is_hung();
@@ -91,7 +92,7 @@ async fn probe<E: Env>(service: Rc<BlockPoolService<E>>, dir: PathBuf) {
     select(pin!(probes), pin!(failure)).await;
 }
 
-/// Drives a disk's watch forever.
+/// Runs a disk's hang detector forever.
 async fn watch<E: Env>(service: Rc<BlockPoolService<E>>, disk: usize) {
     let (env, config) = (&service.env, &service.config);
     let (dir, timeout_ms) = (config.dirs[disk].display(), config.disk_timeout_ms);
@@ -118,8 +119,8 @@ async fn watch<E: Env>(service: Rc<BlockPoolService<E>>, disk: usize) {
             } else {
                 tracing::info!("volume {dir} is responding again and is back in service");
             }
-            // Heartbeat responses show whether the peers also have hung disks, which writers need
-            // to know by the end of their grace period.
+            // Heartbeat responses show whether the peers also have hung disks. This DataNode must
+            // know that by the end of the grace period to decide whether to evict its writers.
             heartbeats_due = if hang.is_some() { GRACE_TICKS } else { 1 };
             if std::mem::replace(&mut reported, hang) == Some(DiskHealth::ReadsHang) {
                 // The NameNodes may have marked the volume's replicas as lost.

@@ -48,7 +48,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use store_replica::{DiskSpace, ReplicaStore};
 
-/// How long heartbeats may wait for a disk. They must continue while it hangs.
+/// How long heartbeats may wait for a disk. Heartbeats must continue even if the disk hangs.
 const DISK_WAIT_MS: u64 = 1_000;
 
 /// A NameNode and the state that this DataNode keeps for it.

@@ -130,8 +130,8 @@ impl<E: Env> BlockPoolService<E> {
     }
 }
 
-/// Has another shard open its part of the replica store. Resolves once the shard is serving that
-/// part.
+/// Tells another shard to open its part of the replica store. Resolves once the shard is serving
+/// that part.
 fn open_part<E: Env>(
     other: &JobSender<Shard<E>>,
     part: StorePart,

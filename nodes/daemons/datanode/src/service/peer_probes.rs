@@ -13,10 +13,10 @@ use hadal_types::Role;
 use std::future::ready;
 use std::rc::Rc;
 
-/// How long to wait for the first peer before probing the others. It normally responds within this
-/// time, so a round costs a single call.
+/// How long to wait for the first peer before probing the others. The first peer normally responds
+/// within this time, so most rounds take only one call.
 const HEAD_START_MS: u64 = 250;
-/// The pause after a failed round, which may have failed instantly.
+/// The pause after a failed round of probes. It prevents a busy loop when probes fail instantly.
 const RETRY_MS: u64 = 100;
 
 /// Runs a round of probes every `datanode.peer_check_interval`, and whenever a pipeline loses its

@@ -144,8 +144,8 @@ fn digest<E: Env>(
     Ok((tree, open))
 }
 
-/// A list of digest leaves, each with its FINALIZED replicas as packed entries, paired with a list
-/// of the storage's open replicas.
+/// A storage's digest leaves and its open replicas. Each leaf lists its FINALIZED replicas as
+/// packed entries.
 type LeafLists = (Vec<(u16, Vec<u8>)>, Vec<OpenReplica>);
 
 /// Lists the replicas in each requested leaf, skipping leaves that belong to other shards. Stops

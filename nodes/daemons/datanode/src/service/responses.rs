@@ -65,8 +65,8 @@ pub(crate) async fn handle_outcome<E: Env>(
     }
 }
 
-/// Waits for a write to the data directories, but lets it continue in the background if it is slow.
-/// The actor sends nothing while it waits.
+/// Waits for a write to the data directories, but lets a slow write finish in the background,
+/// because the actor cannot send anything while waiting.
 async fn write_briefly<E: Env>(
     service: &BlockPoolService<E>,
     write: impl Future<Output = ()> + 'static,
@@ -245,7 +245,7 @@ async fn handle_version<E: Env>(
     }
     slot.foreign.replace(None);
     // Start tracking token use before the volumes are opened. No replica can be created until then,
-    // so a token signed from now on cannot have been used without this DataNode knowing.
+    // so this DataNode will see every use of a token that is signed from now on.
     service.common.keys.learn(service.env.now(), &[]);
     match service.open_store(info).await {
         Ok(()) if service.first.is_open() => {

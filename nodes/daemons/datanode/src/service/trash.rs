@@ -25,9 +25,9 @@ pub(crate) fn empty<E: Env>(service: &Rc<BlockPoolService<E>>, upgrade: TxId) {
     });
 }
 
-/// Has each shard restore the replicas kept for upgrades that were rolled back. This must complete
-/// before a report is sent to the NameNode that announced the rollback, or the report would omit
-/// those replicas.
+/// Tells each shard to restore the replicas kept for upgrades that were rolled back. This must
+/// complete before a report is sent to the NameNode that announced the rollback, or the report
+/// would omit those replicas.
 pub(crate) async fn restore_from_trash<E: Env>(
     service: &Rc<BlockPoolService<E>>,
     rolled_back: &[RolledBack],

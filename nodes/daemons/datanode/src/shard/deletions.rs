@@ -4,8 +4,9 @@
 use hadal_types::{Block, BlockId, GenerationStamp};
 use std::collections::BTreeMap;
 
-/// The generation stamp of every unfinished deletion, by block. A block can have several, because
-/// the NameNode repeats a command that takes long, and they can end in any order.
+/// The generation stamp of every unfinished deletion, by block. A block can have several deletions
+/// in progress, because the NameNode resends slow commands. These deletions can finish in any
+/// order.
 #[derive(Default)]
 pub(crate) struct Deletions(BTreeMap<BlockId, Vec<GenerationStamp>>);
 

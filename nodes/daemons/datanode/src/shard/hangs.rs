@@ -2,8 +2,8 @@
 //!
 //! A hang is not a failure. No write is lost, so the volume keeps its replicas and returns to
 //! service when the disk responds again. Until then, work that changes a replica is detached rather
-//! than canceled: it keeps the replica locked, so nothing can overtake a write that is still in the
-//! kernel.
+//! than canceled. The detached task keeps the replica locked, so nothing can overtake a write that
+//! is still in the kernel.
 
 use super::Shard;
 use futures_util::FutureExt;
@@ -17,7 +17,8 @@ use std::path::Path;
 use std::pin::pin;
 
 /// How long writers wait for a hung disk, in [`IoWatch`] ticks. During this time, the DataNode
-/// learns whether its peers' disks hang too. Their probes may notice a few ticks later.
+/// learns whether its peers' disks hang too. The peers may take a few ticks longer to detect a
+/// hang.
 pub(crate) const GRACE_TICKS: u64 = 5;
 
 /// The disk that holds a replica. If the replica does not exist, no hang is ever reported.
@@ -69,7 +70,8 @@ impl<E: Env> Shard<E> {
 }
 
 impl<E: Env> ReplicaDisk<'_, E> {
-    /// The class is `Retry`, so that block recovery assumes that the replica may still exist.
+    /// Returns the fault for a hung disk. Its class is `Retry`, which tells block recovery that the
+    /// replica may still exist.
     fn fault(&self, dir: &Path) -> Fault {
         let (name, dir) = (&self.shard.config.name, dir.display());
         Fault::new(FaultClass::Retry, format!("{name}: volume {dir} is hung"))
@@ -92,22 +94,22 @@ impl<E: Env> ReplicaDisk<'_, E> {
         self.fault(dir)
     }
 
-    /// Runs `work`, which changes the replica, unless the disk is hung. Stops waiting for it if the
-    /// disk hangs in the meantime.
+    /// Runs `work`, which changes the replica, unless the disk is hung. Stops waiting for `work` if
+    /// the disk hangs in the meantime.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = T> + 'static) -> Result<T, Fault> {
         self.check(DiskHealth::WritesHang)?;
         let hang = self.reaches(DiskHealth::WritesHang);
         self.shard.detach_on(hang, work).await
     }
 
-    /// Like [`Self::run`], but waits for a hung disk if the writer has nowhere to go, as in
-    /// [`Self::evicts_writer`].
+    /// Like [`Self::run`], but waits for a hung disk if the writer has no healthy DataNode to
+    /// continue with, as in [`Self::evicts_writer`].
     pub(crate) async fn run_for_writer<T>(
         &self,
         is_only_node: bool,
         work: impl Future<Output = T> + 'static,
     ) -> Result<T, Fault> {
-        // Boxed, so that this future does not hold several copies of a large one.
+        // Boxed, so that this future does not hold several copies of `work`, which can be large.
         let work = Box::pin(work);
         if is_only_node || self.shard.common.links.get(Isolation::are_all_peers_hung) {
             return Ok(work.await);
@@ -115,9 +117,9 @@ impl<E: Env> ReplicaDisk<'_, E> {
         self.run(work).await
     }
 
-    /// Resolves once a writer should continue without this DataNode. A writer that has nowhere to
-    /// go is better off waiting: either this is its only node (`is_only_node`), or every DataNode
-    /// has the same problem.
+    /// Resolves once a writer should continue without this DataNode. The writer is better off
+    /// waiting if this is the only node in its pipeline (`is_only_node`), or if every DataNode has
+    /// the same problem.
     pub(crate) async fn evicts_writer(&self, is_only_node: bool) -> Fault {
         if is_only_node {
             return pending().await;

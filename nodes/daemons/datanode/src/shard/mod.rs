@@ -220,7 +220,8 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Clears one deletion's mark after it has finished, failed or been skipped.
+    /// Undoes [`Self::begin_deletion`] for one replica after its deletion has finished, failed, or
+    /// been skipped.
     pub(crate) fn end_deletion(&self, block: &Block) {
         self.deletions.borrow_mut().end(block);
     }

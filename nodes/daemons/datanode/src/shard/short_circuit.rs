@@ -45,8 +45,8 @@ struct TicketTable {
 impl LocalReads {
     /// Creates an empty set of tickets. `socket` is a name in Linux's abstract namespace.
     /// `cache_bytes` is the approximate size of the page cache. A replica is read through the page
-    /// cache if less than `cache_bytes` of other replica data has been opened since its previous
-    /// open.
+    /// cache if less than `cache_bytes` of other replica data has been opened since the replica was
+    /// last opened.
     #[must_use]
     pub fn new(socket: &str, cache_bytes: u64) -> Self {
         Self {

@@ -17,8 +17,8 @@ use hadal_token::Access;
 use hadal_types::{Block, BlockPoolId, GenerationStamp, Principal};
 use std::rc::Rc;
 
-/// The access a client needs to transfer a replica to another node in its pipeline. The new replica
-/// keeps the local replica's generation stamp.
+/// The access that a client needs to transfer a replica to another node in its pipeline. The new
+/// replica keeps the local replica's generation stamp.
 const COPY: Access = Access::Write(GenerationStamp(0));
 
 pub(crate) async fn serve_transfer<E: Env, C: Conn>(

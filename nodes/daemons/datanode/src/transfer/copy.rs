@@ -337,7 +337,7 @@ async fn stream<E: Env, C: Conn>(
 }
 
 /// Returns the failure reported by an ack, if any. If the first target finds corrupt data, the
-/// local replica is suspect. If a later target does, the target before it is suspect.
+/// local replica is suspect. If a later target finds it, the preceding target is suspect.
 fn failure_from_ack(ack: &Ack) -> Option<CopyFailure> {
     let fault = ack.fault.clone()?;
     if fault.class == FaultClass::Corrupt && ack.bad_node == Some(0) {

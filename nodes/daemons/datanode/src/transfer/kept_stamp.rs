@@ -54,9 +54,9 @@ pub(crate) async fn begin<E: Env>(
 }
 
 /// Waits until the whole pipeline has the new generation stamp in `header`, then asks the NameNode
-/// to record it. `old_block` is the block with its old stamp. No bytes may be acknowledged before this
-/// completes. Until the NameNode has the new stamp, readers and block recovery could still get the
-/// old length from a replica that missed the append.
+/// to record it. `old_block` is the block with its old stamp. No bytes may be acknowledged before
+/// this completes. Until the NameNode has the new stamp, readers and block recovery could still get
+/// the old length from a replica that missed the append.
 pub(crate) async fn confirm<E: Env>(
     shard: &Shard<E>,
     old_block: Block,

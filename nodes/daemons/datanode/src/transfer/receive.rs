@@ -88,16 +88,16 @@ pub(crate) async fn receive_from<E: Env>(
     let Err(mut failure) = outcome.await else {
         return;
     };
-    // To an isolated node, every other node looks dead. If it blamed them, the writer would drop
-    // them one by one and keep only this node.
+    // To an isolated node, every other node looks dead. If this node blamed the others, the writer
+    // would drop them one by one and keep only this node.
     if failure.bad_node == Some(1)
         && failure.fault.class == FaultClass::Retry
         && let Some(fault) = shard.common.links.diagnose(&shard.env).await
     {
         failure = PipelineError::here(fault);
     }
-    // Keep the frame stream open until now, because once it is stopped, the writer waits only
-    // briefly for the error.
+    // Keep the frame stream open until now, because once the stream is stopped, the writer waits
+    // only briefly for the error.
     drop(frames);
     traced.record("otel.status_description", &failure.fault.message);
     match failure.fault.class {
@@ -130,7 +130,7 @@ async fn receive_block<E: Env>(
     let _counted = admit(shard, caller, header)
         .await
         .map_err(PipelineError::here)?;
-    // Front ends call with this DataNode's own identity.
+    // Calls from front ends carry this DataNode's own identity.
     let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
     let is_only_node = is_first && header.targets.is_empty();
     if let WriteStage::CloseRecovery { old, length } = header.stage {

@@ -104,7 +104,7 @@ async fn commit_to_active<E: Env>(
     }
 }
 
-/// Returns the result of `call`, or `None` after the stream timeout. An unresponsive location must
+/// Returns the result of `call`, or `None` after the stream timeout. An unresponsive DataNode must
 /// not stall the recovery.
 async fn with_timeout<E: Env, T>(shard: &Rc<Shard<E>>, call: impl Future<Output = T>) -> Option<T> {
     shard.within(shard.config.stream_timeout_ms, call).await
@@ -155,8 +155,8 @@ async fn query_location<E: Env>(
     recovery_id: GenerationStamp,
 ) -> LocationResponse {
     let result = if is_local(shard, target) {
-        // Stopping the local writer can hang on a bad disk, which must not delay the other
-        // locations.
+        // Stopping the local writer can hang on a bad disk, which must not delay recovery on the
+        // other DataNodes.
         with_timeout(shard, init_replica(shard, block, recovery_id))
             .await
             .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))

@@ -206,8 +206,9 @@ async fn open_all<D: Disk>(
         return Err(RunError::Damaged { path });
     }
     for (dir, path) in corrupt_records {
-        // A directory misses an epoch while it is hung or failed, so use the highest intact copy.
-        // That is out of date only if every copy of the latest epoch has been lost.
+        // A hung or failed directory misses epoch updates, so use the highest epoch among the
+        // intact copies. That value is out of date only if every copy of the latest epoch has been
+        // lost.
         tracing::warn!("{} is corrupt and will be rewritten", path.display());
         found.records.retain(|(other, _)| *other != dir);
         let mut record = Record::recreate(disk, &path).await?;

@@ -104,8 +104,8 @@ impl Cluster {
     }
 }
 
-/// Each JournalNode grants one lease and reports it to any caller. A renewal below the acceptor's
-/// promised epoch is rejected.
+/// Each JournalNode grants one lease and reports it to any caller. A renewal with an epoch below
+/// the acceptor's promised epoch is rejected.
 #[test]
 fn leases_are_exclusive_and_respect_promised_epochs() {
     let cluster = Cluster::formatted(41);
@@ -173,7 +173,8 @@ fn restarted_journalnode_waits_then_prefers_the_last_owner() {
     });
 }
 
-/// A node that may have lost its promises grants no leases, but still reports its view.
+/// A node that may have lost its promises grants no leases, but still reports its view of the
+/// election.
 #[test]
 fn learners_do_not_grant_leases() {
     let cluster = Cluster::formatted(44);

@@ -11,13 +11,14 @@ use std::time::Duration;
 /// to wake the writer, which costs much more than queuing an event.
 const BATCH_DELAY: Duration = Duration::from_millis(10);
 
-/// How often an idle writer is released from [`AuditLog::take`] so that it can check its disk.
+/// How often [`AuditLog::take`] returns while the queue is empty, so that the writer can check its
+/// disk.
 const IDLE_CHECK: Duration = Duration::from_millis(500);
 /// The writer counts as stuck after this many [progress checks](AuditLog::check_progress) without
 /// progress. Counting checks instead of seconds avoids a false alarm after the process was paused.
 const STUCK_CHECKS: u32 = 3;
 /// After this many checks without progress, calls stop waiting for the writer, and their lines are
-/// dropped. By then, the active role has moved if there is a NameNode that can take it.
+/// dropped. By then, another NameNode will have taken over, if one is able to.
 const GIVE_UP_CHECKS: u32 = 10;
 
 /// The maximum capacity that a text buffer retains after it is cleared.
@@ -139,8 +140,8 @@ impl AuditLog {
         let shared = &*self.shared;
         let mut queue = self.queue();
         let length = queue.lines.count();
-        // Calls that were already in progress when the queue filled up can push it past its
-        // capacity while calls wait.
+        // Even while new calls wait for room, calls that were already in progress can push the
+        // queue past its capacity.
         let calls_wait = self.blocks_calls() && !queue.has_given_up;
         if length >= shared.capacity && !calls_wait {
             queue.dropped += 1;
@@ -170,8 +171,8 @@ impl AuditLog {
     }
 
     /// Checks that the writer is making progress. Call this once a second. Waiting calls are
-    /// released if the writer has been stuck for too long, or if it is stuck and this NameNode is
-    /// not active, since the calls would then only be redirected.
+    /// released if the writer has been stuck for too long. If this NameNode is not active, they are
+    /// released as soon as the writer is stuck, since they would only be redirected anyway.
     pub(crate) fn check_progress(&self, is_active: bool) {
         let mut queue = self.queue();
         queue.idle_checks = queue.idle_checks.saturating_add(1);
@@ -210,8 +211,8 @@ impl AuditLog {
         }
     }
 
-    /// Like [`Self::take_now`], but first waits up to half a second for events. Called by the writer
-    /// thread. Returns `None` once [`Self::end`] has been called and the queue is empty.
+    /// Like [`Self::take_now`], but first waits up to half a second for events. Called by the
+    /// writer thread. Returns `None` once [`Self::end`] has been called and the queue is empty.
     pub fn take(&self, written: &mut AuditText) -> Option<u64> {
         let shared = &*self.shared;
         let keep_batching =

@@ -81,7 +81,8 @@ pub(crate) struct Groups {
     lookups_in_progress: Cell<usize>,
     /// When a lookup last finished, or when one started while no others were in progress.
     progress_at: Cell<Tick>,
-    /// When the current probe started or, if it follows slow probes, when the first of those did.
+    /// When the current probe started. After a run of slow probes, this is when the first slow
+    /// probe started.
     probing_since: Cell<Option<Tick>>,
     /// The number of calls waiting for a lookup.
     waiting: Cell<usize>,
@@ -134,8 +135,9 @@ impl Groups {
 
     /// Returns whether the lookups made by [`probe`] are stuck.
     pub(crate) fn is_probe_stuck(&self, now: Tick, is_active: bool) -> bool {
-        // A standby must report a shared fault before the active NameNode tries to hand over, even
-        // if the standby's probe started a full interval later.
+        // If an outage affects both NameNodes, the standby must report it before the active
+        // NameNode tries to hand over. This must hold even if the standby's probe started a full
+        // interval later.
         let limit_ms = if is_active { 3 * PROBE_MS } else { PROBE_MS };
         let since = self.probing_since.get();
         since.is_some_and(|since| now.ms_since(since) >= limit_ms)
@@ -147,7 +149,8 @@ impl Groups {
     }
 
     fn finish_probe(&self, took_ms: u64) {
-        // A lookup that eventually times out is no sign of recovery.
+        // A lookup that eventually times out does not mean that the directory service has
+        // recovered.
         if took_ms < PROBE_MS {
             self.probing_since.set(None);
         }
@@ -292,10 +295,11 @@ pub(crate) async fn ensure_known<E: Env>(env: &E, groups: &Rc<Groups>, user: &st
 }
 
 /// Probes the directory service forever. A standby has no callers to look up, so it could not
-/// otherwise tell whether it shares a fault with the active NameNode.
+/// otherwise tell whether an outage that affects the active NameNode affects the standby too.
 pub(crate) async fn probe<E: Env>(env: E, groups: Rc<Groups>) {
     for number in (0..PROBE_NAMES).cycle() {
-        // A real user could be found in a cache or in `/etc/passwd`.
+        // Use a made-up name. A real user could be found in a cache or in `/etc/passwd` without
+        // contacting the directory service.
         let name = format!("hadal-probe-{number}");
         let (lookup, started) = (Arc::clone(&groups.lookup), env.now());
         groups.start_probe(started);

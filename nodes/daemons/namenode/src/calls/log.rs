@@ -114,7 +114,7 @@ impl CallNotes {
     }
 
     /// Records when the namespace evaluated the call. If the call is audited, `audited` holds the
-    /// namespace and the ID of its newest inode before the call, which are used to look up the
+    /// namespace and the ID of its newest inode before the call. These are used to look up the
     /// file's resulting ownership. Call this immediately after evaluation, before another call can
     /// change the file.
     pub fn note_evaluated(

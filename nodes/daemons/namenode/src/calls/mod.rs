@@ -30,14 +30,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The responder that is waiting on a ticket.
+/// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {
     Client(Box<OpenCall>),
     Datanode(Responder<DatanodeProtocol>),
     Admin(Responder<AdminProtocol>),
 }
 
-/// A network shard and the responses to pass to it at the end of the current event loop turn.
+/// A network shard and the responses to pass to it at the end of the current event loop iteration.
 struct Destination {
     shard: Arc<NetworkShard>,
     /// The queued responses, each paired with the txid of the last edit that its call could have
@@ -53,7 +53,7 @@ pub(crate) struct Calls {
     next_ticket: Cell<u64>,
     sender: Arc<ResponseSender>,
     /// Wakeups for responses sent from this shard. They are deferred to the end of the event loop
-    /// turn, so that each client's stream is woken only once.
+    /// iteration, so that each client's stream is woken only once.
     wakes: RefCell<Vec<PendingWake>>,
     /// Whether other shards accept the connections and send the responses.
     pub(crate) are_relayed: Cell<bool>,
@@ -122,8 +122,8 @@ impl Calls {
         destinations.insert(shard.number, destination);
     }
 
-    /// Sends a response at the end of the event loop turn, but not before the edit at txid `after`
-    /// is committed.
+    /// Sends a response at the end of the event loop iteration, but not before the edit at txid
+    /// `after` is committed.
     pub(crate) fn send<E: Clock + Random>(
         &self,
         env: &E,
@@ -145,7 +145,7 @@ impl Calls {
         }
     }
 
-    /// Sends the responses that were queued during this event loop turn.
+    /// Sends the responses that were queued during this event loop iteration.
     pub(crate) fn flush(&self) {
         self.wakes.borrow_mut().clear();
         for Destination { shard, responses } in self.destinations.borrow_mut().values_mut() {

@@ -1,4 +1,5 @@
-//! Adds block tokens to client responses, and adds the keys that verify them to DataNode responses.
+//! Adds block tokens to client responses, and adds the token verification keys to DataNode
+//! responses.
 //!
 //! The keys last for the lifetime of the process, regardless of its role. A standby signs tokens
 //! for clients that read from it, and DataNodes already know its keys when it becomes active.

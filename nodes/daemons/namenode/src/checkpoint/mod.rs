@@ -1,5 +1,5 @@
-//! Loads the newest image at startup, saves checkpoints and the rollback image, and fetches an image
-//! when the journal has been purged.
+//! Loads the newest image at startup, saves checkpoints and the rollback image, and fetches an
+//! image when the journal has been purged.
 //!
 //! Each section of the image file holds namesystem chunks. The file format does not preserve chunk
 //! boundaries, so each chunk is prefixed with its length (`u32`, little-endian). Section 0 holds
@@ -50,7 +50,7 @@ pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<(Namesystem, LogD
             }
             // Every part passed its checksum, but the content is invalid. If the whole-file digest
             // is also wrong, the image is corrupt, so fall back to an older one. Otherwise, report
-            // the error, because the image was written by a bug or by a newer version.
+            // the error, because the image was written by buggy or newer software.
             Err(error) => image.verify().await.map(|()| Err(error)),
             Ok(read) => Ok(Ok(read)),
         }
@@ -239,8 +239,8 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
 }
 
 /// Waits until all edits up to `txid` are committed, so that an image can include them. `losses` is
-/// the value of the edit log's loss counter when `txid` was applied. If the counter has changed,
-/// those edits may have been discarded.
+/// the number of times the in-memory namespace had been discarded when `txid` was applied. If that
+/// count has changed, those edits may have been discarded.
 pub(crate) async fn until_committed<E: Env>(
     node: &Rc<Node<E>>,
     txid: TxId,

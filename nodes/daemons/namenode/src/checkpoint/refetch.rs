@@ -72,7 +72,7 @@ async fn fetch<E: Env>(node: &Node<E>, peer: &NamenodePeer, applied: TxId) -> Re
     }
     let (dir, namespace_id) = (&images.dir, images.info.namespace_id);
     // A NameNode normally writes its rollback image when it applies the edit that starts the
-    // upgrade, but this one is about to skip that edit.
+    // upgrade, but this NameNode is about to skip that edit.
     if let Some(upgrade) = description.rollback_image.filter(|txid| *txid > applied) {
         let fetched = fetch_rollback_image(env, dir, peer, namespace_id, upgrade).await;
         fetched.map_err(|error| error.to_string())?;

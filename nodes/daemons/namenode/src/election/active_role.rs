@@ -98,8 +98,8 @@ impl ActiveRole {
     }
 
     /// Returns the name of the NameNode that clients should try instead of this one, whose name is
-    /// `local_name`. Prefers the active NameNode last reported by the JournalNodes, and falls back to the
-    /// successor from a recent handover. Returns an empty string if there is neither.
+    /// `local_name`. Prefers the active NameNode last reported by the JournalNodes, and falls back
+    /// to the successor from a recent handover. Returns an empty string if there is neither.
     pub(crate) fn active_hint(&self, now: Tick, local_name: &str) -> String {
         let hint = self.controller.read().active_hint(now);
         if let Some(other) = hint.filter(|hint| hint.name != local_name) {

@@ -179,14 +179,15 @@ async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
 }
 
 /// Finds out the longest lease that a JournalNode grants, so that a standby notices a mismatch
-/// before it has to take over. The limit only changes with a restart, so once per connection is
-/// enough.
+/// before it has to take over. The limit only changes with a restart, so asking once per connection
+/// is enough.
 async fn learn_lease_limit<E: Env>(
     keeper: Rc<Keeper<E>>,
     jn: Jn,
     client: CallClient<ElectionProtocol>,
 ) {
-    // A request for an overlong lease has no effect, and the fault carries the limit.
+    // Request a lease that is too long. The JournalNode rejects it without side effects and
+    // includes its limit in the fault.
     let lease = LeaseRequest {
         term: 0,
         seq: 0,

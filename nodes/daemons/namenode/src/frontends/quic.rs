@@ -181,8 +181,8 @@ pub async fn receive<E: Env>(
             ));
             // Close the connection if the `arrivals` channel closes, which means that the namespace
             // has stopped. Waiting for the mailbox to close is not enough. If the namespace never
-            // received the mailbox, it stays open inside the channel, and calls posted to it would
-            // never be answered.
+            // received the mailbox, the mailbox stays open inside the channel, and calls posted to
+            // it would never be answered.
             select(relaying, pin!(arrivals.closed())).await;
             if arrivals.is_closed() {
                 conn.close(code::CLOSED, "the NameNode has stopped");

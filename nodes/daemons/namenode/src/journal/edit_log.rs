@@ -1,5 +1,5 @@
-//! The namespace thread's view of the journal: the writer, the members it reads from, and this
-//! NameNode's progress.
+//! The namespace thread's view of the journal: the writer, the JournalNodes or shared directory to
+//! read from, and this NameNode's progress.
 
 use super::member::Member;
 use super::shared_dir::SharedDirectory;
@@ -34,7 +34,7 @@ pub(crate) struct EditLog<E: Env> {
     /// When the journal last responded to this NameNode's tail requests, or `None` if it is not
     /// tailing.
     tail_heard_at: Cell<Option<Tick>>,
-    /// Why the next edit cannot be read, if the journal has moved past it.
+    /// Why the next edit cannot be read, if it is missing from a journal that has later edits.
     missing: RefCell<Option<String>>,
     /// The first txid of the current segment, while this NameNode is active.
     pub(crate) segment: Cell<TxId>,
@@ -82,8 +82,8 @@ impl<E: Env> EditLog<E> {
         self.members[jn].call(request).await
     }
 
-    /// Records a description of a member's namespace mismatch, or clears it if `mismatch` is `None`. If
-    /// a majority of the members hold a different namespace, returns their descriptions.
+    /// Records a description of a member's namespace mismatch, or clears it if `mismatch` is
+    /// `None`. If a majority of the members hold a different namespace, returns their descriptions.
     pub(crate) fn note_foreign(&self, jn: Jn, mismatch: Option<String>) -> Option<String> {
         let mut foreign = self.foreign.borrow_mut();
         match mismatch {
@@ -106,16 +106,17 @@ impl<E: Env> EditLog<E> {
         *self.silent.borrow_mut() = silent;
     }
 
-    /// Returns the fault for calls that need the journal while no majority is responding.
+    /// Returns the fault for calls that need the journal while too few JournalNodes are responding
+    /// to form a majority.
     pub(crate) fn unavailable(&self) -> Option<Fault> {
         let silent = self.silent.borrow();
         let silent = silent.as_ref()?;
         Some(no_majority(&silent.join(", ")))
     }
 
-    /// Returns a fault if no majority of JournalNodes is connected. Mutations must then be rejected
-    /// before they are applied. Otherwise, they would block reads too, because a read that sees an
-    /// uncommitted edit waits for that edit to commit.
+    /// Returns a fault if too few JournalNodes are connected to form a majority. Mutations must
+    /// then be rejected before they are applied. Otherwise, they would block reads too, because a
+    /// read that sees an uncommitted edit waits for that edit to commit.
     pub(crate) fn majority_lost(&self) -> Option<Fault> {
         let disconnected = || {
             let members = self.names.iter().zip(&self.members);
@@ -163,12 +164,13 @@ impl<E: Env> EditLog<E> {
         self.tail_heard_at.get().map_or(0, |at| now.ms_since(at))
     }
 
-    /// Records why the next edit cannot be read. Pass `None` once it can.
+    /// Records why the next edit cannot be read. Pass `None` once the edit is readable.
     pub(crate) fn set_missing(&self, reason: Option<String>) {
         *self.missing.borrow_mut() = reason;
     }
 
-    /// Returns why the next edit cannot be read, if the journal has moved past it.
+    /// Returns why the next edit cannot be read, if it is missing from a journal that has later
+    /// edits.
     pub(crate) fn missing(&self) -> Option<String> {
         self.missing.borrow().clone()
     }

@@ -106,8 +106,9 @@ fn execute<E: Env>(keeper: &Rc<KeeperState<E>>, output: Output) {
     match output {
         Output::Call { jn, id, request } => {
             if let Call::NewEpoch { epoch, .. } = &request.call {
-                // A JournalNode rejects lease renewals below its promised epoch, so renewals must
-                // carry the proposed epoch as soon as the first `NewEpoch` call is sent.
+                // A JournalNode rejects lease renewals whose epoch is below its promised epoch, so
+                // renewals must carry the proposed epoch as soon as the first `NewEpoch` call is
+                // sent.
                 let mut controller = keeper.controller.update();
                 controller.handle_claiming(keeper.env.now(), *epoch);
             }

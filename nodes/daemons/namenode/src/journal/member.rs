@@ -83,8 +83,8 @@ impl<E: Env> Member<E> {
         }
     }
 
-    /// Maintains a connection forever and calls `on_change` with each state change. A directory is always
-    /// connected.
+    /// Maintains a connection forever and calls `on_change` with each state change. A directory is
+    /// always connected.
     pub(crate) async fn keep_connected(&self, env: &E, mut on_change: impl FnMut(Change<()>)) {
         let node = match self {
             Self::Journalnode(node) => node,

@@ -37,9 +37,9 @@ struct WriterState {
     outputs: VecDeque<Output>,
 }
 
-/// The state that the namespace thread accesses on every turn. It has its own locks, so the
-/// namespace thread never waits while edits are being framed. Code that needs both this and
-/// [`WriterState`] must lock [`WriterState`] first.
+/// The state that the namespace thread accesses on every event loop iteration. It has its own
+/// locks, so the namespace thread never waits while edits are being framed. Code that needs both
+/// this and [`WriterState`] must lock [`WriterState`] first.
 #[derive(Default)]
 struct NamespaceQueues {
     /// Submitted groups of encoded edits, each with its first txid.

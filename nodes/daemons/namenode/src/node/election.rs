@@ -97,8 +97,9 @@ fn finish<E: Env>(node: &Rc<Node<E>>, id: CommandId, outcome: Result<(), Command
             let is_demoted =
                 outcome.is_ok() && node.role.controller.read().state() != HaState::Active;
             match node.edit_log.directory().filter(|_| is_demoted).cloned() {
-                // `haadmin` skips fencing once the demotion is confirmed, and a directory would not
-                // reject a write that lands after the successor's claim.
+                // `haadmin` skips fencing once the demotion is confirmed, and a shared directory
+                // would not reject a write that lands after the successor's claim. Wait for any
+                // write in flight before confirming.
                 Some(directory) => node.env.spawn("namenode demotion", async move {
                     let idle = directory.wait_until_idle().await;
                     responder.answer(idle.map(|()| admin::Response::Done));

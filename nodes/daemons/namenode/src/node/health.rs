@@ -57,7 +57,7 @@ impl Findings {
 }
 
 impl<E: Env> Node<E> {
-    /// Runs all checks. None of them blocks.
+    /// Runs all checks without blocking.
     pub(crate) fn findings(&self) -> Findings {
         use Severity::{Failed, Impaired, Reported};
         let (now, edit_log) = (self.env.now(), &self.edit_log);
@@ -84,7 +84,8 @@ impl<E: Env> Node<E> {
         match lost.or_else(unreadable) {
             Some(detail) => check(Failed, "journal", Some(detail)),
             None => {
-                // The controller learns of a stalled journal directly, and decides what to do.
+                // The controller is notified of a stalled journal separately, and decides what to
+                // do.
                 let stalled = edit_log.unavailable().map(|fault| fault.message);
                 check(Reported, "journal", stalled);
                 let is_silent = edit_log.tail_silence_ms(now) >= TAIL_SILENCE_MS
@@ -126,8 +127,8 @@ impl<E: Env> Node<E> {
         let detail = || format!("it hears no heartbeats from any of the {silent} DataNodes");
         check(Impaired, "datanodes", (silent > 1).then(detail));
 
-        // The active NameNode does not need its directory in order to serve, and as a standby it
-        // would be the one that has to write checkpoints.
+        // The active NameNode does not need its directory in order to serve. Demoting it would make
+        // matters worse, because a standby needs the directory to write checkpoints.
         check(
             Reported,
             "directory",
@@ -139,7 +140,8 @@ impl<E: Env> Node<E> {
         if self.calls.groups.is_probe_stuck(now, is_active) {
             check(Impaired, "groups", detail());
         } else if self.calls.groups.stalled_ms(now) >= groups::LOOKUP_TIMEOUT_MS {
-            // Only some users are affected, and a standby cannot tell whether it would do better.
+            // Only some users are affected, and a standby cannot tell whether its own lookups for
+            // them would succeed.
             check(Reported, "groups", detail());
         }
 

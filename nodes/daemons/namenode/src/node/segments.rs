@@ -10,8 +10,8 @@ const AUTOROLL_MULTIPLIER: u64 = 2;
 
 impl<E: Env> Node<E> {
     /// Rolls the segment if an image was published or the segment is too long. Also purges the
-    /// edits covered by the oldest retained image, except for the last `extra_edits_retained`,
-    /// which a NameNode that was down may still need.
+    /// edits covered by the oldest retained image. The last `extra_edits_retained` of those edits
+    /// are kept, because a NameNode that was down may still need them.
     pub(crate) fn roll_and_purge_segments(&self) {
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {

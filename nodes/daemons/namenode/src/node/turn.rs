@@ -1,5 +1,5 @@
-//! One turn of the NameNode's event loop, which executes all pending outputs of the namesystem, the
-//! failover controller, and the journal writer.
+//! One iteration of the NameNode's event loop. Each iteration executes all pending outputs of the
+//! namesystem, the failover controller, and the journal writer.
 
 use super::{Node, dispatch, election};
 use hadal_blocks::BlockEvent;

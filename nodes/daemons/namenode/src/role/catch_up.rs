@@ -15,8 +15,8 @@ use hadal_qjournal::reader::{Output, ReadError, Reader, Until};
 use hadal_types::TxId;
 use std::rc::Rc;
 
-/// The number of consecutive passes without a new edit after which the journal is considered to
-/// have a gap. This gives JournalNodes that hold the missing edits time to come back.
+/// The journal is considered to have a gap after this many consecutive passes find no new edit.
+/// This gives JournalNodes that hold the missing edits time to come back.
 const PASSES_MAX: u32 = 40;
 /// The delay between passes.
 const PASS_WAIT_MS: u64 = 250;

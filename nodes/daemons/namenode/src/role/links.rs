@@ -54,8 +54,8 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>, jn: Jn) {
 /// Stops the process if a majority of JournalNodes do not match this NameNode's directory: either
 /// they hold a different namespace, or they were rolled back and the directory was not. That
 /// happens if the directory belongs to another cluster, if either side was reformatted, or if this
-/// NameNode was down when a rolling upgrade was rolled back. A mismatch on a minority is only
-/// logged, since the journal works without those nodes.
+/// NameNode was down when a rolling upgrade was rolled back. A mismatch on a minority of
+/// JournalNodes is only logged, since the journal works without those nodes.
 async fn check_namespace<E: Env>(node: Rc<Node<E>>, jn: Jn) {
     let local_info = &node.config.namesystem.info;
     let request = Request {

@@ -40,7 +40,8 @@ enum NamespaceState {
     /// Some applied edits may not be committed, and the next active NameNode may write different
     /// edits with the same txids. The tree must be dropped and reloaded.
     Dirty,
-    /// The next edit has been purged from the journal. The tree must be reloaded from a newer image.
+    /// The next edit has been purged from the journal. The tree must be reloaded from a newer
+    /// image.
     Outdated,
 }
 
@@ -315,7 +316,7 @@ async fn serve_as_active<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
         }
         LeaveReason::Demoted => {
             tracing::info!("leaving the active role at an operator's request");
-            // The controller times out a handover, but not a demotion.
+            // The controller applies a timeout to handovers but not to demotions, so set one here.
             deadline = node.env.now().after_ms(DRAIN_TIMEOUT_MS);
             true
         }
@@ -437,8 +438,8 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
 }
 
 /// Gives up the active role because the journal is stalled, unless the JournalNodes' own disks are
-/// to blame. No other NameNode could write either in that case, and stepping down would force a
-/// reload of the namespace.
+/// to blame. In that case, the other NameNodes would also be unable to write, and stepping down
+/// would force a reload of the namespace.
 async fn resolve_stall<E: Env>(node: Rc<Node<E>>) {
     let (env, edit_log) = (&node.env, &node.edit_log);
     let epoch = || node.role.controller.read().serving_epoch();

@@ -15,13 +15,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 /// How long a caught-up standby lets new edits accumulate before requesting them. There may be a
-/// commit every millisecond, and fetching each one separately would cost the JournalNode and this
-/// NameNode more in per-response overhead than the edits themselves do.
+/// commit every millisecond, and if each were fetched separately, the JournalNode and this NameNode
+/// would spend more time on per-response overhead than on the edits.
 const BATCH_DELAY_MS: u64 = 10;
 
-/// Applies committed edits as they appear. `digest` is the journal's running digest at the last applied
-/// edit. Returns `Ok` if the next edit has been purged and a newer image is ready to be loaded.
-/// Fails only on an error that retrying cannot fix.
+/// Applies committed edits as they appear. `digest` is the journal's running digest at the last
+/// applied edit. Returns `Ok` if the next edit has been purged and a newer image is ready to be
+/// loaded. Fails only on an error that retrying cannot fix.
 pub(crate) async fn follow<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,

@@ -1,7 +1,7 @@
 //! Starts a new history of the namespace for a rollback. A history is identified by the creation
-//! time in [`NamespaceInfo`], which distinguishes edits written after the rollback from the ones it
-//! discarded. Only a majority of the JournalNodes needs to be up. A JournalNode that is down resets
-//! its journal later, when a NameNode from the new history contacts it.
+//! time in [`NamespaceInfo`], which distinguishes edits written after the rollback from those that
+//! the rollback discarded. Only a majority of the JournalNodes needs to be up. A JournalNode that
+//! is down resets its journal later, when a NameNode from the new history contacts it.
 
 use super::format::{JOURNALNODE_WAIT_MS, call_journalnode, format_journalnode, format_shared};
 use crate::config::NamenodeConfig;

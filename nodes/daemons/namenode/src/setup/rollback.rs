@@ -24,8 +24,8 @@ use store_fsimage::{ImageError, image_name, list, list_rollback, rollback_image_
 const RESPONSE_TIMEOUT_MS: u64 = 2_000;
 
 /// The amount added to the image's epoch when claiming the new journal. It is large because an
-/// operator may have started several new journals since the image was saved, each of which raised
-/// the epoch by a large step.
+/// operator may have started several new journals since the image was saved. Each new journal
+/// raises the epoch by a large step.
 const EPOCH_MARGIN: u64 = 1 << 32;
 
 /// Restores the namespace from the rollback image, discarding all later edits and all newer local

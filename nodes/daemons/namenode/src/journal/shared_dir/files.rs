@@ -54,7 +54,8 @@ pub(super) fn disk_fault(error: &dyn std::fmt::Display) -> Fault {
 pub(super) fn fault(error: &JournalError) -> Fault {
     match error {
         JournalError::Disk(error) => disk_fault(error),
-        // A standby learns from the oldest txid that the edits were purged, and fetches an image.
+        // The oldest available txid tells a standby that the edits were purged, so the standby
+        // fetches an image.
         JournalError::TxidUnavailable {
             oldest: Some(oldest),
             ..

@@ -125,7 +125,8 @@ impl<E: Env> SharedDirectory<E> {
                 let writing =
                     Rc::new(DirectoryWriter::open(&self.env, &self.dir, &self.lock).await?);
                 *self.writing.borrow_mut() = Some(Rc::clone(&writing));
-                // The writer does not tail the journal, so no later read would clear this.
+                // The writer does not tail the journal, so no later read would clear the last read
+                // error.
                 self.trouble.take();
                 writing.call(&self.principal, request.clone()).await
             }

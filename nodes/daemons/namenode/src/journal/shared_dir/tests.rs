@@ -153,7 +153,8 @@ impl<E: Env> Namenode<E> {
         self.writer.committed().map(|mark| mark.txid)
     }
 
-    /// Returns the last txid and the edits that a standby reads after txid `after`.
+    /// Reads the edits after txid `after`, as a standby would. Returns the last txid read and the
+    /// edits.
     async fn read_after(&self, after: u64) -> (u64, Vec<Bytes>) {
         let edits = self
             .shared

@@ -1,7 +1,7 @@
 //! Tests for NameNodes on separate hosts that mount the directory over NFS.
 //!
-//! The simulated disk acts as the file server. Each host reaches it through a [`Mount`], which is
-//! as stale as `nfs(5)` allows under "Data and metadata coherence":
+//! The simulated disk acts as the file server. Each host reaches it through a [`Mount`], which
+//! serves data as stale as `nfs(5)` allows under "Data and metadata coherence":
 //!
 //! * Lookups are cached for a minute, including those that found nothing. Listing or changing a
 //!   directory revalidates its entries.
