@@ -12,8 +12,8 @@ use bytes::Bytes;
 use hadal_client::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 
-/// The default total size of the test files, each of which has one block. This is also the maximum,
-/// because 3 GiB did not fit on the DataNodes.
+/// The default total size of the test files, each of which has one block. This is also the maximum
+/// size, because a run with 3 GiB did not fit on the DataNodes.
 const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
 const CHUNK: usize = 1 << 20;

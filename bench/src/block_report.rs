@@ -21,8 +21,8 @@ const DATANODES: usize = 3;
 /// The number of repeat full reports that each DataNode sends per run, not counting the initial
 /// report.
 const REPORTS: usize = 2;
-/// The number of replicas that each DataNode silently drops, so that its next digest report differs
-/// from the NameNode's state.
+/// The number of replicas that each DataNode silently drops. Dropping them makes its next digest
+/// report differ from the NameNode's state.
 const CHANGES: u64 = 10;
 /// How long the benchmark sends unmeasured digest reports after the full reports. See
 /// `Harness::settle`.
@@ -246,8 +246,9 @@ impl Harness {
     }
 
     /// Sends unmeasured digest reports until the allocator has released the memory used by the full
-    /// reports. The allocator defers this work until a later allocation, which would skew the
-    /// measurement: we have seen the release take ten times as long as a digest report.
+    /// reports. The allocator defers the release until a later allocation. If that happened during
+    /// a measurement, it would skew the result: we have seen the release take ten times as long as
+    /// a digest report.
     fn settle(&mut self, datanodes: &mut [FakeDatanode]) -> Result<()> {
         let started = Instant::now();
         while started.elapsed() < SETTLE_TIME {

@@ -173,7 +173,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Runs the binary against this cluster's directory. If it fails, the error includes its
+    /// Runs `hadal` against this cluster's directory. If the command fails, the error includes its
     /// output.
     fn hadal(&self, arguments: &[&str]) -> Result<Output> {
         let output = Command::new(&self.binary)
@@ -570,15 +570,16 @@ pub fn runtime() -> Result<Runtime> {
 }
 
 /// Builds a single-threaded runtime for workloads that consist of many small RPCs. A second worker
-/// would not help, because each end of a connection is handled by a single thread. It would also
-/// add 3 us per call, because tokio would wake it for every response.
+/// would not help, because each end of a connection is handled by a single thread. The extra worker
+/// would also add 3 us per call, because tokio would wake it for every response.
 pub fn one_worker() -> Result<Runtime> {
     Ok(tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?)
 }
 
-/// Returns the path of the `hadal` binary next to this executable, building it if it is missing.
+/// Returns the path of the `hadal` binary next to this executable. Builds the binary if it is
+/// missing.
 ///
 /// # Errors
 /// Fails if the binary cannot be built.

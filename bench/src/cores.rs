@@ -9,9 +9,9 @@
 //! and enough clients to saturate it. Without pinning, four shards would sleep and wake for almost
 //! every call.
 //!
-//! Each shard count has its own cluster. Measurements on these clusters are interleaved (several
-//! times per run for calls and reads), so that drift in the machine's speed affects all results
-//! equally.
+//! Each shard count has its own cluster. The benchmark alternates among these clusters, so that
+//! drift in the machine's speed affects all results equally. For calls and reads, it switches
+//! clusters several times per run.
 
 use crate::cluster::{Cluster, PORTS, Shape, one_worker, runtime, use_all_processors};
 use crate::cpu::ThreadTimes;
@@ -82,8 +82,9 @@ impl Display for Clients {
 
 /// The NameNode workloads, each with the number of passes it makes over the files. `TASKS` models
 /// clients that make one call at a time, so each call needs its own datagram. `SERVICES` models
-/// clients that keep many calls in flight. Its calls share datagrams and are much cheaper, so it
-/// needs several passes to keep the busiest thread occupied for a few tenths of a second.
+/// clients that keep many calls in flight. Those calls share datagrams and are much cheaper, so
+/// `SERVICES` needs several passes to keep the busiest thread occupied for a few tenths of a
+/// second.
 const TASKS: (Clients, usize) = (
     Clients {
         connections: 128,
@@ -98,8 +99,8 @@ const SERVICES: (Clients, usize) = (
     },
     5,
 );
-/// The DataNode workload. Each connection has several files in flight, because with only one, a
-/// DataNode with four shards would often be idle.
+/// The DataNode workload. Each connection has several files in flight, because a single file per
+/// connection would often leave a four-shard DataNode idle.
 const STREAMS: Clients = Clients {
     connections: 32,
     callers: 4,

@@ -209,7 +209,7 @@ struct Load {
     batches: u64,
 }
 
-/// Keeps `callers` records in flight for `time`.
+/// Keeps one record per caller in flight until `time` has elapsed.
 async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Result<Load> {
     let record = [0x5A; RECORD_BYTES];
     let start = Instant::now();
@@ -255,7 +255,8 @@ async fn load(journal: &Rc<JournalDriver>, callers: usize, time: Duration) -> Re
 }
 
 /// Returns the maximum number of records per batch, which is half the number of callers. If all
-/// callers waited on the same batch, the JournalNodes would sit idle while the next one was built.
+/// callers waited on the same batch, the JournalNodes would sit idle while the next batch was being
+/// built.
 fn batch_records(callers: usize) -> usize {
     callers.div_ceil(2)
 }

@@ -20,13 +20,13 @@ use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// The root directories for the two users. `QUIET` belongs to the superuser, whose calls are
-/// measured, and `LARGE` is for the heavy user.
+/// measured, and `LARGE` belongs to the heavy user, who makes the expensive calls.
 const QUIET: &str = "/bench/quiet";
 const LARGE: &str = "/bench/large";
 /// A tree that is renamed continuously.
 const MOVED: &str = "/bench/large/moved";
-/// The number of directories that the heavy user owns, split into trees of equal size. There is one
-/// tree for each run to delete, plus one for renames.
+/// The number of directories that the heavy user owns. They are split into trees of equal size.
+/// Each run deletes one tree, and one extra tree is used for renames.
 const DIRECTORIES: usize = 5_000_000;
 /// The number of nested directories that each call creates.
 const CHAIN: usize = 50;

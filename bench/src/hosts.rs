@@ -39,8 +39,8 @@ impl Host {
         format!("hadal-bench-{}-{}", std::process::id(), self.0)
     }
 
-    /// Returns this host's directory of `/etc` overrides. `ip netns exec` mounts each file in it
-    /// over the corresponding file in `/etc`.
+    /// Returns this host's directory of `/etc` overrides. `ip netns exec` mounts each file in this
+    /// directory over the corresponding file in `/etc`.
     fn etc(self) -> PathBuf {
         Path::new("/etc/netns").join(self.namespace())
     }
@@ -201,7 +201,8 @@ pub(crate) fn retry(command: &mut Command, expected_output: &str) -> Result<()> 
     }
 }
 
-/// Returns the text that `dfsadmin -report` prints, in both systems, once all DataNodes are up.
+/// Returns the text that `dfsadmin -report` prints once all DataNodes are up. The text is the same
+/// in both systems.
 pub(crate) fn all_datanodes() -> String {
     format!("Live datanodes ({})", Host::SERVERS.len())
 }

@@ -192,7 +192,7 @@ impl JournalDriver {
     /// Encodes and submits the next edits. Returns the txid of the last one.
     ///
     /// # Errors
-    /// Fails if the writer rejects the edits because it has been deposed or its window is full.
+    /// Fails if the writer has been deposed, or if its window of in-flight edits is full.
     pub fn append<P: AsRef<[u8]>>(
         self: &Rc<Self>,
         payloads: impl IntoIterator<Item = P>,
@@ -300,7 +300,7 @@ async fn call(driver: Rc<JournalDriver>, jn: Jn, id: RequestId, request: Request
     driver.with_writer(|writer, driver| writer.handle_reply(driver.clock.now(), jn, id, outcome));
 }
 
-/// Opens an append stream and sends batches on it until it closes.
+/// Opens an append stream and sends batches until the stream closes.
 async fn feed(
     driver: Rc<JournalDriver>,
     jn: Jn,

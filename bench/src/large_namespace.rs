@@ -26,8 +26,8 @@ pub struct LargeNamespace {
 }
 
 impl LargeNamespace {
-    /// Replaces the cluster's namespace with a large image and kills its real DataNode. The cluster
-    /// must have one NameNode and one DataNode.
+    /// Replaces the cluster's namespace with a large image and kills the cluster's real DataNode.
+    /// The cluster must have one NameNode and one DataNode.
     ///
     /// # Errors
     /// Fails if the NameNode cannot load the image.

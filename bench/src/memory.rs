@@ -114,7 +114,7 @@ pub fn grown(files: usize) -> Result<Namesystem> {
     for fake in &mut fakes {
         let name = fake.name();
         call(&mut namesystem, &name, fake.registration(&info))?;
-        // Send a full report first. Until a storage has sent one, the NameNode keeps its
+        // Send a full report first. Until that report arrives, the NameNode keeps the storage's
         // incremental changes in a separate list.
         for part in fake.encoded_report() {
             call(

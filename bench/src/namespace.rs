@@ -20,7 +20,7 @@ const THREADS: [usize; 3] = [1, 3, 64];
 /// Operations per run.
 const FILES: usize = 20_000;
 /// The default limit on operations per caller in each run. Without it, a single caller would have
-/// to perform all 20,000.
+/// to perform all 20,000 operations.
 const FILES_PER_THREAD: usize = 2_000;
 /// The number of files per directory.
 const FILES_PER_DIR: usize = 100;

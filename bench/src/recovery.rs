@@ -50,7 +50,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let runtime = runtime()?;
     let small = (settings.files.unwrap_or(SMALL_FILES), SMALL_BYTES);
     let total = settings.bytes.unwrap_or(LARGE_TOTAL);
-    // Create enough files for every DataNode to hold some.
+    // Create enough files that every DataNode holds some replicas.
     let large = ((total / LARGE_FILES) >> 20 << 20).clamp(1 << 20, LARGE_BYTES);
     let large = (usize::try_from(total.div_ceil(large))?, large);
     let shape = Shape {

@@ -156,8 +156,8 @@ fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>>
 
 type Image = Vec<(Section, Bytes)>;
 
-/// Returns three things: an image saved after all replicas were reported, the size of its location
-/// sections in bytes, and the DataNodes.
+/// Returns three things: an image that was saved after all replicas were reported, the size in
+/// bytes of the image's block location sections, and the DataNodes.
 fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode>)> {
     let mut namesystem = build(files);
     namesystem.start(NOW);
@@ -309,8 +309,8 @@ fn restart(
 mod tests {
     use super::*;
 
-    /// The image stores block locations to keep restart traffic small. As a result, each storage
-    /// sends one call of under 300 bytes instead of 24 bytes per replica.
+    /// The image stores block locations to keep restart traffic small. As a result, reporting a
+    /// storage takes one call of under 300 bytes, whereas a full report takes 24 bytes per replica.
     #[test]
     fn digests_keep_restart_traffic_small() {
         let settings = Settings {

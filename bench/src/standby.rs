@@ -1,5 +1,5 @@
 //! `standby`: measures how far a standby lags behind the active NameNode, and how the standby's
-//! checkpoints affect callers of the active.
+//! checkpoints affect the active NameNode's callers.
 
 use crate::cluster::{Cluster, runtime};
 use crate::fill;
@@ -27,7 +27,8 @@ const CALLERS: usize = 16;
 /// The callers' rate, as a fraction of their peak rate. They must not saturate the CPUs, or any
 /// other activity on the machine would show up in their latency.
 const LOAD: f64 = 0.5;
-/// The timeout for a checkpoint, from its start until the active NameNode has received the image.
+/// The timeout for a checkpoint, measured from its start until the active NameNode has received the
+/// image.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The interval and size of the writes that probe the device's latency.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
@@ -226,8 +227,8 @@ async fn checkpoint_impact(
     // The current standby is configured to accept every image, and is then made active for the rest
     // of the benchmark.
     let (old, active) = cluster.settled(admin).await?;
-    // The other NameNode restarts for every run. Save an image so that it does not have to replay
-    // all the edits.
+    // The other NameNode restarts for every run. Save an image, so that the restarts do not have to
+    // replay all the edits.
     tokio::task::block_in_place(|| cluster.save_namespace())?;
     phases.ended("image");
     reconfigure(&active, &FREQUENT_CHECKPOINTS)?;
@@ -329,8 +330,8 @@ async fn measure_run(
     })
 }
 
-/// Measures the latency of the journal device on its own, by writing to it once every [`PROBE_INTERVAL`]. A
-/// write that starts late is timed from its scheduled start.
+/// Measures the latency of the journal device on its own, by writing to it once every
+/// [`PROBE_INTERVAL`]. A write that starts late is timed from its scheduled start.
 struct Probe {
     stop: Arc<AtomicBool>,
     writes: JoinHandle<Result<Latencies>>,

@@ -10,10 +10,10 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 /// Enough files to make fixed costs negligible. `hadal-bench memory` measures 1 M and 10 M files.
 const FILES: usize = 100_000;
-/// Upper bounds on bytes per file, so that the test fails if any data structure grows. They assume
-/// one block, three locations, 13-byte names and a hundred files per directory. Digests account for
-/// 20 bytes per file with 100,000 files, but only 2 bytes with 1 M files. The goal for 1 M files is
-/// 110 bytes per file in total.
+/// Upper bounds on bytes per file. The test fails if any data structure grows beyond them. The
+/// bounds assume one block, three locations, 13-byte names and a hundred files per directory.
+/// Digests account for 20 bytes per file with 100,000 files, but only 2 bytes with 1 M files. The
+/// goal for 1 M files is 110 bytes per file in total.
 const GROWN_MAX: f64 = 140.0;
 const LOADED_MAX: f64 = 130.0;
 

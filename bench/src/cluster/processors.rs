@@ -20,7 +20,7 @@ fn own_pid() -> Result<i32> {
 }
 
 impl Cluster {
-    /// Pins a daemon to one CPU and all other benchmark processes, including this one, to the
+    /// Pins a daemon to one CPU. Pins all other benchmark processes, including this one, to the
     /// remaining CPUs. Also switches the daemon to batch scheduling, so that its threads do not
     /// preempt each other on wakeup. Returns the daemon's process ID.
     ///

@@ -63,7 +63,7 @@ impl Workload {
 /// time per write.
 pub(super) const WARM_UP_ROUNDS: usize = 2;
 
-/// The block report workload. Each thread is a DataNode, each operation is a full report, and
+/// The block report workload. Each thread acts as a DataNode, each operation is a full report, and
 /// `bytes` is the number of replicas per report.
 pub(super) const REPORTS: Workload = Workload::new("block-report", "report", 3, 300, 32_000);
 
@@ -89,8 +89,8 @@ const CALL_WORKLOADS: [Workload; 15] = [
 ];
 /// The workloads that are sensitive to the MTU, encryption and client location.
 const DATA_WORKLOAD_NAMES: [&str; 4] = ["write", "read", "pread-4k", "hflush"];
-/// The maximum file size for the [`DATA_WORKLOAD_NAMES`] workloads. It is kept small because they
-/// run in several setups.
+/// The maximum file size for the [`DATA_WORKLOAD_NAMES`] workloads. The files are kept small
+/// because these workloads run in several setups.
 const DATA_BYTES_MAX: u64 = 256 * MIB;
 
 const SPARK_WORKLOADS: [Workload; 2] = [
@@ -110,8 +110,8 @@ pub(super) struct Setup {
     /// traffic between its nodes and never encrypts traffic to Hadoop clients.
     pub(super) is_hdfs_encrypted: bool,
     pub(super) sections: Vec<Section>,
-    /// Whether to run [`REPORTS`] after the sections. That workload runs last because it leaves
-    /// fake DataNodes registered with HDFS.
+    /// Whether to run [`REPORTS`] after the other workloads. That workload runs last because it
+    /// leaves fake DataNodes registered with HDFS.
     pub(super) has_reports: bool,
 }
 

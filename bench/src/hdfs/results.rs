@@ -22,7 +22,7 @@ pub(super) struct Measurement {
     /// Total CPU time of all servers, excluding the client.
     pub(super) cpu_seconds: f64,
     pub(super) disk_requests: u64,
-    /// The busiest thread's share of CPU time, within the busiest server.
+    /// The fraction of the busiest server's CPU time that its busiest thread used.
     pub(super) busiest_thread: f64,
 }
 

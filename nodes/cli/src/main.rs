@@ -4,8 +4,8 @@
 //! generation for the daemon crates. A binary cannot be compiled until all of its dependencies are
 //! fully built.
 
-/// Handling a call involves many small allocations. mimalloc serves them with less CPU time than the
-/// system allocator.
+/// Handling a call involves many small allocations. mimalloc serves them with less CPU time than
+/// the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

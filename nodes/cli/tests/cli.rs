@@ -282,7 +282,7 @@ fn recursive_commands_stay_inside_a_local_tree() {
     assert_eq!(shell.local("-ls -C -R tree").out, entries);
     assert_eq!(shell.local("-find tree").out, format!("tree\n{entries}"));
     assert_eq!(shell.local("-chmod -R 777 tree").code, 0);
-    // A copy follows symbolic links, except one that forms a cycle.
+    // A copy follows symbolic links unless they form a cycle.
     let copied = shell.local("-cp tree copy");
     assert_eq!(
         copied.err,

@@ -78,7 +78,7 @@ impl Cluster {
     }
 
     /// Checks that the nameservices have valid, unique names, and that NameNode IDs and JournalNode
-    /// addresses are unique. No node's address may be a wildcard.
+    /// addresses are unique. Also rejects wildcard node addresses.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut members = self.all_namenodes().chain(self.all_journalnodes());
         if let Some(Member { id, address, .. }) = members.find(|it| it.address.is_wildcard()) {

@@ -119,8 +119,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Creates a table with one column per entry in `right_aligned`. A column is right-aligned if its entry
-    /// is `true`, and left-aligned otherwise.
+    /// Creates a table with one column per entry in `right_aligned`. A column is right-aligned if
+    /// its entry is `true`, and left-aligned otherwise.
     pub(crate) fn new(right_aligned: &[bool]) -> Self {
         Self {
             rows: Vec::new(),

@@ -26,8 +26,8 @@ fn search_paths() -> Vec<PathBuf> {
     search_paths
 }
 
-/// Returns a daemon's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
-/// host's file if it exists.
+/// Returns a daemon's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then
+/// `/etc/hadal/hadal.toml` if it exists.
 pub(crate) fn daemon_config_path(explicit: Option<&Path>) -> Option<PathBuf> {
     let host = || Some(PathBuf::from(HOST_CONFIG)).filter(|path| path.is_file());
     explicit_or_env_path(explicit).or_else(host)

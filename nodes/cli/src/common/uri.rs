@@ -1,9 +1,9 @@
 //! Parses file URIs (`hdfs://AUTHORITY/path`) and determines which ones refer to the configured
 //! cluster.
 //!
-//! A URI for a different cluster is rejected, so that a command never reads or deletes the same
-//! path in this cluster by mistake. The cluster is identified by its nameservices and their
-//! NameNodes' addresses. `file:` URIs refer to the local disk.
+//! A URI for a different cluster is rejected. Otherwise, a command meant for that cluster could
+//! read or delete the same path in this one. The cluster is identified by its nameservices and
+//! their NameNodes' addresses. `file:` URIs refer to the local disk.
 
 use hadal_config::config::{Cluster, Member};
 use hadal_env::Address;

@@ -130,8 +130,8 @@ impl Layout {
                 write_atomically(file, &text.replace(&quoted(&old_dir), &quoted(&self.dir)))?;
             }
         }
-        // Write the shape first. If this run is interrupted, the next run then generates the
-        // remaining files with the same ports and node counts.
+        // Save the ports and node counts first. If this run is interrupted, the next run uses the
+        // same values to generate the remaining files.
         self.shape.write(&self.dir)?;
         self.write_certificates()?;
         self.write_configuration()?;
@@ -199,7 +199,7 @@ impl Layout {
         journals.saturating_add(self.namenodes())
     }
 
-    /// Maximum number of DataNodes for which there is room to give every shard its own port.
+    /// Maximum number of DataNodes that fit in the port range if every shard gets its own port.
     fn columns(&self) -> u16 {
         (HTTP_OFFSET.saturating_sub(self.ports_before_datanodes()) / SHARDS_MAX).max(1)
     }

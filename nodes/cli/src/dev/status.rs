@@ -63,7 +63,8 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
         dfs.close().await;
         anyhow::Ok(processes)
     })?;
-    // Every NameNode serves the web UI. Link to the active one, which has the most information.
+    // Every NameNode serves the web UI. Link to the active NameNode, which has the most
+    // information.
     let mut active = processes.iter().filter(|node| node.state == "active");
     let ui_node = active.next().map_or("nn1", |node| &node.id);
     let status = Status {

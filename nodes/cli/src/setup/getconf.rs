@@ -62,8 +62,7 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
         .find(|(name, _)| *name == requested_key);
     let key = hadoop.map_or_else(|| settings::hadal_key(requested_key), |(_, mapped)| mapped);
     let Some((value, origin)) = loaded.value(key) else {
-        // Try to set the unknown key, only to get the resulting error. It suggests the closest
-        // valid key.
+        // Try to set the unknown key. This fails with an error that suggests the closest valid key.
         let nearest = hadal_config::load(None, [], &[(key.to_owned(), String::new())]);
         let hint = nearest.err().map_or_else(String::new, |error| {
             let text = error.to_string();

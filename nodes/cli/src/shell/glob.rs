@@ -191,7 +191,7 @@ fn tokens(pattern: &str) -> Result<Vec<Token>, String> {
     Ok(tokens)
 }
 
-/// Matches greedily with a single backtrack point. This is linear in practice and never
+/// Matches greedily with a single backtrack point. The running time is linear in practice and never
 /// exponential.
 fn match_tokens(tokens: &[Token], name: &[char]) -> bool {
     let (mut t, mut n) = (0, 0);

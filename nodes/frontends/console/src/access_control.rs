@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a response waits for DNS to decide whether its origin is a NameNode.
+/// The timeout for the DNS lookups that check whether a request's origin is a NameNode.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The access rules for one server.
@@ -25,8 +25,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct AccessControl {
     pub(crate) access: Access,
     hosts: Hosts,
-    /// The NameNodes' HTTP addresses. A web UI loaded from one NameNode may query the others, so
-    /// that it keeps working if that NameNode goes down.
+    /// The NameNodes' HTTP addresses. The web UI may query any of them, so that it keeps working if
+    /// the NameNode that served it goes down.
     namenode_addresses: Vec<Address>,
     policy: HeaderValue,
     rejection_log_limit: LogLimit,
@@ -55,8 +55,8 @@ impl AccessControl {
         })
     }
 
-    /// Returns whether `origin` belongs to one of this cluster's NameNodes, for a browser running
-    /// on `client`.
+    /// Returns whether `origin` belongs to one of this cluster's NameNodes. `client` is the machine
+    /// that the browser runs on.
     async fn is_namenode_origin(&self, origin: &str, client: Origin) -> bool {
         let Some(site) = origin.strip_prefix("http://") else {
             return false;
@@ -67,10 +67,10 @@ impl AccessControl {
         if self.namenode_addresses.contains(&address) {
             return true;
         }
-        // Users type host names, so the origin may contain one. A malicious website could make its
-        // own name resolve to this host, but would only gain the access that the visitor's machine
-        // already has. Clients on this host have extra privileges, so for them, also reject any
-        // name that could belong to an outside website.
+        // The origin may contain a host name, because that is what users type. A malicious website
+        // could make its own name resolve to this host, but would only gain the access that the
+        // visitor's machine already has. Clients on this host have extra privileges, however. For
+        // those clients, reject any name that could belong to an outside website.
         if client.is_here && !self.hosts.owns(site) {
             return false;
         }
@@ -84,7 +84,8 @@ impl AccessControl {
     }
 }
 
-/// Returns the socket addresses that `address` stands for, or none if DNS fails or is slow.
+/// Resolves `address` to socket addresses. Returns an empty list if the DNS lookup fails or times
+/// out.
 async fn lookup(address: &Address) -> Vec<SocketAddr> {
     let found = tokio::net::lookup_host(address.to_string());
     match tokio::time::timeout(LOOKUP_TIMEOUT, found).await {

@@ -97,8 +97,8 @@ mod tests {
         }
     }
 
-    /// Any user can choose file names. Scripts must insert them as text, never as HTML, so that
-    /// they cannot inject code.
+    /// Any user can choose file names. Scripts must insert the names as text, never as HTML, so
+    /// that users cannot inject code.
     #[test]
     fn scripts_never_insert_raw_html() {
         for (name, _, content) in ASSETS {

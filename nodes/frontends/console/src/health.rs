@@ -38,7 +38,7 @@ pub(crate) fn namenode_health(local: &Result<LocalState, Unavailable>) -> Respon
 }
 
 /// Returns 200 if the NameNode is active or could take over right now. During a rolling restart,
-/// wait for this before stopping the next NameNode.
+/// wait for this check to pass before stopping the next NameNode.
 pub(crate) fn namenode_readiness(local: &Result<LocalState, Unavailable>) -> Response {
     match local {
         Ok(local) if local.diagnosis.not_ready.is_empty() => "ready\n".into_response(),
@@ -47,8 +47,9 @@ pub(crate) fn namenode_readiness(local: &Result<LocalState, Unavailable>) -> Res
     }
 }
 
-/// Reports a healthy node. A blocked log is mentioned but does not fail the check: the node still
-/// serves, and one stuck log collector would otherwise get every node restarted.
+/// Reports a healthy node. If log output is blocked, the response says so, but the check passes
+/// because the node is still serving requests. If the check failed, one stuck log collector could
+/// cause every node to be restarted.
 pub(crate) fn healthy() -> Response {
     if hadal_trace::log_status().is_blocked {
         "ok, but the log is blocked: nothing is reading standard error\n".into_response()

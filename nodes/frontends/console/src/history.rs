@@ -157,8 +157,8 @@ impl History {
         self.changes.push_back(change);
     }
 
-    /// Records the promotion that made `name` the active NameNode. Does nothing if it is already
-    /// recorded.
+    /// Records the promotion that made `name` the active NameNode. Does nothing if the promotion is
+    /// already recorded.
     pub(crate) fn note_promotion(&mut self, now_ms: u64, name: &str, promotion: &Promotion) {
         let phases = Phases::from(promotion);
         let known = self
@@ -176,7 +176,8 @@ impl History {
             last.phases = Some(phases);
             return;
         }
-        // The NameNode lost the role and regained it, with no other NameNode active in between.
+        // The NameNode lost the active role and regained it, with no other NameNode active in
+        // between.
         self.push(Change {
             at_ms: now_ms,
             active: name.to_owned(),
@@ -270,8 +271,8 @@ fn sample_between(last: &Counters, now: &Counters) -> Sample {
     }
 }
 
-/// Estimates a latency quantile in microseconds by interpolating within a histogram bucket. `fraction`
-/// selects the quantile and ranges from 0 to 1.
+/// Estimates a latency quantile in microseconds by interpolating within a histogram bucket.
+/// `fraction` selects the quantile and ranges from 0 to 1.
 pub(crate) fn quantile(buckets: &[u64], fraction: f64) -> Option<f64> {
     let count: u64 = buckets.iter().sum();
     let rank = fraction * count as f64;

@@ -27,7 +27,8 @@ struct Console {
 impl Console {
     /// Returns the journal's state, or the reason that the JournalNode cannot do its job.
     async fn fetch_state(&self) -> Result<JournalState, String> {
-        // A response waits for earlier writes, so the call would time out without naming the cause.
+        // Check the disk first. The JournalNode responds only after earlier writes finish, so a
+        // disk problem would make the call time out without revealing the cause.
         if let Some(problem) = (self.disk_problem)() {
             return Err(problem);
         }
@@ -37,9 +38,9 @@ impl Console {
     }
 }
 
-/// Builds the routes for a JournalNode's console. `local` is the JournalNode that the console reports
-/// on, and `nameservice` is the cluster's name in URIs. Must be called from the tokio runtime that
-/// serves the routes.
+/// Builds the routes for a JournalNode's console. `local` is the JournalNode that the console
+/// reports on, and `nameservice` is the cluster's name in URIs. Must be called from the tokio
+/// runtime that serves the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.
@@ -107,8 +108,8 @@ async fn beans(
     params.reply(jmx::journalnode::beans(local, nameservice, state.as_ref()))
 }
 
-/// Reports the JournalNode's health. A JournalNode that cannot vote yet counts as healthy, because
-/// restarting it would not help.
+/// Reports the JournalNode's health. A JournalNode that cannot vote in the quorum yet counts as
+/// healthy, because restarting it would not help.
 async fn is_healthy(State(console): State<Arc<Console>>) -> Response {
     match console.fetch_state().await {
         Ok(_) => health::healthy(),

@@ -58,7 +58,7 @@ pub(crate) struct Snapshot {
     pub(crate) member: Member,
     pub(crate) local: Result<LocalState, Unavailable>,
     pub(crate) report: Arc<Report>,
-    /// The active NameNode as far as this one knows, or empty if there is none.
+    /// The NameNode that the local NameNode believes to be active, or empty if there is none.
     pub(crate) active: String,
     /// The other NameNodes.
     pub(crate) peers: Vec<PollResult<HaState>>,

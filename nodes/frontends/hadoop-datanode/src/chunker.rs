@@ -39,8 +39,8 @@ pub(crate) struct Piece {
 /// * An append starts in the middle of a chunk. The Java client's first packets then start
 ///   mid-chunk, and after an hflush it resends the data from that same offset.
 ///
-/// The output always starts at a chunk boundary. After a pipeline recovery, each node may already
-/// have a different amount of the resent data, and skips the part it has.
+/// The output always starts at a chunk boundary. After a pipeline recovery, the nodes may already
+/// hold different amounts of the resent data. Each node skips the part that it already has.
 pub(crate) struct Chunker {
     client: DataChecksum,
     /// The replica's chunk size: the number of data bytes per checksum.

@@ -2,7 +2,8 @@
 //!
 //! Hadoop's protocol has no flush request. An `hflush` just waits for the last packet to be
 //! acknowledged, so every acknowledged packet must survive a process crash. Flushing after each
-//! packet would be correct, but with batching, a bulk writer needs only a quarter as many flushes.
+//! packet would be correct, but flushes are batched instead. This way, a bulk writer needs only a
+//! quarter as many flushes.
 
 use crate::ack_book::{AckTracker, Sent};
 use crate::chunker::Chunker;
@@ -81,8 +82,8 @@ impl Framer {
         Ok(())
     }
 
-    /// Returns whether any packets are waiting for a flush. If so, and no other packet arrives
-    /// soon, call [`Self::handle_pause`].
+    /// Returns whether any packets are waiting for a flush. If they are and no other packet arrives
+    /// soon, the caller should call [`Self::handle_pause`].
     pub(crate) fn has_unflushed(&self) -> bool {
         self.unflushed > 0
     }

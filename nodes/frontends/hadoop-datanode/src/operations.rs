@@ -15,8 +15,8 @@ use hadal_hadoop::transfer::{
 };
 
 /// After the final response, the connection stays open and discards input, because the client may
-/// keep sending before it reads the response. These constants limit the time and the number of
-/// bytes.
+/// keep sending before it reads the response. These constants limit how long the connection stays
+/// open and how many bytes it discards.
 const LINGER_MS: u64 = 10_000;
 const LINGER_BYTES: usize = 64 << 20;
 

@@ -30,7 +30,8 @@ pub(crate) async fn find_dead(
     )
     .await;
     let index = closed.iter().position(|is_closed| *is_closed)?;
-    // A firewall that rejects this host's packets sends the same ICMP error.
+    // A firewall that rejects this host's packets sends the same ICMP error as a closed port. Check
+    // whether this node is isolated before blaming the target.
     if let Some(fault) = shard.diagnose_links(pool).await {
         return Some(Failure::here(fault));
     }

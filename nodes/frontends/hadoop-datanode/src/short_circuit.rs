@@ -37,13 +37,14 @@ use tokio::sync::Semaphore;
 /// over TCP.
 const CONNECTIONS_MAX: usize = 4096;
 const CONNECTIONS_PER_USER_MAX: usize = 1024;
-/// Memory budget for the files of all open leases, in KiB.
+/// Memory budget for the files of all open leases, in KiB. Here, a lease represents a replica that
+/// a client has open.
 const LEASES_KIB_MAX: usize = 1 << 20;
 /// Minimum amount charged to the memory budget per lease. This also bounds the number of leases,
 /// and therefore the number of file descriptors.
 const LEASE_KIB_MIN: usize = 128;
-/// How often to check whether clients have closed their files, for leases that have no shared
-/// memory slot.
+/// How often to check whether clients have closed their files. This applies only to leases that
+/// have no shared memory slot.
 const SWEEP_INTERVAL_MS: u64 = 1_000;
 
 /// The socket on which clients request short-circuit reads (`dfs.domain.socket.path`).
@@ -259,7 +260,7 @@ impl<E: Sockets> Registry<E> {
         .await
     }
 
-    /// Gives the client a segment that stays valid until this connection closes.
+    /// Gives the client a shared memory segment that stays valid until this connection closes.
     async fn hold_segment(&self, stream: &mut UnixStream) -> io::Result<()> {
         let (memory, file) = new_segment()?;
         let random = || self.front_end.env().random_u64().cast_signed();

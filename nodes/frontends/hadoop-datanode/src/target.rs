@@ -22,8 +22,8 @@ pub(crate) fn link(node: &DatanodeInfoProto) -> String {
 }
 
 /// Converts the targets of a block operation and looks up their node names. The lookup is needed
-/// because DataNodes dial each other by name, which clients do not know. On failure, the error
-/// identifies the unreachable target.
+/// because DataNodes connect to each other by name, and clients do not know those names. On
+/// failure, the error identifies the unreachable target.
 pub(crate) async fn targets_of<E: Sockets>(
     front_end: &FrontEnd<E>,
     base: &BaseHeaderProto,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// Tracks idle connections, so that clients that connect and then send nothing cannot lock others
-/// out. When there are too many, the connections that have been idle the longest are closed.
+/// Tracks idle connections, so that a client cannot lock others out by connecting and then sending
+/// nothing. When there are too many, the connections that have been idle the longest are closed.
 pub(crate) struct IdleConnections {
     max: usize,
     queue: Mutex<Queue>,

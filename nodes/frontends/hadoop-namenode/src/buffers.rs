@@ -20,8 +20,8 @@ pub(crate) struct Buffers<'a, D> {
     charged_bytes: usize,
     /// How long `charged_bytes` has been above zero, in ms.
     charged_ms: u64,
-    /// How long the client has been stalled, in ms. A client is stalled while it neither completes
-    /// its partial request nor reads any response bytes.
+    /// How long the client has been stalled, in ms. A stall lasts until the client completes its
+    /// partial request or reads some response bytes.
     stalled_ms: u64,
 }
 
@@ -89,7 +89,8 @@ impl<'a, D> Buffers<'a, D> {
             (self.input, self.output) = (self.input[..].into(), self.output[..].into());
         }
         if bytes != self.charged_bytes {
-            // If `bytes` is below `charged_bytes`, the addition wraps around and acts as a subtraction.
+            // If `bytes` is below `charged_bytes`, the addition wraps around and acts as a
+            // subtraction.
             self.shared
                 .buffered
                 .fetch_add(bytes.wrapping_sub(self.charged_bytes), Ordering::Relaxed);

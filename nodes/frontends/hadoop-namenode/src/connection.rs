@@ -36,7 +36,8 @@ const IDLE_MS: u64 = 20_000;
 /// would cost more than serving a short call.
 const TICK_MS: u64 = 1_000;
 /// After a client is rejected, the connection stays open and discards input, because the client may
-/// keep sending before it reads the error. These constants limit the time and the number of bytes.
+/// keep sending before it reads the error. These constants limit how long the connection stays open
+/// and how many bytes it discards.
 const LINGER_MS: u64 = 2_000;
 const LINGER_BYTES: usize = 1 << 20;
 

@@ -54,7 +54,7 @@ impl<D> ServerContext<D> {
     }
 
     /// Returns the per-host connection limit. This is normally the server-wide limit, but drops to
-    /// a quarter of it when [`Self::is_crowded`] is true.
+    /// a quarter of that limit when [`Self::is_crowded`] is true.
     pub(crate) fn connections_per_host_max(&self) -> usize {
         if self.is_crowded() {
             (self.options.connections_max / 4).max(1)

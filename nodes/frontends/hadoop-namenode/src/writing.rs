@@ -25,8 +25,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// How long the server retries on a client's behalf while waiting for a block to complete. Retrying
-/// here is faster, because the NameNode learns of the completion shortly after the writer does,
-/// whereas Java clients back off for at least 400 ms.
+/// here is faster than letting the client retry. The NameNode learns of the completion shortly
+/// after the writer does, whereas Java clients back off for at least 400 ms.
 const RETRY_WINDOW: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
@@ -97,8 +97,8 @@ macro_rules! retry_while {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    /// Returns the block pool ID. It is needed to encode a block in a response when the request has
-    /// no block to copy the ID from.
+    /// Returns the block pool ID. Every block in a response includes this ID. Use this method when
+    /// the request has no block to copy the ID from.
     pub(crate) async fn pool(&self) -> Result<BlockPoolId, Failure> {
         let cached = &self.front_end.shared.pool;
         if let Some(pool) = cached.get() {
@@ -261,8 +261,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&FlagProto { result })
     }
 
-    /// Waits briefly for the DataNodes to agree on the file's last block, which closes the file.
-    /// Returns whether the file was closed.
+    /// Waits briefly for the file to close, which happens once the DataNodes agree on its last
+    /// block. Returns whether the file was closed.
     async fn wait_until_closed(&self, path: &str) -> bool {
         let is_closed = || Request::IsFileClosed { path: path.into() };
         let closed = retry_while!(

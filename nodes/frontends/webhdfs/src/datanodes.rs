@@ -52,8 +52,8 @@ impl Datanode {
     }
 }
 
-/// DataNodes that the client wants to avoid because a request to them just failed. Each entry is a
-/// host or `host:port`.
+/// DataNodes that the client wants to avoid because its requests to them just failed. Each entry is
+/// a host or `host:port`.
 #[derive(Default, Debug)]
 pub(crate) struct Excluded(Vec<String>);
 

@@ -2,8 +2,8 @@
 //!
 //! In a DNS rebinding attack, a website points its own domain name at this server. The browser then
 //! considers the site's pages and this server to be the same origin, so the pages can send requests
-//! with the visitor's access. To prevent this, browsers must use a name that no outside website can
-//! control.
+//! with the visitor's privileges. To prevent this, browsers must use a name that no outside website
+//! can control.
 
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use axum::http::uri::Authority;

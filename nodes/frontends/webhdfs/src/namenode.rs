@@ -41,9 +41,9 @@ struct Namenode {
     data: DataPath,
 }
 
-/// Builds the `/webhdfs/v1` routes for a NameNode's HTTP server. `local_namenode` is the local NameNode. While
-/// it is not active, clients get an error that makes them try another NameNode. Must be called
-/// inside the tokio runtime that will serve the routes.
+/// Builds the `/webhdfs/v1` routes for a NameNode's HTTP server. `local_namenode` is the local
+/// NameNode. While that NameNode is not active, clients get an error that makes them try another
+/// NameNode. Must be called inside the tokio runtime that will serve the routes.
 ///
 /// # Errors
 /// Returns [`ClientError::Setup`] if a socket cannot be opened.

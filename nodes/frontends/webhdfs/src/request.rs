@@ -122,8 +122,8 @@ pub(crate) async fn finish(
     response.headers_mut().entry(CONTENT_TYPE).or_insert(binary);
     let is_drained = match upload {
         Some(upload) => upload.discard().await,
-        // The handler consumed the body in order to write it to a file, so the body was fully read
-        // unless the write failed.
+        // The handler took the body to write it to a file. If the write succeeded, the whole body
+        // has been read.
         None => response.status().is_success(),
     };
     if !is_drained {

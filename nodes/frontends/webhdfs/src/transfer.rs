@@ -112,8 +112,8 @@ pub(crate) async fn append(
 }
 
 /// Writes the request body to the file returned by `opening`. As in HDFS, if the client disconnects
-/// partway through, the file is closed with the data received so far. The write runs in a separate
-/// task so that it survives the disconnect, which drops the response future.
+/// partway through, the file is closed with the data received so far. A disconnect drops the
+/// response future, so the write runs in a separate task to avoid being canceled.
 async fn store(
     opening: impl Future<Output = Result<DfsOutputStream<TokioRuntime>, ClientError>> + Send + 'static,
     upload: &mut Option<Upload>,

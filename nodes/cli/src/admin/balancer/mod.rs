@@ -34,8 +34,8 @@ const IO_EXCEPTION: i32 = 252;
 const ILLEGAL_ARGUMENTS: i32 = 251;
 const INTERRUPTED: i32 = 250;
 
-/// Maximum number of pauses to wait after an iteration for the source DataNodes to delete the moved
-/// replicas. Once the limit is reached, the next iteration starts anyway.
+/// After an iteration, the balancer pauses up to this many times while the source DataNodes delete
+/// the moved replicas. Once the limit is reached, the next iteration starts anyway.
 const PAUSES_MAX: u32 = 5;
 
 /// How a DataNode's usage is measured.

@@ -33,8 +33,8 @@ async fn send_command(
     }
 }
 
-/// Runs `dfsadmin -shutdownDatanode` and waits for the DataNode to exit. Returns exit code 1 if it
-/// does not.
+/// Runs `dfsadmin -shutdownDatanode` and waits for the DataNode to exit. Returns exit code 1 if the
+/// DataNode keeps running.
 pub(crate) async fn shut_down(operator: &Operator, id: &str, for_upgrade: bool) -> Result<i32> {
     let request = Request::ShutdownDatanode { for_upgrade };
     let (name, address) = send_command(operator, id, &request).await?;

@@ -4,7 +4,7 @@ use hadal_client::{FileStatus, LocatedBlock, LocatedBlocks};
 use hadal_types::BlockPoolId;
 use std::collections::BTreeSet;
 
-/// A block with fewer replicas than this is "under minimal replication"
+/// A block with fewer replicas than this is reported as "under minimal replication"
 /// (`dfs.namenode.replication.min` in HDFS).
 pub(super) const MIN_REPLICATION: usize = 1;
 
@@ -24,7 +24,8 @@ pub(super) enum Condition {
     Open,
 }
 
-/// DataNodes that are leaving the cluster. As in HDFS, their replicas do not count as live.
+/// DataNodes that are decommissioning or decommissioned. As in HDFS, their replicas do not count as
+/// live.
 #[derive(Default)]
 pub(super) struct LeavingNodes {
     pub(super) decommissioned: Names,

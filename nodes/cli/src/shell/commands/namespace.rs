@@ -76,8 +76,8 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Implements `-safely`: asks for confirmation before removing more than `SAFE_DELETE_LIMIT` files. An
-/// empty response means no.
+/// Implements `-safely`: asks for confirmation before removing more than `SAFE_DELETE_LIMIT` files.
+/// An empty response means no.
 async fn confirm_delete(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
     let files = path.summary().await?.files;
     if files <= SAFE_DELETE_LIMIT {

@@ -71,7 +71,7 @@ fn next_piece(file: &mut impl Read) -> io::Result<Bytes> {
 pub(super) struct LocalReader {
     /// The file being read, or `None` for standard input.
     file: Option<Arc<File>>,
-    /// Receives the pieces from the read-ahead thread, which the first read starts.
+    /// Receives the pieces from the read-ahead thread. The thread starts on the first read.
     pieces: Option<mpsc::Receiver<io::Result<Bytes>>>,
 }
 

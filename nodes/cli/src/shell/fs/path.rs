@@ -21,9 +21,10 @@ pub(crate) struct PathData {
     pub(crate) kind: Kind,
 }
 
-/// The type of an entry in a local directory listing. `FileStatus` cannot provide this, because for
-/// a symbolic link it describes the target. A path given on the command line is always treated as
-/// `Regular`, so that commands follow it if it is a link and read it if it is a pipe.
+/// The type of an entry in a local directory listing. `FileStatus` cannot provide the type, because
+/// the status of a symbolic link describes the link's target. A path given on the command line is
+/// always treated as `Regular`, so that commands follow it if it is a link and read it if it is a
+/// pipe.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Regular,
@@ -77,7 +78,7 @@ impl PathData {
         format!("{}{}", self.fs.prefix(), self.path)
     }
 
-    /// Sets the display path of a path that matched the argument `argument`. As in FsShell, the
+    /// Sets how this path is displayed, based on the `argument` that it matched. As in FsShell, the
     /// display path is normalized but keeps the form of the argument: a URI, an absolute path or a
     /// relative path.
     pub(crate) fn matched_by(self, argument: &str) -> Result<Self, Failure> {
@@ -146,8 +147,8 @@ fn join_display_path(display_path: &str, name: &str) -> String {
     }
 }
 
-/// Resolves `argument` to an absolute path in `cluster`. Relative paths are resolved against `home`.
-/// A URI must refer to `cluster`.
+/// Resolves `argument` to an absolute path in `cluster`. Relative paths are resolved against
+/// `home`. A URI must refer to `cluster`.
 pub(crate) fn absolute(argument: &str, home: &str, cluster: &Cluster) -> Result<String, Failure> {
     if argument.is_empty() {
         return Err(Failure::empty_path());

@@ -84,8 +84,9 @@ impl Reader {
         Ok(bytes)
     }
 
-    /// Resumes reading after the end of the file to pick up newly appended bytes, even if the file
-    /// has been renamed. Fails with [`Failure::NotFound`] if the file was deleted from the cluster.
+    /// Resumes a read that reached the end of the file, to pick up newly appended bytes. This works
+    /// even if the file has been renamed. Fails with [`Failure::NotFound`] if the file was deleted
+    /// from the cluster.
     pub(crate) async fn resume(&mut self) -> Result<(), Failure> {
         match &mut self.source {
             Source::Cluster(dfs, file) => {

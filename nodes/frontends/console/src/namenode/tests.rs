@@ -491,7 +491,7 @@ async fn rejections_do_not_flood_the_log() {
     const ATTEMPTS: usize = 1_000;
     let _logging = init_logging(LogMode::Daemon, "test");
     // Another test may have hit the log statement before logging was set up for all threads, in
-    // which case `tracing` has cached it as disabled.
+    // which case `tracing` has cached the statement as disabled.
     tracing::callsite::rebuild_interest_cache();
     let access = Access {
         networks: vec!["10.0.0.0/8".parse().unwrap()],

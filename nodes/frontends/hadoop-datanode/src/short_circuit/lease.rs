@@ -34,7 +34,7 @@ pub(super) struct Lease {
     memory: OnceLock<OwnedSemaphorePermit>,
 }
 
-/// Returns the memory used by a loan's files, in bytes.
+/// Returns the size in bytes of the in-memory files needed to share this replica with a client.
 pub(super) fn memory_for(loan: &Loan) -> usize {
     let copy = match &loan.data {
         LentData::File(_) => 0,
@@ -87,17 +87,19 @@ impl Lease {
         };
         let content = checksum_file(loan.bytes_per_checksum, &loan.checksums);
         let checksums = publish(&self.checksums, &content)?;
-        // The lock is passed along with the descriptor and is released when the client closes it.
+        // The lock is passed along with the descriptor and is released when the client closes the
+        // descriptor.
         flock(&checksums, FlockOperation::NonBlockingLockShared)?;
-        // Check for a recall last. If there has been none so far, then the path still referred to
-        // this replica when it was opened, and any later recall will find the files fully written.
+        // The DataNode recalls a lease when its replica changes. Check for that last. If the lease
+        // has not been recalled by now, the path still referred to this replica when the file was
+        // opened. Any later recall will find the files fully written.
         if self.is_recalled.load(Ordering::SeqCst) {
             return Err(io::Error::other("the replica has changed"));
         }
         Ok([data, checksums])
     }
 
-    /// Returns whether the client has closed the files, which is detected by the release of its
+    /// Returns whether the client has closed the files, by checking whether it has released its
     /// lock. If a client releases the lock but keeps the files open, they are considered closed and
     /// get truncated.
     pub(super) fn is_closed(&self) -> bool {
@@ -126,9 +128,9 @@ impl Borrower for Lease {
             return;
         }
         // The Java client only checks the slot when it starts reading, so a stream in progress
-        // would mistake the changed data for corruption. Truncating the checksums gives it an I/O
-        // error instead, which makes it reopen the block. If there is no slot, truncate the copy
-        // too, or even new streams would read stale data.
+        // would mistake the changed data for corruption. Truncating the checksum file causes an I/O
+        // error instead, which makes the client reopen the block. If there is no slot, also
+        // truncate the copy of the data. Otherwise, even new streams would read stale data.
         let copy = self.copy.get().filter(|_| self.slot.is_none());
         let copy = copy.map_or(Ok(()), |copy| copy.set_len(0));
         if let Err(error) = self.checksums.set_len(CHECKSUM_HEADER_BYTES).and(copy) {

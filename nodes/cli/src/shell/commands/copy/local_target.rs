@@ -33,8 +33,8 @@ pub(super) enum LocalTarget {
 }
 
 impl LocalTarget {
-    /// Chooses how to write the file at `path`. Error messages refer to the file as `display_path`. An
-    /// existing file is replaced only if `overwrite` is set.
+    /// Chooses how to write the file at `path`. Error messages refer to the file as `display_path`.
+    /// An existing file is replaced only if `overwrite` is set.
     pub(super) fn new(path: &Path, display_path: &str, overwrite: bool) -> Result<Self, Failure> {
         let failed = |error| Failure::local(display_path, &error);
         let existing = match std::fs::metadata(path) {
@@ -93,8 +93,8 @@ impl LocalTarget {
         })
     }
 
-    /// Finishes the file based on `outcome`, the result of writing it. On success, sets its
-    /// attributes and renames it. On failure, removes it.
+    /// Finishes the file based on `outcome`, the result of writing it. If the write succeeded, sets
+    /// the file's attributes and renames the file. Otherwise, removes the file.
     pub(super) async fn finish(
         self,
         display_path: &str,

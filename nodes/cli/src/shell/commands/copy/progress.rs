@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Interval between redraws.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Tracks the bytes copied so far. Clones share one bar. There is no bar without a terminal.
+/// Tracks the bytes copied so far. Clones share one bar. The bar is shown only on a terminal.
 #[derive(Clone)]
 pub(super) struct Progress(Option<Arc<Bar>>);
 

@@ -212,8 +212,8 @@ impl<'a> TargetFile<'a> {
                     options.replication = Some(1);
                 }
                 let path = temporary.unwrap_or_else(|| target.path.clone());
-                // Do not let a signal interrupt this call, or it could leave an untracked file
-                // behind.
+                // Do not let a signal interrupt this call. An interrupted call could leave behind a
+                // file that is never cleaned up.
                 let created = client
                     .dfs
                     .create(&path, &options)

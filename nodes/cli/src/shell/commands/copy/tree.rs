@@ -14,8 +14,8 @@ use crate::shell::fs::Reader;
 use crate::shell::fs::path::{Kind, PathData};
 use std::sync::Arc;
 
-/// Maximum number of concurrent local-to-local copies. Each copy needs both a reader thread and a
-/// writer thread, and they wait for each other. Without a limit, the copies could exhaust the
+/// Maximum number of concurrent local-to-local copies. Each copy needs a reader thread and a writer
+/// thread, and the two threads wait for each other. Without a limit, the copies could exhaust the
 /// thread pool and deadlock.
 const LOCAL_COPIES_MAX: usize = session::BLOCKING_THREADS_MAX / 4;
 
@@ -278,8 +278,8 @@ impl Copier {
         target: &PathData,
         attributes: &Attributes,
     ) -> Result<(), Failure> {
-        // Allocate the first block up front only if there is known to be data. Standard input and
-        // pipes may turn out to be empty.
+        // Allocate the first block up front only if the source is known to contain data. Standard
+        // input and pipes may turn out to be empty.
         let has_data = reader.length > 0;
         let mut file =
             TargetFile::create(&self.shell, target, self.flags, attributes, has_data).await?;
