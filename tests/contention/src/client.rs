@@ -427,7 +427,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         self.note(&format!("recovers the lease on {path}"), &result);
     }
 
-    /// Reads a file, sometimes slowly enough that it is modified or renamed during the read.
+    /// Reads a file, sometimes so slowly that the file is modified or renamed during the read.
     async fn read(&self) {
         let path = self.random_path();
         let pause_ms = match self.below(3) {

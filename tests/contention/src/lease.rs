@@ -18,7 +18,7 @@ pub(crate) struct Refusal<'a> {
     pub(crate) started: Moment,
     /// The wall-clock time when the call started, in ms.
     pub(crate) started_ms: u64,
-    /// The file at this path, if it was the same before and after the call.
+    /// The file that the path referred to, if that was the same file before and after the call.
     pub(crate) inode: Option<InodeId>,
     pub(crate) error: &'a ClientError,
 }

@@ -100,8 +100,8 @@ impl TestClient {
         &self.runtime
     }
 
-    /// Creates a file system client that knows all NameNodes. It uses the library's defaults,
-    /// except for a longer retry window to tolerate busy machines.
+    /// Creates a file system client that is configured with all NameNodes. It uses the library's
+    /// defaults, except for a longer retry window to tolerate busy machines.
     #[must_use]
     pub fn dfs(&self) -> Dfs {
         self.dfs_with(|_| true, |_| {})
@@ -122,8 +122,8 @@ impl TestClient {
         )
     }
 
-    /// Creates a file system client that knows only this NameNode and stops retrying a call after
-    /// `window`.
+    /// Creates a file system client that connects only to this NameNode and stops retrying a call
+    /// after `window`.
     #[must_use]
     pub fn dfs_for_namenode(&self, id: &str, window: Duration) -> Dfs {
         let window_ms = u64::try_from(window.as_millis()).expect("the window fits in a u64");
@@ -150,8 +150,8 @@ impl TestClient {
             ClientOptions::new(included.map(|member| (member.id.clone(), &member.address)));
         options.failover.window_ms =
             u64::try_from(RETRY_WINDOW.as_millis()).expect("the retry window fits in a u64");
-        // Use best-effort DataNode replacement if the shell would. In a cluster this small, there
-        // may be no spare DataNode to replace a dead one.
+        // Use the same setting for best-effort DataNode replacement as the shell. In a cluster this
+        // small, there may be no spare DataNode to replace a dead one.
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;
         set(&mut options);
         let _guard = self.runtime.enter();

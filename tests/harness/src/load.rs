@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 pub const CALLERS: usize = 16;
 /// Each caller writes one file for every `FILE_EVERY` directories that it creates.
 const FILE_EVERY: u64 = 6;
-/// A number of changes (twenty per caller) after which every caller has performed every kind of
-/// operation.
+/// The number of changes it takes for every caller to perform every kind of operation. This allows
+/// twenty changes per caller.
 pub const WARMUP_CHANGES: usize = 20 * CALLERS;
 
 /// What the callers observed.

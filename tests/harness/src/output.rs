@@ -43,8 +43,8 @@ impl Output {
 ///
 /// # Panics
 ///
-/// Panics if the command cannot be started or is terminated by a signal. If it runs for more than
-/// three minutes, kills it and panics.
+/// Panics if the command cannot be started or is terminated by a signal. Also panics if the command
+/// runs for more than three minutes, in which case the command is killed first.
 pub fn run(command: &mut Command) -> Output {
     let (mut out, mut err) = (temporary(), temporary());
     let mut child = command

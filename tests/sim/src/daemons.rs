@@ -172,7 +172,8 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         },
         scanner: ScannerConfig::default(),
         failed_volumes_tolerated: 0,
-        // The probes are off, because many tests count disk operations and connections.
+        // Disable the disk and peer health probes, because many tests count disk operations and
+        // connections.
         disk_timeout_ms: 0,
         peer_check_interval_ms: 0,
         stream_timeout_ms: 10_000,

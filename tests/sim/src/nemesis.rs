@@ -193,9 +193,9 @@ impl Nemesis {
         self.handle.at(wait, action);
     }
 
-    /// Crashes a node, either now or during one of its next few disk operations. Crashes are aimed
-    /// at disk operations because a crash only does damage between two writes, and at a random time
-    /// the node would usually be idle.
+    /// Crashes a node, either now or during one of its next few disk operations. Crashes are timed
+    /// to hit disk operations, because a crash only does damage between two writes. A crash at a
+    /// random time would usually hit an idle node.
     fn end(&mut self, node: NodeId, crash: Crash) {
         if self.rng.chance(1, 3) {
             self.handle.crash(node, crash);

@@ -22,7 +22,7 @@
 //!   clock. Revocation and expiry close existing connections too. [`Handle::certify`] issues a new
 //!   certificate to a node.
 //! * **DNS**: Host names resolve through [`Handle::set_dns_record`], and the server can hang
-//!   ([`Handle::hang_dns`]). Timeouts and fallback are those of the real [`hadal_env::Resolver`].
+//!   ([`Handle::hang_dns`]). The real [`hadal_env::Resolver`] handles timeouts and fallback.
 //! * **Backpressure**: Each stream has at most one window of bytes in flight. Writers wait for
 //!   credit, which travels in the opposite direction and can be blocked by a cut link. The number
 //!   of streams per side is limited.

@@ -12,7 +12,7 @@ pub(crate) const fn built_in(names: &'static [&'static str]) -> &'static [&'stat
 pub(crate) fn plant(name: &str) -> hadal_types::Planting {
     use hadal_types::Planted;
     let faults = match name {
-        // Two safeguards each prevent this bug, so disable both.
+        // Either of these two safeguards is enough to prevent this bug, so disable both.
         "serve-after-lapse" => vec![Planted::ResumeAfterLapse, Planted::AcceptOldRenewals],
         _ => {
             let all = Planted::ALL.iter().copied();

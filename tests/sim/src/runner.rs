@@ -40,8 +40,8 @@ pub const FLOOR: u64 = 100;
 pub const FULL_SEEDS: u64 = 1_000;
 /// Virtual minutes per seed in a full sweep. See [`FLOOR`].
 pub const FULL_MINUTES: u64 = 10;
-/// Counters are only checked against their floors in sweeps of at least this many seeds. In smaller
-/// sweeps, a low count is not significant.
+/// Counters are only checked against their floors (required minimum values) in sweeps of at least
+/// this many seeds. In smaller sweeps, a low count is not significant.
 const SEEDS_MIN: u64 = 300;
 
 /// A counter that stayed below its floor, meaning that the sweep did not exercise the event often

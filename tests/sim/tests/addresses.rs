@@ -209,7 +209,8 @@ impl Cluster {
         cluster
     }
 
-    /// Lets the cluster settle, and asserts that both clients make progress without any error.
+    /// Gives the cluster time to stabilize, and asserts that both clients make progress without any
+    /// error.
     #[track_caller]
     fn assert_serves(&self, event: &str) {
         let context = format!("seed {}, after {event}", self.world.seed());

@@ -192,8 +192,9 @@ fn seed_372_no_fault_is_injected_during_the_final_checks() {
     assert_cluster_seed_passes(372, 1);
 }
 
-/// A truncation rewrote a settled unit through the page cache, and the DataNode stopped before it
-/// synced. After the restart, the scanner read the dirty page with direct I/O.
+/// A truncation used the page cache to rewrite part of a replica that was marked as durable. The
+/// DataNode then stopped before syncing that write. After the restart, the scanner read the dirty
+/// page with direct I/O.
 #[test]
 fn seed_420_truncation_does_not_rewrite_settled_data() {
     assert_cluster_seed_passes(420, 1);
@@ -202,8 +203,8 @@ fn seed_420_truncation_does_not_rewrite_settled_data() {
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
 const FENCED: &str = "fenced writes";
 
-/// Overlapping claims on the journal and the active role leave exactly one writer and lose no
-/// acknowledged edit. Takes about 15 CPU seconds.
+/// When several NameNodes claim the journal and the active role at once, exactly one writer remains
+/// and no acknowledged edit is lost. Takes about 15 CPU seconds.
 #[test]
 fn competing_namenodes_leave_one_writer_and_lose_no_edits() {
     let duel = find(Some("duel")).expect("the duel scenario exists");
@@ -380,7 +381,7 @@ fn ledger_upholds_invariants_under_every_fault() {
     }
 }
 
-/// A counter below its floor is reported only if the sweep has enough seeds for that to be
+/// A counter below its floor is reported only if the sweep has enough seeds for a low count to be
 /// significant. The floor scales with the number of seeds and minutes.
 #[test]
 fn counter_below_its_floor_is_reported() {

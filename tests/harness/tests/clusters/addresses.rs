@@ -3,7 +3,8 @@
 use crate::console::http_request;
 use harness::{TestClient, TestCluster, WAIT_LIMIT, take_turn};
 
-/// Every address is a host name, except that `dn1` has the wildcard that is HDFS's default.
+/// Every address is a host name, except that `dn1` uses the wildcard address, which is the default
+/// in HDFS.
 #[test]
 fn cluster_serves_with_host_names_and_a_wildcard() {
     let _turn = take_turn();
@@ -40,8 +41,8 @@ fn cluster_serves_with_host_names_and_a_wildcard() {
         .run(&["dfsadmin", "-getDatanodeInfo", &by_name])
         .ok();
 
-    // The HTTP thread must find its own node, which listens on a different address from the one it
-    // advertises.
+    // Each node's HTTP thread must be able to reach that node, even though the node's listen
+    // address differs from its advertised address.
     for id in ["jn1", "dn1", "dn2"] {
         let (status, body) = http_request(&cluster, id, "GET /healthz", "").unwrap();
         assert_eq!(status, 200, "{id}: {body}");

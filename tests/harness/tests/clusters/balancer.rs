@@ -48,10 +48,10 @@ fn used(cluster: &TestCluster, id: &str) -> u64 {
 }
 
 /// Two DataNodes on different racks each hold a replica of every block. A third DataNode joins the
-/// second rack. It must only receive replicas from that rack, because moving a replica off the
-/// first rack would leave both replicas on the second. The test checks that every block keeps two
-/// replicas on two racks, no data is lost, only one balancer runs at a time, and the bandwidth
-/// limit reaches every DataNode.
+/// second rack. The new node must only receive replicas from that rack, because moving a replica
+/// off the first rack would leave both replicas on the second. The test checks that every block
+/// keeps two replicas on two racks, no data is lost, only one balancer runs at a time, and the
+/// bandwidth limit reaches every DataNode.
 #[test]
 fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
     let _turn = take_turn();

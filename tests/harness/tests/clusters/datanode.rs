@@ -60,8 +60,8 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
     let mut random = Random::default();
-    // Each entry has a name, a size and the number of replicas to corrupt. The sizes fall on both
-    // sides of the threshold at which a replica gets its own file.
+    // Each entry has a name, a size and the number of replicas to corrupt. Some sizes are large
+    // enough for a replica to get its own file, and some are not.
     let plan = [
         ("small1", 20_000, 1),
         ("large1", 1_500_000, 1),

@@ -21,8 +21,8 @@ fn crc32c(bytes: &[u8]) -> u32 {
     })
 }
 
-/// Starts a DataNode, waits until the NameNode rejects it and shows the rejection in its report,
-/// and then kills it. One line in the DataNode's log must contain all of `words`.
+/// Starts a DataNode, waits until the NameNode's report shows it as rejected, and then kills the
+/// DataNode. One line in the DataNode's log must contain all of `words`.
 fn start_and_expect_rejection(cluster: &TestCluster, id: &str, words: &[&str]) {
     cluster.start_node(id);
     eventually(
@@ -175,7 +175,8 @@ impl Drop for SwappedDir<'_> {
 
 /// If a NameNode's directory and the JournalNodes belong to different clusters, the NameNode exits
 /// with an error that names both clusters. If only one JournalNode belongs to another cluster, the
-/// NameNode logs the mismatch and still starts. If two do, it exits.
+/// NameNode logs the mismatch and still starts. If two JournalNodes belong to another cluster, the
+/// NameNode exits.
 #[test]
 fn directory_from_another_cluster_is_rejected() {
     let _turn = take_turn();

@@ -159,8 +159,8 @@ fn failover_is_transparent_to_a_java_writer() {
     }
 }
 
-/// A Java writer waits for paused DataNodes to resume. If it excluded one instead, the write would
-/// fail, because there is no spare node to replace it.
+/// A Java writer waits for paused DataNodes to resume. If the writer excluded a paused node
+/// instead, the write would fail, because there is no spare node to replace it.
 #[test]
 #[ignore = "requires Java and Maven"]
 fn java_writer_survives_paused_datanodes() {

@@ -9,8 +9,8 @@ use std::path::Path;
 fn handbook_commands_succeed() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 3);
-    // Link the test cluster to the directory where the handbook's first command would have started
-    // one.
+    // Create a symlink to the test cluster at the path where the handbook's first command would
+    // have created a cluster.
     std::os::unix::fs::symlink(cluster.root(), cluster.local("hadal-dev"))
         .expect("the symlink is created");
     let book = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../nodes/handbook");

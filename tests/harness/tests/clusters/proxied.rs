@@ -1,5 +1,5 @@
-//! Tests calls that nodes make on behalf of users who connect through protocols without
-//! certificates.
+//! Tests calls that nodes make on behalf of users. These users connect through protocols that do
+//! not use certificates.
 
 use hadal_client::{FaultClass, ProxiedUser};
 use harness::{TestClient, TestCluster, take_turn};

@@ -182,9 +182,9 @@ fn recover_lease(cluster: &TestCluster, path: &str) {
     assert_eq!(stdout_text, format!("recoverLease SUCCEEDED on {path}\n"));
 }
 
-/// Kills writers that have unflushed data. After lease recovery, each file is closed, contains
-/// everything that was flushed and nothing that was never written, and has identical replicas.
-/// Synced bytes also survive DataNode crashes before or after the recovery.
+/// Kills writers that have unflushed data. After lease recovery, each file is closed and has
+/// identical replicas. It contains all flushed bytes, and only bytes that the writer actually
+/// wrote. Synced bytes also survive DataNode crashes before or after the recovery.
 #[test]
 fn flushed_bytes_survive_a_killed_writer() {
     let _turn = take_turn();

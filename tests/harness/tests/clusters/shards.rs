@@ -67,8 +67,8 @@ fn datanode_can_restart_with_a_different_shard_count() {
         cluster.start_datanode("dn2");
         cluster.await_live(2, WAIT_LIMIT);
     }
-    // The log has one line per shard and start. The DataNode ran with 1, 3, 1, 4 and finally 2
-    // shards.
+    // Each shard logs one line every time the DataNode starts. The DataNode ran with 1, 3, 1, 4 and
+    // finally 2 shards.
     let ports = cluster.log("dn1").matches(" is listening on ").count();
     assert_eq!(
         ports,
@@ -77,9 +77,9 @@ fn datanode_can_restart_with_a_different_shard_count() {
     );
 }
 
-/// With several shards, responses are held on the network threads, not the namespace thread, until
-/// their edits commit. Neither a graceful failover nor a crash of the active NameNode may cause a
-/// call to fail or an acknowledged change to be lost.
+/// With several shards, the network threads hold each response until its edit commits. The
+/// namespace thread does not hold it. Neither a graceful failover nor a crash of the active
+/// NameNode may cause a call to fail or an acknowledged change to be lost.
 #[test]
 fn sharded_namenodes_fail_over_without_errors() {
     let _turn = take_turn();

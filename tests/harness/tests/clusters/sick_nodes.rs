@@ -1,5 +1,6 @@
-//! Tests real nodes whose logs or files block. A named pipe stands in for a hung disk: opening it
-//! blocks until the other end is opened, and needs no privileges.
+//! Tests real nodes that get stuck writing a log or accessing a file. A named pipe stands in for a
+//! hung disk, because opening one end blocks until the other end is opened. This technique requires
+//! no privileges.
 
 use crate::console::expect;
 use harness::{Output, Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
@@ -36,7 +37,7 @@ fn active_with_a_hung_audit_log_yields_and_then_serves_as_a_last_resort() {
 
     cluster.kill_node(&successor);
     let dfs = client.dfs();
-    // More calls than the audit log's queue can hold.
+    // Make more calls than the audit log's queue can hold.
     client.block_on(async {
         for _ in 0..200 {
             let calls = (0..100).map(|_| dfs.try_file_status("/"));
@@ -113,8 +114,8 @@ fn hung_hosts_file_fails_only_the_refresh() {
     cluster.kill_node("nn1");
 }
 
-/// Checks that `haadmin -failover` refuses a standby in safe mode and leaves the roles unchanged.
-/// `hadal` runs a command against the cluster.
+/// Checks that `haadmin -failover` refuses to promote a standby that is in safe mode, and leaves
+/// the roles unchanged. `hadal` runs a command against the cluster.
 pub(crate) fn check_failover_needs_a_ready_standby(
     hadal: impl Fn(&[&str]) -> Output,
     active: &str,

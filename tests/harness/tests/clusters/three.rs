@@ -123,7 +123,7 @@ fn assert_only_configured_daemons_run(cluster: &TestCluster) {
 }
 
 /// Wipes a JournalNode's directory while clients are writing. The node recovers all edits from its
-/// peers and votes again, after which another JournalNode can fail.
+/// peers and resumes voting. The cluster can then tolerate the failure of another JournalNode.
 fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) {
     cluster.kill_node("jn3");
     std::fs::rename(cluster.data("jn3"), cluster.local("lost")).expect("the directory is moved");
@@ -257,8 +257,8 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     }
 }
 
-/// Replaces a configured NameNode with one from another cluster. A failover to it is rejected with
-/// an error that explains the mismatch, and the cluster keeps working.
+/// Replaces a configured NameNode with one from another cluster. A failover to the foreign NameNode
+/// is rejected with an error that explains the mismatch, and the cluster keeps working.
 fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, standby) = roles.settled();
     let foreign_id = &standby[1];

@@ -92,7 +92,7 @@ impl SimDisk {
     }
 
     /// Makes operations under `dir` hang until [`Self::end_hangs`], including those already in
-    /// flight. Pass `/` for the whole disk. The hang outlasts restarts of the node.
+    /// flight. Pass `/` for the whole disk. The hang persists across node restarts.
     pub fn hang(&self, dir: impl Into<PathBuf>, hang: Hang) {
         self.cell.state.borrow_mut().hangs.insert(dir.into(), hang);
     }

@@ -70,7 +70,8 @@ pub enum DiskFault {
     CrashAfter(crate::Crash),
 }
 
-/// The operations that hang on a hung disk. They neither take effect nor fail until it recovers.
+/// Selects which operations block on a hung disk. They neither take effect nor fail until the disk
+/// recovers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hang {
     /// Everything that changes the disk, including syncs, as on a frozen file system.

@@ -111,8 +111,8 @@ pub(crate) struct Inode {
     pub(crate) charged: bool,
 }
 
-/// Once a file has more unsynced changes or bytes than this, the kernel writes back the oldest ones
-/// without a sync.
+/// Once a file has more unsynced changes or bytes than this, the kernel writes back the oldest
+/// changes without waiting for a sync.
 const WRITEBACK_OPS: usize = 512;
 const WRITEBACK_BYTES: u64 = 4 << 20;
 

@@ -65,8 +65,8 @@ pub(crate) struct Names {
     version: u64,
 }
 
-/// Once there are more unsynced changes than this, the file system commits the older half without a
-/// sync.
+/// Once there are more unsynced changes than this, the file system commits the older half without
+/// waiting for a sync.
 const COMMIT_CHANGES: usize = 512;
 
 /// Normalizes a path by resolving `.` and `..`.

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 #[derive(Default)]
 pub(super) struct Dns {
     records: BTreeMap<String, Vec<IpAddr>>,
-    /// The lookups that are waiting for a hung server, or `None` if the server responds.
+    /// The lookups that are waiting for a hung server, or `None` if the server is not hung.
     hung: Option<Vec<Lookup>>,
     /// The resolver of each process, by node and incarnation. A restart clears the cached
     /// addresses.

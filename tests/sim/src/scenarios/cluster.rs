@@ -90,8 +90,8 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 /// Returns the number of NameNodes for a run. A third of all seeds use one NameNode, and the rest
 /// use two.
 ///
-/// Runs with a planted fault use one NameNode unless the fault needs two writers. Most faults are
-/// easier to expose with one NameNode. With two, the active NameNode steps down when it is
+/// If a fault is planted, the run uses one NameNode unless the fault needs two writers. Most faults
+/// are easier to expose with one NameNode. With two, the active NameNode steps down when it is
 /// partitioned, which hides some faults.
 fn namenodes(run: &Run<'_>) -> usize {
     match run.planted {

@@ -1,4 +1,4 @@
-//! Tests for what heartbeats carry, and for the commands in their responses.
+//! Tests for the contents of heartbeats, and for the commands in their responses.
 
 use crate::scene::{Plan, Scene, block, content};
 use hadal_proto::admin::Histogram;
@@ -129,7 +129,7 @@ fn command_that_takes_more_than_two_seconds_is_logged() {
         }
         namenode.queue_command("dn1", 1, 1, invalidate([REPLICAS + 1]));
         scene.world.run_for(Duration::from_secs(5));
-        // Each flush now takes at least 400 ms, and at most 32 deletions share one.
+        // Each flush now takes at least 400 ms and covers at most 32 deletions.
         let disk = scene.world.disk_of(scene.nodes[0]);
         disk.set_slow(5_000);
         namenode.queue_command("dn1", 1, 2, invalidate(1..=REPLICAS));

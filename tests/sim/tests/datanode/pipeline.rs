@@ -373,8 +373,8 @@ fn stalled_last_node_is_reported_as_bad() {
     }
 }
 
-/// Only DataNodes may transfer replicas. A transfer can replace a finalized replica, which no other
-/// peer is allowed to do.
+/// Only DataNodes may transfer replicas. A transfer can replace a finalized replica, and no other
+/// kind of peer is allowed to replace one.
 #[test]
 fn only_datanodes_may_transfer_replicas() {
     let scene = Scene::ready(&Plan::new(1));

@@ -152,8 +152,8 @@ fn recovery_prefers_open_replicas_over_restarted_ones() {
     }
 }
 
-/// A node silently abandons its recovery if another node is running one with a higher recovery ID.
-/// A later recovery with an even higher ID succeeds.
+/// A node silently abandons its recovery if another node is running a recovery with a higher ID. A
+/// later recovery with an even higher ID succeeds.
 #[test]
 fn preempted_recovery_commits_nothing() {
     let scene = Scene::ready(&Plan::new(2));

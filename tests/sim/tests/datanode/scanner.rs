@@ -45,7 +45,8 @@ fn corrupt_replicas(scene: &Scene) -> [BlockId; 2] {
     [BlockId(2), BlockId(3)]
 }
 
-/// Within two scan periods, every NameNode learns of the corrupt replicas and of no others.
+/// Within two scan periods, the corrupt replicas are reported to every NameNode. The intact
+/// replicas are not reported.
 #[test]
 fn scanner_reports_corruption_to_every_namenode() {
     let scene = Scene::ready(&plan());
@@ -79,7 +80,7 @@ fn planted_silent_scanner_is_detected() {
 }
 
 /// Block reports take priority at startup, so the scanner leaves the disk alone until a NameNode
-/// has accepted one.
+/// has accepted a report.
 #[test]
 fn scanner_starts_only_after_the_first_block_report() {
     let mut plan = Plan::new(1);

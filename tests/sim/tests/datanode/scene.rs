@@ -274,7 +274,8 @@ pub(crate) struct Scene {
     pub(crate) writer_crc: Cell<Option<WriterCrc>>,
     /// The block pool that the client writes to, reads from and inspects.
     pub(crate) pool: RefCell<BlockPoolId>,
-    /// Lists the report times of the DataNode that started last.
+    /// Lists how long heartbeats and block reports have taken on the most recently started
+    /// DataNode.
     pub(crate) report_times: Rc<RefCell<Option<ReportTimesSource>>>,
     admin: NodeId,
 }

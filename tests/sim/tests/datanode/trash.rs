@@ -32,8 +32,8 @@ fn set_aside() -> Scene {
     scene
 }
 
-/// Returns the upgrades that still have replicas in the DataNode's trash, according to its last
-/// heartbeat.
+/// Returns the upgrades for which the DataNode still keeps replicas in its trash, according to its
+/// last heartbeat.
 fn upgrades_in_trash(scene: &Scene) -> Vec<TxId> {
     let received = scene.namenodes[0].received.borrow();
     let last = received

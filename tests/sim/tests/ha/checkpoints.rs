@@ -66,8 +66,8 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
     assert!(newest(2).is_some() && newest(2) >= received.iter().next().copied());
 }
 
-/// An observer saves no images. When it becomes a standby again, it waits for a full period, even
-/// though its last image is much older than that.
+/// An observer saves no images. When it becomes a standby again, it waits a full checkpoint period
+/// before saving, even though its last image is much older than that.
 #[test]
 fn observer_saves_no_images_and_a_new_standby_waits_one_period() {
     let setup = Setup {
@@ -350,9 +350,9 @@ fn image_upload_does_not_delay_calls() {
     assert_eq!(cluster.active().map(namenode_name), Some("nn1".into()));
 }
 
-/// A requested image is waiting for edits to commit. A failover then discards those edits and
-/// reuses their txids for different edits. The image must not be published, and the request must
-/// fail.
+/// A request to save an image is waiting for edits to commit. A failover then discards those edits
+/// and reuses their txids for different edits. The image must not be published, and the request
+/// must fail.
 #[test]
 fn image_never_contains_discarded_edits() {
     let cluster = Cluster::start(28, &automatic());

@@ -134,9 +134,9 @@ fn any_namenode_or_journalnode_can_name_the_active_namenode() {
     assert_eq!(check(&cluster, None), second);
 }
 
-/// Sends heartbeats to a NameNode for five seconds. Returns the send time (in milliseconds since
-/// the start) of the last heartbeat that the NameNode answered with a command while claiming to be
-/// active.
+/// Sends heartbeats to a NameNode for five seconds. Finds the last response in which the NameNode
+/// claimed to be active and issued a command. Returns when the corresponding heartbeat was sent, in
+/// milliseconds since the start.
 async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     let expect = Expect::node(Role::Namenode, namenode_name(namenode));
     let address = namenode_address(namenode);
@@ -174,8 +174,9 @@ async fn last_command_ms(env: SimEnv, namenode: usize) -> Option<u64> {
     last
 }
 
-/// The active NameNode is cut off from the JournalNodes but not from the DataNodes. It must send
-/// them no commands after its lease expires, because another NameNode may be active by then.
+/// The active NameNode is cut off from the JournalNodes but not from the DataNodes. It must not
+/// send commands to the DataNodes after its lease expires, because another NameNode may be active
+/// by then.
 #[test]
 fn namenode_sends_no_commands_after_lease_expires() {
     let cluster = Cluster::start(58, &automatic());

@@ -1,5 +1,5 @@
-//! Tests nodes that are alive but cannot do their job. In each case, service returns without an
-//! operator, and the node's diagnosis and log name the cause.
+//! Tests nodes that are alive but cannot do their job. In each case, service is restored without
+//! operator intervention, and the node's diagnosis and log name the cause.
 
 use crate::cluster::{Cluster, Setup, automatic, journalnode_address, journalnode_name};
 use hadal_env::Expect;
@@ -75,7 +75,8 @@ fn standby_behind_purged_edits_says_so_and_fetches_an_image() {
     assert!(log.contains("unhealthy (missing_edits)"), "{log}");
 }
 
-/// No NameNode could write, so moving the role would only delay recovery.
+/// While a majority of the JournalNodes have hung disks, neither NameNode can write. A failover
+/// would therefore only delay recovery.
 #[test]
 fn hung_journal_disks_are_named_and_cause_no_failover() {
     let (cluster, active) = start(72, &automatic());

@@ -1,5 +1,5 @@
-//! Tests that the Java client is told which node has failed, within seconds, when a DataNode in its
-//! pipeline has a hung disk or is isolated.
+//! Tests pipelines in which a DataNode has a hung disk or is isolated. The Java client must be told
+//! within seconds which node has failed.
 
 use crate::run_configured;
 use hadal_env::Clock;
@@ -15,7 +15,7 @@ fn node_of(world: &Handle, info: &DatanodeInfoProto) -> NodeId {
     world.node(&datanode_name(index)).unwrap()
 }
 
-/// Applies `fault` to each position of a pipeline in turn. Its arguments are the victim and the
+/// Applies `fault` to each node in a pipeline in turn. `fault` is called with the victim and the
 /// other nodes.
 fn only_the_victim_is_dropped(fault: fn(&Handle, NodeId, &[NodeId])) {
     let configure = |config: &mut hadal_datanode::DatanodeConfig| {

@@ -373,8 +373,8 @@ fn calls_beyond_role_privileges_are_denied() {
     assert_eq!(read, b"x");
 }
 
-/// The DataNode must read later streams without waiting for an earlier stream's header, because
-/// their unread data can be what is holding up that header.
+/// The DataNode must read later streams without waiting for an earlier stream's header. Unread data
+/// on the later streams can prevent that header from arriving.
 #[test]
 fn stream_without_header_does_not_block_later_streams() {
     let cluster = Cluster::start(95, 1);

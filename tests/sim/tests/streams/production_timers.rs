@@ -84,12 +84,14 @@ fn short_pipeline_is_recovered_promptly_after_cluster_restart() {
     });
 }
 
-/// At a fixed number of transfers per heartbeat, this would take more than a minute.
+/// If each heartbeat started only a fixed number of transfers, re-replication would take more than
+/// a minute.
 #[test]
 fn thousands_of_small_blocks_are_restored_within_seconds() {
     const BLOCKS: u64 = 3_000;
     start(92, 4).run(|scene| async move {
-        // This file has a replica on every DataNode, so it could not be restored.
+        // This file has a replica on every DataNode, so it cannot be re-replicated after a DataNode
+        // dies.
         let deleted = scene.dfs.delete("/ready", false).await;
         deleted.expect("delete the file");
         let options = CreateOptions {
@@ -110,7 +112,8 @@ fn thousands_of_small_blocks_are_restored_within_seconds() {
         while under_replicated().await < BLOCKS / 2 {
             scene.wait(500).await;
         }
-        // The first transfers start after at most one round and one heartbeat, which is 6 seconds.
+        // The first transfers start within one replication check interval plus one heartbeat
+        // interval, or 6 seconds in total.
         scene.wait(12_000).await;
         assert_eq!(under_replicated().await, 0);
 

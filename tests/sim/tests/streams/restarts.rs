@@ -346,8 +346,8 @@ fn a_restarted_datanode_is_not_blamed_for_stale_connections() {
 }
 
 /// When the NameNode restarts without an image, safe mode must wait for all blocks in the journal.
-/// If safe mode counted only the blocks from the edits replayed so far, it would initially have
-/// none to wait for.
+/// If safe mode counted only the blocks from the edits replayed so far, it would initially have no
+/// blocks to wait for.
 #[test]
 fn safe_mode_waits_for_all_journaled_blocks_after_restart() {
     const FILES: u64 = 20;
@@ -515,9 +515,9 @@ fn write_resumes_after_only_datanode_is_resharded() {
 fn resharded_last_datanode_stays_in_pipeline() {
     for change in SHARD_CHANGES {
         let cluster = start_resharding_cluster(51, 4, change);
-        // The writer waits for dn1 to restart only because it runs on dn1's host, but that would
-        // also put dn1 first in the pipeline. Have dn1 join as a replacement instead, so that it
-        // ends up last.
+        // The writer must run on dn1's host, or it would not wait for dn1 to restart. However, that
+        // would also put dn1 first in a new pipeline. Have dn1 join as a replacement instead, so
+        // that it ends up last.
         let dn1 = cluster.datanodes[0];
         cluster.world.crash(dn1, Crash::Process);
         cluster.world.run_for(Duration::from_secs(10));

@@ -1,6 +1,6 @@
 //! Tests for DataNodes that keep sending heartbeats while a disk hangs or their peers are
-//! unreachable. They use the production timeouts, under which a stream that merely waits takes
-//! half a minute or more to fail.
+//! unreachable. The tests use the production timeouts, so a stalled stream would take half a minute
+//! or more to time out.
 
 use super::*;
 use hadal_blockpool::ActorConfig;
@@ -11,9 +11,10 @@ use hadal_proto::datanode::Impairment;
 use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
 use sim::{Hang, Status};
 
-/// The time within which a DataNode notices a fault and its writers move on.
+/// The maximum time for a DataNode to detect a fault and for its writers to resume writing
+/// elsewhere.
 const NOTICE_MS: u64 = 15_000;
-/// The time within which a DataNode notices that a fault has cleared and tells the NameNode.
+/// The maximum time for a DataNode to detect that a fault has cleared and notify the NameNode.
 const RECOVER_MS: u64 = 10_000;
 const DEAD_INTERVAL_MS: u64 = 120_000;
 
@@ -45,12 +46,12 @@ fn start(seed: u64, datanodes: usize, dirs: &'static [&'static str]) -> Cluster 
         world.add_node(&name, Role::Datanode, datanode_address(index), start)
     };
     let cluster = Cluster::start_with_namenode(seed, datanodes, |env| Box::pin(namenode(env)), add);
-    // Let a heartbeat tell every DataNode about its peers.
+    // Wait for every DataNode to learn about its peers from a heartbeat response.
     cluster.run(|scene| async move { scene.wait(4_000).await });
     cluster
 }
 
-/// Runs `test` with a client on the host of dn1, which therefore comes first in every pipeline.
+/// Runs `test` with a client on dn1's host, so that dn1 comes first in every pipeline.
 fn run_on_dn1<F: Future<Output = ()> + 'static>(cluster: &Cluster, test: impl FnOnce(Scene) -> F) {
     let configure = |options: &mut ClientOptions| {
         options.host = Some(datanode_address(0).ip());
@@ -103,7 +104,7 @@ impl Scene {
 
     /// Returns the DataNodes that hold the last block of a closed file, sorted by name.
     async fn holders(&self, path: &str) -> Vec<String> {
-        // Let the remaining replicas be reported.
+        // Wait for the DataNodes to report the remaining replicas.
         self.wait(500).await;
         let mut names = self.last_block(path).await.1;
         names.sort();
@@ -246,7 +247,8 @@ fn slow_disk_is_not_mistaken_for_a_hung_one() {
     assert!(!log.contains("is hung"), "{log}");
 }
 
-/// Moving off a hung disk does not help if every disk hangs, as during a snapshot of all hosts.
+/// A writer gains nothing by switching to another disk if every disk hangs. This can happen while a
+/// snapshot of all hosts is being taken.
 #[test]
 fn writers_wait_if_all_disks_hang() {
     run_on_dn1(&start(7, 3, &["/data"]), |scene| async move {
@@ -415,7 +417,7 @@ fn writer_on_an_isolated_host_uses_the_healthy_nodes() {
                     world.cut_one_way(*peer, isolated);
                 }
             }
-            // The first write starts before anything has noticed the fault.
+            // The first write starts before the fault has been detected.
             assert_eq!(scene.make_within("/first", NOTICE_MS).await, ["dn2", "dn3"]);
             assert_eq!(scene.make_within("/second", 1_000).await, ["dn2", "dn3"]);
             assert!(matches!(

@@ -17,12 +17,12 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The range of times for which a NameNode is silenced. It is close to the lease duration, after
-/// which a silent NameNode stops being active.
+/// The minimum and maximum time for which a NameNode is made unresponsive. The range is close to
+/// the lease duration, because a NameNode stops being active if it is unresponsive for that long.
 const SILENCE_MS: (u64, u64) = (500, 2_500);
 /// Most claims on the journal finish within this time.
 const CLAIM_MS: u64 = 400;
-/// How often to check the promises while a claim is expected.
+/// How often to check the promised epochs while a NameNode is expected to claim the journal.
 const POLL_INTERVAL_MS: u64 = 3;
 /// The timeout for querying a JournalNode's promise.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,8 +130,8 @@ impl Duel {
     }
 
     /// Runs one round. Links are cut so that the two NameNodes reach different sets of
-    /// JournalNodes. One NameNode is then silenced so that the other claims the journal, and
-    /// JournalNodes are crashed during the claim.
+    /// JournalNodes. One NameNode is then made unresponsive so that the other claims the journal,
+    /// and JournalNodes are crashed during the claim.
     async fn round(&mut self, end: Duration) {
         let handle = self.handle.clone();
         self.rng.shuffle(&mut self.namenodes);
@@ -183,7 +183,7 @@ impl Duel {
         self.wait(SILENCE_MS.0, SILENCE_MS.1 / 2).await;
         self.restart_some().await;
         if self.rng.chance(1, 2) {
-            // Kill the claimant in the middle of its claim.
+            // Kill the NameNode while it is claiming the journal.
             self.wait(0, CLAIM_MS).await;
             if handle.now() < end {
                 handle.crash(claimant, Crash::Process);
@@ -209,8 +209,8 @@ impl Duel {
         }
     }
 
-    /// Crashes JournalNodes while a claim is expected, and compares their responses with the
-    /// contents of their disks.
+    /// Crashes JournalNodes while a NameNode is expected to claim the journal, and compares their
+    /// responses with the contents of their disks.
     async fn restart_some(&mut self) {
         let handle = self.handle.clone();
         let until = handle.now() + Duration::from_millis(CLAIM_MS);
@@ -247,7 +247,7 @@ impl Duel {
 }
 
 /// Damages one JournalNode's disk, once per run, by wiping it, rolling it back, or flipping bits in
-/// finalized segments. Only one is damaged, because acknowledged edits are not guaranteed to
+/// finalized segments. Only one disk is damaged, because acknowledged edits are not guaranteed to
 /// survive data loss on more than one JournalNode (P2).
 async fn forget(
     handle: Handle,

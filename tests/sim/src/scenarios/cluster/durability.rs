@@ -58,8 +58,8 @@ pub(super) struct Witness {
     members: Vec<Member>,
     /// All DataNodes.
     all: Vec<Member>,
-    /// Whether nothing was written after this flush. If so, pipeline recovery cannot have changed
-    /// the pipeline since then.
+    /// Whether this flush covered the last write to the file. If so, pipeline recovery cannot have
+    /// changed the pipeline since then.
     pub(super) is_last: bool,
 }
 

@@ -4,8 +4,8 @@
 //! the DataNodes' digests.
 //!
 //! In half of the seeds with frequent images, the journal is purged almost up to the oldest
-//! retained image. A NameNode that has been down may then need edits that no longer exist. It must then
-//! fetch its peer's image by itself.
+//! retained image. A NameNode that has been down may then need edits that no longer exist. In that
+//! case, it must fetch its peer's image automatically.
 
 use super::audit::Audit;
 use super::nodes::{Cluster, Dfs, NAMENODE_DIR, namenode_address, namenode_name};

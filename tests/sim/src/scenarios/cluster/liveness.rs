@@ -1,7 +1,8 @@
 //! Checks that calls keep succeeding while a healthy majority exists (P11).
 //!
 //! The other scenarios only require progress after all faults have ended. Here, one node at a time
-//! is dead or sick for much longer than a call may take, so the cluster must route around it.
+//! is dead or unhealthy. Each fault lasts much longer than a call is allowed to take, so the
+//! cluster must route around it.
 
 use super::images::Images;
 use super::nodes::{Cluster, Dfs, Settings};
@@ -24,12 +25,12 @@ use std::time::Duration;
 pub(crate) struct Liveness;
 
 const PLANTED: [&str; 1] = ["never-yield"];
-/// The longest time that may pass without a file being written and read back.
+/// A file must be successfully written and read back at least this often.
 const BOUND: Duration = Duration::from_secs(45);
 /// How long each fault lasts.
 const FAULT_DURATION: Duration = Duration::from_secs(60);
-/// How long the cluster gets to recover before the next fault. A NameNode yields only to a peer that
-/// has been healthy for ten seconds.
+/// How long the cluster gets to recover before the next fault. A NameNode hands over the active
+/// role only to a peer that has been healthy for ten seconds.
 const RECOVERY: Duration = Duration::from_secs(20);
 const PAUSE_BETWEEN_FILES: Duration = Duration::from_millis(500);
 
@@ -40,7 +41,7 @@ enum Sickness {
     Paused,
     Isolated,
     HungDisk(Hang),
-    /// A NameNode's audit log accepts no writes.
+    /// Writes to a NameNode's audit log hang.
     HungLog,
     /// A NameNode or DataNode can reach every node except the (other) DataNodes.
     CutOffFromDatanodes,

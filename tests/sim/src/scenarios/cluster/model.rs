@@ -92,7 +92,7 @@ impl File {
         }
     }
 
-    /// Returns the runs that make up the first `length` bytes.
+    /// Returns the content ranges that make up the first `length` bytes.
     fn runs_up_to(&self, mut length: u64) -> Vec<Run> {
         let rest = Run {
             number: self.number,

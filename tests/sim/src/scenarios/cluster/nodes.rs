@@ -54,7 +54,7 @@ pub(in crate::scenarios) struct Settings {
     /// The names of the DataNodes to decommission. NameNodes treat this set like the
     /// `dfs.hosts.exclude` file.
     pub(super) excluded: Arc<Mutex<BTreeSet<String>>>,
-    /// If set, NameNodes keep an audit log, and this selects the one whose log hangs.
+    /// If set, each NameNode keeps an audit log. The value selects the NameNode whose log hangs.
     pub(super) hung_logs: Option<HungLogs>,
 }
 
@@ -76,7 +76,7 @@ pub(super) struct Cluster {
     /// Either a single NameNode, or an active and a standby.
     pub(super) namenodes: Vec<NodeId>,
     pub(super) datanodes: Vec<NodeId>,
-    /// The superuser's machine, which faults never crash.
+    /// The superuser's machine. Fault injection never crashes it.
     pub(super) admin: NodeId,
     /// A node that reads the journals using a NameNode certificate.
     pub(super) auditor: NodeId,
@@ -308,7 +308,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the nodes that faults may crash.
+    /// Returns the nodes that fault injection is allowed to crash.
     pub(super) fn daemons(&self) -> Vec<NodeId> {
         let mut all = self.journalnodes.clone();
         all.extend(&self.namenodes);

@@ -64,8 +64,8 @@ impl Intervals {
     /// minutes.
     pub(super) fn for_year_scenario(self) -> Self {
         Self {
-            // Keys must live long enough that a DataNode is declared dead before it can miss a
-            // key's whole lifetime.
+            // Keys must outlive the dead node interval. Otherwise, a DataNode could be out of
+            // contact for a key's whole lifetime without being declared dead.
             token_life_ms: 3 * DEAD_BEATS * self.heartbeat_ms,
             lease_hard_limit_ms: 120_000,
             ..self

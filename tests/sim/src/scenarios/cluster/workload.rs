@@ -27,7 +27,7 @@ const PAUSE_POLL_MS: u64 = 100;
 /// The directory that all clients share.
 pub(super) const SHARED: &str = "/shared";
 /// The length of a race round. In each round, all clients try to create the same name in the shared
-/// directory, or to rename that round's token.
+/// directory, or to rename the entry that was created for that round (`tokenN`).
 pub(super) const RACE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A directory that only the superuser may enter.
@@ -216,8 +216,8 @@ impl Client {
         self.ctx.handle.violate(invariant, detail);
     }
 
-    /// Runs and records a namespace operation. Checks that the txid the operation observes is no
-    /// lower than any txid acknowledged before the operation began.
+    /// Runs and records a namespace operation. Checks that the operation observes every txid that
+    /// was acknowledged before it began.
     async fn operation<T>(
         &self,
         description: String,
@@ -250,8 +250,8 @@ impl Client {
                 );
                 self.violate(Invariant::P1, &message);
             }
-            // Advance the frontier for reads too. Once a read has observed some state, that state
-            // must never be rolled back.
+            // Reads also advance `frontier`, the highest acknowledged txid. Once a read has
+            // observed some state, that state must never be rolled back.
             self.ctx.frontier.set(self.ctx.frontier.get().max(seen));
         }
         let result = result.map_err(OpError::from);

@@ -59,8 +59,8 @@ enum Episode {
     Faults,
     /// An operator prepares a rolling upgrade.
     Prepare,
-    /// The operator installs the new or the old version, on either half or all of the nodes that do
-    /// not run it yet.
+    /// The operator installs the new or the old version. This applies to either half or all of the
+    /// nodes that are not yet running that version.
     Software { is_new: bool, all_nodes: bool },
     /// The operator finalizes the upgrade.
     Finalize,
@@ -338,8 +338,8 @@ impl YearRun {
     ///
     /// An open block is never re-replicated, so it could lose another replica with each dead disk.
     /// In a real cluster, the file's lease would expire in the weeks between disk failures. In the
-    /// simulation, it does not, because only the wall clocks skip those weeks and leases use the
-    /// monotonic clocks.
+    /// simulation, the lease does not expire. Leases use the monotonic clocks, and only the wall
+    /// clocks skip those weeks.
     fn close_open_files(&self) {
         self.ctx.clients_paused.set(true);
         let (dfs, world) = (self.dfs.clone(), self.world.clone());

@@ -1,5 +1,5 @@
-//! Duels for the journal. Several writers take over in turn. Each can reach a different set of
-//! JournalNodes than its predecessor, and each leaves unfinished work behind.
+//! Makes NameNodes compete for the journal. Several writers take over in turn. Each can reach a
+//! different set of JournalNodes than its predecessor, and each leaves unfinished work behind.
 //!
 //! Most schedules are scripted, and each script reproduces a bug in an early draft of the journal
 //! protocol. A script advances to its next step when the JournalNodes' disks reach the expected
@@ -12,11 +12,12 @@ use futures_util::future::select;
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long to wait for a claimant to obtain its promises before skipping the step.
+/// How long to wait for the JournalNodes to promise a new writer's epoch. On timeout, the step is
+/// skipped.
 const CLAIM_TIMEOUT_MS: u64 = 1_500;
 /// How long to wait for records to be written.
 const WRITE_TIMEOUT_MS: u64 = 600;
-/// A delay that is longer than a claim takes.
+/// A delay that exceeds the time a NameNode needs to claim the journal.
 const SLOW_MS: u64 = 1_200;
 
 /// Runs schedules until `end`.

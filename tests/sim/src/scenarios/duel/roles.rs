@@ -1,5 +1,5 @@
-//! Duels for the active NameNode's lease. The schedules cut off a candidate's incoming messages, or
-//! pause the active NameNode and resume it later.
+//! Makes NameNodes compete for the active lease. The fault schedules cut off a candidate's incoming
+//! messages, or pause the active NameNode and resume it later.
 
 use super::Scene;
 use crate::node::Crash;

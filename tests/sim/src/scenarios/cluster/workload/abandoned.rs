@@ -93,7 +93,7 @@ impl Client {
             || extra_len == block_remaining
             || stream.pipeline_nodes() != before
         {
-            // The write went to a different pipeline, or did not reach any.
+            // The write went to a different pipeline, or never reached a pipeline.
             self.file(id, |file| file.witness.is_last = false);
             return;
         }
