@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use hadal_client::{ClientError, FaultClass};
 use hadal_config::config::Member;
 use hadal_failover::fence::{Failover, FailoverPlan, FenceOutcome, Step, fence_environment};
-use hadal_proto::admin::{NodeStatus, Request, Response};
+use hadal_proto::admin::{NodeStatus, Request, Response, SafeModeAction};
 use hadal_types::HaState;
 use serde_json::json;
 use std::sync::Arc;
@@ -296,8 +296,30 @@ async fn failover(operator: &Operator, plan: FailoverPlan) -> Result<Result<(), 
                 failover.handle_target_fenced(fence_namenode(operator, target).await)
             }
             Step::Restore => failover.handle_restored(promote(operator, source).await?),
-            Step::Done(outcome) => return Ok(outcome.map(drop).map_err(|it| it.to_string())),
+            Step::Done(Ok(_)) => {
+                warn_if_in_safe_mode(operator, target).await;
+                return Ok(Ok(()));
+            }
+            Step::Done(Err(error)) => return Ok(Err(error.to_string())),
         }
+    }
+}
+
+/// A NameNode in safe mode is promoted if the failover is forced or no other NameNode is serving.
+async fn warn_if_in_safe_mode(operator: &Operator, active: &Member) {
+    let request = Request::SafeMode {
+        action: SafeModeAction::Get,
+    };
+    let response = operator.ask_namenode(active, &request).await;
+    if let Ok(Response::SafeMode {
+        on: true, message, ..
+    }) = response
+    {
+        let warning = format!(
+            "{} rejects writes until it leaves safe mode. {message}",
+            active.id
+        );
+        operator.console.remark(warning);
     }
 }
 
