@@ -204,12 +204,31 @@ impl Cluster {
             .iter()
             .filter(|queried| queried.role != Role::Datanode);
         let mut findings: Vec<Finding> = members.map(|queried| node(queried, is_up)).collect();
+        findings.extend(self.missing_active());
         findings.extend(self.unhealthy.clone());
         findings.extend(self.lease.clone());
         findings.extend(self.pools.clone());
         findings.extend(self.versions());
         findings.extend(self.clocks());
         findings
+    }
+
+    /// Returns a finding if NameNodes are running but none of them is active.
+    fn missing_active(&self) -> Option<Finding> {
+        let has = |wanted: HaState| {
+            self.queried.iter().any(|node| {
+                node.role == Role::Namenode
+                    && matches!(node.result, QueryResult::Status { state, .. } if state == wanted)
+            })
+        };
+        (has(HaState::Standby) && !has(HaState::Active)).then(|| {
+            Finding::new(
+                "active NameNode",
+                Verdict::Bad,
+                "none of the responding NameNodes is active",
+                "if ha.automatic is off, run `hadal haadmin -transitionToActive'; otherwise, check the NameNodes' logs",
+            )
+        })
     }
 
     fn versions(&self) -> Option<Finding> {
@@ -451,6 +470,28 @@ mod tests {
             Verdict::Bad
         );
         assert_eq!(verdict_of(vec![silent(), silent()]), Verdict::Poor);
+    }
+
+    #[test]
+    fn cluster_without_an_active_namenode_is_an_error() {
+        let namenode = |state| QueriedNode {
+            role: Role::Namenode,
+            ..queried(
+                "nn",
+                QueryResult::Status {
+                    name: "nn".into(),
+                    state,
+                    software: "1".into(),
+                    ahead_ms: 0,
+                },
+            )
+        };
+        let is_error = |states: [HaState; 2]| {
+            let verdicts = verdicts(states.map(namenode).into());
+            verdicts.contains(&("active NameNode".into(), Verdict::Bad))
+        };
+        assert!(is_error([HaState::Standby, HaState::Standby]));
+        assert!(!is_error([HaState::Standby, HaState::Active]));
     }
 
     #[test]
