@@ -22,7 +22,7 @@ const FILE_BYTES: u64 = 512 << 20;
 const GIB: f64 = (1u64 << 30) as f64;
 
 /// Measures the servers' CPU time and then throughput on emulated links. If `baseline` names
-/// another `hadal` binary, runs alternate between the two binaries.
+/// another `hadal` binary, the benchmark alternates between the two binaries.
 ///
 /// # Errors
 /// Fails if the process is not running as root, a cluster does not start, or no C compiler is

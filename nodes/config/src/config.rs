@@ -137,12 +137,12 @@ section! {
         /// does not belong to this host, the NameNode listens on all interfaces.
         pub bind_host: BindHost = BindHost(None),
         /// Number of shards, which are the threads that serve requests. 0 means one per available
-        /// CPU, up to 8, and at most one per 128 MiB of memory. Cgroup limits apply to both counts.
-        /// The first shard manages the namespace, and the others (at most 15) handle
-        /// client and DataNode connections. With only one shard, that shard does both jobs and also
-        /// writes the journal. With more than one, the NameNode starts a separate journal thread,
-        /// plus one helper thread per shard for large block reports. In a cluster with several
-        /// NameNodes, each one also runs a thread that maintains the active lease (see
+        /// CPU, up to 8, and at most one per 128 MiB of memory. Cgroup CPU and memory limits are
+        /// taken into account. The first shard manages the namespace, and the others (at most 15)
+        /// handle client and DataNode connections. With only one shard, that shard does both jobs
+        /// and also writes the journal. With more than one, the NameNode starts a separate journal
+        /// thread, plus one helper thread per shard for large block reports. In a cluster with
+        /// several NameNodes, each one also runs a thread that maintains the active lease (see
         /// `ha.lease_ttl`).
         pub shards: u16 = 0,
         /// Whether permissions are checked.
@@ -231,7 +231,8 @@ section! {
         /// that stores it is in maintenance (`dfs.namenode.maintenance.replication.min`).
         pub maintenance_min_replication: u16 = 1,
         /// Whether this NameNode writes checkpoints while it is a standby. If no standby does, the
-        /// journal grows without limit. Observers never do (`dfs.ha.standby.checkpoints`).
+        /// journal grows without limit. Observers never write checkpoints
+        /// (`dfs.ha.standby.checkpoints`).
         pub standby_checkpoints: bool = true,
         /// A standby writes a checkpoint after this many edits.
         pub checkpoint_txns: u64 = 1_000_000,
@@ -279,12 +280,14 @@ section! {
         /// `datanode.address`. If that address is a host name or does not belong to this host, the
         /// DataNode listens on all interfaces.
         pub bind_host: BindHost = BindHost(None),
-        /// The HTTP address at which clients reach the DataNode. A wildcard or loopback host stands
-        /// for the host in `address`. The server listens on `hadoop.listen`.
+        /// The HTTP address at which clients reach the DataNode. If the host is a wildcard or
+        /// loopback address, the host from `datanode.address` is used instead. The server listens
+        /// on `hadoop.listen`.
         pub http: Address = ([127, 0, 0, 1], 9864).into(),
         /// Number of shards. Each shard is a thread that has its own UDP port and manages a subset
         /// of the blocks. 0 means one per available CPU, up to 16, and at most one per 128 MiB of
-        /// memory. Cgroup limits apply to both counts. Changing this setting does not move any data.
+        /// memory. Cgroup CPU and memory limits are taken into account. Changing this setting does
+        /// not move any data.
         pub shards: u16 = 0,
         /// Pin each shard to its own CPU. Leave this off if other programs keep the CPUs busy.
         pub pin_shards: bool = false,
@@ -314,25 +317,25 @@ section! {
         /// replicas, and its writers continue on other DataNodes. The volume returns to service
         /// automatically, and does not count as failed. 0 disables the check.
         pub disk_timeout: Duration = Duration(5_000),
-        /// Interval between checks that other DataNodes are reachable. A DataNode that reaches none
-        /// of them gets no new replicas until it does. 0 disables the check.
+        /// How often a DataNode checks whether it can reach other DataNodes. If it cannot reach
+        /// any, it gets no new replicas until connectivity is restored. 0 disables the check.
         pub peer_check_interval: Duration = Duration(3_000),
         /// A block stream fails if it makes no progress for this long.
         pub stream_timeout: Duration = Duration(60_000),
         /// Maximum number of block streams (block reads and writes) that can be open at once.
         pub streams_max: u32 = 4096,
         /// Maximum memory for block stream buffers, which are allocated on demand. If 0, the limit
-        /// is 1 MiB for each of the `streams_max` streams and at least 256 MiB, but no more than a
-        /// quarter of the machine's memory or of the cgroup's limit. A stream is rejected if it
+        /// is `streams_max` times 1 MiB, with a minimum of 256 MiB. The result is then capped at a
+        /// quarter of the machine's memory (or of the cgroup limit). A stream is rejected if it
         /// times out waiting for a buffer.
         pub buffer_pool: Size = Size(0),
         /// If a DataNode restarts within this time after being shut down for an upgrade, clients
         /// can resume the writes that were in progress (HDFS
         /// `dfs.datanode.restart.replica.expiration`).
         pub restart_replica_expiration: Duration = Duration(50_000),
-        /// If a disk write or flush takes longer than this, the DataNode tells the clients writing
-        /// to it that it is slow. If this happens often, they replace the DataNode in their
-        /// pipelines. 0 disables the check.
+        /// If a disk write or flush takes longer than this, the DataNode reports itself as slow to
+        /// the clients that are writing to it. If this happens often, they replace the DataNode in
+        /// their pipelines. 0 disables the check.
         pub slow_write: Duration = Duration(0),
         /// Bandwidth limit for balancing, in bytes per second. Sent and received data both count
         /// toward the limit. Use `dfsadmin -setBalancerBandwidth` to change it at runtime

@@ -7,7 +7,8 @@
 //!
 //! # Modules
 //!
-//! From the top layer to the bottom. A module imports only from modules listed below it.
+//! The modules are listed from the highest layer to the lowest. A module imports only from modules
+//! listed below it.
 //!
 //! * `offline`: reads and verifies replica files without opening a store.
 //! * `store`: [`ReplicaStore`] and its operations, readers, and writers.

@@ -151,7 +151,8 @@ impl Controller {
         self.lease.links[jn].limit_ms = Some(limit_ms);
     }
 
-    /// Describes the mismatch if this NameNode requests a longer lease than a majority grants.
+    /// Returns an error message if this NameNode requests a longer lease than a majority of
+    /// JournalNodes will grant.
     #[must_use]
     pub fn lease_mismatch(&self) -> Option<String> {
         let (ttl_ms, limit_ms) = (self.ttl(), self.lease.limit_ms());
@@ -352,8 +353,8 @@ impl Controller {
         self.advance(now);
     }
 
-    /// Stays out of elections after a command to step down, until another NameNode is serving or
-    /// `rejoin_ms` has passed.
+    /// After a command to step down, keeps this NameNode out of elections until another NameNode is
+    /// serving or `rejoin_ms` has passed.
     pub(super) fn yield_on_command(&mut self, now: Tick) {
         self.yielded_on_command = true;
         self.is_reclaiming = false;

@@ -230,8 +230,8 @@ fn stepping_down_fails_calls_waiting_for_a_walk() {
     world.ns.handle_admin(now, wall_ms, u64::MAX, digest);
     assert!(!world.ns.become_standby(now));
     world.pump();
-    // Bob's second call never left the queue, so it is not reported as interrupted. That flag is
-    // for calls that had started and so might have caused the failover.
+    // Bob's second call never left the queue, so it is not reported as interrupted. Only calls that
+    // have started are reported that way, because they might have caused the failover.
     for (ticket, had_started) in tickets.into_iter().zip([true, false, true]) {
         let fault = world.answer(ticket).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::Retry);

@@ -32,8 +32,8 @@ pub(crate) enum Notice {
     CopyFailed { block: Block, target: DatanodeUuid },
     /// An operation failed in a way that suggests a volume failure.
     VolumesSuspected,
-    /// A request for the currently active NameNode. The reply is an error if no NameNode is active
-    /// or it rejects the request.
+    /// A request for the currently active NameNode. The reply is an error if there is no active
+    /// NameNode or the request is rejected.
     ForActive {
         request: Box<Request>,
         answer: Sender<Result<Response, Fault>>,

@@ -27,7 +27,7 @@ pub(crate) fn images_dir(dir: &Path) -> PathBuf {
     dir.join("images")
 }
 
-/// Builds the description of an image that is sent to the receiving NameNode.
+/// Builds the offer that describes an image to the receiving NameNode.
 pub(crate) fn offer_of(info: &ImageInfo) -> ImageOffer {
     ImageOffer {
         txid: info.txid,
@@ -36,8 +36,8 @@ pub(crate) fn offer_of(info: &ImageInfo) -> ImageOffer {
     }
 }
 
-/// A partially received image. After a broken connection, the next upload of the same image resumes
-/// it.
+/// A partially received image. If the connection breaks, the next upload of the same image resumes
+/// where this one left off.
 pub(crate) struct Partial<E: Env> {
     pub(crate) offer: ImageOffer,
     pub(crate) copy: ImageCopy<<E as Env>::Disk>,

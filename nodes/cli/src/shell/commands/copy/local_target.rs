@@ -93,8 +93,8 @@ impl LocalTarget {
         })
     }
 
-    /// Finishes the file based on `outcome`, the result of writing it. If the write succeeded, sets
-    /// the file's attributes and renames the file. Otherwise, removes the file.
+    /// Finishes the download. `outcome` is the result of writing the file. If the write succeeded,
+    /// sets the file's attributes and renames the file. Otherwise, removes the file.
     pub(super) async fn finish(
         self,
         display_path: &str,
