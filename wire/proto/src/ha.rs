@@ -69,5 +69,8 @@ wire_struct! {
         /// The epoch in which the NameNode is serving, or the epoch of the writer that it is
         /// following.
         pub epoch: Epoch,
+        /// The number of DataNodes that the NameNode considers live and not stale.
+        @since(2, 0)
+        pub datanodes: u64,
     }
 }

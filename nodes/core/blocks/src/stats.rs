@@ -139,6 +139,13 @@ impl BlockManager {
         self.is_active() && !self.safe_mode.is_startup()
     }
 
+    /// Returns the number of live DataNodes that are not stale.
+    #[must_use]
+    pub fn responsive_datanodes(&self) -> u64 {
+        let live = self.nodes.alive.iter();
+        live.filter(|node| !self.nodes.node(**node).stale).count() as u64
+    }
+
     /// Returns the number of known DataNodes if every one of them is stale or dead, and 0 otherwise.
     #[must_use]
     pub fn datanodes_if_all_silent(&self, now: Tick) -> usize {

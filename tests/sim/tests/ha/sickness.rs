@@ -1,11 +1,12 @@
 //! Tests nodes that are alive but cannot do their job. In each case, service is restored without
 //! operator intervention, and the node's diagnosis and log name the cause.
 
-use crate::cluster::{Cluster, Setup, automatic, journalnode_address, journalnode_name};
+use crate::cluster::{Cluster, Setup, Task, automatic, journalnode_address, journalnode_name};
 use hadal_env::Expect;
 use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};
-use sim::{Crash, Hang, logged};
+use sim::daemons::{datanode_address, datanode_config, datanode_name};
+use sim::{Crash, Hang, NodeId, SimEnv, logged};
 use std::time::Duration;
 
 fn diagnosis(cluster: &Cluster, nn: usize) -> Diagnosis {
@@ -140,6 +141,57 @@ fn full_namenode_directory_is_reported_while_calls_continue() {
         !reports(cluster, active, "directory")
     });
     assert_eq!(cluster.active(), Some(active));
+}
+
+fn add_datanodes(cluster: &Cluster) -> [NodeId; 3] {
+    [0, 1, 2].map(|index| {
+        let run = move |env: SimEnv| -> Task {
+            Box::pin(async move {
+                let result = hadal_datanode::run(env, datanode_config(index, 2)).await;
+                panic!("the DataNode exited: {result:?}");
+            })
+        };
+        let (name, address) = (datanode_name(index), datanode_address(index));
+        cluster.world.add_node(&name, Role::Datanode, address, run)
+    })
+}
+
+#[test]
+fn active_yields_if_most_datanodes_never_reach_it() {
+    for (unreachable, yields) in [(3, true), (2, true), (1, false)] {
+        let (cluster, first) = start(77, &automatic());
+        for datanode in &add_datanodes(&cluster)[..unreachable] {
+            cluster.world.cut(*datanode, cluster.namenodes[first]);
+        }
+        cluster.world.run_for(Duration::from_secs(40));
+        assert_eq!(
+            cluster.active(),
+            Some(if yields { 1 - first } else { first })
+        );
+        assert_eq!(reports(&cluster, first, "datanodes"), yields);
+        assert_eq!(diagnosis(&cluster, first).not_ready.is_empty(), !yields);
+
+        cluster.world.heal();
+        cluster.until("the NameNode is healthy again", |cluster| {
+            diagnosis(cluster, first) == Diagnosis::default()
+        });
+    }
+}
+
+#[test]
+fn dead_datanodes_cause_no_failover() {
+    for dead in [2, 3] {
+        let (cluster, active) = start(78, &automatic());
+        let datanodes = add_datanodes(&cluster);
+        cluster.world.run_for(Duration::from_secs(10));
+        let epoch = cluster.stats(active).epoch;
+        for datanode in &datanodes[..dead] {
+            cluster.world.crash(*datanode, Crash::Process);
+        }
+        cluster.world.run_for(Duration::from_secs(90));
+        assert_eq!(cluster.active(), Some(active));
+        assert_eq!(cluster.stats(active).epoch, epoch);
+    }
 }
 
 /// Delays all traffic between NameNodes and JournalNodes.

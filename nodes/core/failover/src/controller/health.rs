@@ -11,6 +11,9 @@ use hadal_types::{HaState, Planted, Tick};
 
 /// The maximum time by which a standby may lag behind the journal and still accept a handover.
 const LAG_MAX_MS: u64 = 2_000;
+/// How long the NameNodes may disagree about the number of DataNodes. This covers the time that
+/// DataNodes need to reconnect after a restart, and the skew with which NameNodes notice an outage.
+const DATANODE_GRACE_MS: u64 = 20_000;
 
 /// The result of a NameNode's health check, with the reason if it failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -144,6 +147,32 @@ impl Controller {
     #[must_use]
     pub fn health_reason(&self) -> &str {
         &self.reason
+    }
+
+    /// Records how many DataNodes are sending heartbeats to this NameNode. Pass `None` while the
+    /// namespace is loading. Call this before each health check.
+    pub fn handle_datanodes(&mut self, now: Tick, count: Option<u64>) {
+        let is_short = count.is_some_and(|count| 2 * count < self.peer_datanodes());
+        let since = self.short_of_datanodes_since.unwrap_or(now);
+        self.short_of_datanodes_since = is_short.then_some(since);
+    }
+
+    /// Returns the largest number of responsive DataNodes that any peer reports.
+    #[must_use]
+    pub fn peer_datanodes(&self) -> u64 {
+        let reports = self.peers.iter().filter_map(|peer| peer.health.as_ref());
+        reports
+            .map(|(_, health)| health.datanodes)
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Returns whether this NameNode has long been cut off from most of the DataNodes that a peer
+    /// reaches. Only this comparison can reveal DataNodes that have never registered here.
+    #[must_use]
+    pub fn is_short_of_datanodes(&self, now: Tick) -> bool {
+        self.short_of_datanodes_since
+            .is_some_and(|since| now.ms_since(since) >= DATANODE_GRACE_MS)
     }
 
     /// Records the longest lease that a JournalNode grants, which is that node's `ha.lease_ttl`.

@@ -93,6 +93,8 @@ pub struct Controller {
     can_serve: bool,
     /// Whether an automatic handover has failed and no NameNode has served since.
     is_reclaiming: bool,
+    /// Since when a peer has had more than twice as many responsive DataNodes as this NameNode.
+    short_of_datanodes_since: Option<Tick>,
     /// When the driver last reported this NameNode's health.
     probed_at: Tick,
     /// Why the last health check failed, or an empty string if it passed.
@@ -154,6 +156,7 @@ impl Controller {
             unhealthy_since: now,
             can_serve: true,
             is_reclaiming: false,
+            short_of_datanodes_since: None,
             probed_at: now,
             reason: String::new(),
             yielded_until: Tick(0),

@@ -129,6 +129,11 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
         if let Some(audit) = &node.config.audit {
             audit.check_progress(state == Some(HaState::Active));
         }
+        let datanodes = node.responsive_datanodes();
+        node.role
+            .controller
+            .update()
+            .handle_datanodes(now, datanodes);
         let findings = node.findings();
         log.update(&findings);
         let condition = match state {

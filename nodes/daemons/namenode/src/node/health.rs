@@ -13,7 +13,7 @@ use hadal_failover::{Condition, LeaseFit, takeover_obstacle};
 use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{Diagnosis, Problem};
 use hadal_proto::ha::Health;
-use hadal_types::HaState;
+use hadal_types::{HaState, Tick};
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -119,13 +119,7 @@ impl<E: Env> Node<E> {
             check(severity, "audit_log", Some(detail));
         }
 
-        let slot = self.namesystem.borrow();
-        let silent = slot
-            .as_ref()
-            .map_or(0, |it| it.blocks().datanodes_if_all_silent(now));
-        // With a single DataNode, the DataNode itself is the likelier culprit.
-        let detail = || format!("it hears no heartbeats from any of the {silent} DataNodes");
-        check(Impaired, "datanodes", (silent > 1).then(detail));
+        check(Impaired, "datanodes", self.datanode_problem(now));
 
         // The active NameNode does not need its directory in order to serve. Demoting it would make
         // matters worse, because a standby needs the directory to write checkpoints.
@@ -135,6 +129,7 @@ impl<E: Env> Node<E> {
             self.directory_problem.borrow().clone(),
         );
 
+        let slot = self.namesystem.borrow();
         let is_active = slot.as_ref().map(Namesystem::state) == Some(HaState::Active);
         let detail = || Some("lookups of users' groups are stuck".to_owned());
         if self.calls.groups.is_probe_stuck(now, is_active) {
@@ -147,6 +142,36 @@ impl<E: Env> Node<E> {
 
         found.sort_by_key(|(severity, _)| *severity);
         Findings(found)
+    }
+
+    /// Returns the number of live DataNodes that are not stale, once the namespace is loaded.
+    pub(crate) fn responsive_datanodes(&self) -> Option<u64> {
+        Some(
+            self.namesystem
+                .borrow()
+                .as_ref()?
+                .blocks()
+                .responsive_datanodes(),
+        )
+    }
+
+    /// Describes the problem if this NameNode seems to be cut off from the DataNodes.
+    fn datanode_problem(&self, now: Tick) -> Option<String> {
+        let slot = self.namesystem.borrow();
+        let blocks = slot.as_ref()?.blocks();
+        let silent = blocks.datanodes_if_all_silent(now);
+        // With a single DataNode, the DataNode itself is the likelier culprit.
+        if silent > 1 {
+            return Some(format!(
+                "it hears no heartbeats from any of the {silent} DataNodes"
+            ));
+        }
+        let own = blocks.responsive_datanodes();
+        let controller = self.role.controller.read();
+        controller.is_short_of_datanodes(now).then(|| {
+            let peer = controller.peer_datanodes();
+            format!("it hears heartbeats from {own} DataNodes, but another NameNode hears {peer}")
+        })
     }
 
     /// Returns this NameNode's health, as reported to its peers.
@@ -165,6 +190,7 @@ impl<E: Env> Node<E> {
             Condition::Healthy => String::new(),
             Condition::Impaired(reason) | Condition::Failed(reason) => reason,
         };
+        let datanodes = namesystem.blocks().responsive_datanodes();
         let not_ready = if namesystem.in_safe_mode() {
             in_safe_mode(namesystem)
         } else if !namesystem.blocks().ready_to_become_active() {
@@ -172,6 +198,12 @@ impl<E: Env> Node<E> {
             // active. A handover waits for the reports. An election does not, because no NameNode
             // is serving at that point.
             "some storages on live DataNodes have not reported to it yet".into()
+        } else if datanodes == 0
+            && self.role.controller.read().peer_datanodes() > 0
+            && namesystem.blocks().stats().blocks > 0
+        {
+            // A standby that started before the first block was written is not in safe mode.
+            "it is not receiving heartbeats from any DataNode".into()
         } else if self.role.controller.read().lacks_grantors(self.env.now()) {
             "it cannot reach enough JournalNodes to win the active lease".into()
         } else {
@@ -187,6 +219,7 @@ impl<E: Env> Node<E> {
             committed: namesystem.committed(),
             lag_ms: self.edit_log.behind_ms(self.env.now()),
             epoch: namesystem.epoch(),
+            datanodes,
         }
     }
 
