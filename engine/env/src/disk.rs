@@ -64,6 +64,12 @@ impl DiskError {
         self.source.kind() == io::ErrorKind::NotFound
     }
 
+    /// Returns whether the process (`EMFILE`) or the system (`ENFILE`) has too many open files.
+    #[must_use]
+    pub fn is_out_of_descriptors(&self) -> bool {
+        matches!(self.source.raw_os_error(), Some(23 | 24))
+    }
+
     /// Returns whether the file system is full or the quota is exhausted.
     #[must_use]
     pub fn is_full(&self) -> bool {

@@ -49,6 +49,27 @@ fn active_with_a_hung_audit_log_yields_and_then_serves_as_a_last_resort() {
 }
 
 #[test]
+fn active_without_file_descriptors_yields() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start_with(2, 1);
+    let client = TestClient::new(&cluster);
+    let roles = Roles::new(&cluster, &client);
+    let (sick, _) = roles.settled();
+    let limit_to = |soft_limit: u32| {
+        let args = [
+            format!("--pid={}", cluster.pid(&sick)),
+            format!("--nofile={soft_limit}:"),
+        ];
+        harness::run(std::process::Command::new("prlimit").args(args)).ok();
+    };
+    limit_to(3);
+    roles.active_except(&[&sick]);
+    assert!(cluster.log(&sick).contains("unhealthy (file_descriptors)"));
+    limit_to(1024);
+    expect(&cluster, &sick, "/readyz", 200, "ready");
+}
+
+#[test]
 fn nodes_keep_serving_when_nothing_reads_their_logs() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);

@@ -231,10 +231,8 @@ impl<D: Disk> Volume<D> {
             if allocates && error.is_full() {
                 return StoreError::OutOfSpace { wanted: 0 };
             }
-            // The process (EMFILE, 24) or the system (ENFILE, 23) has too many open files. That is
-            // not the disk's fault.
-            let out_of_descriptors = matches!(error.source.raw_os_error(), Some(23 | 24));
-            if error.op != DiskOp::Read && !out_of_descriptors {
+            // Running out of file descriptors is not the disk's fault.
+            if error.op != DiskOp::Read && !error.is_out_of_descriptors() {
                 self.shared.fail(|| error.to_string());
             }
             StoreError::Disk(error)

@@ -8,7 +8,7 @@ use super::Node;
 use crate::calls::groups;
 use crate::identity;
 use crate::journal::member::Member;
-use hadal_env::{Disk, Env, within};
+use hadal_env::{Disk, DiskError, Env, within};
 use hadal_failover::{Condition, LeaseFit, takeover_obstacle};
 use hadal_namesystem::Namesystem;
 use hadal_proto::admin::{Diagnosis, Problem};
@@ -120,6 +120,11 @@ impl<E: Env> Node<E> {
         }
 
         check(Impaired, "datanodes", self.datanode_problem(now));
+
+        // QUIC keeps working, but Hadoop's clients cannot connect. One failure could be a spike.
+        let is_exhausted = self.descriptor_failures.get() > 1;
+        let detail = || "it has run out of file descriptors; raise its limit".into();
+        check(Impaired, "file_descriptors", is_exhausted.then(detail));
 
         // The active NameNode does not need its directory in order to serve. Demoting it would make
         // matters worse, because a standby needs the directory to write checkpoints.
@@ -312,6 +317,11 @@ pub(crate) async fn watch_directory<E: Env>(node: Rc<Node<E>>) {
                 check.await
             }
         };
+        let is_exhausted = outcome
+            .as_ref()
+            .is_err_and(DiskError::is_out_of_descriptors);
+        node.descriptor_failures
+            .update(|count| if is_exhausted { count + 1 } else { 0 });
         report(match outcome {
             Ok(space) if space.available < DIRECTORY_FREE_MIN => Some("the disk is full".into()),
             Ok(_) => None,

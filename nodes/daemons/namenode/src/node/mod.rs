@@ -23,7 +23,7 @@ use hadal_namesystem::Namesystem;
 use hadal_proto::{Fault, FaultClass, admin, image};
 use hadal_qjournal::writer::Writer;
 use hadal_types::{HaState, LogLimit, Tick, TxId};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -46,6 +46,8 @@ pub(crate) struct Node<E: Env> {
     pub(crate) upgrade: Upgrade,
     /// Why `namenode.dir` is not writable, if its last check failed.
     pub(crate) directory_problem: RefCell<Option<String>>,
+    /// How many checks of `namenode.dir` in a row have failed for lack of file descriptors.
+    pub(crate) descriptor_failures: Cell<u32>,
     /// The last host lists that were read successfully, and when they were read.
     last_hosts: RefCell<(HostLists, Tick)>,
     /// Rate-limits log messages for events that clients can trigger repeatedly.
@@ -69,6 +71,7 @@ impl<E: Env> Node<E> {
             calls: Calls::new(&env, &config),
             upgrade: Upgrade::default(),
             directory_problem: RefCell::default(),
+            descriptor_failures: Cell::new(0),
             last_hosts: RefCell::default(),
             event_limit: LogLimit::default(),
             wake,
