@@ -121,6 +121,8 @@ def _partial(fault: Fault):
     role = DATANODE if fault.node.role is DATANODE else JOURNALNODE
     peers = {node.host for node in fault.cluster.with_role(role)} - {fault.node.host}
     with fault.cluster.network.cut(link for link in fault.links() if peers.intersection(link)):
+        # The node answers clients differently once its connections have timed out, after 10 s.
+        time.sleep(12)
         yield f"cut off from the {role.name}s"
 
 

@@ -143,6 +143,37 @@ fn full_namenode_directory_is_reported_while_calls_continue() {
     assert_eq!(cluster.active(), Some(active));
 }
 
+/// A new client tries the first NameNode in its configuration first, whatever state that one is in.
+#[test]
+fn new_client_gets_past_a_namenode_that_cannot_serve() {
+    for is_loading in [false, true] {
+        let (cluster, active) = start(76, &automatic());
+        cluster.mkdirs_world_writable("/open");
+        let (world, sick) = (&cluster.world, cluster.namenodes[active]);
+        for jn in &cluster.journalnodes {
+            world.cut(sick, *jn);
+        }
+        if is_loading {
+            // An uncommitted edit forces a reload, which then hangs.
+            world.disk_of(sick).hang("/", Hang::Everything);
+            let (node, dfs) = cluster.client("early", &[active], 1_000);
+            cluster.begin(
+                node,
+                async move { dfs.mkdirs("/open/lost", 0o755, true).await },
+            );
+        }
+        world.run_for(Duration::from_secs(30));
+        assert_eq!(cluster.state(active) != Some(HaState::Standby), is_loading);
+        let (node, dfs) = cluster.client("late", &[active, 1 - active], 5_000);
+        world
+            .block_on(
+                node,
+                async move { dfs.mkdirs("/open/new", 0o755, true).await },
+            )
+            .expect("the other NameNode serves the call");
+    }
+}
+
 fn add_datanodes(cluster: &Cluster) -> [NodeId; 3] {
     [0, 1, 2].map(|index| {
         let run = move |env: SimEnv| -> Task {

@@ -32,7 +32,12 @@ impl<E: Env> Node<E> {
                 "the groups of {} are being looked up; try again",
                 open.user()
             );
-            return open.answer(Err(Fault::new(FaultClass::Retry, message)));
+            let fault = Fault::new(FaultClass::Retry, message);
+            return open.answer(Err(if self.is_follower() {
+                self.redirect(fault)
+            } else {
+                fault
+            }));
         };
         let (share, is_listing) = (&self.calls.share, call.request.cost() == Cost::Listing);
         let elapsed = share.take(&self.env, &caller.user, |now| {
@@ -65,7 +70,12 @@ impl<E: Env> Node<E> {
         }
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
-            return open.answer(Err(self.starting()));
+            let fault = self.starting();
+            return open.answer(Err(if is_state_query {
+                fault
+            } else {
+                self.redirect(fault)
+            }));
         };
         if namesystem.state() == HaState::Active {
             if !self.role.may_serve(now, namesystem.epoch()) && !is_state_query {
@@ -218,14 +228,25 @@ impl<E: Env> Node<E> {
         .with_hint(hint)
     }
 
+    /// Makes a fault from a NameNode that is not serving send the client to another NameNode, if
+    /// there is one. Clients retry every other class of fault on the same NameNode.
+    fn redirect(&self, fault: Fault) -> Fault {
+        if self.config.peers.is_empty() {
+            return fault;
+        }
+        Fault::new(FaultClass::Standby, fault.message)
+    }
+
     /// If a majority of JournalNodes is unreachable and this NameNode has peers, returns a fault
-    /// that lists the missing JournalNodes. No NameNode can be active in that case. Returns `None`
-    /// for a NameNode without peers, so that it keeps serving reads.
+    /// that lists the missing JournalNodes. A peer may still reach them. Returns `None` for a
+    /// NameNode without peers, so that it keeps serving reads.
     fn majority_lost_with_peers(&self) -> Option<Fault> {
         if self.config.peers.is_empty() {
             return None;
         }
-        self.edit_log.majority_lost()
+        self.edit_log
+            .majority_lost()
+            .map(|fault| self.redirect(fault))
     }
 
     /// Fails the waiting client calls when the journal has lost quorum. Their edits are still in
