@@ -200,6 +200,13 @@ fn seed_420_truncation_does_not_rewrite_settled_data() {
     assert_cluster_seed_passes(420, 1);
 }
 
+/// A sync failed while a replica moved from its slot to a file. The restarted DataNode found the
+/// file intact in the page cache and freed the slot, so a later power failure lost synced bytes.
+#[test]
+fn seed_20261228517_failed_sync_does_not_cost_the_older_version() {
+    assert_cluster_seed_passes(20_261_228_517, 1);
+}
+
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
 const FENCED: &str = "fenced writes";
 

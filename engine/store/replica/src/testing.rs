@@ -244,6 +244,15 @@ impl TestDisk {
             + fs.pending_names.len()
     }
 
+    /// Marks all dirty pages as clean without saving them, as Linux does when a sync fails.
+    pub(crate) fn lose_writeback(&self) {
+        for inode in self.0.fs.borrow_mut().inodes.values_mut() {
+            inode
+                .pending
+                .retain(|change| !matches!(change, Change::Write(..)));
+        }
+    }
+
     /// Returns the disk as it would be after a crash at this point. Does not modify `self`.
     pub(crate) fn after_crash(&self, keep: Keep) -> Self {
         let mut fs = self.0.fs.borrow().clone();
@@ -683,8 +692,9 @@ impl File for TestFile {
             .inodes
             .get_mut(&self.inode)
             .expect("every open file has an inode");
-        inode.durable = inode.current.clone();
-        inode.pending.clear();
+        for change in std::mem::take(&mut inode.pending) {
+            apply(&mut inode.durable, &change);
+        }
         inode.written.clear();
         Ok(())
     }

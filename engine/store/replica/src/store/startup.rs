@@ -25,6 +25,7 @@ use futures_util::stream::{self, StreamExt};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{BlockId, ReplicaState};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -181,6 +182,9 @@ impl<D: Disk> ReplicaStore<D> {
         if let Some(kept) = &kept
             && !candidates.is_empty()
         {
+            if choice.is_ok() && !kept.settled {
+                rewrite(volume, kept).await?;
+            }
             // The kept version may exist only in the page cache while another version is durable,
             // so sync it before removing the others.
             make_durable(volume, kept).await?;
@@ -381,4 +385,52 @@ async fn list_files<D: Disk>(
         found.push(file?);
     }
     Ok(found)
+}
+
+/// Writes back the part of a valid version that replaces the older versions, which are all small
+/// enough for a slot.
+///
+/// If a sync failed in the previous process, the kernel marked the pages clean without saving them.
+/// They still pass verification in the page cache, but only a new write gets them to the device.
+async fn rewrite<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    candidate: &Candidate<D>,
+) -> Result<(), StoreError> {
+    let geometry = candidate.geometry.expect("a valid replica has a geometry");
+    let length = candidate.block.length;
+    match &candidate.location {
+        CandidateLocation::Slot(extent, slot) => {
+            let start = extent.offset(*slot);
+            let end = start + extent.class.header() as u64 + length;
+            rewrite_range(volume, &extent.file, start..end).await
+        }
+        CandidateLocation::File(found) => {
+            let length = geometry.whole(length).min(geometry.group as u64);
+            for (path, end) in [
+                (found.path.clone(), length),
+                (meta_path(&found.path), geometry.meta_end(length)),
+            ] {
+                let file = volume.check(volume.disk.open(&path, OpenOptions::write()).await)?;
+                rewrite_range(volume, &file, 0..end).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn rewrite_range<D: Disk>(
+    volume: &Volume<D>,
+    file: &D::File,
+    range: Range<u64>,
+) -> Result<(), StoreError> {
+    if range.is_empty() {
+        return Ok(());
+    }
+    let length = (range.end - range.start) as usize;
+    let buf = volume.disk.buf(length).await;
+    let (count, buf) = file.read_at(buf, 0..length, range.start).await;
+    let (result, _) = file
+        .write_at(buf, 0..volume.check(count)?, range.start)
+        .await;
+    volume.check(result)
 }

@@ -530,3 +530,28 @@ fn block_on_two_volumes_keeps_newer_replica() {
         }
     });
 }
+
+/// After a failed sync, the newer version looks intact until the page cache is lost.
+#[test]
+fn synced_bytes_survive_a_failed_sync_a_restart_and_a_power_failure() {
+    const SYNCED: usize = 5_000;
+    // The replica moves to another slot, or to a file.
+    for length in [6_000, 15_000, 17_000, 45_000] {
+        block_on(async {
+            let (disk, data) = (TestDisk::default(), content(1, length));
+            let (store, _) = open(&disk, small()).await;
+            let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
+            send(&mut writer, &data, 0, SYNCED).await.unwrap();
+            writer.sync().await.unwrap();
+            send(&mut writer, &data, SYNCED, length).await.unwrap();
+            writer.flush().await.unwrap();
+            disk.lose_writeback();
+
+            let disk = disk.after_crash(Keep::Cached);
+            open(&disk, small()).await;
+            let (store, _) = open(&disk.after_crash(Keep::Mask(0)), small()).await;
+            let found = read_recovered(&store, 1).await.unwrap();
+            assert!(found.starts_with(&data[..SYNCED]), "{length} bytes");
+        });
+    }
+}
