@@ -207,6 +207,13 @@ fn seed_20261228517_failed_sync_does_not_cost_the_older_version() {
     assert_cluster_seed_passes(20_261_228_517, 1);
 }
 
+/// Both pipeline nodes restarted and one lost power, so recovery was allowed to drop flushed bytes.
+/// The check overlooked that power failure, because the final fault later hit the same node.
+#[test]
+fn seed_20261228504_final_fault_does_not_hide_an_earlier_power_failure() {
+    assert_cluster_seed_passes(20_261_228_504, 1);
+}
+
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
 const FENCED: &str = "fenced writes";
 

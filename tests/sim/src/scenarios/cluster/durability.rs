@@ -131,18 +131,20 @@ impl Witness {
         if self.guarantees_visible(world, fault) {
             return true;
         }
-        let joins_recovery = |member: &&Member| Some(member.node) != fault.dead;
+        // The final power failure cannot shorten a recovery, because that node stays down. An
+        // earlier loss on the same node can.
+        let has_all_bytes = |member: &Member| {
+            member.lost_nothing(world)
+                || Some(member.node) == fault.dead
+                    && losses(world, member.node) == member.losses + 1
+        };
         let corrupted_node_kept_running = self
             .members
             .iter()
             .any(|member| Some(member.node) == fault.corrupted && member.kept_running(world));
         self.guarantees_synced(world, fault)
             && !corrupted_node_kept_running
-            && self
-                .members
-                .iter()
-                .filter(joins_recovery)
-                .all(|member| member.lost_nothing(world))
+            && self.members.iter().all(has_all_bytes)
     }
 
     /// Returns whether flushed bytes must be readable even without lease recovery. This holds if at
