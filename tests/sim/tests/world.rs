@@ -214,6 +214,13 @@ fn seed_20261228504_final_fault_does_not_hide_an_earlier_power_failure() {
     assert_cluster_seed_passes(20_261_228_504, 1);
 }
 
+/// A leftover timer restarted the DataNode that the final fault had powered off. Its shorter replica
+/// joined the recovery, although the check assumed that the node was gone.
+#[test]
+fn seed_20261228970_victim_of_the_final_fault_may_return() {
+    assert_cluster_seed_passes(20_261_228_970, 1);
+}
+
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
 const FENCED: &str = "fenced writes";
 

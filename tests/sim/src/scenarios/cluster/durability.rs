@@ -9,7 +9,7 @@
 //! * Unacknowledged bytes that a reader has **seen** are guaranteed as long as every pipeline node
 //!   has kept running.
 
-use crate::node::NodeId;
+use crate::node::{NodeId, Status};
 use crate::world::Handle;
 
 /// The state of a DataNode at the time bytes were acknowledged.
@@ -131,12 +131,12 @@ impl Witness {
         if self.guarantees_visible(world, fault) {
             return true;
         }
-        // The final power failure cannot shorten a recovery, because that node stays down. An
-        // earlier loss on the same node can.
+        // The final power failure cannot shorten a recovery if its node stays down. An earlier loss
+        // on that node can, and so can a restart that an earlier fault had scheduled.
         let has_all_bytes = |member: &Member| {
-            member.lost_nothing(world)
-                || Some(member.node) == fault.dead
-                    && losses(world, member.node) == member.losses + 1
+            let is_gone =
+                Some(member.node) == fault.dead && world.status(member.node) != Status::Up;
+            member.lost_nothing(world) || is_gone && losses(world, member.node) == member.losses + 1
         };
         let corrupted_node_kept_running = self
             .members
