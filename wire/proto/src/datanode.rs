@@ -602,6 +602,9 @@ wire_struct! {
         /// The upgrade in progress, if any. If recovery shortens a FINALIZED replica during an
         /// upgrade, a copy of the original is kept in the trash.
         pub upgrade: Option<TxId>,
+        /// For a copy-on-truncate, the block that `block` replaces. A location that has no replica
+        /// of `block` first creates one from the first `block.length` bytes of this block.
+        @since(3, None) pub source: Option<Block>,
     }
 }
 

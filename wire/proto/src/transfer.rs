@@ -166,7 +166,13 @@ wire_enum! {
         0 => GetVisibleLength { pool: BlockPoolId, block: Block, token: BlockToken },
         /// The first step of block recovery. Prevents writers from making further changes to the
         /// replica.
-        1 => InitReplicaRecovery { pool: BlockPoolId, block: Block, recovery_id: GenerationStamp },
+        1 => InitReplicaRecovery {
+            pool: BlockPoolId,
+            block: Block,
+            recovery_id: GenerationStamp,
+            /// See [`crate::datanode::RecoveryWork::source`].
+            @since(3, None) source: Option<Block>,
+        },
         /// The last step of block recovery. Sets the replica's new generation stamp and length.
         2 => UpdateReplica {
             pool: BlockPoolId,

@@ -363,6 +363,7 @@ mod tests {
             has_missing_member: false,
             truncate_to,
             upgrade: None,
+            source: None,
         }
     }
 

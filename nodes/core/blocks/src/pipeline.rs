@@ -100,6 +100,11 @@ impl BlockManager {
     /// to report their replicas.
     #[must_use]
     pub fn unreported_replicas(&self, block: BlockId) -> Vec<ReplicaTarget> {
+        self.nodes.targets(&self.unreported_storages(block))
+    }
+
+    /// Like [`Self::unreported_replicas`], but returns storage indices.
+    pub(crate) fn unreported_storages(&self, block: BlockId) -> Vec<u32> {
         let pending = self.partitions[partition_of(block)]
             .pending
             .get(&mix(block));
@@ -116,7 +121,7 @@ impl BlockManager {
                 let mut storages = self.nodes.node(*node).storages.iter();
                 storages.find(|storage| self.nodes.is_usable(**storage))
             })
-            .map(|storage| self.nodes.target(*storage))
+            .copied()
             .collect()
     }
 

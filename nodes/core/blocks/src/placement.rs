@@ -354,6 +354,10 @@ impl BlockManager {
                 storages = usable(open.replicas(entry.stamp()).map(|it| it.storage).collect());
             }
         }
+        if storages.is_empty() {
+            // The result of a block recovery can overtake the reports of the recovered replicas.
+            storages = self.unreported_storages(block);
+        }
         let corrupt_replicas = u16::try_from(corrupt.len()).unwrap_or(u16::MAX);
         let all_corrupt = storages.is_empty() && !corrupt.is_empty();
         if all_corrupt {

@@ -23,6 +23,8 @@ struct Plan {
     candidates: Vec<u32>,
     /// See [`RecoveryWork::has_missing_member`].
     has_missing_member: bool,
+    /// See [`RecoveryWork::source`].
+    source: Option<Block>,
     /// DataNodes that have already been tried as the primary.
     tried: SmallVec<[u32; 3]>,
 }
@@ -32,11 +34,26 @@ impl BlockManager {
     /// generation stamp for the recovery.
     pub fn check_start(&mut self, now: Tick, block: BlockId) -> Result<(), RecoveryError> {
         self.advance(now);
-        self.plan_recovery(block).map(|_| ())
+        self.plan_recovery(block, None).map(|_| ())
+    }
+
+    /// Like [`Self::check_start`], but for [`Self::start_copy`].
+    pub fn check_copy(
+        &mut self,
+        now: Tick,
+        block: BlockId,
+        source: BlockId,
+    ) -> Result<(), RecoveryError> {
+        self.advance(now);
+        self.plan_recovery(block, Some(source)).map(|_| ())
     }
 
     /// Plans a recovery, or returns the reason that one cannot start now.
-    fn plan_recovery(&self, block: BlockId) -> Result<Plan, RecoveryError> {
+    fn plan_recovery(
+        &self,
+        block: BlockId,
+        source: Option<BlockId>,
+    ) -> Result<Plan, RecoveryError> {
         let key = mix(block);
         let partition = &self.partitions[partition_of(block)];
         let entry = partition
@@ -67,6 +84,20 @@ impl BlockManager {
         let finalized = partition.live_replicas(key);
         let mut candidates: Vec<u32> = reported().map(|replica| replica.storage).collect();
         candidates.extend(&finalized);
+        let tried = running.map_or_else(SmallVec::new, |recovery| recovery.tried.clone());
+        if let Some(source) = source {
+            let stored = self
+                .stored(source)
+                .ok_or(RecoveryError::UnknownBlock(source))?;
+            return Ok(Plan {
+                known,
+                candidates: self.copy_candidates(source, candidates)?,
+                // Any one replica of the source has all the data.
+                has_missing_member: false,
+                source: Some(stored.block),
+                tried,
+            });
+        }
         // Add each DataNode only once, even if it has several candidate storages. The DataNode
         // finds the right volume itself, and a second request to the same node would preempt the
         // recovery.
@@ -113,8 +144,29 @@ impl BlockManager {
             known,
             candidates,
             has_missing_member,
-            tried: running.map_or_else(SmallVec::new, |recovery| recovery.tried.clone()),
+            source: None,
+            tried,
         })
+    }
+
+    /// Returns one usable storage for each DataNode that has either `source` or one of the `copies`
+    /// that earlier attempts made.
+    fn copy_candidates(
+        &self,
+        source: BlockId,
+        copies: Vec<u32>,
+    ) -> Result<Vec<u32>, RecoveryError> {
+        let sources = self.partitions[partition_of(source)].live_replicas(mix(source));
+        let mut nodes = BTreeSet::new();
+        let candidates: Vec<u32> = copies
+            .into_iter()
+            .chain(sources)
+            .filter(|it| self.nodes.is_usable(*it) && nodes.insert(self.nodes.node_of(*it)))
+            .collect();
+        if candidates.is_empty() {
+            return Err(RecoveryError::NoReplica(source));
+        }
+        Ok(candidates)
     }
 
     /// Returns whether a missing DataNode might just be late. After this NameNode becomes active,
@@ -178,13 +230,46 @@ impl BlockManager {
     ) -> Result<(), RecoveryError> {
         self.advance(now);
         self.txid = self.txid.max(txid);
-        let key = mix(block);
+        let plan = self.plan_recovery(block, None)?;
+        self.send_recovery(plan, recovery_id, truncate_to)
+    }
+
+    /// Starts a copy-on-truncate. This is a recovery of `block` in which every DataNode that has
+    /// `source` first copies the beginning of it. `block` must already have its final length, and a
+    /// generation stamp below `recovery_id`. `source` must not change until `block` is COMPLETE.
+    ///
+    /// # Errors
+    /// Same as [`Self::start_recovery`], but never [`RecoveryError::GivenUp`].
+    pub fn start_copy(
+        &mut self,
+        now: Tick,
+        txid: TxId,
+        block: BlockId,
+        recovery_id: GenerationStamp,
+        source: BlockId,
+    ) -> Result<(), RecoveryError> {
+        self.advance(now);
+        self.txid = self.txid.max(txid);
+        let plan = self.plan_recovery(block, Some(source))?;
+        let length = plan.known.length;
+        self.send_recovery(plan, recovery_id, Some(length))
+    }
+
+    /// Chooses the primary, queues its command and records the attempt.
+    fn send_recovery(
+        &mut self,
+        plan: Plan,
+        recovery_id: GenerationStamp,
+        truncate_to: Option<u64>,
+    ) -> Result<(), RecoveryError> {
         let Plan {
             known,
             candidates,
             has_missing_member,
+            source,
             mut tried,
-        } = self.plan_recovery(block)?;
+        } = plan;
+        let (block, key) = (known.id, mix(known.id));
         let primary = candidates
             .iter()
             .map(|storage| self.nodes.node_of(*storage))
@@ -214,6 +299,7 @@ impl BlockManager {
                 .open
                 .filter(|upgrade| block <= upgrade.last_block)
                 .map(|upgrade| upgrade.txid),
+            source,
         };
         let (cause, started) = (self.txid, self.now);
         self.nodes.node_mut(primary).outbox.push(

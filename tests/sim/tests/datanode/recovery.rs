@@ -8,6 +8,7 @@ use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{self, WriteStage};
 use hadal_types::{BlockId, BlockPoolId, GenerationStamp, HaState, ReplicaState};
 use sim::Crash;
+use std::path::Path;
 use std::time::Duration;
 
 const ID: u64 = 1;
@@ -56,6 +57,7 @@ fn recover(
         locations: scene.targets(&locations),
         truncate_to,
         upgrade: None,
+        source: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[namenode].queue_command("dn1", 1, sequence, action);
@@ -167,6 +169,7 @@ fn preempted_recovery_commits_nothing() {
         locations: scene.targets(&[1]),
         truncate_to: Some(5_000),
         upgrade: None,
+        source: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn2", 1, 1, action);
@@ -243,6 +246,7 @@ fn only_datanodes_may_start_replica_recovery() {
         pool: BlockPoolId("BP-test".into()),
         block: block(ID, 1, 0),
         recovery_id: GenerationStamp(9),
+        source: None,
     };
     let result = scene.call(0, request);
     assert_eq!(
@@ -256,4 +260,64 @@ fn only_datanodes_may_start_replica_recovery() {
             .state,
         ReplicaState::Finalized
     );
+}
+
+const SOURCE: u64 = 2;
+
+/// Tells the first node to fill the block with the first `length` bytes of [`SOURCE`].
+fn recover_copy(scene: &Scene, sequence: u64, recovery_id: u64, length: u64) {
+    let locations: Vec<usize> = (0..scene.nodes.len()).collect();
+    let work = RecoveryWork {
+        has_missing_member: false,
+        block: block(ID, 5, length),
+        recovery_id: GenerationStamp(recovery_id),
+        locations: scene.targets(&locations),
+        truncate_to: Some(length),
+        upgrade: None,
+        source: Some(block(SOURCE, 1, 70_000)),
+    };
+    let action = Action::RecoverBlock { work: vec![work] };
+    scene.namenodes[0].queue_command("dn1", 1, sequence, action);
+}
+
+/// A repeated attempt succeeds, and an attempt that arrives late changes nothing.
+#[test]
+fn copy_on_truncate_keeps_the_source_and_can_be_repeated() {
+    for length in [1, 4_096, 33_001, 69_999] {
+        let scene = Scene::ready(&Plan::new(2));
+        let data = content(4, 70_000);
+        scene.put(block(SOURCE, 1, 0), &data, &[0, 1]);
+        for (sequence, recovery_id, expected) in [(1, 7, 7), (2, 9, 9), (3, 8, 9)] {
+            recover_copy(&scene, sequence, recovery_id, length);
+            scene.world.run_for(Duration::from_secs(10));
+            let commit = committed(&scene, 0);
+            assert_eq!(commit.recovery_id, GenerationStamp(expected));
+            assert_eq!((commit.length, commit.nodes.len()), (length, 2));
+            assert_recovered(&scene, &[0, 1], expected, &data[..length as usize]);
+        }
+        assert!(scene.read(0, SOURCE).is_ok_and(|bytes| bytes == data));
+    }
+}
+
+#[test]
+fn copy_on_truncate_skips_missing_and_corrupt_sources() {
+    let scene = Scene::ready(&Plan::new(3));
+    recover_copy(&scene, 1, 8, 33_001);
+    scene.world.run_for(Duration::from_secs(10));
+    assert!(
+        commits(&scene.namenodes[0]).is_empty(),
+        "the block must not be dropped"
+    );
+    let data = content(4, 70_000);
+    scene.put(block(SOURCE, 1, 0), &data, &[0, 1]);
+    let replica = scene.replica(0, SOURCE).expect("the source should exist");
+    let disk = scene.world.disk_of(scene.nodes[0]);
+    assert!(disk.flip_bit(Path::new(&replica.file), (replica.file_offset + 700) * 8));
+    recover_copy(&scene, 2, 9, 33_001);
+    assert_eq!(committed(&scene, 0).nodes.len(), 1);
+    assert_recovered(&scene, &[1], 9, &data[..33_001]);
+    assert!(scene.replica(0, ID).is_none());
+    scene.until("the corrupt source is reported", |scene| {
+        scene.namenodes[0].count("dn1", "ReportBadBlocks") > 0
+    });
 }

@@ -90,6 +90,7 @@ const INTERNAL_OPERATIONS: [(&str, Role, Operation); 6] = [
             pool: pool(),
             block: block(1, 1, LENGTH),
             recovery_id: GenerationStamp(9),
+            source: None,
         };
         scene.call(0, request).map(drop)
     }),

@@ -264,3 +264,35 @@ fn recovering_a_committed_block_drops_replicas_with_the_old_stamp() {
     w.received(1, recovered);
     assert_eq!(w.live(open.id), 2);
 }
+
+#[test]
+fn copy_on_truncate_waits_for_the_source_and_is_readable_at_once() {
+    let mut w = World::active(config(), &[RACK; 3]);
+    let source = w.stored_on(3, &[]);
+    let copy = Block {
+        length: 33,
+        ..w.allocate(3)
+    };
+    w.m.updated(TxId(w.txid), copy);
+    assert_eq!(
+        w.m.check_copy(w.now, copy.id, source.id),
+        Err(RecoveryError::NoReplica(source.id))
+    );
+    w.received(0, source);
+    w.received(1, source);
+    // An earlier attempt left a copy behind.
+    w.received(1, copy);
+    let id = GenerationStamp(w.new_stamp());
+    w.m.start_copy(w.now, TxId(w.txid), copy.id, id, source.id)
+        .unwrap();
+    let (_, work) = recovery_commands(&mut w).remove(0);
+    assert_eq!((work.block, work.source), (copy, Some(source)));
+    assert_eq!((work.locations.len(), work.truncate_to), (2, Some(33)));
+    w.m.check_recovery(copy.id, id).unwrap();
+    let pipeline = w.m.pipeline_members(&work.locations);
+    w.m.set_pipeline(copy.id, pipeline.into());
+    let txid = w.next_txid();
+    w.m.completed(txid, block(copy.id.0, id.0, 33));
+    assert_eq!(w.locations(copy.id), ["dn0", "dn1"]);
+    assert_eq!(w.locations(source.id), ["dn0", "dn1"]);
+}

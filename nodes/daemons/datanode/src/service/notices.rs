@@ -3,6 +3,7 @@
 use super::BlockPoolService;
 use super::info::datanode_info;
 use crate::shard::notice::Notice;
+use crate::transfer::truncate_copy::read_source;
 use hadal_env::Env;
 use hadal_proto::{Fault, FaultClass};
 use std::rc::Rc;
@@ -32,6 +33,12 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
         Notice::Corrupt { storage, block } => service.report_bad(block, storage),
         Notice::Copied => service.request_more_copies(),
         Notice::CopyFailed { block, target } => service.report_failed_copy(block, target),
+        Notice::ReadSource { source, parts } => {
+            service.on(service.owner(source.id), move |shard| {
+                let read = read_source(Rc::clone(shard), source, parts);
+                shard.env.spawn("datanode truncate source", read);
+            });
+        }
         Notice::VolumesSuspected => service.volumes_suspected.notify(),
         Notice::ForActive { request, answer } => {
             // The requester may have stopped waiting, so errors from sending these replies are

@@ -1,6 +1,7 @@
 //! Notices that shards send to the [`BlockPoolService`](crate::service::BlockPoolService), which
 //! runs on the first thread.
 
+use crate::transfer::truncate_copy::PartSender;
 use async_channel::{Receiver, Sender};
 use hadal_env::Env;
 use hadal_proto::datanode::{ChangeKind, Request, Response};
@@ -30,6 +31,8 @@ pub(crate) enum Notice {
     /// A transfer requested by a NameNode failed. `target` is the DataNode that caused the failure,
     /// or zero if no target was at fault.
     CopyFailed { block: Block, target: DatanodeUuid },
+    /// A request for the first `source.length` bytes of a replica that any shard may own.
+    ReadSource { source: Block, parts: PartSender },
     /// An operation failed in a way that suggests a volume failure.
     VolumesSuspected,
     /// A request for the currently active NameNode. The reply is an error if there is no active

@@ -108,10 +108,11 @@ pub(crate) async fn transfer<E: Env>(
             pool,
             block,
             recovery_id,
+            source,
         } => {
             require_datanode(caller.role, "InitReplicaRecovery")?;
             shard.check_block(&pool, block.id)?;
-            let info = recovery::init_replica(shard, block, recovery_id).await?;
+            let info = recovery::init_replica(shard, block, recovery_id, source).await?;
             Ok(Response::ReplicaInfo { info })
         }
         Request::UpdateReplica {

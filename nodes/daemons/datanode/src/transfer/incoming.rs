@@ -200,8 +200,15 @@ async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: Gener
         matches!(info.state, ReplicaState::Rwr | ReplicaState::Finalized)
             && info.block.generation_stamp < stamp
     });
-    let Some(outdated) = outdated else { return };
-    let removed = match store.delete(id, outdated.block.generation_stamp).await {
+    if let Some(outdated) = outdated {
+        remove_replica(shard, outdated.block).await;
+    }
+}
+
+/// Deletes a replica and reports the deletion, unless the replica is newer than `block`.
+pub(crate) async fn remove_replica<E: Env>(shard: &Rc<Shard<E>>, block: Block) {
+    let Ok(store) = shard.store() else { return };
+    let removed = match store.delete(block.id, block.generation_stamp).await {
         Ok(deleted) => {
             shard
                 .report_change(deleted.storage, deleted.block, ChangeKind::Deleted)
@@ -211,7 +218,7 @@ async fn remove_outdated<E: Env>(shard: &Rc<Shard<E>>, id: BlockId, stamp: Gener
         Err(error) => Err(error),
     };
     if let Err(error) = removed {
-        tracing::warn!("cannot remove outdated replica {}: {error}", outdated.block);
+        tracing::warn!("cannot remove the replica of {block}: {error}");
     }
 }
 

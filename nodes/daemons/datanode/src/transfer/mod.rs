@@ -10,4 +10,5 @@ pub(crate) mod kept_stamp;
 pub(crate) mod read;
 pub(crate) mod receive;
 pub(crate) mod recovery;
+pub(crate) mod truncate_copy;
 pub(crate) mod upstream;

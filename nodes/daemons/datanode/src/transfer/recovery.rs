@@ -2,6 +2,7 @@
 //! `hadal_blockpool::recovery` decides which replicas participate and what the block's final length
 //! is.
 
+use super::truncate_copy::init_copy;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use futures_util::future::join_all;
@@ -58,7 +59,7 @@ async fn coordinate_recovery<E: Env>(
     let queries = work
         .locations
         .iter()
-        .map(|target| query_location(shard, target, work.block, work.recovery_id));
+        .map(|target| query_location(shard, target, work));
     let responses = join_all(queries).await;
     let plan = plan(work, &responses).map_err(Failure::Recovery)?;
     let updates = plan
@@ -151,13 +152,13 @@ fn is_local<E: Env>(shard: &Rc<Shard<E>>, target: &ReplicaTarget) -> bool {
 async fn query_location<E: Env>(
     shard: &Rc<Shard<E>>,
     target: &ReplicaTarget,
-    block: Block,
-    recovery_id: GenerationStamp,
+    work: &RecoveryWork,
 ) -> LocationResponse {
+    let (block, recovery_id, source) = (work.block, work.recovery_id, work.source);
     let result = if is_local(shard, target) {
         // Stopping the local writer can hang on a bad disk, which must not delay recovery on the
         // other DataNodes.
-        with_timeout(shard, init_replica(shard, block, recovery_id))
+        with_timeout(shard, init_replica(shard, block, recovery_id, source))
             .await
             .unwrap_or_else(|| Err(Fault::new(FaultClass::Retry, "the disk is not responding")))
     } else {
@@ -165,6 +166,7 @@ async fn query_location<E: Env>(
             pool: pool_of(shard),
             block,
             recovery_id,
+            source,
         };
         match call(shard, target, block.id, &request).await {
             Ok(Response::ReplicaInfo { info }) => Ok(info),
@@ -216,10 +218,22 @@ async fn update_location<E: Env>(
     }
 }
 
-/// Runs InitReplicaRecovery on this node. Stops the writer so that the replica can no longer
-/// change, and returns the replica's state from before the recovery, or `None` if there is no
-/// replica.
+/// Runs InitReplicaRecovery on this node.
 pub(crate) async fn init_replica<E: Env>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    recovery_id: GenerationStamp,
+    source: Option<Block>,
+) -> Result<Option<ReplicaInfo>, Fault> {
+    match source {
+        Some(source) => init_copy(shard, block, source, recovery_id).await.map(Some),
+        None => freeze_replica(shard, block, recovery_id).await,
+    }
+}
+
+/// Stops the writer so that the replica can no longer change, and returns the replica's state from
+/// before the recovery, or `None` if there is no replica.
+pub(crate) async fn freeze_replica<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,
     recovery_id: GenerationStamp,
