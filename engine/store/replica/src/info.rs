@@ -35,6 +35,23 @@ pub struct ReplicaInfo {
     pub writer_crc: Option<WriterCrc>,
 }
 
+impl ReplicaInfo {
+    /// Returns how many bytes are available to a reader that knows that the block has at least
+    /// `known_length` bytes, or `None` if the replica cannot be read.
+    #[must_use]
+    pub fn readable_length(&self, known_length: u64) -> Option<u64> {
+        match self.original_state {
+            ReplicaState::Temporary => None,
+            // The replica no longer knows how much was acknowledged, but the reader does. This
+            // keeps a snapshot readable after an append to the live file was interrupted.
+            ReplicaState::Rwr => (1..=self.bytes_on_disk)
+                .contains(&known_length)
+                .then_some(known_length),
+            _ => Some(self.visible_length),
+        }
+    }
+}
+
 /// The state of a replica at the start of block recovery. The primary DataNode uses it to choose
 /// which replicas take part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,7 @@ use crate::{ReadPart, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
 use hadal_env::{Disk, File};
-use hadal_types::{BlockId, GenerationStamp, ReplicaState};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
@@ -92,20 +92,33 @@ impl<D: Disk> ReplicaStore<D> {
         length: u64,
         policy: CachePolicy,
     ) -> Result<ReplicaReader<D>, StoreError> {
+        let block = Block {
+            id,
+            generation_stamp: stamp,
+            length: 0,
+        };
+        self.open_located(block, offset, length, policy).await
+    }
+
+    /// Like [`Self::open_reader_with`], but for a reader that knows that the block has at least
+    /// `block.length` bytes. See [`crate::ReplicaInfo::readable_length`].
+    pub async fn open_located(
+        &self,
+        block: Block,
+        offset: u64,
+        length: u64,
+        policy: CachePolicy,
+    ) -> Result<ReplicaReader<D>, StoreError> {
+        let (id, stamp) = (block.id, block.generation_stamp);
         let replica = self.find(id)?;
         if policy == CachePolicy::HotData {
             sync_direct_writes(&replica).await?;
         }
-        let (state, actual) = {
-            let meta = replica.meta.borrow();
-            (meta.state, meta.stamp)
+        let info = replica.info();
+        let (state, actual) = (info.state, info.block.generation_stamp);
+        let Some(visible) = info.readable_length(block.length) else {
+            return Err(StoreError::NotReadable { id, state });
         };
-        if matches!(state, ReplicaState::Temporary | ReplicaState::Rwr) {
-            return Err(StoreError::NotReadable {
-                id,
-                state: replica.state(),
-            });
-        }
         if actual < stamp {
             return Err(StoreError::StaleStamp {
                 id,
@@ -113,7 +126,6 @@ impl<D: Disk> ReplicaStore<D> {
                 wanted: stamp,
             });
         }
-        let visible = replica.visible();
         let end = offset.checked_add(length).filter(|end| *end <= visible);
         end.ok_or(StoreError::OutOfRange {
             id,

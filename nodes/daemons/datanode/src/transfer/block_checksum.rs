@@ -13,7 +13,7 @@ use hadal_types::{Block, CrcType, WriterCrc};
 use md5::{Digest, Md5};
 use std::rc::Rc;
 use store_record::checksum::{crc32c, crc32c_append};
-use store_replica::{ReadPart, StoreError};
+use store_replica::{CachePolicy, ReadPart, StoreError};
 
 /// The HDFS defaults (`dfs.checksum.type`, `dfs.bytes-per-checksum`). Used when the writer did not
 /// choose any settings, so that file checksums match those in HDFS.
@@ -47,7 +47,7 @@ pub(crate) async fn block_checksum<E: Env>(
     // checksum of a partial replica would be mistaken for the checksum of the whole block.
     let mut remaining = block.length;
     let mut reader = store
-        .open_reader(block.id, block.generation_stamp, 0, remaining)
+        .open_located(block, 0, remaining, CachePolicy::ShortReads)
         .await
         .map_err(|error| fault_of(&error))?;
     while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
@@ -72,7 +72,7 @@ pub(crate) async fn block_checksum<E: Env>(
         bytes_per_crc,
         crcs_per_block: match crc_type {
             CrcType::Null => 0,
-            _ => info.visible_length.div_ceil(bytes_per_crc.into()),
+            _ => reader.visible_length().div_ceil(bytes_per_crc.into()),
         },
     })
 }

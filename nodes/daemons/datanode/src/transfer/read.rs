@@ -172,15 +172,9 @@ pub(crate) async fn open<E: Env>(
         )
     })?;
     shard.disk_of(id).check(DiskHealth::ReadsHang)?;
-    let visible = info.visible_length;
+    let visible = info.readable_length(header.block.length).unwrap_or(0);
     let length = header.length.min(visible.saturating_sub(header.offset));
-    let reader = store.open_reader_with(
-        id,
-        header.block.generation_stamp,
-        header.offset,
-        length,
-        policy,
-    );
+    let reader = store.open_located(header.block, header.offset, length, policy);
     let reader = step(shard, header.block, reader).await?;
     let chunk = u64::from(info.bytes_per_checksum);
     let reply = ReadReply {
