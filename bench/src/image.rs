@@ -154,6 +154,7 @@ pub(crate) fn build(files: usize) -> Namesystem {
                     permission: 0o755,
                     owner,
                     group,
+                    acl: Vec::new(),
                 },
             );
         }
@@ -170,6 +171,8 @@ pub(crate) fn build(files: usize) -> Namesystem {
             block_size: BLOCK_BYTES,
             holder: ClientId(1),
             replaced: None,
+            acl: Vec::new(),
+            storage_policy: None,
         };
         apply(&mut namesystem, create);
         apply(

@@ -324,6 +324,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             path: path.into(),
             permission,
             create_parent,
+            unmasked: None,
         };
         call!(self, request, Response::Flag { value } => value)
     }

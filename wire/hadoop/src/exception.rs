@@ -58,6 +58,11 @@ fn name(exception: JavaException) -> &'static str {
             "org.apache.hadoop.hdfs.protocol.FSLimitException$PathComponentTooLongException"
         }
         JavaException::PathIsNotDirectory => "org.apache.hadoop.fs.PathIsNotDirectoryException",
+        JavaException::NameQuota => "org.apache.hadoop.hdfs.protocol.NSQuotaExceededException",
+        JavaException::SpaceQuota => "org.apache.hadoop.hdfs.protocol.DSQuotaExceededException",
+        JavaException::TypeQuota => {
+            "org.apache.hadoop.hdfs.protocol.QuotaByStorageTypeExceededException"
+        }
         JavaException::StartAfterNotFound => {
             "org.apache.hadoop.fs.DirectoryListingStartAfterNotFoundException"
         }

@@ -9,6 +9,9 @@ pub use table::{Audit, Cost, Kind, Paths, Retry};
 pub use crate::block_token::BlockToken;
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, ProxiedClient, ProxiedUser};
+use crate::quota::{SnapshotUsage, TypeUsage};
+use crate::snapshot::{DiffPage, SnapshotStatus, SnapshottableDirectory};
+use crate::storage::StoragePolicy;
 use crate::{Fault, wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -164,6 +167,14 @@ wire_enum! {
             /// Where the next page starts; `None` if this is the last one.
             next: Option<ListingCursor>,
         },
+        /// Response to `CreateSnapshot`, with the new snapshot's absolute path.
+        @since(3) 16 => SnapshotCreated { path: String },
+        /// Response to `ListSnapshottableDirectories`, sorted by parent path and then by name.
+        @since(3) 17 => SnapshottableDirectories { directories: Vec<SnapshottableDirectory> },
+        /// Response to `ListSnapshots`, sorted by name.
+        @since(3) 18 => Snapshots { snapshots: Vec<SnapshotStatus> },
+        /// Response to `GetSnapshotDiff`.
+        @since(3) 19 => SnapshotDiff { page: DiffPage },
     }
 }
 
@@ -196,7 +207,8 @@ wire_struct! {
     pub struct Listing {
         /// The entries, sorted by name.
         pub entries: Vec<FileStatus>,
-        /// How many entries follow this page.
+        /// How many entries follow this page. For a large directory in a snapshot, this is only a
+        /// lower bound.
         pub remaining: u64,
         /// Whether the path is a file, in which case that file is the only entry.
         pub is_file: bool,
@@ -254,6 +266,16 @@ wire_enum! {
     }
 }
 
+wire_struct! {
+    /// An extended attribute.
+    pub struct XAttr {
+        /// The name, including its lowercase namespace prefix, such as `user.color`.
+        pub name: String,
+        /// The value, which may be empty.
+        pub value: Vec<u8>,
+    }
+}
+
 wire_enum! {
     /// The change that `SetQuota` makes to one quota.
     #[derive(Copy)]
@@ -301,6 +323,12 @@ wire_struct! {
         /// The file's blocks, if the call requested them. They are read atomically with the rest of
         /// the status.
         pub locations: Option<Box<LocatedBlocks>>,
+        /// Whether the inode has ACL entries beyond its permission bits.
+        @since(3, false) pub has_acl: bool,
+        /// Whether this is a directory that allows snapshots.
+        @since(3, false) pub is_snapshottable: bool,
+        /// The storage policy of the inode, or else of its nearest ancestor that has one.
+        @since(3, None) pub storage_policy: Option<StoragePolicy>,
     }
 }
 
@@ -319,6 +347,10 @@ wire_struct! {
         pub quota: Option<u64>,
         /// The limit on `space_consumed`, if any.
         pub space_quota: Option<u64>,
+        /// The usage and quota of each storage type.
+        @since(3, Vec::new()) pub types: Vec<TypeUsage>,
+        /// The part of the totals above that exists only in snapshots.
+        @since(3, SnapshotUsage::default()) pub in_snapshots: SnapshotUsage,
     }
 }
 

@@ -336,7 +336,7 @@ pub(crate) fn get_string(input: &mut Input, what: &'static str) -> Result<String
 /// `@since`.
 #[macro_export]
 macro_rules! wire_struct {
-    ($(#[$meta:meta])* pub struct $name:ident {
+    ($(#[$meta:meta])* $vis:vis struct $name:ident {
         $(
             $(#[$fmeta:meta])*
             $(@since($since:expr, $default:expr $(, cfg($cfg:meta))?))?
@@ -345,7 +345,7 @@ macro_rules! wire_struct {
     }) => {
         $(#[$meta])*
         #[derive(Clone, PartialEq, Eq, Debug)]
-        pub struct $name { $($(#[$fmeta])* $($(#[cfg($cfg)])?)? pub $field: $ty),* }
+        $vis struct $name { $($(#[$fmeta])* $($(#[cfg($cfg)])?)? $vis $field: $ty),* }
 
         impl $crate::codec::Wire for $name {
             const MIN_LEN: usize = {
@@ -404,7 +404,7 @@ macro_rules! wire_field {
 /// Variants must be unit variants or have named fields. See [`codec`](crate::codec) for `@since`.
 #[macro_export]
 macro_rules! wire_enum {
-    ($(#[$meta:meta])* pub enum $name:ident {
+    ($(#[$meta:meta])* $vis:vis enum $name:ident {
         $(
             $(#[$vmeta:meta])*
             $(@since($vsince:expr $(, cfg($vcfg:meta))?))?
@@ -417,7 +417,7 @@ macro_rules! wire_enum {
     }) => {
         $(#[$meta])*
         #[derive(Clone, PartialEq, Eq, Debug)]
-        pub enum $name { $(
+        $vis enum $name { $(
             $(#[$vmeta])*
             $($(#[cfg($vcfg)])?)?
             $variant $({ $(
@@ -463,14 +463,14 @@ macro_rules! wire_enum {
 
         impl $name {
             /// The tag and name of every variant.
-            pub const VARIANTS: &'static [(u8, &'static str)] = &[$(
+            $vis const VARIANTS: &'static [(u8, &'static str)] = &[$(
                 $($(#[cfg($vcfg)])?)?
                 ($tag, stringify!($variant))
             ),*];
 
             /// The variant's tag on the wire.
             #[must_use]
-            pub fn tag(&self) -> u8 {
+            $vis fn tag(&self) -> u8 {
                 match self {
                     $(
                         $($(#[cfg($vcfg)])?)?
@@ -481,7 +481,7 @@ macro_rules! wire_enum {
 
             /// The variant's name, for logs, metrics and audit lines.
             #[must_use]
-            pub fn name(&self) -> &'static str {
+            $vis fn name(&self) -> &'static str {
                 match self {
                     $(
                         $($(#[cfg($vcfg)])?)?

@@ -6,6 +6,9 @@
 //! Edits record outcomes (resolved inode IDs, absolute times, allocated IDs) rather than requests,
 //! so replay needs no clock, randomness or permission checks.
 
+use crate::client::{AclEntry, XAttr};
+use crate::quota::Quota;
+use crate::storage::StoragePolicy;
 use crate::{wire_enum, wire_struct};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -50,7 +53,16 @@ wire_enum! {
         /// The last edit in a segment, written when the edit log is rolled. It changes nothing.
         1 => EndSegment,
         /// Creates one directory under the inode `parent`.
-        2 => Mkdir { parent: InodeId, inode: InodeId, name: String, permission: u16, owner: String, group: String },
+        2 => Mkdir {
+            parent: InodeId,
+            inode: InodeId,
+            name: String,
+            permission: u16,
+            owner: String,
+            group: String,
+            /// The inherited ACL entries, as in [`Self::SetAcl`].
+            @since(3, Vec::new()) acl: Vec<AclEntry>,
+        },
         /// Creates an open file. If it overwrites an existing file, the same edit deletes the inode
         /// `replaced`.
         3 => Create {
@@ -64,6 +76,10 @@ wire_enum! {
             block_size: u64,
             holder: ClientId,
             replaced: Option<InodeId>,
+            /// The inherited ACL entries, as in [`Self::SetAcl`].
+            @since(3, Vec::new()) acl: Vec<AclEntry>,
+            /// The file's own storage policy, if the client chose one.
+            @since(3, None) storage_policy: Option<StoragePolicy>,
         },
         /// Allocates a block on `pipeline`, and commits `previous` with its final length.
         4 => AddBlock {
@@ -108,6 +124,9 @@ wire_enum! {
         /// generation stamp that this edit allocates for its recovery. The NameNode then holds the
         /// lease, and the file stays open until recovery completes. In the meantime, the tree shows
         /// the block with its new length and its old generation stamp.
+        ///
+        /// If a snapshot contains that block, `recovering` has a new block ID, and recovery fills the
+        /// new block with a copy of the data that remains.
         18 => Truncate { inode: InodeId, length: u64, recovering: Option<Block> },
         /// Appends the blocks of the sources to the target and deletes the sources. The blocks take
         /// on the target's replication factor.
@@ -150,6 +169,25 @@ wire_enum! {
         /// `StartUpgrade` are dropped, and this edit takes their place. The fields match
         /// [`EditOp::KeepOlder`].
         49 => RollBack { epoch: Epoch, block: BlockId, generation_stamp: GenerationStamp },
+        /// Replaces an inode's ACL and permission bits. As in HDFS, `entries` omits the access
+        /// entries that the bits represent: the owner, the mask and others.
+        @since(3) 50 => SetAcl { inode: InodeId, permission: u16, entries: Vec<AclEntry> },
+        /// Adds an extended attribute or replaces its value.
+        @since(3) 51 => SetXAttr { inode: InodeId, xattr: XAttr },
+        /// Removes an extended attribute.
+        @since(3) 52 => RemoveXAttr { inode: InodeId, name: String },
+        /// Replaces all of a directory's quotas.
+        @since(3) 53 => SetQuota { inode: InodeId, quota: Quota },
+        /// Sets an inode's own storage policy. `None` makes the inode inherit its parent's.
+        @since(3) 54 => SetStoragePolicy { inode: InodeId, policy: Option<StoragePolicy> },
+        /// Allows or disallows snapshots of a directory.
+        @since(3) 55 => SetSnapshottable { inode: InodeId, allowed: bool },
+        /// Takes a snapshot of a directory, using the next snapshot ID.
+        @since(3) 56 => CreateSnapshot { inode: InodeId, name: String },
+        /// Renames one of a directory's snapshots.
+        @since(3) 57 => RenameSnapshot { inode: InodeId, from: String, to: String },
+        /// Deletes a snapshot. Later [`Self::Reclaim`] edits free what only that snapshot retained.
+        @since(3) 58 => DeleteSnapshot { inode: InodeId, name: String },
         /// Attaches a note to the namespace. This edit exists only in the next format version, for
         /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

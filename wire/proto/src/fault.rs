@@ -121,6 +121,12 @@ wire_enum! {
         11 => SafeMode,
         /// `SnapshotAccessControlException`.
         12 => SnapshotAccessControl,
+        /// `NSQuotaExceededException`.
+        @since(3) 13 => NameQuota,
+        /// `DSQuotaExceededException`.
+        @since(3) 14 => SpaceQuota,
+        /// `QuotaByStorageTypeExceededException`.
+        @since(3) 15 => TypeQuota,
     }
 }
 

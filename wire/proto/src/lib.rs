@@ -27,6 +27,9 @@ mod primitives;
 pub mod protocol;
 mod proxied_user;
 pub mod qjournal;
+pub mod quota;
+pub mod snapshot;
+pub mod storage;
 pub mod transfer;
 pub mod upgrade;
 

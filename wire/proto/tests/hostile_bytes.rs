@@ -244,6 +244,7 @@ fn edit_encoding_is_stable() {
             permission: 0o755,
             owner: "ada".into(),
             group: "staff".into(),
+            acl: Vec::new(),
         },
     };
     let golden = "0068e5cf8b010000040302010000000000000000000000000900000000000000020100000000000000020000000000000004000000\

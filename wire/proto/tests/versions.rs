@@ -48,6 +48,8 @@ fn version_1_encoding_is_stable() {
         block_size: 128 << 20,
         holder: ClientId(0xab),
         replaced: None,
+        acl: Vec::new(),
+        storage_policy: None,
     };
     assert_stored_as(
         &Edit {

@@ -93,6 +93,14 @@ faults! {
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.
     ForgetAttributesOnReplay,
+    /// An inode changes without its old state being saved for the snapshots that contain it.
+    SkipSnapshotCopy,
+    /// Deleting a file frees its blocks, even if a snapshot contains the file.
+    FreeSnapshotBlocks,
+    /// Deleting a snapshot does not free the blocks that only that snapshot needed.
+    LeakSnapshotBlocks,
+    /// A rename does not charge the destination directory for what it receives.
+    ForgetUsageOnRename,
     /// A standby serves reads immediately, even if the client has seen newer edits or the standby
     /// knows of no replicas.
     StaleStandbyReads,

@@ -10,7 +10,10 @@ use crate::common::console::Console;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::quota::Quota;
+use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{DecodeError, decode_versioned};
 use hadal_types::{
     Block, BlockId, ClientId, Epoch, FormatRange, FormatVersion, GenerationStamp, InodeId, TxId,
@@ -143,6 +146,7 @@ render_as_numbers! {
     Epoch: |epoch| epoch.0,
     TxId: |txid| txid.0,
     FormatVersion: |version| u64::from(version.0),
+    StoragePolicy: |policy| u64::from(policy.tag()),
 }
 
 impl Render for String {
@@ -173,6 +177,30 @@ impl Render for PipelineMember {
     }
 }
 
+impl Render for bool {
+    fn render(&self) -> Value {
+        json!(self)
+    }
+}
+
+impl Render for AclEntry {
+    fn render(&self) -> Value {
+        json!(format!("{self:?}"))
+    }
+}
+
+impl Render for XAttr {
+    fn render(&self) -> Value {
+        json!(format!("{self:?}"))
+    }
+}
+
+impl Render for Quota {
+    fn render(&self) -> Value {
+        json!(format!("{self:?}"))
+    }
+}
+
 impl<T: Render> Render for Option<T> {
     fn render(&self) -> Value {
         self.as_ref().map_or(Value::Null, Render::render)
@@ -188,7 +216,7 @@ impl<T: Render> Render for Vec<T> {
 /// Matches on an operation and returns its opcode and fields. Each row of the input lists a
 /// variant, its opcode and the names of its fields.
 macro_rules! opcode_and_fields {
-    ($op:expr; $($(#[$attribute:meta])* $variant:ident $opcode:literal { $($field:ident $name:literal),* })*) => {
+    ($op:expr; $($(#[$attribute:meta])* $variant:ident $opcode:tt { $($field:ident $name:literal),* })*) => {
         match $op {
             $($(#[$attribute])* EditOp::$variant { $($field),* } => ($opcode, vec![$(($name, $field.render())),*]),)*
         }
@@ -210,11 +238,13 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         StartSegment "OP_START_LOG_SEGMENT" { epoch "WRITER_EPOCH" }
         EndSegment "OP_END_LOG_SEGMENT" {}
         Mkdir "OP_MKDIR" {
-            parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME"
+            parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME",
+            acl "ENTRY"
         }
         Create "OP_ADD" {
             parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME",
-            replication "REPLICATION", block_size "BLOCKSIZE", holder "CLIENT_NAME", replaced "REPLACED"
+            replication "REPLICATION", block_size "BLOCKSIZE", holder "CLIENT_NAME", replaced "REPLACED",
+            acl "ENTRY", storage_policy "POLICYID"
         }
         AddBlock "OP_ADD_BLOCK" { inode "INODEID", block "BLOCK_ID", generation_stamp "GENSTAMP", previous "PREVIOUS", pipeline "PIPELINE" }
         AbandonBlock "OP_ABANDON_BLOCK" { inode "INODEID", block "BLOCK_ID" }
@@ -244,6 +274,17 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         StartUpgrade "OP_ROLLING_UPGRADE_START" {}
         FinishUpgrade "OP_ROLLING_UPGRADE_FINALIZE" { version "FORMAT_VERSION" }
         RollBack "OP_ROLLING_UPGRADE_ROLLBACK" { epoch "NEWEST_EPOCH", block "BLOCK_ID", generation_stamp "GENSTAMP" }
+        SetAcl "OP_SET_ACL" { inode "INODEID", permission "MODE", entries "ENTRY" }
+        SetXAttr "OP_SET_XATTR" { inode "INODEID", xattr "XATTR" }
+        RemoveXAttr "OP_REMOVE_XATTR" { inode "INODEID", name "NAME" }
+        SetQuota "OP_SET_QUOTA" { inode "INODEID", quota "QUOTA" }
+        SetStoragePolicy "OP_SET_STORAGE_POLICY" { inode "INODEID", policy "POLICYID" }
+        SetSnapshottable (if *allowed { "OP_ALLOW_SNAPSHOT" } else { "OP_DISALLOW_SNAPSHOT" }) {
+            inode "INODEID", allowed "ALLOWED"
+        }
+        CreateSnapshot "OP_CREATE_SNAPSHOT" { inode "INODEID", name "SNAPSHOTNAME" }
+        RenameSnapshot "OP_RENAME_SNAPSHOT" { inode "INODEID", from "SNAPSHOTOLDNAME", to "SNAPSHOTNEWNAME" }
+        DeleteSnapshot "OP_DELETE_SNAPSHOT" { inode "INODEID", name "SNAPSHOTNAME" }
         #[cfg(debug_assertions)]
         Note "OP_NOTE" { text "TEXT" }
     };

@@ -303,6 +303,8 @@ mod tests {
             block_size: 1024,
             holder: ClientId(0xab),
             replaced: None,
+            acl: Vec::new(),
+            storage_policy: None,
         };
         let first = (BlockId((1 << 30) + 1), GenerationStamp(1001));
         let ops = [
@@ -313,6 +315,7 @@ mod tests {
                 permission: 0o755,
                 owner: "alice".into(),
                 group: "staff".into(),
+                acl: Vec::new(),
             },
             create(root + 1, root + 2, "f"),
             EditOp::AddBlock {

@@ -4,6 +4,7 @@
 //! any valid path. In the worst case, the depth equals the number of inodes. Code that serves calls
 //! therefore climbs at most [`PATH_DEPTH_MAX`] directories.
 
+use crate::snapshot::Snapshot;
 use crate::tree::Tree;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -32,7 +33,7 @@ impl Tree {
     pub(crate) fn self_and_ancestors(&self, id: InodeId) -> impl Iterator<Item = InodeId> + '_ {
         core::iter::successors(Some(id), |at| {
             let inode = self.inode(at.0).filter(|_| *at != InodeId::ROOT)?;
-            Some(InodeId(inode.parent()))
+            Some(self.live_parent(*at, inode))
         })
     }
 
@@ -64,12 +65,22 @@ impl Tree {
         1 + (steps / STEPS_PER_VISIT) as u64
     }
 
-    /// Returns whether an inode is known to have been deleted and is only waiting to be reclaimed.
+    /// Returns whether an inode is known to be deleted, though not yet reclaimed or in a snapshot.
     /// An inode that is too deep to check is treated as present until it is reclaimed. No valid
     /// path leads to an inode that deep, so only a client that is still writing to it could notice
     /// the difference.
     pub(crate) fn is_detached(&self, id: InodeId) -> bool {
-        !self.detached().is_empty() && self.ancestry(id, InodeId::ROOT) == Ancestry::Outside
+        self.has_deleted() && self.ancestry(id, InodeId::ROOT) == Ancestry::Outside
+    }
+
+    /// Returns whether the inode table contains any deleted inodes.
+    pub(crate) fn has_deleted(&self) -> bool {
+        !self.detached().is_empty() || self.snapshots.has_retained()
+    }
+
+    /// Returns the newest snapshot that contains an inode, provided the inode has been deleted.
+    pub(crate) fn retaining_snapshot(&self, id: InodeId) -> Option<&Snapshot> {
+        self.is_detached(id).then(|| self.newest_containing(id))?
     }
 
     /// Returns an inode's absolute path, or `None` if it exceeds the path length or depth limit.
@@ -78,8 +89,11 @@ impl Tree {
     }
 
     /// Returns the name to use for an inode in messages and listings. This is its path if that is
-    /// valid, and `/.reserved/.inodes/N` otherwise.
+    /// valid, and `/.reserved/.inodes/N` otherwise. A deleted inode gets its path in a snapshot.
     pub(crate) fn path_of(&self, id: InodeId) -> String {
+        if let Some(snapshot) = self.retaining_snapshot(id) {
+            return self.path_in(id, Some(snapshot));
+        }
         self.valid_path_of(id).unwrap_or_else(|| inode_path(id))
     }
 

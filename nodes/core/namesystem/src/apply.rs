@@ -5,15 +5,22 @@
 //! Continuing would let the active and the standby diverge, so any such edit causes a panic that
 //! identifies it.
 
-use crate::effect::Effect;
+use crate::effect::{Cleanup, Effect};
+use crate::extras::Extras;
 use crate::inode::{BlockList, Body, FileBody, Inode};
-use crate::inode_page::{FileMut, InodeRef};
-use crate::lease::{Leases, TRUNCATE_HOLDER};
+use crate::inode_page::FileMut;
+use crate::lease::TRUNCATE_HOLDER;
+use crate::snapshot::Snapshot;
 use crate::state::State;
+use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_blocks::Pipeline;
+use hadal_proto::client::AclEntry;
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::quota::Quota;
+use hadal_proto::storage::StoragePolicy;
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{Block, BlockId, ClientId, GenerationStamp, InodeId, TxId, U48};
 
@@ -54,24 +61,95 @@ impl State {
             | EditOp::Delete { .. }
             | EditOp::Detach { .. }
             | EditOp::Reclaim { .. } => self.apply_to_tree(op, time_ms, effects),
-            EditOp::SetPermission { .. }
-            | EditOp::SetOwner { .. }
-            | EditOp::SetTimes { .. }
-            | EditOp::SetReplication { .. } => self.apply_to_attributes(op, effects),
-            EditOp::AddBlock { .. }
-            | EditOp::AbandonBlock { .. }
-            | EditOp::Close { .. }
-            | EditOp::UpdateLength { .. }
-            | EditOp::UpdatePipeline { .. }
-            | EditOp::AllocateStamp { .. }
+            EditOp::SetPermission { inode, .. }
+            | EditOp::SetOwner { inode, .. }
+            | EditOp::SetTimes { inode, .. }
+            | EditOp::SetReplication { inode, .. }
+            | EditOp::SetAcl { inode, .. }
+            | EditOp::SetXAttr { inode, .. }
+            | EditOp::RemoveXAttr { inode, .. }
+            | EditOp::SetQuota { inode, .. } => {
+                self.change(*inode, |state| state.apply_to_attributes(op, effects));
+            }
+            EditOp::SetStoragePolicy { inode, policy } => self.set_storage_policy(*inode, *policy),
+            EditOp::SetSnapshottable { inode, .. }
+            | EditOp::CreateSnapshot { inode, .. }
+            | EditOp::RenameSnapshot { inode, .. }
+            | EditOp::DeleteSnapshot { inode, .. } => {
+                self.change(*inode, |state| state.apply_to_snapshots(op, time_ms));
+            }
+            EditOp::AddBlock { inode, .. }
+            | EditOp::AbandonBlock { inode, .. }
+            | EditOp::UpdateLength { inode, .. }
+            | EditOp::UpdatePipeline { inode, .. }
+            | EditOp::Append { inode, .. }
+            | EditOp::Truncate { inode, .. }
+            | EditOp::Concat { target: inode, .. } => {
+                self.change(*inode, |state| state.apply_to_file(op, time_ms, effects));
+            }
+            EditOp::Close { inode, .. } => {
+                self.change(*inode, |state| state.apply_to_file(op, time_ms, effects));
+                self.tree.prune_closed(*inode, effects);
+            }
+            EditOp::AllocateStamp { .. }
             | EditOp::ReassignLease { .. }
-            | EditOp::Append { .. }
-            | EditOp::BeginAppend { .. }
-            | EditOp::Truncate { .. }
-            | EditOp::Concat { .. } => self.apply_to_file(op, time_ms, effects),
+            | EditOp::BeginAppend { .. } => {
+                self.apply_to_file(op, time_ms, effects);
+            }
         }
+        self.tree.flush_full_batch();
         self.retry.record(txid, edit);
         txid
+    }
+
+    /// Changes one inode in place, keeping its snapshots and its ancestors' usage correct.
+    fn change(&mut self, id: InodeId, change: impl FnOnce(&mut Self)) {
+        self.tree.preserve(id);
+        let before = self.tree.own_usage(id);
+        change(self);
+        self.tree.charge_change(id, before);
+    }
+
+    /// Unlike other attributes, a storage policy affects the usage of the inode's descendants.
+    fn set_storage_policy(&mut self, id: InodeId, policy: Option<StoragePolicy>) {
+        let tree = &mut self.tree;
+        tree.preserve(id);
+        let before = tree.usage(id);
+        tree.update_extras(id, |extras| extras.storage_policy = policy);
+        let change = tree.usage(id) - before;
+        tree.charge(InodeId(tree.expect_inode(id).parent()), change);
+    }
+
+    /// Applies edits that change a directory's list of snapshots.
+    fn apply_to_snapshots(&mut self, op: &EditOp, time_ms: u64) {
+        let snapshots = &mut self.tree.snapshots;
+        match op {
+            EditOp::SetSnapshottable { inode, allowed } => snapshots.set_allowed(*inode, *allowed),
+            EditOp::CreateSnapshot { inode, name } => {
+                snapshots.insert(Snapshot {
+                    id: snapshots.next_id,
+                    directory: *inode,
+                    name: name.clone(),
+                    modified_ms: time_ms,
+                    last_inode: self.counters.inode,
+                });
+                snapshots.next_id += 1;
+                self.touch(*inode, time_ms);
+            }
+            EditOp::RenameSnapshot { inode, from, to } => {
+                let old = snapshots.remove(*inode, from);
+                snapshots.insert(Snapshot {
+                    name: to.clone(),
+                    modified_ms: time_ms,
+                    ..old
+                });
+            }
+            EditOp::DeleteSnapshot { inode, name } => {
+                snapshots.remove(*inode, name);
+                self.touch(*inode, time_ms);
+            }
+            _ => unreachable!("`apply` does not route this edit here: {op:?}"),
+        }
     }
 
     /// Applies edits that update the epoch history: starting a segment, recording that the metadata
@@ -134,11 +212,13 @@ impl State {
                 permission,
                 owner,
                 group,
+                acl,
             } => {
                 self.claim_inode_id(*inode);
                 let owner = self.tree.intern(owner, group);
                 let directory = Inode::new(*permission, owner, time_ms, Body::Directory);
-                self.tree.insert(*parent, *inode, name, directory);
+                self.tree
+                    .insert(*parent, *inode, name, directory, initial_extras(acl, None));
                 self.touch(*parent, time_ms);
             }
             EditOp::Create {
@@ -152,6 +232,8 @@ impl State {
                 block_size,
                 holder,
                 replaced,
+                acl,
+                storage_policy,
             } => {
                 if let Some(replaced) = replaced {
                     self.remove(*replaced, effects);
@@ -165,7 +247,13 @@ impl State {
                     blocks: BlockList::Empty,
                 };
                 let file = Inode::new(*permission, owner, time_ms, Body::File(file));
-                self.tree.insert(*parent, *inode, name, file);
+                self.tree.insert(
+                    *parent,
+                    *inode,
+                    name,
+                    file,
+                    initial_extras(acl, *storage_policy),
+                );
                 self.touch(*parent, time_ms);
                 self.leases.add(*inode, *holder);
             }
@@ -187,13 +275,13 @@ impl State {
                 self.touch(parent, time_ms);
             }
             EditOp::Detach { inode } => {
-                let parent = self.tree.detach(*inode);
+                let leases = &mut self.leases;
+                let parent = self.tree.detach(*inode, &mut Cleanup { leases, effects });
                 self.touch(parent, time_ms);
             }
             EditOp::Reclaim { limit } => {
                 let leases = &mut self.leases;
-                self.tree
-                    .reclaim(*limit, |id, inode| release(id, inode, leases, effects));
+                self.tree.reclaim(*limit, &mut Cleanup { leases, effects });
             }
             _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
@@ -223,12 +311,32 @@ impl State {
                 inode.set_accessed_ms(*accessed_ms);
             }
             EditOp::SetReplication { inode, replication } => {
-                let mut file = self.file(*inode);
-                file.set_replication(*replication);
-                effects.extend(file.read().blocks.iter().map(|block| Effect::Replication {
-                    block: block.id,
-                    replication: *replication,
-                }));
+                self.tree.file_mut(*inode).set_replication(*replication);
+                self.tree.announce_replication(*inode, effects);
+            }
+            EditOp::SetAcl {
+                inode,
+                permission,
+                entries,
+            } => {
+                self.tree.get_mut(*inode).set_permission(*permission);
+                self.tree
+                    .update_extras(*inode, |extras| extras.acl = entries.clone());
+            }
+            EditOp::SetXAttr { inode, xattr } => self.tree.update_extras(*inode, |extras| {
+                extras.xattrs.retain(|other| other.name != xattr.name);
+                extras.xattrs.reserve_exact(1);
+                extras.xattrs.insert(0, xattr.clone());
+            }),
+            EditOp::RemoveXAttr { inode, name } => self.tree.update_extras(*inode, |extras| {
+                extras.xattrs.retain(|other| other.name != *name);
+            }),
+            EditOp::SetQuota { inode, quota } => {
+                let quota = (*quota != Quota::default()).then(|| Box::new(quota.clone()));
+                self.tree
+                    .update_extras(*inode, |extras| extras.quota = quota);
+                self.tree.flush_usage();
+                self.tree.review_counter(*inode);
             }
             _ => unreachable!("`apply` does not route this edit here: {op:?}"),
         }
@@ -244,15 +352,23 @@ impl State {
                 previous,
                 pipeline,
             } => {
-                self.add_block(*inode, *block, *generation_stamp, *previous, effects);
+                let new = Block {
+                    id: *block,
+                    generation_stamp: *generation_stamp,
+                    length: 0,
+                };
+                self.add_block(*inode, new, *previous, effects);
                 self.set_pipeline(*inode, *block, pipeline, effects);
             }
             EditOp::AbandonBlock { inode, block } => {
-                let last = self.open_file(*inode).pop_block().map(|last| last.id);
-                assert_eq!(last, Some(*block), "only the last block can be abandoned");
-                self.tree.counts.blocks -= 1;
+                assert!(
+                    self.tree.expect_file(*inode).is_open,
+                    "inode {inode} is not open for write"
+                );
+                let last = self.tree.pop_block(*inode, false, effects);
+                assert_eq!(last.id, *block, "only the last block can be abandoned");
                 self.leases.set_pipeline(*inode, Pipeline::default());
-                effects.push(Effect::Removed { block: *block });
+                self.tree.counters.set_between_blocks(*inode, true);
             }
             EditOp::Close { inode, last } => {
                 let mut file = self.open_file(*inode);
@@ -261,6 +377,7 @@ impl State {
                     effects.push(Effect::Completed { block: *last });
                 }
                 file.set_open(false);
+                self.tree.counters.set_between_blocks(*inode, false);
                 self.touch(*inode, time_ms);
                 self.leases
                     .remove(*inode)
@@ -317,30 +434,24 @@ impl State {
     fn add_block(
         &mut self,
         inode: InodeId,
-        block: BlockId,
-        generation_stamp: GenerationStamp,
+        block: Block,
         previous: Option<Block>,
         effects: &mut Vec<Effect>,
     ) {
         assert_eq!(
-            block.0,
+            block.id.0,
             self.counters.block.0 + 1,
             "block IDs must be sequential"
         );
-        self.counters.block = block;
-        self.claim_generation_stamp(generation_stamp);
+        self.counters.block = block.id;
+        self.claim_generation_stamp(block.generation_stamp);
         let mut file = self.open_file(inode);
         if let Some(previous) = previous {
             replace_last(&mut file, previous);
             effects.push(Effect::Committed { block: previous });
         }
-        let block = Block {
-            id: block,
-            generation_stamp,
-            length: 0,
-        };
         file.push_block(block);
-        let replication = file.read().replication;
+        let replication = self.replication_of(inode);
         self.tree.counts.blocks += 1;
         effects.push(Effect::Allocated {
             inode,
@@ -362,6 +473,9 @@ impl State {
         effects: &mut Vec<Effect>,
     ) {
         let pipeline = Pipeline::from(members);
+        self.tree
+            .counters
+            .set_between_blocks(inode, members.is_empty());
         self.leases.set_pipeline(inode, pipeline.clone());
         effects.push(Effect::Pipeline { block, pipeline });
     }
@@ -373,7 +487,7 @@ impl State {
         block: Option<Block>,
         effects: &mut Vec<Effect>,
     ) {
-        let mut file = self.file(inode);
+        let mut file = self.tree.file_mut(inode);
         assert!(!file.read().is_open, "inode {inode} is already open");
         file.set_open(true);
         if let Some(block) = block {
@@ -381,6 +495,9 @@ impl State {
             effects.push(Effect::Reopened { block });
         }
         self.leases.add(inode, holder);
+        self.tree
+            .counters
+            .set_between_blocks(inode, block.is_none());
     }
 
     fn truncate(
@@ -390,53 +507,46 @@ impl State {
         recovering: Option<Block>,
         effects: &mut Vec<Effect>,
     ) {
-        let mut file = self.file(inode);
-        let is_open = file.read().is_open;
-        assert!(!is_open, "inode {inode} is open and cannot be truncated");
-        let mut start = file.read().blocks.length();
-        let mut dropped = 0;
-        while start > length {
-            let last = file
-                .read()
-                .blocks
-                .last()
-                .expect("a non-empty file has a last block");
-            start -= last.length;
-            if start < length {
-                let truncated = recovering.expect("a truncation inside a block requires recovery");
-                assert!(
-                    truncated.id == last.id && start + truncated.length == length,
-                    "{truncated} does not match the truncation of inode {inode} to {length} bytes"
-                );
+        let file = self.tree.expect_file(inode);
+        assert!(
+            !file.is_open,
+            "inode {inode} is open and cannot be truncated"
+        );
+        let mut end = file.blocks.length();
+        while let Some(last) = self
+            .tree
+            .expect_file(inode)
+            .blocks
+            .last()
+            .filter(|_| end > length)
+        {
+            end -= last.length;
+            if end >= length {
+                self.tree.pop_block(inode, false, effects);
+                continue;
+            }
+            let truncated = recovering.expect("a truncation inside a block requires recovery");
+            self.tree.file_mut(inode).set_open(true);
+            self.leases.add(inode, TRUNCATE_HOLDER);
+            if truncated.id == last.id {
                 // The replicas keep the old generation stamp until recovery finishes.
                 let block = Block {
                     length: truncated.length,
                     ..last
                 };
-                file.set_last_block(block);
-                file.set_open(true);
+                self.claim_generation_stamp(truncated.generation_stamp);
+                self.tree.file_mut(inode).set_last_block(block);
                 effects.push(Effect::Reopened { block });
-                break;
+            } else {
+                self.tree.pop_block(inode, true, effects);
+                self.add_block(inode, truncated, None, effects);
             }
-            file.pop_block();
-            dropped += 1;
-            effects.push(Effect::Removed { block: last.id });
         }
-        assert_eq!(
-            file.read().blocks.length(),
-            length,
-            "inode {inode} is shorter than the truncation length {length}"
+        let file = self.tree.expect_file(inode);
+        assert!(
+            file.blocks.length() == length && file.is_open == recovering.is_some(),
+            "{recovering:?} does not match the truncation of inode {inode} to {length} bytes"
         );
-        assert_eq!(
-            file.read().is_open,
-            recovering.is_some(),
-            "truncating inode {inode} to {length} bytes must start recovery if and only if it ends inside a block"
-        );
-        self.tree.counts.blocks -= dropped;
-        if let Some(truncated) = recovering {
-            self.claim_generation_stamp(truncated.generation_stamp);
-            self.leases.add(inode, TRUNCATE_HOLDER);
-        }
     }
 
     fn concat(
@@ -446,22 +556,28 @@ impl State {
         time_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        let replication = self.file(target).read().replication;
+        let replication = self.replication_of(target);
         let mut parent = None;
         for source in sources {
             assert_ne!(*source, target, "a file cannot be concatenated with itself");
-            let mut file = self.file(*source);
+            assert!(
+                self.tree.newest_containing(*source).is_none(),
+                "inode {source} is in a snapshot and cannot be concatenated"
+            );
+            let before = self.tree.own_usage(*source);
+            let replication_differs = self.replication_of(*source) != replication;
+            let mut file = self.tree.file_mut(*source);
             let is_open = file.read().is_open;
             assert!(
                 !is_open,
                 "inode {source} is open and cannot be concatenated"
             );
-            let replication_differs = file.read().replication != replication;
             let blocks = file.take_blocks();
+            self.tree.charge_change(*source, before);
             // The source's blocks were detached above, so removing the inode does not count them as
             // deleted.
-            parent = Some(self.tree.remove(*source, |_, _| {}));
-            let mut target_file = self.file(target);
+            parent = Some(self.remove(*source, effects));
+            let mut target_file = self.tree.file_mut(target);
             let blocks = blocks.as_slice();
             for block in blocks {
                 target_file.push_block(*block);
@@ -485,10 +601,10 @@ impl State {
 
     fn remove(&mut self, id: InodeId, effects: &mut Vec<Effect>) -> InodeId {
         let leases = &mut self.leases;
-        self.tree
-            .remove(id, |id, inode| release(id, inode, leases, effects))
+        self.tree.remove(id, &mut Cleanup { leases, effects })
     }
 
+    /// Sets the modification time of an inode that the edit has already preserved.
     fn touch(&mut self, id: InodeId, time_ms: u64) {
         self.tree.get_mut(id).set_modified_ms(time_ms);
     }
@@ -511,29 +627,25 @@ impl State {
         self.counters.generation_stamp = generation_stamp;
     }
 
-    fn file(&mut self, id: InodeId) -> FileMut<'_> {
-        let file = self.tree.get_mut(id).file();
-        file.unwrap_or_else(|| panic!("inode {id} is a directory"))
+    fn replication_of(&self, id: InodeId) -> u16 {
+        self.tree.replication_of(id, self.tree.expect_file(id))
     }
 
     fn open_file(&mut self, id: InodeId) -> FileMut<'_> {
-        let file = self.file(id);
+        let file = self.tree.file_mut(id);
         assert!(file.read().is_open, "inode {id} is not open for write");
         file
     }
 }
 
-/// Cleans up after a removed inode. If the inode was a file, reports its blocks as removed and
-/// drops its lease, if any.
-fn release(id: InodeId, inode: InodeRef<'_>, leases: &mut Leases, effects: &mut Vec<Effect>) {
-    let Some(file) = inode.file() else {
-        return;
-    };
-    let blocks = file.blocks.iter().map(|block| block.id);
-    effects.extend(blocks.map(|block| Effect::Removed { block }));
-    if file.is_open {
-        leases.remove(id).expect("an open file has a lease");
-    }
+fn initial_extras(acl: &[AclEntry], storage_policy: Option<StoragePolicy>) -> Option<Arc<Extras>> {
+    (!acl.is_empty() || storage_policy.is_some()).then(|| {
+        Arc::new(Extras {
+            acl: acl.to_vec(),
+            storage_policy,
+            ..Extras::default()
+        })
+    })
 }
 
 fn replace_last(file: &mut FileMut<'_>, block: Block) {

@@ -5,10 +5,12 @@
 //! independent of iteration order, owner numbering, and the edits that produced the tree. The hash
 //! detects bugs and corruption, but does not resist deliberate collisions.
 
+use crate::image::features::FeatureWriter;
 use crate::lease::Lease;
 use crate::state::{Counters, View};
 use crate::tree::{Entry, Tree};
 use alloc::vec::Vec;
+use hadal_types::FormatVersion;
 
 const KEYS: [u64; 4] = [
     0x2d35_8dcc_aa6c_78a5,
@@ -47,7 +49,13 @@ fn text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
-fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, lease: Option<&Lease>) {
+fn inode(
+    out: &mut Vec<u8>,
+    tree: &Tree,
+    entry: Entry<'_>,
+    lease: Option<&Lease>,
+    version: FormatVersion,
+) {
     let inode = entry.inode;
     let (owner, group) = tree.owner(inode);
     let mut word = |value: u64| out.extend_from_slice(&value.to_le_bytes());
@@ -70,10 +78,13 @@ fn inode(out: &mut Vec<u8>, tree: &Tree, entry: Entry<'_>, lease: Option<&Lease>
     text(out, entry.name());
     text(out, owner);
     text(out, group);
+    let mut features = FeatureWriter::new(tree, version);
+    features.put_inode(entry.id, inode);
+    out.extend(features.into_chunks().into_iter().flatten());
 }
 
 impl View {
-    /// Computes the digest of the inodes, leases and ID counters by walking the whole tree.
+    /// Computes the digest of the inodes, snapshots, leases and ID counters by walking the tree.
     /// Identical namespaces at the same txid have the same digest.
     #[must_use]
     pub fn digest(&self) -> [u8; 16] {
@@ -102,7 +113,13 @@ impl View {
         let mut sum = hash(&bytes);
         for entry in tree.entries() {
             bytes.clear();
-            inode(&mut bytes, tree, entry, open.get(entry.id.0));
+            inode(
+                &mut bytes,
+                tree,
+                entry,
+                open.get(entry.id.0),
+                self.format.version,
+            );
             sum = sum.wrapping_add(hash(&bytes));
         }
         sum.to_le_bytes()

@@ -1,5 +1,8 @@
 //! The effects of applied edits on the block manager.
 
+use crate::inode_page::InodeRef;
+use crate::lease::{Leases, NAMENODE_HOLDER, is_namenode};
+use alloc::vec::Vec;
 use hadal_blocks::{BlockManager, Pipeline};
 use hadal_types::{Block, BlockId, InodeId, TxId};
 
@@ -27,22 +30,58 @@ pub(crate) enum Effect {
     Removed { block: BlockId },
     /// The replication factor of a block's file changed.
     Replication { block: BlockId, replication: u16 },
+    /// An open file was deleted, but a snapshot retains it, so lease recovery must close it.
+    LeaseRevoked { inode: InodeId },
     /// Blocks were moved to another file.
     Moved {
-        blocks: alloc::vec::Vec<BlockId>,
+        blocks: Vec<BlockId>,
         inode: InodeId,
     },
 }
 
+/// The state outside the tree that deleting an inode affects.
+pub(crate) struct Cleanup<'a> {
+    pub(crate) leases: &'a mut Leases,
+    pub(crate) effects: &'a mut Vec<Effect>,
+}
+
+impl Cleanup<'_> {
+    /// Reports a removed file's blocks as removed, and drops its lease, if any.
+    pub(crate) fn removed(&mut self, id: InodeId, inode: InodeRef<'_>) {
+        let Some(file) = inode.file() else {
+            return;
+        };
+        let blocks = file.blocks.iter().map(|block| block.id);
+        self.effects
+            .extend(blocks.map(|block| Effect::Removed { block }));
+        if file.is_open {
+            self.leases.remove(id).expect("an open file has a lease");
+        }
+    }
+
+    /// Takes an open file away from its writer.
+    pub(crate) fn revoke_lease(&mut self, inode: InodeId) {
+        if self
+            .leases
+            .holder(inode)
+            .is_some_and(|holder| !is_namenode(holder))
+        {
+            self.leases.reassign(inode, NAMENODE_HOLDER);
+            self.effects.push(Effect::LeaseRevoked { inode });
+        }
+    }
+}
+
 /// Forwards the effects of edit `txid` to the block manager. The block manager holds back any
 /// resulting DataNode commands until the edit is committed. If replicas were deleted sooner and a
-/// failover then undid the edit, the data would be lost.
+/// failover then undid the edit, the data would be lost. Revoked leases go to `revoked`.
 pub(crate) fn forward(
-    effects: &mut alloc::vec::Vec<Effect>,
+    effects: &mut Vec<Effect>,
     txid: TxId,
     blocks: &mut BlockManager,
+    mut revoked: impl FnMut(InodeId),
 ) {
-    let mut removed = alloc::vec::Vec::new();
+    let mut removed = Vec::new();
     for effect in effects.drain(..) {
         match effect {
             Effect::Allocated {
@@ -55,6 +94,7 @@ pub(crate) fn forward(
             Effect::Updated { block } => blocks.updated(txid, block),
             Effect::Pipeline { block, pipeline } => blocks.set_pipeline(block, pipeline),
             Effect::Reopened { block } => blocks.reopened(txid, block),
+            Effect::LeaseRevoked { inode } => revoked(inode),
             Effect::Removed { block } => removed.push(block),
             Effect::Replication { block, replication } => {
                 blocks.replication_changed(txid, &[block], replication);

@@ -6,6 +6,7 @@
 //! in each chunk. This lets several cores write sections and decode chunks in parallel. Numbers are
 //! LEB128 varints unless stated otherwise. Strings are a varint length followed by UTF-8 bytes.
 
+pub(crate) mod features;
 mod loader;
 mod locations;
 pub(crate) mod records;
@@ -19,8 +20,11 @@ use crate::children::Children;
 use crate::inode_page::{InodePage, InodeRef};
 use crate::radix::PAGE_IDS;
 use crate::state::View;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::cmp::Ordering;
+use features::FeatureWriter;
 #[cfg(debug_assertions)]
 use hadal_types::FormatVersion;
 use hadal_types::{FormatRange, InodeId};
@@ -35,7 +39,7 @@ const ENTRIES_PER_RECORD: usize = 16_384;
 const CHUNK_VISITS: usize = 16_384;
 
 /// The sections of an image, in the order they are read.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum Section {
     /// A single chunk of numbers:
@@ -75,6 +79,9 @@ pub enum Section {
     /// Retry cache entries, oldest first. Each record holds the client ID (16 bytes,
     /// little-endian), call ID, txid, timestamp, cache clock time and outcome.
     RetryCache = 6,
+    /// ACLs, extended attributes, quotas, storage policies and snapshots, since format version 3.
+    /// `Fact` in `image/features.rs` describes the records.
+    Features = 9,
     /// Optional side section that lists the storages. [`Self::Locations`] refers to them by
     /// zero-based index. Each record holds the DataNode UUID and the storage UUID (16 bytes each,
     /// little-endian).
@@ -89,15 +96,29 @@ pub enum Section {
     Locations = 8,
 }
 
+/// Sections compare by their position in an image, where side sections come last.
+impl Ord for Section {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.is_side(), *self as u8).cmp(&(other.is_side(), *other as u8))
+    }
+}
+
+impl PartialOrd for Section {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl Section {
     /// All sections in order.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Header,
         Self::Owners,
         Self::Inodes,
         Self::Directories,
         Self::OpenFiles,
         Self::RetryCache,
+        Self::Features,
         Self::Storages,
         Self::Locations,
     ];
@@ -198,7 +219,7 @@ impl ImageSource {
         Self {
             view,
             section: Some(Section::Header),
-            last: Section::RetryCache,
+            last: Section::Features,
             from: 0,
             piece: None,
         }
@@ -228,6 +249,7 @@ impl ImageSource {
                     next,
                     end: self.from,
                     entries_written: 0,
+                    encoded: VecDeque::new(),
                 });
             }
             self.section = Section::ALL
@@ -245,7 +267,8 @@ impl ImageSource {
         let is_used = match section {
             Section::Header => from == 0,
             Section::Owners => number < view.tree.owners().pairs().len(),
-            Section::Inodes | Section::Directories => {
+            Section::Features if !features::is_used(&view.tree) => false,
+            Section::Inodes | Section::Directories | Section::Features => {
                 return view.tree.next_page(from).map(|(base, _)| base);
             }
             Section::OpenFiles => return view.open.range(from).next().map(|(inode, _)| inode),
@@ -274,12 +297,14 @@ impl Iterator for ImageSource {
 pub struct ImagePiece {
     view: View,
     section: Section,
-    /// The next inode ID (Inodes, OpenFiles, Directories) or entry index (Owners, RetryCache).
+    /// The next entry index for Owners and RetryCache, and the next inode ID for other sections.
     next: u64,
     /// The first inode ID or entry index of the next piece.
     end: u64,
     /// Number of entries already written for directory `next`.
     entries_written: usize,
+    /// Feature chunks that are ready to be yielded. One inode's records can fill several.
+    encoded: VecDeque<Vec<u8>>,
 }
 
 impl ImagePiece {
@@ -324,6 +349,7 @@ impl ImagePiece {
                 }
             }
             Section::Directories => return self.directories(out),
+            Section::Features => self.features(out),
             Section::OpenFiles => {
                 let end = self.end;
                 let open = self.view.open.range(self.next);
@@ -392,6 +418,27 @@ impl ImagePiece {
         for directory in tree.detached() {
             records::put(out, *directory);
         }
+    }
+
+    fn features(&mut self, out: &mut Vec<u8>) {
+        if self.encoded.is_empty() {
+            let mut writer = FeatureWriter::new(&self.view.tree, self.view.format.version);
+            while !writer.has_full_chunk()
+                && let Some((base, page)) = page_before(&self.view, self.next, self.end)
+            {
+                for (slot, inode) in page.inodes() {
+                    writer.put_inode(InodeId(base + u64::from(slot)), inode);
+                }
+                self.next = base + PAGE_IDS;
+            }
+            self.encoded.extend(
+                writer
+                    .into_chunks()
+                    .into_iter()
+                    .filter(|chunk| !chunk.is_empty()),
+            );
+        }
+        *out = self.encoded.pop_front().unwrap_or_default();
     }
 
     /// Fills a directory chunk. Returns whether the piece has more data, which is possible even if

@@ -106,6 +106,24 @@ pub(crate) struct FileRef<'a> {
     pub(crate) blocks: BlocksRef<'a>,
 }
 
+impl FileRef<'_> {
+    /// Returns the file as a snapshot shows it: closed, at the length that the NameNode knows.
+    pub(crate) fn captured(self) -> Self {
+        let has_empty_tail =
+            self.is_open && self.blocks.last().is_some_and(|last| last.length == 0);
+        let blocks = match self.blocks {
+            BlocksRef::Many([blocks @ .., _]) if has_empty_tail => BlocksRef::Many(blocks),
+            _ if has_empty_tail => BlocksRef::Empty,
+            blocks => blocks,
+        };
+        Self {
+            is_open: false,
+            blocks,
+            ..self
+        }
+    }
+}
+
 /// A read-only view of a file's blocks.
 #[derive(Clone, Copy)]
 pub(crate) enum BlocksRef<'a> {
@@ -113,7 +131,7 @@ pub(crate) enum BlocksRef<'a> {
     Empty,
     /// A single block, copied from the inode record.
     One(PackedBlock),
-    /// Two or more blocks, borrowed from the page.
+    /// Blocks borrowed from the page.
     Many(&'a [Block]),
 }
 

@@ -7,13 +7,18 @@
 //! each name's offset can be computed from the lengths.
 
 mod change;
+mod saved;
 
 pub(crate) use change::{FileMut, InodeMut};
+pub(crate) use saved::SavedInode;
 
 use crate::children::Children;
+use crate::extras::{Extras, NO_EXTRAS};
 use crate::inode::{BlockList, BlocksRef, Body, FileBody, FileRef, Inode, REPLICATION_MAX};
 use crate::packed::PackedBlock;
 use crate::radix::{PAGE_IDS, Page, rank};
+use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::black_box;
 use hadal_types::{Block, BlockId, GenerationStamp, U48};
@@ -27,6 +32,7 @@ struct Record {
     accessed: U48,
     /// The block of a single-block file. For other inodes, the block ID field is reused as an index
     /// into [`InodePage::overflow`], or is 0 if the inode has no overflow content.
+    /// A directory also reuses the length field, for its [weight](InodeRef::weight).
     content: PackedBlock,
     kind: Kind,
     /// Index into [`InodePage::common`].
@@ -42,6 +48,8 @@ enum Kind {
     EmptyDirectory,
     /// A directory whose entries are in [`InodePage::overflow`].
     Directory,
+    /// An earlier version of a directory. The length field holds its number of entries.
+    SavedDirectory,
     EmptyFile,
     /// A file with one block.
     File,
@@ -72,6 +80,22 @@ enum Overflow {
     Blocks(Vec<Block>),
 }
 
+/// One entry per record.
+#[derive(Clone)]
+struct PageExtras(Vec<Option<Arc<Extras>>>);
+
+impl PageExtras {
+    /// Returns the heap usage in bytes, dividing each shared value among its users.
+    fn heap_bytes(&self) -> usize {
+        let shares = self
+            .0
+            .iter()
+            .flatten()
+            .map(|it| it.heap_bytes() / Arc::strong_count(it));
+        size_of::<Self>() + size_of_val(&*self.0) + shares.sum::<usize>()
+    }
+}
+
 /// A page of inodes and their names.
 #[derive(Clone)]
 pub(crate) struct InodePage {
@@ -85,6 +109,8 @@ pub(crate) struct InodePage {
     common: Vec<Common>,
     /// Out-of-line content. Each entry belongs to exactly one record.
     overflow: Vec<Overflow>,
+    /// The optional attributes of each record, or `None` if no inode in the page has any.
+    extras: Option<Box<PageExtras>>,
 }
 
 impl Default for InodePage {
@@ -96,6 +122,7 @@ impl Default for InodePage {
             names: Vec::new(),
             common: Vec::new(),
             overflow: Vec::new(),
+            extras: None,
         }
     }
 }
@@ -124,6 +151,18 @@ const fn overflow_at(at: usize) -> PackedBlock {
 const NO_CONTENT: PackedBlock = overflow_at(0);
 
 impl Record {
+    /// Returns the length field, which directories use for other purposes.
+    fn length(&self) -> u64 {
+        self.content.get().length
+    }
+
+    fn set_length(&mut self, length: u64) {
+        self.content = PackedBlock::new(Block {
+            length,
+            ..self.content.get()
+        });
+    }
+
     /// Returns the record's index into [`InodePage::overflow`], if it has content there.
     fn overflow(&self) -> Option<usize> {
         matches!(self.kind, Kind::Directory | Kind::MultiBlockFile)
@@ -233,7 +272,10 @@ impl<'a> InodeRef<'a> {
 
     /// Returns whether the inode is a directory.
     pub(crate) fn is_dir(self) -> bool {
-        matches!(self.record.kind, Kind::EmptyDirectory | Kind::Directory)
+        matches!(
+            self.record.kind,
+            Kind::EmptyDirectory | Kind::Directory | Kind::SavedDirectory
+        )
     }
 
     fn overflow(self) -> Option<&'a Overflow> {
@@ -275,7 +317,28 @@ impl<'a> InodeRef<'a> {
 
     /// Returns the number of entries in the directory.
     pub(crate) fn child_count(self) -> usize {
-        self.children().map_or(0, Children::len)
+        match self.record.kind {
+            Kind::SavedDirectory => self.record.length() as usize,
+            _ => self.children().map_or(0, Children::len),
+        }
+    }
+
+    /// Returns the weight of a directory that has no usage counter. See [`crate::usage`].
+    pub(crate) fn weight(self) -> u64 {
+        self.record.length()
+    }
+
+    /// Returns the inode's optional attributes.
+    pub(crate) fn extras(self) -> &'a Extras {
+        self.shared_extras().map_or(&NO_EXTRAS, |extras| extras)
+    }
+
+    /// Returns the inode's optional attributes, or `None` if it has none.
+    pub(crate) fn shared_extras(self) -> Option<&'a Arc<Extras>> {
+        let extras = self.page.extras.as_ref()?;
+        // Deriving the index from the address keeps `InodeRef` small enough to pass in registers.
+        let offset = core::ptr::from_ref(self.record).addr() - self.page.records.as_ptr().addr();
+        extras.0[offset / size_of::<Record>()].as_ref()
     }
 }
 
@@ -351,6 +414,9 @@ impl InodePage {
         let record = self.new_record(inode);
         self.present |= 1 << slot;
         self.records.insert(rank(self.present, slot), record);
+        if let Some(extras) = &mut self.extras {
+            extras.0.insert(rank(self.present, slot), None);
+        }
         self.write_name(slot, name.as_bytes());
         if self.records.len() == SLOTS {
             self.shrink();
@@ -448,7 +514,9 @@ impl InodePage {
         let moved = self.overflow.len();
         let mut records = self.records.iter_mut();
         if let Some(record) = records.find(|record| record.overflow() == Some(moved)) {
+            let weight = record.length();
             record.content = overflow_at(from);
+            record.set_length(weight);
         }
         Some(overflow)
     }
@@ -462,6 +530,9 @@ impl InodePage {
         self.take_overflow(at, Kind::EmptyFile, NO_CONTENT);
         self.present &= !(1 << slot);
         let record = self.records.remove(at);
+        if let Some(extras) = &mut self.extras {
+            extras.0.remove(at);
+        }
         self.release(record.common);
         // IDs are never reused, so a mostly empty page will not fill up again. Release its spare
         // capacity.
@@ -553,6 +624,7 @@ impl InodePage {
             + self.common.capacity() * size_of::<Common>()
             + self.overflow.capacity() * size_of::<Overflow>()
             + blocks.sum::<usize>()
+            + self.extras.as_ref().map_or(0, |extras| extras.heap_bytes())
     }
 }
 
@@ -598,6 +670,7 @@ impl PageBuilder {
             names: page.names.as_slice().into(),
             common: page.common.as_slice().into(),
             overflow: page.overflow.drain(..).collect(),
+            extras: None,
         };
         page.records.clear();
         page.names.clear();

@@ -1,5 +1,6 @@
 //! A plain representation of inodes for read-only tools such as the offline image viewer.
 
+use crate::extras::Extras;
 use crate::image::Loaded;
 use crate::inode::FileRef;
 use crate::state::View;
@@ -29,6 +30,21 @@ pub struct InodeView<'a> {
     pub accessed_ms: u64,
     /// The file-specific fields, or `None` for a directory.
     pub file: Option<FileView>,
+    /// The ACL, extended attributes, storage policy and quotas.
+    pub extras: &'a Extras,
+}
+
+/// A snapshot in a [`View`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SnapshotView<'a> {
+    /// Snapshots are numbered from 0 in order of creation.
+    pub id: u32,
+    /// The snapshottable directory.
+    pub directory: InodeId,
+    /// The name under the directory's `.snapshot`.
+    pub name: &'a str,
+    /// When the snapshot was created or last renamed, in milliseconds since the Unix epoch.
+    pub modified_ms: u64,
 }
 
 /// The fields specific to files.
@@ -83,20 +99,19 @@ impl View {
         }
     }
 
-    /// Returns the number of inodes, excluding deleted inodes that have not been reclaimed yet.
+    /// Returns the number of inodes, excluding deleted ones.
     #[must_use]
     pub fn inode_count(&self) -> u64 {
-        if self.tree.detached().is_empty() {
+        if !self.tree.has_deleted() {
             return self.tree.counts.directories + self.tree.counts.files;
         }
         self.inodes().count() as u64
     }
 
-    /// Iterates over all inodes in ID order, skipping deleted inodes that have not been reclaimed
-    /// yet.
+    /// Iterates over all inodes in ID order, skipping deleted ones.
     pub fn inodes(&self) -> impl Iterator<Item = InodeView<'_>> {
         let entries = self.tree.entries();
-        let none_detached = self.tree.detached().is_empty();
+        let none_detached = !self.tree.has_deleted();
         entries
             .filter(move |entry| none_detached || self.tree.is_within(entry.id, InodeId::ROOT))
             .map(move |entry| self.inode_view(entry))
@@ -115,6 +130,70 @@ impl View {
     #[must_use]
     pub fn path_of(&self, inode: InodeId) -> String {
         self.tree.full_path_of(inode)
+    }
+
+    /// Iterates over every block, including those of snapshots and those not reclaimed yet.
+    pub fn blocks(&self) -> impl Iterator<Item = Block> {
+        self.tree
+            .entries()
+            .flat_map(|entry| self.tree.owned_blocks(entry.id))
+    }
+
+    /// Returns whether deleted directories or snapshots are still being reclaimed.
+    #[must_use]
+    pub fn has_garbage(&self) -> bool {
+        self.tree.has_garbage()
+    }
+
+    /// Iterates over the directories that allow snapshots, in ID order.
+    pub fn snapshottable_directories(&self) -> impl Iterator<Item = InodeId> {
+        self.tree.snapshots.directories()
+    }
+
+    /// Returns the ID that the next snapshot will get.
+    #[must_use]
+    pub fn next_snapshot_id(&self) -> u32 {
+        self.tree.snapshots.next_id
+    }
+
+    /// Iterates over all snapshots, oldest first.
+    pub fn snapshots(&self) -> impl Iterator<Item = SnapshotView<'_>> {
+        self.tree.snapshots.all().map(|it| SnapshotView {
+            id: it.id,
+            directory: it.directory,
+            name: &it.name,
+            modified_ms: it.modified_ms,
+        })
+    }
+
+    /// Iterates depth-first over the inodes in a snapshot, along with their absolute paths.
+    pub fn snapshot_inodes(&self, id: u32) -> impl Iterator<Item = (String, InodeView<'_>)> {
+        let (tree, snapshot) = (&self.tree, self.tree.snapshots.get(id));
+        let mut todo = Vec::from_iter(snapshot.map(|it| (it.directory, tree.top_of(it))));
+        core::iter::from_fn(move || {
+            let (parent, entry) = todo.pop()?;
+            let siblings = todo.len();
+            todo.extend(
+                tree.children_in(entry.id, "", snapshot)
+                    .map(|child| (entry.id, child)),
+            );
+            todo[siblings..].reverse();
+            let mut view = InodeView {
+                parent,
+                ..self.inode_view(entry)
+            };
+            if let Some((view, file)) = view.file.as_mut().zip(entry.inode.file()) {
+                let blocks = file.captured().blocks.iter().enumerate();
+                view.blocks = blocks
+                    .map(|(index, it)| tree.readable_block(entry.id, index, it))
+                    .collect();
+                view.holder = None;
+            }
+            if parent == entry.id {
+                view.modified_ms = snapshot?.modified_ms;
+            }
+            Some((tree.path_in(entry.id, snapshot), view))
+        })
     }
 
     fn inode_view<'a>(&'a self, entry: Entry<'a>) -> InodeView<'a> {
@@ -136,6 +215,7 @@ impl View {
             modified_ms: inode.modified_ms(),
             accessed_ms: inode.accessed_ms(),
             file: inode.file().map(file),
+            extras: inode.extras(),
         }
     }
 }

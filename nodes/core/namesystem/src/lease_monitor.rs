@@ -97,6 +97,11 @@ impl LeaseMonitor {
         self.files.contains_key(&inode)
     }
 
+    /// Starts tracking a file, and makes its first attempt due at the next check.
+    pub(crate) fn add(&mut self, inode: InodeId) {
+        self.attempts(Tick::default(), inode);
+    }
+
     /// Stops tracking a file. Returns whether it was tracked.
     pub(crate) fn remove(&mut self, inode: InodeId) -> bool {
         self.files.remove(&inode).is_some()

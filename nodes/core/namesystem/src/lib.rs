@@ -43,6 +43,7 @@ mod config;
 mod context;
 mod digest;
 mod effect;
+mod extras;
 mod history;
 mod holders;
 mod image;
@@ -62,12 +63,16 @@ mod path_hints;
 mod permission;
 mod radix;
 mod retry;
+mod snapshot;
 mod standby_reads;
 mod state;
 mod stats;
 mod status;
+mod summary;
 mod tree;
 mod upgrade;
+mod usage;
+mod verify;
 mod walk;
 mod walks;
 
@@ -76,12 +81,13 @@ pub use checkpointer::{
     CheckpointCommand, CheckpointConfig, Checkpointer, ImageRejection, UploadOutcome,
 };
 pub use config::NamesystemConfig;
+pub use extras::Extras;
 pub use image::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, ImagePiece, ImageSource, Loaded, LocationSource,
     Section,
 };
 pub use impersonation::{Allowed, ProxyUser};
-pub use inode_view::{FileView, InodeView, LastIds};
+pub use inode_view::{FileView, InodeView, LastIds, SnapshotView};
 pub use lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
 pub use namesystem::Namesystem;
 pub use output::{Answer, Event, Output};

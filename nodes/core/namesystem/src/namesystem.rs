@@ -204,7 +204,7 @@ impl Namesystem {
         let edit = &*planted_replay(edit);
         self.state.apply(edit, &mut self.effects);
         self.apply_planted_faults(edit);
-        forward(&mut self.effects, txid, &mut self.blocks);
+        forward(&mut self.effects, txid, &mut self.blocks, |_| {});
         self.update_block_counters();
         self.update_block_history_after(&edit.op);
         self.note_upgrade_edit(&edit.op);
@@ -486,7 +486,9 @@ impl Namesystem {
         let txid = self.state.apply(&edit, &mut self.effects);
         self.barrier.push_edit(txid, &edit, version);
         self.walks.edited(&edit.op);
-        forward(&mut self.effects, txid, &mut self.blocks);
+        forward(&mut self.effects, txid, &mut self.blocks, |inode| {
+            self.lease_monitor.add(inode)
+        });
         self.update_block_counters();
         self.update_block_history_after(&edit.op);
         self.note_upgrade_edit(&edit.op);

@@ -14,9 +14,11 @@ mod kept_stamp;
 mod listing;
 mod locations;
 mod namespace;
+mod quota;
 mod read;
 mod recovery;
 mod rename;
+mod snapshots;
 mod synchronization;
 mod truncate;
 mod write;
@@ -26,8 +28,9 @@ pub(crate) use held_recoveries::HeldRecoveries;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::permission::Checker;
+use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
+use crate::tree::Entry;
 use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
 use acl::AclChange;
 use alloc::boxed::Box;
@@ -77,9 +80,9 @@ impl Namesystem {
         };
         match progress? {
             Progress::Done(response) => Ok(response),
-            Progress::Unfinished(walker) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
+            Progress::Unfinished(task) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
                 request,
-                walker,
+                task,
             }))),
         }
     }
@@ -110,6 +113,7 @@ impl Namesystem {
                 path,
                 permission,
                 create_parent,
+                unmasked: _,
             } => self.mkdirs(context, &path, permission, create_parent),
             Request::Create {
                 path,
@@ -121,6 +125,8 @@ impl Namesystem {
                 block_size,
                 first_block,
                 writer_host,
+                unmasked: _,
+                storage_policy: _,
             } => self.create(
                 context,
                 &path,
@@ -258,8 +264,13 @@ impl Namesystem {
             Request::GetXAttrs { path, names } => self.get_xattrs(caller, &path, &names),
             Request::ListXAttrs { path } => self.get_xattrs(caller, &path, &[]),
             Request::SetQuota { path, names, space } => {
-                self.set_quota(caller, &path, [names, space])
+                self.set_quota(context, &path, names, space)
             }
+            Request::SetTypeQuota {
+                path,
+                storage_type,
+                space,
+            } => self.set_type_quota(context, &path, storage_type, space),
             Request::GetStoragePolicy { path } => self.get_storage_policy(caller, &path),
             Request::SetStoragePolicy { path, policy } => {
                 self.set_storage_policy(caller, &path, Some(&policy))
@@ -273,7 +284,21 @@ impl Namesystem {
                 self.set_erasure_coding(caller, &path, None)
             }
             Request::GetEncryptionZone { path } => self.get_encryption_zone(caller, &path),
-            Request::DisallowSnapshot { path } => self.disallow_snapshot(caller, &path),
+            Request::AllowSnapshot { path } => self.allow_snapshot(context, &path),
+            Request::DisallowSnapshot { path } => self.disallow_snapshot(context, &path),
+            Request::CreateSnapshot { path, name } => self.create_snapshot(context, &path, &name),
+            Request::RenameSnapshot { path, from, to } => {
+                self.rename_snapshot(context, &path, from, to)
+            }
+            Request::DeleteSnapshot { path, name } => self.delete_snapshot(context, &path, name),
+            Request::ListSnapshottableDirectories => Ok(self.list_snapshottable(caller)),
+            Request::ListSnapshots { path } => self.list_snapshots(caller, &path),
+            Request::GetSnapshotDiff {
+                path,
+                from,
+                to,
+                start_after,
+            } => self.diff_snapshots(caller, &path, [&from, &to], &start_after),
             Request::CheckSuperuser { .. } => {
                 self.checker(context.caller).superuser()?;
                 Ok(Response::Done)
@@ -327,6 +352,15 @@ impl Namesystem {
             (Retry::NewStamp, Outcome::Stamp(stamp)) => {
                 self.respond_to_new_stamp_retry(context, stamp, request)
             }
+            (Retry::Snapshot, Outcome::Applied) => {
+                let Request::CreateSnapshot { path, name } = request else {
+                    return Err(reused_call_id(request));
+                };
+                Ok(snapshots::created(
+                    path,
+                    &snapshots::name_or_default(name, time_ms),
+                ))
+            }
             _ => Err(reused_call_id(request)),
         }
     }
@@ -337,6 +371,17 @@ impl Namesystem {
             caller,
             enabled: self.config.permissions_enabled,
         }
+    }
+
+    /// Resolves a directory for a change that only superusers may make.
+    fn resolve_as_superuser<'a>(
+        &'a self,
+        caller: &'a Caller,
+        path: &'a str,
+    ) -> Result<Entry<'a>, Fault> {
+        let checker = self.checker(caller);
+        checker.superuser()?;
+        checker.resolve(path, Intent::Write)?.require_directory()
     }
 
     /// Returns the next inode ID to allocate.
@@ -387,6 +432,9 @@ pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
         children: 0,
         under_construction: true,
         locations: None,
+        has_acl: false,
+        is_snapshottable: false,
+        storage_policy: None,
     }
 }
 

@@ -1,19 +1,22 @@
 //! Resolves paths against the tree, like `FSDirectory.resolvePath` in HDFS.
 //!
 //! Repeated and trailing slashes are ignored. Two prefixes are special: `/.reserved/.inodes/N`
-//! starts at an inode, and `/.reserved/raw` starts at the root.
+//! starts at an inode, and `/.reserved/raw` starts at the root. After `.snapshot/NAME`, a path
+//! continues in that snapshot.
 
+use crate::inode::FileRef;
+use crate::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
 use hadal_proto::client::{NAME_LEN_MAX, PATH_DEPTH_MAX, PATH_LEN_MAX};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
+use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
-/// The name of the virtual directory where HDFS lists a directory's snapshots.
-pub(crate) const SNAPSHOTS: &str = ".snapshot";
 /// The name of the virtual directory that HDFS reserves under the root.
 const RESERVED: &str = ".reserved";
 /// The entry in `/.reserved` that gives access to inodes by ID.
@@ -57,6 +60,28 @@ pub(crate) fn check_length(operation: &str, path: &str) -> Result<(), Fault> {
     Err(too_long(operation))
 }
 
+/// Checks the name of a new inode or snapshot. `directory` returns the path for error messages.
+pub(crate) fn check_component(name: &str, directory: impl FnOnce() -> String) -> Result<(), Fault> {
+    if name.len() > NAME_LEN_MAX {
+        let message = format!(
+            "The maximum path component name limit of {name} in directory {} is exceeded: \
+                 limit={NAME_LEN_MAX} length={}",
+            directory(),
+            name.len()
+        );
+        return invalid_name(JavaException::PathComponentTooLong, message);
+    }
+    if name == SNAPSHOT_DIR {
+        let message = format!("\"{name}\" is a reserved name.");
+        return invalid_name(JavaException::HadoopIllegalArgument, message);
+    }
+    Ok(())
+}
+
+fn invalid_name(exception: JavaException, message: String) -> Result<(), Fault> {
+    Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(exception))
+}
+
 fn too_long(operation: &str) -> Fault {
     let message = format!(
         "{operation}: Pathname too long.  Limit {PATH_LEN_MAX} characters, {PATH_DEPTH_MAX} levels."
@@ -75,10 +100,12 @@ pub(crate) fn invalid_path(detail: impl fmt::Display) -> Fault {
 
 /// A path resolved as far as it exists in the tree. `Display` prints the canonical form.
 pub(crate) struct Resolved<'a> {
-    tree: &'a Tree,
+    pub(crate) tree: &'a Tree,
+    snapshot: Option<&'a Snapshot>,
     /// The path components, starting from the root, with any special prefix expanded.
     pub(crate) components: SmallVec<[&'a str; 11]>,
-    /// The root inode, followed by the inode of each component that exists.
+    /// The root inode, followed by the inode of each component that exists. In a path that leads
+    /// into a snapshot, the entry for `.snapshot` repeats the snapshottable directory.
     pub(crate) entries: SmallVec<[Entry<'a>; 12]>,
     /// Whether the path started with `/.reserved/raw`.
     pub(crate) is_raw: bool,
@@ -105,6 +132,7 @@ impl<'a> Resolved<'a> {
             tree,
             components: names(path).collect(),
             entries: SmallVec::new(),
+            snapshot: None,
             is_raw: false,
         };
         let mut hint_key = None;
@@ -181,7 +209,7 @@ impl<'a> Resolved<'a> {
                 return false;
             };
             self.entries.push(entry);
-            id = InodeId(entry.inode.parent());
+            id = tree.live_parent(id, entry.inode);
         }
         if id != InodeId::ROOT {
             self.entries.clear();
@@ -196,8 +224,27 @@ impl<'a> Resolved<'a> {
     fn descend(&mut self) {
         while let Some(name) = self.components.get(self.entries.len() - 1) {
             let Some(next) = self.tree.child(self.last().inode, name) else {
+                if self.is_in_snapshots() {
+                    self.descend_into_snapshot();
+                }
                 return;
             };
+            self.entries.push(next);
+        }
+    }
+
+    /// Continues resolving from a `.snapshot` component.
+    fn descend_into_snapshot(&mut self) {
+        let (tree, directory) = (self.tree, self.last());
+        let name = self.components.get(self.entries.len());
+        let Some(snapshot) = name.and_then(|name| tree.snapshots.named(directory.id, name)) else {
+            return;
+        };
+        self.snapshot = Some(snapshot);
+        self.entries.extend([directory, tree.top_of(snapshot)]);
+        while let Some(name) = self.components.get(self.entries.len() - 1)
+            && let Some(next) = tree.child_in(self.last().id, name, self.snapshot)
+        {
             self.entries.push(next);
         }
     }
@@ -240,10 +287,43 @@ impl<'a> Resolved<'a> {
         self.components[..] == [RESERVED]
     }
 
-    /// Returns whether the path is `/.snapshot` or below it. In HDFS, the root has that directory
-    /// even if it has never had a snapshot.
+    /// Returns whether the path is a directory's `.snapshot` or is below it.
     pub(crate) fn is_in_snapshots(&self) -> bool {
-        self.components.first() == Some(&SNAPSHOTS)
+        let next = self.components.get(self.entries.len() - 1);
+        self.snapshot.is_some()
+            || next == Some(&SNAPSHOT_DIR) && self.tree.snapshots.has_snapshot_dir(self.last().id)
+    }
+
+    /// Returns whether the path is a directory's `.snapshot`, which has no inode of its own.
+    pub(crate) fn is_snapshot_dir(&self) -> bool {
+        self.snapshot.is_none()
+            && self.entries.len() == self.components.len()
+            && self.is_in_snapshots()
+    }
+
+    /// Returns the snapshot that the path leads into, if any.
+    pub(crate) fn snapshot(&self) -> Option<&'a Snapshot> {
+        self.snapshot
+    }
+
+    /// Returns a file at or under the path as clients see it. In a snapshot, no file is open.
+    pub(crate) fn view_of<'f>(&self, file: FileRef<'f>) -> FileRef<'f> {
+        if self.snapshot.is_some() {
+            file.captured()
+        } else {
+            file
+        }
+    }
+
+    /// Returns the storage policy of the deepest inode on the path that has one.
+    pub(crate) fn storage_policy(&self) -> Option<StoragePolicy> {
+        if !self.tree.has_storage_policies() && self.snapshot.is_none() {
+            return None;
+        }
+        self.entries
+            .iter()
+            .rev()
+            .find_map(|entry| entry.inode.extras().storage_policy)
     }
 
     /// Returns the target's name, which is empty for the root.
@@ -272,26 +352,11 @@ impl<'a> Resolved<'a> {
     /// Checks that the component at `depth` is a valid name for a new inode.
     pub(crate) fn check_new_name(&self, depth: usize) -> Result<(), Fault> {
         let name = self.components[depth];
-        let invalid = |exception, message: String| {
-            Err(Fault::new(FaultClass::InvalidArgument, message).thrown_as(exception))
-        };
         if depth == 0 && name == RESERVED {
             let message = format!("File name \"{name}\" is reserved and cannot be created.");
-            return invalid(JavaException::HadoopIllegalArgument, message);
+            return invalid_name(JavaException::HadoopIllegalArgument, message);
         }
-        if name.len() > NAME_LEN_MAX {
-            let message = format!(
-                "The maximum path component name limit of {name} in directory {} is exceeded: \
-                 limit={NAME_LEN_MAX} length={}",
-                self.prefix(depth),
-                name.len()
-            );
-            return invalid(JavaException::PathComponentTooLong, message);
-        }
-        if name == SNAPSHOTS {
-            let message = format!("\"{name}\" is a reserved name.");
-            return invalid(JavaException::HadoopIllegalArgument, message);
-        }
+        check_component(name, || self.prefix(depth))?;
         // Earlier checks reject these two cases for ordinary paths, so they can occur here only if
         // the path starts with an inode ID.
         if name == ".." {
@@ -369,6 +434,10 @@ mod tests {
         paths.remove(0);
         let (mut random, mut newest) = (1u64, InodeId::ROOT);
         let mut deep_paths = 0;
+        let mut cleanup = crate::effect::Cleanup {
+            leases: &mut Default::default(),
+            effects: &mut Default::default(),
+        };
         for _ in 0..3_000 {
             random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
             let [from, to] = [33, 48].map(|bits| &paths[(random >> bits) as usize % paths.len()]);
@@ -384,16 +453,16 @@ mod tests {
                     newest = InodeId(newest.0 + 1);
                     let directory =
                         crate::inode::Inode::new(0o755, 0, 0, crate::inode::Body::Directory);
-                    tree.insert(parent, newest, name, directory);
+                    tree.insert(parent, newest, name, directory, None);
                 }
                 ((Some(id), _), (None, Some(parent))) if !tree.is_within(parent, id) => {
                     tree.rename(id, parent, name);
                 }
                 ((Some(id), _), _) if random >> 58 & 7 == 0 => {
-                    tree.detach(id);
+                    tree.detach(id, &mut cleanup);
                 }
                 ((Some(id), _), _) if random >> 58 & 7 == 1 => {
-                    tree.remove(id, |_, _| {});
+                    tree.remove(id, &mut cleanup);
                 }
                 _ => {}
             }

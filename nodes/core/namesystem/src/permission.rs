@@ -6,6 +6,7 @@ use crate::caller::Caller;
 use crate::inode::STICKY;
 use crate::inode_page::InodeRef;
 use crate::path::Resolved;
+use crate::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
@@ -109,16 +110,37 @@ impl<'a> Checker<'a> {
     }
 
     pub(crate) fn require_access(&self, entry: Entry<'_>, access: u16) -> Result<(), Fault> {
-        if access == 0 || self.allows(entry.inode, access) {
+        self.require(entry.inode, access, || self.tree.path_of(entry.id))
+    }
+
+    /// Like [`Self::require_access`], but checks the inode as of a snapshot that contains it.
+    pub(crate) fn require_access_in(
+        &self,
+        id: InodeId,
+        snapshot: Option<&Snapshot>,
+        access: u16,
+    ) -> Result<(), Fault> {
+        self.require(self.tree.inode_in(id, snapshot), access, || {
+            self.tree.path_in(id, snapshot)
+        })
+    }
+
+    fn require(
+        &self,
+        inode: InodeRef<'_>,
+        access: u16,
+        path: impl FnOnce() -> String,
+    ) -> Result<(), Fault> {
+        if access == 0 || self.allows(inode, access) {
             return Ok(());
         }
-        let (owner, group) = self.tree.owner(entry.inode);
+        let (owner, group) = self.tree.owner(inode);
         Err(denied(format!(
             "Permission denied: user={}, access={}, inode=\"{}\":{owner}:{group}:{}",
             self.caller.user,
             access_name(access),
-            self.tree.path_of(entry.id),
-            mode_text(entry.inode),
+            path(),
+            mode_text(inode),
         )))
     }
 
@@ -184,7 +206,7 @@ impl<'a> Checker<'a> {
                 });
             }
             if !self.is_exempt() {
-                self.require_access(*entry, EXECUTE)?;
+                self.require(entry.inode, EXECUTE, || resolved.prefix(depth))?;
             }
         }
         Ok(())
@@ -209,7 +231,7 @@ impl<'a> Checker<'a> {
             self.require_access(parent, access.parent)?;
         }
         if let Some(target) = target {
-            self.require_access(target, access.target)?;
+            self.require(target.inode, access.target, || format!("{resolved}"))?;
             if access.owner && !self.owns(target.inode) {
                 return Err(denied(format!(
                     "Permission denied. user={} is not the owner of inode={resolved}",
@@ -223,6 +245,12 @@ impl<'a> Checker<'a> {
     /// Returns whether the caller may read an inode and traverse all its ancestors.
     pub(crate) fn may_read(&self, id: InodeId) -> bool {
         let tree = self.tree;
+        if let Some(snapshot) = tree.retaining_snapshot(id) {
+            let path = tree.path_in(id, Some(snapshot));
+            return self
+                .resolve_for(&path, Intent::Read, Access::target(READ))
+                .is_ok();
+        }
         let allows = |current: InodeId| {
             let access = if current == id { READ } else { EXECUTE };
             let inode = tree.inode(current.0);

@@ -211,6 +211,13 @@ impl<T: Clone> Radix<Sparse<T>> {
         (page.present >> slot & 1 == 1).then(|| &page.values[rank(page.present, slot)])
     }
 
+    /// Returns a mutable reference to the value for `id`.
+    pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut T> {
+        let page = self.page_mut(id)?;
+        let slot = slot(id);
+        (page.present >> slot & 1 == 1).then(|| &mut page.values[rank(page.present, slot)])
+    }
+
     /// Sets the value for `id` and returns the previous value.
     pub(crate) fn insert(&mut self, id: u64, value: T) -> Option<T> {
         let page = self.page_or_default(id);

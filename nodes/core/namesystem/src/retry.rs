@@ -165,6 +165,15 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. }
         | EditOp::Concat { .. }
+        | EditOp::SetAcl { .. }
+        | EditOp::SetXAttr { .. }
+        | EditOp::RemoveXAttr { .. }
+        | EditOp::SetQuota { .. }
+        | EditOp::SetStoragePolicy { .. }
+        | EditOp::SetSnapshottable { .. }
+        | EditOp::CreateSnapshot { .. }
+        | EditOp::RenameSnapshot { .. }
+        | EditOp::DeleteSnapshot { .. }
         | EditOp::Outcome => Outcome::Applied,
         // These edits never result from a client call.
         EditOp::StartSegment { .. }
@@ -208,6 +217,11 @@ impl Outcome {
                     Retry::NewBlock,
                     Self::Block { .. },
                     Response::LocatedBlock { .. }
+                )
+                | (
+                    Retry::Snapshot,
+                    Self::Applied,
+                    Response::SnapshotCreated { .. }
                 )
                 | (Retry::NewStamp, Self::Stamp(_), Response::NewStamp { .. })
         )

@@ -178,7 +178,7 @@ impl Namesystem {
                     caller: caller.clone(),
                     call: ClientCall { request, ..call },
                 };
-                return self.begin_walk(pending, unfinished.walker, 0);
+                return self.begin_walk(pending, unfinished.task, 0);
             }
         };
         if let Ok(response) = &outcome

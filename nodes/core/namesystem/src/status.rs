@@ -1,12 +1,37 @@
 //! File status as reported to clients.
 
+use crate::path::Resolved;
+use crate::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
 use hadal_proto::client::FileStatus;
+use hadal_proto::storage::StoragePolicy;
 use hadal_types::InodeId;
 
-pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
-    let inode = entry.inode;
+/// Returns the status of a path's target, if it exists.
+pub(crate) fn target_status(resolved: &Resolved<'_>) -> Option<FileStatus> {
+    Some(status_in(
+        resolved.tree,
+        resolved.target()?,
+        resolved.snapshot(),
+        resolved.storage_policy(),
+    ))
+}
+
+/// Returns the current status of an inode.
+pub(crate) fn inode_status(tree: &Tree, id: InodeId) -> FileStatus {
+    status_in(tree, tree.expect(id), None, tree.storage_policy(id))
+}
+
+/// Returns the status of an entry that was found in `snapshot`, or in the current tree.
+pub(crate) fn status_in(
+    tree: &Tree,
+    entry: Entry<'_>,
+    snapshot: Option<&Snapshot>,
+    inherited: Option<StoragePolicy>,
+) -> FileStatus {
+    let (inode, extras) = (entry.inode, entry.inode.extras());
+    let as_top = snapshot.filter(|snapshot| snapshot.directory == entry.id);
     let (owner, group) = tree.owner(inode);
     let file = inode.file();
     FileStatus {
@@ -16,18 +41,23 @@ pub(crate) fn file_status(tree: &Tree, entry: Entry<'_>) -> FileStatus {
         length: file.map_or(0, |file| file.blocks.length()),
         replication: file.map_or(0, |file| file.replication),
         block_size: file.map_or(0, |file| file.block_size),
-        modified_ms: inode.modified_ms(),
+        modified_ms: as_top.map_or(inode.modified_ms(), |snapshot| snapshot.modified_ms),
         accessed_ms: inode.accessed_ms(),
         permission: inode.permission(),
         owner: String::from(owner),
         group: String::from(group),
         children: inode.child_count() as u64,
-        under_construction: file.is_some_and(|file| file.is_open),
+        under_construction: snapshot.is_none() && file.is_some_and(|file| file.is_open),
+        has_acl: !extras.acl.is_empty(),
+        is_snapshottable: snapshot.is_none()
+            && inode.is_dir()
+            && tree.snapshots.has_snapshot_dir(entry.id),
+        storage_policy: extras.storage_policy.or(inherited),
         locations: None,
     }
 }
 
-/// Builds the status of a virtual directory: `/.snapshot`, `/.reserved`, or an entry in
+/// Builds the status of a virtual directory: `.snapshot`, `/.reserved`, or an entry in
 /// `/.reserved`.
 pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
     FileStatus {
@@ -46,5 +76,8 @@ pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileS
         children: 0,
         under_construction: false,
         locations: None,
+        has_acl: false,
+        is_snapshottable: false,
+        storage_policy: None,
     }
 }

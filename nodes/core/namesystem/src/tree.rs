@@ -1,17 +1,26 @@
 //! The inode tree. Only [`crate::apply`] modifies it.
 
-use crate::children::Children;
-use crate::inode::{Body, Inode};
-use crate::inode_page::{InodeMut, InodePage, InodeRef, text};
+mod removal;
+
+use crate::children::{Children, Position};
+use crate::effect::Effect;
+use crate::extras::{Extras, NO_EXTRAS};
+use crate::inode::{Body, FileRef, Inode};
+use crate::inode_page::{FileMut, InodeMut, InodePage, InodeRef, text};
 use crate::owners::Owners;
 use crate::path_hints::PathHints;
 use crate::radix::{Radix, slot};
+use crate::snapshot::Snapshots;
+use crate::usage::{Usage, UsageCounters};
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
-use hadal_types::InodeId;
-use smallvec::SmallVec;
+use hadal_proto::storage::StoragePolicy;
+use hadal_types::{InodeId, Planted};
+
+/// The parent of the root and of detached directories.
+pub(crate) const NO_PARENT: InodeId = InodeId(0);
 
 /// Inode and block counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,7 +38,26 @@ impl Counts {
     }
 }
 
-/// All inodes in the namespace. Cloning creates a copy-on-write snapshot.
+/// The number of inodes that use each optional feature. While a count is zero, calls skip the
+/// feature's lookups.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FeatureCounts {
+    pub(crate) extras: i64,
+    pub(crate) quotas: i64,
+    storage_policies: i64,
+}
+
+impl FeatureCounts {
+    fn add(&mut self, extras: Option<&Arc<Extras>>, count: i64) {
+        if let Some(extras) = extras {
+            self.extras += count;
+            self.quotas += count * i64::from(extras.quota.is_some());
+            self.storage_policies += count * i64::from(extras.storage_policy.is_some());
+        }
+    }
+}
+
+/// All inodes in the namespace. Clones are cheap, because they share unchanged pages.
 #[derive(Clone, Default)]
 pub(crate) struct Tree {
     inodes: Radix<InodePage>,
@@ -37,8 +65,11 @@ pub(crate) struct Tree {
     /// Deleted directories whose contents have not been reclaimed yet. They are unreachable by
     /// path, and their parent is 0.
     detached: BTreeSet<u64>,
-    /// Totals for the whole tree, including the contents of detached directories.
+    /// Totals for the whole tree, including detached directories and what snapshots retain.
     pub(crate) counts: Counts,
+    pub(crate) features: FeatureCounts,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) counters: UsageCounters,
     /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
 }
@@ -52,6 +83,14 @@ pub(crate) struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
+    pub(crate) fn new(id: InodeId, inode: InodeRef<'a>, name: &'a str) -> Self {
+        Self {
+            id,
+            inode,
+            name: name.as_bytes(),
+        }
+    }
+
     /// Returns the name. UTF-8 validation is deferred to this call because most callers never need
     /// the name.
     pub(crate) fn name(self) -> &'a str {
@@ -83,6 +122,79 @@ impl Tree {
     /// Looks up an inode by ID, without its name.
     pub(crate) fn inode(&self, id: u64) -> Option<InodeRef<'_>> {
         self.inodes.page(id)?.inode_at(slot(id))
+    }
+
+    /// Like [`Self::get`], but panics if the inode does not exist.
+    pub(crate) fn expect(&self, id: InodeId) -> Entry<'_> {
+        self.get(id)
+            .unwrap_or_else(|| panic!("inode {id} does not exist"))
+    }
+
+    /// Like [`Self::inode`], but panics if the inode does not exist.
+    pub(crate) fn expect_inode(&self, id: InodeId) -> InodeRef<'_> {
+        self.inode(id.0)
+            .unwrap_or_else(|| panic!("inode {id} does not exist"))
+    }
+
+    /// Looks up a file, and panics if there is no file with that ID.
+    pub(crate) fn expect_file(&self, id: InodeId) -> FileRef<'_> {
+        let file = self.expect_inode(id).file();
+        file.unwrap_or_else(|| panic!("inode {id} is a directory"))
+    }
+
+    /// Mutable version of [`Self::expect_file`].
+    pub(crate) fn file_mut(&mut self, id: InodeId) -> FileMut<'_> {
+        let file = self.get_mut(id).file();
+        file.unwrap_or_else(|| panic!("inode {id} is a directory"))
+    }
+
+    /// Returns the directory that lists an inode, or [`NO_PARENT`] if there is none.
+    pub(crate) fn live_parent(&self, id: InodeId, inode: InodeRef<'_>) -> InodeId {
+        if self.snapshots.is_retained(id) {
+            NO_PARENT
+        } else {
+            InodeId(inode.parent())
+        }
+    }
+
+    /// Changes an inode's optional attributes.
+    pub(crate) fn update_extras(&mut self, id: InodeId, change: impl FnOnce(&mut Extras)) {
+        let mut extras = self.expect_inode(id).extras().clone();
+        change(&mut extras);
+        self.set_extras(id, (extras != NO_EXTRAS).then(|| Arc::new(extras)));
+    }
+
+    pub(crate) fn set_extras(&mut self, id: InodeId, extras: Option<Arc<Extras>>) {
+        let old = self.expect_inode(id).shared_extras().cloned();
+        self.features.add(old.as_ref(), -1);
+        self.features.add(extras.as_ref(), 1);
+        self.get_mut(id).set_extras(extras);
+    }
+
+    /// Returns whether any inode has a storage policy.
+    pub(crate) fn has_storage_policies(&self) -> bool {
+        self.features.storage_policies > 0
+    }
+
+    /// Returns the storage policy of an inode, or else of its nearest ancestor that has one. A
+    /// retained inode inherits from the directory that is charged for it.
+    pub(crate) fn storage_policy(&self, id: InodeId) -> Option<StoragePolicy> {
+        if !self.has_storage_policies() {
+            return None;
+        }
+        let ancestors = core::iter::successors(self.inode(id.0), |it| self.inode(it.parent()));
+        ancestors
+            .take(PATH_DEPTH_MAX + 1)
+            .find_map(|it| it.extras().storage_policy)
+    }
+
+    /// Tells the block manager how many replicas each of a file's blocks needs.
+    pub(crate) fn announce_replication(&self, id: InodeId, effects: &mut Vec<Effect>) {
+        let replication = self.replication_of(id, self.expect_file(id));
+        effects.extend(self.owned_blocks(id).map(|it| Effect::Replication {
+            block: it.id,
+            replication,
+        }));
     }
 
     /// Returns the root directory.
@@ -126,26 +238,45 @@ impl Tree {
         directory: InodeRef<'a>,
         name: &str,
     ) -> (usize, impl Iterator<Item = Entry<'a>> + 'a) {
-        let found = directory.children().map(|children| {
-            let place = match children.find(name.as_bytes(), |id| self.name_bytes(id)) {
-                Ok((place, _)) | Err(place) => place,
-            };
-            (children, place)
-        });
+        let found = self.position_after(directory, name);
         let remaining = found.map_or(0, |(children, place)| {
             children.len() - children.before(place)
         });
-        // If an entry called `name` exists, the position points at it, so skip it.
-        let skip = usize::from(!name.is_empty() && self.child(directory, name).is_some());
-        let entries = found
+        let ids = found
             .into_iter()
-            .flat_map(|(children, place)| children.from(place))
-            .skip(skip)
-            .map(|id| {
-                self.get(InodeId(id))
-                    .expect("every directory entry has an inode")
-            });
-        (remaining - skip, entries)
+            .flat_map(|(children, place)| children.from(place));
+        (remaining, ids.map(|id| self.expect(InodeId(id))))
+    }
+
+    /// Iterates over the IDs of the directory entries that sort after `name`.
+    pub(crate) fn child_ids_after<'a>(
+        &self,
+        directory: InodeRef<'a>,
+        name: &str,
+    ) -> impl Iterator<Item = InodeId> + use<'a> {
+        let mut cursor = self.position_after(directory, name);
+        core::iter::from_fn(move || {
+            let (children, place) = cursor.as_mut()?;
+            let id;
+            (id, *place) = children.step(*place)?;
+            Some(InodeId(id))
+        })
+    }
+
+    fn position_after<'a>(
+        &self,
+        directory: InodeRef<'a>,
+        name: &str,
+    ) -> Option<(&'a Children, Position)> {
+        let children = directory.children()?;
+        if name.is_empty() {
+            return Some((children, Position::default()));
+        }
+        let place = match children.find(name.as_bytes(), |id| self.name_bytes(id)) {
+            Ok((place, _)) => children.step(place)?.1,
+            Err(place) => place,
+        };
+        Some((children, place))
     }
 
     /// Iterates over a directory's entries in name order.
@@ -222,15 +353,27 @@ impl Tree {
     /// # Panics
     /// Panics if the parent is not a directory or if the name or ID is already in use, which
     /// indicates an invalid edit.
-    pub(crate) fn insert(&mut self, parent: InodeId, id: InodeId, name: &str, mut inode: Inode) {
+    pub(crate) fn insert(
+        &mut self,
+        parent: InodeId,
+        id: InodeId,
+        name: &str,
+        mut inode: Inode,
+        extras: Option<Arc<Extras>>,
+    ) {
         assert!(self.inode(id.0).is_none(), "inode {id} already exists");
         inode.parent = parent.0;
         self.place(id, name, inode);
+        if extras.is_some() {
+            self.set_extras(id, extras);
+        }
         self.link(parent, id, name);
+        self.charge(parent, self.own_usage(id));
     }
 
     /// Links an inode into a directory.
     fn link(&mut self, parent: InodeId, id: InodeId, name: &str) {
+        self.preserve(parent);
         let directory = self
             .get(parent)
             .unwrap_or_else(|| panic!("parent inode {parent} does not exist"));
@@ -283,173 +426,40 @@ impl Tree {
         parent
     }
 
+    /// Like [`Self::unlink`], but keeps snapshots and usage counters correct. Also returns the usage
+    /// of the inode's subtree.
+    fn take_out(&mut self, id: InodeId) -> (InodeId, Usage) {
+        let usage = self.usage(id);
+        let parent = InodeId(self.expect_inode(id).parent());
+        self.preserve(parent);
+        self.record_departure(id, usage.live);
+        self.charge(parent, -usage);
+        (self.unlink(id), usage)
+    }
+
+    /// Sets the parent of an unlinked inode.
+    pub(crate) fn set_parent(&mut self, id: InodeId, parent: InodeId) {
+        self.get_mut(id).set_parent(parent.0);
+    }
+
     /// Moves an inode to a new parent and name, which must not be in use. Returns the old parent.
     pub(crate) fn rename(&mut self, id: InodeId, to_parent: InodeId, to_name: &str) -> InodeId {
         assert!(
             !self.is_within(to_parent, id),
             "cannot move inode {id} into its own subtree"
         );
-        let from_parent = self.unlink(id);
+        let (from_parent, usage) = self.take_out(id);
         self.inodes
             .page_mut(id.0)
             .expect("checked by unlink")
             .rename(slot(id.0), to_name);
-        self.get_mut(id).set_parent(to_parent.0);
+        self.set_parent(id, to_parent);
         self.link(to_parent, id, to_name);
+        self.record_arrival(id, to_parent);
+        if !Planted::ForgetUsageOnRename.is_on() {
+            self.charge(to_parent, usage);
+        }
         from_parent
-    }
-
-    /// Removes an inode and its descendants, calling `on_remove` for each one. Returns the old
-    /// parent.
-    pub(crate) fn remove(
-        &mut self,
-        id: InodeId,
-        on_remove: impl FnMut(InodeId, InodeRef<'_>),
-    ) -> InodeId {
-        let parent = self.unlink(id);
-        self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, on_remove);
-        parent
-    }
-
-    /// Unlinks a directory, leaving its subtree for [`Self::reclaim`] to remove later. Returns the
-    /// old parent.
-    pub(crate) fn detach(&mut self, id: InodeId) -> InodeId {
-        let parent = self.unlink(id);
-        self.get_mut(id).set_parent(0);
-        self.detached.insert(id.0);
-        parent
-    }
-
-    /// Removes detached subtrees, stopping early once the number of inodes and blocks freed reaches
-    /// `limit`. Calls `on_remove` for each inode.
-    pub(crate) fn reclaim(&mut self, limit: u64, mut on_remove: impl FnMut(InodeId, InodeRef<'_>)) {
-        let mut remaining = limit;
-        while let Some(top) = self.detached.first().copied() {
-            if !self.remove_subtree(top, &mut remaining, 2 * PATH_DEPTH_MAX, &mut on_remove) {
-                return;
-            }
-            self.detached.remove(&top);
-        }
-    }
-
-    /// Returns the deleted directories that are waiting for [`Self::reclaim`].
-    pub(crate) fn detached(&self) -> &BTreeSet<u64> {
-        &self.detached
-    }
-
-    /// Restores the set of detached directories from an image.
-    ///
-    /// # Errors
-    /// Returns the first ID that is not a valid detached directory.
-    pub(crate) fn set_detached(&mut self, detached: BTreeSet<u64>) -> Result<(), InodeId> {
-        let is_detached_root = |id: &u64| {
-            let inode = self.inode(*id);
-            *id != InodeId::ROOT.0 && inode.is_some_and(|it| it.is_dir() && it.parent() == 0)
-        };
-        if let Some(invalid) = detached.iter().find(|id| !is_detached_root(id)) {
-            return Err(InodeId(*invalid));
-        }
-        self.detached = detached;
-        Ok(())
-    }
-
-    /// Removes an unlinked inode and its descendants bottom-up, starting with the last entries.
-    /// Each inode and each block uses one unit of `remaining`. Returns `false` if the subtree was
-    /// not removed completely.
-    ///
-    /// Every call has to descend from the subtree's root again, and renames can make the tree
-    /// arbitrarily deep. To bound that cost, the descent stops at `depth_max` and detaches the
-    /// lower half of the path as a separate subtree.
-    fn remove_subtree(
-        &mut self,
-        top: u64,
-        remaining: &mut u64,
-        depth_max: usize,
-        mut on_remove: impl FnMut(InodeId, InodeRef<'_>),
-    ) -> bool {
-        // The current chain of directories, outermost first. Each is the last entry of its parent.
-        let mut path: SmallVec<[u64; 8]> = SmallVec::from_slice(&[top]);
-        let mut last_ids = Vec::new();
-        while let Some(current) = path.last().copied() {
-            if *remaining == 0 {
-                return false;
-            }
-            if path.len() > depth_max {
-                self.detach(InodeId(path[depth_max / 2]));
-                return false;
-            }
-            let inode = self
-                .inode(current)
-                .expect("every directory entry has an inode");
-            let Some(children) = inode.children() else {
-                self.remove_leaf(current, remaining, &mut on_remove);
-                path.pop();
-                if let Some(parent) = path.last() {
-                    self.drop_last(*parent, 1);
-                }
-                continue;
-            };
-            last_ids.clear();
-            last_ids.extend(children.last_ids());
-            let mut removed_count = 0;
-            for id in last_ids.iter().rev() {
-                let child = self.inode(*id).expect("every directory entry has an inode");
-                if child.child_count() > 0 {
-                    path.push(*id);
-                    break;
-                }
-                if *remaining == 0 {
-                    break;
-                }
-                self.remove_leaf(*id, remaining, &mut on_remove);
-                removed_count += 1;
-            }
-            self.drop_last(current, removed_count);
-        }
-        true
-    }
-
-    /// Removes an inode that has no children. Does not update its parent's entries.
-    fn remove_leaf(
-        &mut self,
-        id: u64,
-        remaining: &mut u64,
-        on_remove: &mut impl FnMut(InodeId, InodeRef<'_>),
-    ) {
-        let page = self
-            .inodes
-            .page_mut(id)
-            .expect("the caller checked that the inode exists");
-        let (inode, _) = page
-            .raw(slot(id))
-            .expect("the caller checked that the inode exists");
-        let mut blocks = 0;
-        match inode.file() {
-            None => self.counts.directories -= 1,
-            Some(file) => {
-                blocks = file.blocks.len() as u64;
-                self.counts.files -= 1;
-                self.counts.blocks -= blocks;
-            }
-        }
-        on_remove(InodeId(id), inode);
-        *remaining = remaining.saturating_sub(1 + blocks);
-        page.remove(slot(id));
-        self.inodes.prune(id);
-    }
-
-    /// Removes the last `count` entries of a directory.
-    fn drop_last(&mut self, directory: u64, count: usize) {
-        if count == 0 {
-            return;
-        }
-        let directory = InodeId(directory);
-        let children = self.get_mut(directory).children();
-        let children = children.expect("the directory has at least `count` entries");
-        children.drop_last(count);
-        if children.len() == 0 {
-            self.get_mut(directory).set_children(None);
-        }
     }
 
     /// Returns the inode page that covers `id`, or else the next existing page, along with the

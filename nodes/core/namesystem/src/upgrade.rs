@@ -161,10 +161,13 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
+    /// Rejects the use of a feature that format version 3 introduced if the namespace is older.
+    pub(crate) fn require_features(&self, feature: &str) -> Result<(), Fault> {
+        self.require_format(FormatVersion(3), &format!("Using {feature}"))
+    }
+
     /// Rejects an operation whose edit type does not exist in the namespace's format version. Older
-    /// software could not read the edit, and an operator may still want to downgrade. Only notes
-    /// need this check so far. Remove the `cfg` once a release adds a new edit type.
-    #[cfg(debug_assertions)]
+    /// software could not read the edit, and an operator may still want to downgrade.
     fn require_format(&self, min_version: FormatVersion, operation: &str) -> Result<(), Fault> {
         let version = self.state.format.version;
         if version >= min_version {

@@ -1,26 +1,18 @@
-//! Walks a subtree to count its contents and check the caller's permissions on all of it. A
-//! [`Walker`] can pause at any point and resume later, on the same tree or on a clone.
+//! Walks a subtree to check that the caller may delete all of it. A [`Walker`] can pause at any
+//! point and resume later, on the same tree or on a clone.
 
 use crate::ancestors::Ancestry;
 use crate::caller::Caller;
 use crate::children::Position;
-use crate::inode::{FileRef, STICKY};
-use crate::permission::{Checker, WRITE};
+use crate::inode::STICKY;
+use crate::permission::{ALL, Checker};
+use crate::summary::SummaryWalk;
 use crate::tree::{Entry, Tree};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
-use hadal_blocks::BlockManager;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
-use hadal_types::{BlockId, InodeId};
-
-/// The permissions the caller needs on every directory.
-#[derive(Clone, Copy)]
-pub(crate) struct Rights {
-    /// The required permission bits.
-    pub(crate) access: u16,
-    /// Whether empty directories are exempt from the check.
-    pub(crate) ignore_empty: bool,
-}
+use hadal_types::InodeId;
 
 /// An inode to visit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,56 +34,29 @@ struct Cursor {
 /// A walk over all or part of a subtree.
 pub(crate) struct Walker {
     top: InodeId,
-    /// `None` if the caller is exempt from permission checks.
-    rights: Option<Rights>,
     todo: Vec<Visit>,
     /// The stack of directories from the top of the walk to the current one.
     path: Vec<Cursor>,
-    tally: Tally,
 }
 
 impl Walker {
     /// Creates a walk over `top` and all its descendants.
-    pub(crate) fn new(top: InodeId, rights: Option<Rights>) -> Self {
+    pub(crate) fn new(top: InodeId) -> Self {
         let visit = Visit {
             inode: top,
             deep: true,
         };
-        Self::with_visits(top, rights, alloc::vec![visit])
+        Self::with_visits(top, alloc::vec![visit])
     }
 
     /// Creates a walk over the inodes under `top` that changed since the previous walk. Inodes that
     /// were moved out of `top` are skipped.
-    pub(crate) fn with_visits(top: InodeId, rights: Option<Rights>, todo: Vec<Visit>) -> Self {
+    pub(crate) fn with_visits(top: InodeId, todo: Vec<Visit>) -> Self {
         Self {
             top,
-            rights,
             todo,
             path: Vec::new(),
-            tally: Tally {
-                open_blocks: Vec::new(),
-                summary: ContentSummary {
-                    directories: 0,
-                    files: 0,
-                    length: 0,
-                    space_consumed: 0,
-                    // HDFS gives the root an effectively unlimited quota, which `count -q`
-                    // displays.
-                    quota: (top == InodeId::ROOT).then_some(i64::MAX as u64),
-                    space_quota: None,
-                },
-            },
         }
-    }
-
-    /// Returns the root of the subtree being walked.
-    pub(crate) fn top(&self) -> InodeId {
-        self.top
-    }
-
-    /// Returns the totals collected by the walk.
-    pub(crate) fn into_tally(self) -> Tally {
-        self.tally
     }
 
     /// Continues the walk until it finishes or exhausts `budget`, and returns whether it finished.
@@ -140,7 +105,6 @@ impl Walker {
                 match inode.file() {
                     Some(file) => {
                         *budget = budget.saturating_sub(file.blocks.len() as u64);
-                        self.tally.add_file(file);
                     }
                     None if cursor.deep => {
                         subdirectory = Some(InodeId(id));
@@ -176,32 +140,24 @@ impl Walker {
             }
             // Check the parent too. Empty directories are exempt from the check, and the parent may
             // have been empty before this change.
-            if let Some(rights) = self.rights {
-                let parent = InodeId(entry.inode.parent());
-                let parent = tree.get(parent).expect("the parent exists");
-                checker.require_access(parent, rights.access)?;
-                if is_sticky(parent, rights) {
-                    checker.sticky(parent, entry)?;
-                }
+            if !checker.is_exempt() {
+                let parent = tree.expect(InodeId(entry.inode.parent()));
+                checker.require_access(parent, ALL)?;
+                checker.sticky(parent, entry)?;
             }
         }
         self.enter(checker, entry, visit.deep)
     }
 
     fn enter(&mut self, checker: &Checker<'_>, entry: Entry<'_>, deep: bool) -> Result<(), Fault> {
-        if let Some(file) = entry.inode.file() {
-            self.tally.add_file(file);
+        if entry.inode.child_count() == 0 {
             return Ok(());
         }
-        self.tally.summary.directories += 1;
-        let is_empty = entry.inode.child_count() == 0;
-        if let Some(rights) = self.rights
-            && !(is_empty && rights.ignore_empty)
-        {
-            checker.require_access(entry, rights.access)?;
+        if !checker.is_exempt() {
+            checker.require_access(entry, ALL)?;
         }
-        let sticky = self.rights.is_some_and(|rights| is_sticky(entry, rights));
-        if !is_empty && (deep || sticky) {
+        let sticky = !checker.is_exempt() && entry.inode.permission() & STICKY != 0;
+        if deep || sticky {
             self.path.push(Cursor {
                 directory: entry.id,
                 next: Position::default(),
@@ -213,67 +169,50 @@ impl Walker {
     }
 }
 
-fn is_sticky(directory: Entry<'_>, rights: Rights) -> bool {
-    rights.access & WRITE != 0 && directory.inode.permission() & STICKY != 0
+/// A walk that is too long to finish on the namespace's thread.
+pub(crate) enum Task {
+    Delete(Walker),
+    Summary(Box<SummaryWalk>),
 }
 
-/// The totals collected by a walk.
-#[derive(Clone)]
-pub(crate) struct Tally {
-    summary: ContentSummary,
-    /// The last block of each open file, and the additional space its replicas could still use.
-    open_blocks: Vec<(BlockId, u64)>,
-}
-
-impl Tally {
-    fn add_file(&mut self, file: FileRef<'_>) {
-        let (length, replication) = (file.blocks.length(), u64::from(file.replication));
-        self.summary.files += 1;
-        self.summary.length += length;
-        self.summary.space_consumed += length * replication;
-        if let Some(last) = file.blocks.last().filter(|_| file.is_open) {
-            let unused_bytes = file.block_size.saturating_sub(last.length);
-            self.open_blocks.push((last.id, unused_bytes * replication));
-        }
-    }
-
-    /// Returns the content summary, counting each block under construction at its full size. The
-    /// block manager is needed to identify those blocks, because an open file's last block is not
-    /// always under construction. After an append that starts a new block, the last block is still
-    /// complete.
-    pub(crate) fn into_summary(mut self, blocks: &BlockManager) -> ContentSummary {
-        for (block, unused_bytes) in self.open_blocks {
-            if !blocks.is_complete(block) {
-                self.summary.space_consumed += unused_bytes;
-            }
-        }
-        self.summary
-    }
+/// The result of a [`Task`].
+pub(crate) enum TaskResult {
+    /// The caller may delete everything under `top`.
+    Deletable {
+        top: InodeId,
+    },
+    Summary(ContentSummary),
 }
 
 /// Number of inodes and blocks visited in one step of a [`TreeWalk`]. Steps are short because other
 /// threads may be waiting for the CPU.
 const STEP: u64 = 1_000;
 
-/// A [`Walker`] bundled with everything it needs to run on another thread.
+/// A [`Task`] bundled with everything it needs to run on another thread.
 pub(crate) struct TreeWalk {
     pub(crate) tree: Tree,
     pub(crate) caller: Caller,
-    pub(crate) walker: Walker,
+    pub(crate) permissions_enabled: bool,
+    pub(crate) task: Task,
 }
 
 impl TreeWalk {
     /// Runs one step of the walk. Returns the result once the walk has finished.
-    pub(crate) fn step(&mut self) -> Option<Result<Tally, Fault>> {
+    pub(crate) fn step(&mut self) -> Option<Result<TaskResult, Fault>> {
         let checker = Checker {
             tree: &self.tree,
             caller: &self.caller,
-            enabled: true,
+            enabled: self.permissions_enabled,
         };
-        match self.walker.run(&checker, &mut { STEP }) {
-            Ok(false) => None,
-            Ok(true) => Some(Ok(self.walker.tally.clone())),
-            Err(fault) => Some(Err(fault)),
-        }
+        let result = match &mut self.task {
+            Task::Delete(walker) => {
+                let is_done = walker.run(&checker, &mut { STEP });
+                is_done.map(|is_done| is_done.then_some(TaskResult::Deletable { top: walker.top }))
+            }
+            Task::Summary(walk) => walk
+                .run(&checker, STEP)
+                .map(|it| it.map(TaskResult::Summary)),
+        };
+        result.transpose()
     }
 }

@@ -11,10 +11,11 @@
 //! Each user runs one walk at a time, so no user can occupy more than one core.
 
 use crate::caller::Caller;
+use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::output::Answer;
 use crate::state::View;
-use crate::walk::{Tally, TreeWalk, Visit, Walker};
+use crate::walk::{Task, TaskResult, TreeWalk, Visit};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -45,7 +46,7 @@ pub(crate) enum Progress {
     /// The operation completed.
     Done(Response),
     /// Finishing inline would block other calls for too long.
-    Unfinished(Walker),
+    Unfinished(Task),
 }
 
 /// The reason a call did not produce a response.
@@ -59,7 +60,7 @@ pub(crate) enum CallError {
 /// A request that needs a walk, along with its progress so far.
 pub(crate) struct UnfinishedCall {
     pub(crate) request: Request,
-    pub(crate) walker: Walker,
+    pub(crate) task: Task,
 }
 
 impl From<Fault> for CallError {
@@ -95,7 +96,7 @@ pub struct Walked {
 }
 
 enum WalkResult {
-    Tree(Result<Tally, Fault>),
+    Tree(Result<TaskResult, Fault>),
     Digest([u8; 16]),
 }
 
@@ -129,7 +130,6 @@ enum Running {
         pending: Box<PendingCall>,
         /// The last edit visible to the walk.
         txid: TxId,
-        top: InodeId,
         /// For a delete, the changes made since the walk started. `None` if there were too many to
         /// track.
         changed: Option<Vec<Visit>>,
@@ -257,25 +257,25 @@ impl Namesystem {
     }
 
     /// Starts a walk for a call, or queues the call if no slot is free.
-    pub(crate) fn begin_walk(&mut self, pending: PendingCall, walker: Walker, rounds: u32) {
+    pub(crate) fn begin_walk(&mut self, pending: PendingCall, task: Task, rounds: u32) {
         if !self.walks.can_start(&pending.caller.user) {
             if let Err((ticket, fault)) = self.walks.enqueue(pending) {
                 self.barrier.send(ticket, Answer::Client(Err(fault)));
             }
             return;
         }
-        let (ticket, top) = (pending.ticket, walker.top());
+        let ticket = pending.ticket;
         let tree_walk = TreeWalk {
             tree: self.state.tree.clone(),
             caller: pending.caller.clone(),
-            walker,
+            permissions_enabled: self.config.permissions_enabled,
+            task,
         };
         let work = Work::Tree(Box::new(tree_walk));
         self.walks.ready_to_run.push_back(Walk { ticket, work });
         let running = Running::Client {
             pending: Box::new(pending),
             txid: self.applied(),
-            top,
             changed: Some(Vec::new()),
             rounds,
         };
@@ -309,13 +309,12 @@ impl Namesystem {
                     Some(Running::Client {
                         pending,
                         txid,
-                        top,
                         changed,
                         rounds,
                     }),
                     WalkResult::Tree(result),
-                ) => match (pending.call.request.is_mutation(), result) {
-                    (true, Ok(_)) => {
+                ) => match result {
+                    Ok(TaskResult::Deletable { top }) => {
                         let checked = CheckedSubtree {
                             top,
                             changed: changed.unwrap_or_else(|| visit_whole_subtree(top)),
@@ -323,14 +322,16 @@ impl Namesystem {
                         };
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
-                    (_, result) => {
-                        let answer = result.map(|tally| Reply {
+                    Ok(TaskResult::Summary(summary)) => {
+                        let response = Response::ContentSummary { summary };
+                        self.reply_as_of(
                             txid,
-                            response: Response::ContentSummary {
-                                summary: tally.into_summary(&self.blocks),
-                            },
-                        });
-                        self.reply_as_of(txid, pending.ticket, Answer::Client(answer));
+                            pending.ticket,
+                            Answer::Client(Ok(Reply { txid, response })),
+                        );
+                    }
+                    Err(fault) => {
+                        self.reply_as_of(txid, pending.ticket, Answer::Client(Err(fault)))
                     }
                 },
                 _ => {}
@@ -380,23 +381,37 @@ impl Namesystem {
         }
     }
 
-    /// Reclaims the next batch of inodes left behind by large deletes, if the pause since the last
-    /// batch has elapsed.
+    /// Reclaims the next batch of what large deletes and deleted snapshots left behind, if the pause
+    /// since the last batch has elapsed.
     pub(crate) fn reclaim(&mut self, now: Tick, wall_ms: u64) {
         if self.reclaim_timeout().is_some_and(|at| at <= now) {
-            // Use a smaller batch than for walks, because removing an inode is slower than visiting
-            // it. Shrink the batch further while a walk is running. The walk holds a clone of the
-            // tree, so pages must be copied before they are modified.
-            let divisor = if self.walks.running.is_empty() { 2 } else { 10 };
-            let limit = (self.config.inodes_per_step / divisor).max(1);
-            self.reclaimed = self.internal_edit(wall_ms, EditOp::Reclaim { limit });
-            self.next_reclaim = now.after_ms(RECLAIM_PAUSE_MS);
+            self.reclaim_batch(now, wall_ms);
         }
+    }
+
+    /// Applies an edit that deletes inodes or a snapshot. If this leaves snapshot records to clean
+    /// up, reclaims one batch right away, so that small changes show in quotas when the call returns.
+    pub(crate) fn edit_and_reclaim(&mut self, context: Context<'_>, op: EditOp) {
+        let has_backlog = self.state.tree.has_snapshot_garbage();
+        self.edit(context, op);
+        if !has_backlog && self.state.tree.has_snapshot_garbage() {
+            self.reclaim_batch(context.now, context.wall_ms);
+        }
+    }
+
+    fn reclaim_batch(&mut self, now: Tick, wall_ms: u64) {
+        // Use a smaller batch than for walks, because removing an inode is slower than visiting it.
+        // Shrink the batch further while a walk is running. The walk holds a clone of the tree, so
+        // pages must be copied before they are modified.
+        let divisor = if self.walks.running.is_empty() { 2 } else { 10 };
+        let limit = (self.config.inodes_per_step / divisor).max(1);
+        self.reclaimed = self.internal_edit(wall_ms, EditOp::Reclaim { limit });
+        self.next_reclaim = now.after_ms(RECLAIM_PAUSE_MS);
     }
 
     pub(crate) fn reclaim_timeout(&self) -> Option<Tick> {
         let can_reclaim = self.ha == HaState::Active
-            && !self.state.tree.detached().is_empty()
+            && self.state.tree.has_garbage()
             // Keep one batch in flight at a time, so that reclaiming cannot outpace the journal.
             && self.committed() >= self.reclaimed
             && !self.blocks.has_backlog()

@@ -213,6 +213,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             path: request.src,
             permission: permission(request.masked),
             create_parent: request.create_parent,
+            unmasked: None,
         })
         .await
     }

@@ -148,6 +148,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             block_size: args.block_size,
             first_block: false,
             writer_host: None,
+            storage_policy: None,
+            unmasked: None,
         };
         let created = self.forward_as_writer(&args.client_name, request).await?;
         let status = parts!(created, Response::Created { status, .. } => status);

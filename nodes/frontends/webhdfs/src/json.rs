@@ -305,6 +305,9 @@ mod tests {
             children: 0,
             under_construction: false,
             locations: None,
+            has_acl: false,
+            is_snapshottable: false,
+            storage_policy: None,
         }
     }
 
@@ -401,6 +404,8 @@ mod tests {
             space_consumed: 24_930,
             quota: None,
             space_quota: None,
+            in_snapshots: Default::default(),
+            types: Vec::new(),
         };
         let common_fields = [
             ("quota", "integer"),

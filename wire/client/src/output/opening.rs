@@ -31,6 +31,8 @@ impl<R: Runtime> DfsOutputStream<R> {
             block_size,
             first_block: options.first_block,
             writer_host: dfs.shared.namenodes.host(),
+            storage_policy: None,
+            unmasked: None,
         };
         let (reply, opening) = dfs.call_opening(request).await?;
         let (status, block) = match reply.response {

@@ -6,6 +6,7 @@ use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget};
 use crate::admin;
+use crate::storage::StorageType;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -101,7 +102,14 @@ calls! {
     // Changing the namespace.
 
     /// Creates a directory. Returns `true` even if the directory already exists.
-    3 => Mkdirs { path: String, permission: u16, create_parent: bool }
+    3 => Mkdirs {
+        path: String,
+        permission: u16,
+        create_parent: bool,
+        /// The mode before the client applied its umask. If the parent has a default ACL, this mode
+        /// is used instead of `permission`, as POSIX requires.
+        @since(3, None) unmasked: Option<u16>,
+    }
     where kind = mutation("Cannot create directory ", Retry::True), paths = [path],
         audit = Audit::always("mkdirs").with_ownership(), cost = Small;
 
@@ -189,6 +197,10 @@ calls! {
         first_block: bool,
         /// See `AddBlock`.
         writer_host: Option<IpAddr>,
+        /// See `Mkdirs`.
+        @since(3, None) unmasked: Option<u16>,
+        /// The name of the file's own storage policy, or `None` to inherit the directory's.
+        @since(3, None) storage_policy: Option<String>,
     }
     where kind = mutation("Cannot create file", Retry::Created), paths = [path],
         audit = Audit::always("create").with_ownership(), cost = Small;
@@ -350,17 +362,6 @@ calls! {
     49 => ListXAttrs { path: String }
     where kind = Read, paths = [path], audit = Audit::always("listXAttrs"), cost = Small;
 
-    /// Changes a directory's quotas. Only clearing them is supported.
-    50 => SetQuota { path: String, names: QuotaChange, space: QuotaChange }
-    where kind = mutation("Cannot set quota on ", Retry::Execute), paths = [path],
-        audit = Audit::always(match (names, space) {
-            (QuotaChange::Clear, QuotaChange::Keep) => "clearQuota",
-            (QuotaChange::Keep, QuotaChange::Clear) => "clearSpaceQuota",
-            (QuotaChange::Keep, _) => "setSpaceQuota",
-            _ => "setQuota",
-        }),
-        cost = Small;
-
     /// Returns a path's storage policy, which is always [`STORAGE_POLICY`](super::STORAGE_POLICY).
     51 => GetStoragePolicy { path: String }
     where kind = Read, paths = [path], audit = Audit::denials("getStoragePolicy"), cost = Small;
@@ -395,10 +396,74 @@ calls! {
     57 => GetEncryptionZone { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getEZForPath"), cost = Small;
 
-    /// Disallows snapshots of a directory.
+    // Quotas.
+
+    /// Changes a directory's quotas.
+    50 => SetQuota { path: String, names: QuotaChange, space: QuotaChange }
+    where kind = mutation("Cannot set quota on ", Retry::Done), paths = [path],
+        audit = Audit::always(match (names, space) {
+            (QuotaChange::Clear, QuotaChange::Keep) => "clearQuota",
+            (QuotaChange::Keep, QuotaChange::Clear) => "clearSpaceQuota",
+            (QuotaChange::Keep, _) => "setSpaceQuota",
+            _ => "setQuota",
+        }),
+        cost = Small;
+
+    /// Changes a directory's quota for one storage type.
+    @since(3) 70 => SetTypeQuota { path: String, storage_type: StorageType, space: QuotaChange }
+    where kind = mutation("Cannot set quota on ", Retry::Done), paths = [path],
+        audit = Audit::always(match space {
+            QuotaChange::Clear => "clearSpaceQuota",
+            _ => "setSpaceQuota",
+        }),
+        cost = Small;
+
+    // Snapshots.
+
+    /// Allows snapshots of a directory.
+    @since(3) 71 => AllowSnapshot { path: String }
+    where kind = mutation("Cannot allow snapshot for ", Retry::Done), paths = [path],
+        audit = Audit::always("allowSnapshot"), cost = Small;
+
+    /// Disallows snapshots of a directory, which must not have any.
     58 => DisallowSnapshot { path: String }
-    where kind = mutation("Cannot disallow snapshot for ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot disallow snapshot for ", Retry::Done), paths = [path],
         audit = Audit::always("disallowSnapshot"), cost = Small;
+
+    /// Takes a snapshot of a directory. If `name` is empty, the snapshot is named after the current
+    /// time in UTC, as in `s20261227-081500.123`.
+    @since(3) 72 => CreateSnapshot { path: String, name: String }
+    where kind = mutation("Cannot create snapshot for ", Retry::Snapshot), paths = [path],
+        audit = Audit::always("createSnapshot"), cost = Small;
+
+    /// Renames one of a directory's snapshots.
+    @since(3) 73 => RenameSnapshot { path: String, from: String, to: String }
+    where kind = mutation("Cannot rename snapshot for ", Retry::Done), paths = [path],
+        audit = Audit::always("renameSnapshot"), cost = Small;
+
+    /// Deletes a snapshot. If it retains many files, they are freed in the background.
+    @since(3) 74 => DeleteSnapshot { path: String, name: String }
+    where kind = mutation("Cannot delete snapshot for ", Retry::Done), paths = [path],
+        audit = Audit::always("deleteSnapshot"), cost = Small;
+
+    /// Lists the caller's directories that allow snapshots. A superuser sees all of them.
+    @since(3) 75 => ListSnapshottableDirectories
+    where kind = Read, paths = [], audit = Audit::always("listSnapshottableDirectory"), cost = LongResponse;
+
+    /// Lists a directory's snapshots.
+    @since(3) 76 => ListSnapshots { path: String }
+    where kind = Read, paths = [path], audit = Audit::always("ListSnapshot"), cost = LongResponse;
+
+    /// Returns one page of the differences between two snapshots. An empty snapshot name means the
+    /// current state. `path` is a snapshottable directory or a directory under one.
+    @since(3) 77 => GetSnapshotDiff {
+        path: String,
+        from: String,
+        to: String,
+        /// Empty for the first page, and the previous page's `next` after that.
+        start_after: String,
+    }
+    where kind = Read, paths = [path], audit = Audit::always("computeSnapshotDiff"), cost = Listing;
 
     // Cluster-wide calls.
 

@@ -44,6 +44,8 @@ pub enum Retry {
     NewBlock,
     /// Responds with [`Response::NewStamp`] for the generation stamp that the call allocated.
     NewStamp,
+    /// Responds with [`Response::SnapshotCreated`].
+    Snapshot,
     /// The call is idempotent and never enters the retry cache, so a retry executes it again.
     Execute,
 }

@@ -265,6 +265,9 @@ pub(super) mod tests {
             children: 0,
             under_construction: false,
             locations: None,
+            has_acl: false,
+            is_snapshottable: false,
+            storage_policy: None,
         };
         let located = LocatedBlocks {
             pool: BlockPoolId("BP-1".into()),

@@ -221,6 +221,8 @@ mod tests {
             space_consumed: 4608,
             quota: None,
             space_quota: None,
+            in_snapshots: Default::default(),
+            types: Vec::new(),
         };
         let mut columns = Columns {
             quota: false,

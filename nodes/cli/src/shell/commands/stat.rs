@@ -166,6 +166,9 @@ mod tests {
             children: 0,
             under_construction: false,
             locations: None,
+            has_acl: false,
+            is_snapshottable: false,
+            storage_policy: None,
         };
         let text = |format| format_status(format, "f", &status);
         assert_eq!(text(DEFAULT_FORMAT), "2026-11-21 00:04:05");

@@ -59,6 +59,9 @@ impl NameCache {
             children: 0,
             under_construction: false,
             locations: None,
+            has_acl: false,
+            is_snapshottable: false,
+            storage_policy: None,
         }
     }
 }
@@ -190,6 +193,8 @@ pub(super) fn summary(root: &Path) -> io::Result<ContentSummary> {
         space_consumed: length,
         quota: None,
         space_quota: None,
+        in_snapshots: Default::default(),
+        types: Vec::new(),
     })
 }
 

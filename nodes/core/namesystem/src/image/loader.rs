@@ -1,18 +1,18 @@
 //! Loads an image.
 
-use super::locations;
 use super::records::Reader;
 use super::work::{
     ChunkDone, ChunkWork, Directories, Done, FileRange, Inodes, Work, invalid_entry,
 };
 use super::{ImageError, Section};
+use super::{features, locations};
 use crate::children::{self, Children};
 use crate::config::NamesystemConfig;
 use crate::history::History;
-use crate::lease::Leases;
+use crate::lease::{Leases, TRUNCATE_HOLDER};
 use crate::retry::{EditClock, RetryCache};
 use crate::state::{Counters, Format, State};
-use crate::tree::{Counts, Tree};
+use crate::tree::{Counts, NO_PARENT, Tree};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -187,6 +187,9 @@ impl ImageLoader {
                 let tree = self.tree.clone();
                 Ok(Some(self.work(Work::Directories { chunk, tree })))
             }
+            Section::Features => {
+                features::load(&mut self.tree, chunk, header.format.version).map(|()| None)
+            }
             Section::Locations => self.locations(chunk),
             _ => {
                 while !input.is_empty() {
@@ -232,7 +235,11 @@ impl ImageLoader {
         input: &mut Reader<'_>,
     ) -> Result<(), ImageError> {
         match section {
-            Section::Header | Section::Inodes | Section::Directories | Section::Locations => {
+            Section::Header
+            | Section::Inodes
+            | Section::Directories
+            | Section::Features
+            | Section::Locations => {
                 unreachable!("not a short section")
             }
             Section::Owners => {
@@ -252,6 +259,8 @@ impl ImageLoader {
                 if file != Some(true) || self.leases.holder(inode).is_some() {
                     return Err(input.malformed("open file"));
                 }
+                let is_writing = !lease.pipeline.is_empty() || lease.holder == TRUNCATE_HOLDER;
+                self.tree.counters.set_between_blocks(inode, !is_writing);
                 self.leases.insert(inode, lease);
                 self.open += 1;
             }
@@ -438,8 +447,23 @@ impl ImageLoader {
         let header = self.header.take().ok_or(ImageError::NoHeader)?;
         let counts = self.tree.counts;
         let root = self.tree.get(InodeId::ROOT);
-        // The root and detached directories are not listed in any directory.
-        let detached_count = header.detached.len() as u64;
+        self.tree
+            .check_snapshot_records()
+            .map_err(|(_, what)| features::malformed(what))?;
+        // The root and the tops of deleted subtrees are not listed in any directory.
+        let mut detached_count = header.detached.len() as u64;
+        for (parent, id) in self.tree.snapshots.retained() {
+            detached_count += 1;
+            if self.tree.expect_inode(id).is_dir() {
+                let parent = if parent == NO_PARENT {
+                    InodeId::ROOT
+                } else {
+                    parent
+                };
+                self.subdirectories.push((parent.0, id.0));
+            }
+        }
+        self.subdirectories.sort_by_key(|(parent, _)| *parent);
         let linked =
             self.linked + u64::from(root.is_some_and(|root| root.inode.is_dir())) + detached_count;
         let reachable = reachable(&self.subdirectories, &header.detached);
@@ -477,6 +501,7 @@ impl ImageLoader {
         }
         let detached = self.tree.set_detached(header.detached);
         detached.map_err(|inode| invalid_entry(0, inode.0))?;
+        self.tree.rebuild_usage();
         self.retry.set_clock(header.clock);
         Ok(Loaded {
             state: State {

@@ -10,7 +10,7 @@ use crate::state::View;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_blocks::REPLICAS_MAX;
-use hadal_types::{DatanodeUuid, StorageUuid};
+use hadal_types::{DatanodeUuid, InodeId, StorageUuid};
 use smallvec::SmallVec;
 
 /// Maximum number of storages in an image.
@@ -182,7 +182,11 @@ impl LocationSource {
                 };
                 record.clear();
                 let mut location_count = 0;
-                for block in file.blocks.iter() {
+                for block in file
+                    .blocks
+                    .iter()
+                    .chain(self.view.tree.retained_blocks(InodeId(id)))
+                {
                     budget = budget.saturating_sub(1);
                     let mut block_locations: SmallVec<[u32; 4]> = SmallVec::new();
                     namesystem.blocks().for_each_replica(block.id, |storage| {

@@ -240,18 +240,17 @@ impl FileRange {
                 };
                 let has_locations = locations.is_at_file(id)?;
                 storage_indices.clear();
-                for (current, block) in file.blocks.iter().enumerate() {
+                let replication = self.tree.replication_of(InodeId(id), file);
+                let blocks = file
+                    .blocks
+                    .iter()
+                    .chain(self.tree.retained_blocks(InodeId(id)));
+                for (current, block) in blocks.enumerate() {
                     if has_locations {
                         locations.next_block(&mut storage_indices)?;
                     }
                     let is_open = file.is_open && current + 1 == file.blocks.len();
-                    staged.push(
-                        block,
-                        InodeId(id),
-                        file.replication,
-                        is_open,
-                        &storage_indices,
-                    );
+                    staged.push(block, InodeId(id), replication, is_open, &storage_indices);
                 }
                 if has_locations {
                     locations.advance()?;

@@ -1,9 +1,12 @@
 //! In-place inode updates.
 
-use super::{Common, InodePage, Kind, NO_CONTENT, Overflow, Record, flags};
+use super::{Common, InodePage, Kind, NO_CONTENT, Overflow, PageExtras, Record, flags};
 use crate::children::Children;
+use crate::extras::Extras;
 use crate::inode::{BlockList, FileRef, PERMISSION_MASK};
 use crate::packed::PackedBlock;
+use alloc::boxed::Box;
+use alloc::sync::Arc;
 use hadal_types::{Block, U48};
 
 /// A mutable reference to an inode.
@@ -64,6 +67,26 @@ impl<'a> InodeMut<'a> {
         self.record().accessed = U48::new(time_ms);
     }
 
+    /// Sets a directory's weight, modulo 2^48. A weight can be negative in the middle of a batch.
+    pub(crate) fn set_weight(&mut self, weight: u64) {
+        self.record().set_length(weight & U48::MAX);
+    }
+
+    /// Replaces the optional attributes, sharing them with an inode that has equal ones if possible.
+    pub(crate) fn set_extras(&mut self, extras: Option<Arc<Extras>>) {
+        let count = self.page.records.len();
+        let all = &mut self
+            .page
+            .extras
+            .get_or_insert_with(|| Box::new(PageExtras(alloc::vec![None; count])))
+            .0;
+        let equal = all.iter().rev().find(|other| **other == extras).cloned();
+        all[self.at] = equal.unwrap_or(extras);
+        if all.iter().all(Option::is_none) {
+            self.page.extras = None;
+        }
+    }
+
     /// Returns the directory's entries, or `None` if it is empty.
     pub(crate) fn children(self) -> Option<&'a mut Children> {
         let overflow = self.page.records[self.at].overflow()?;
@@ -83,6 +106,7 @@ impl<'a> InodeMut<'a> {
             matches!(kind, Kind::EmptyDirectory | Kind::Directory),
             "only directories have children"
         );
+        let weight = self.record().length();
         self.page
             .take_overflow(self.at, Kind::EmptyDirectory, NO_CONTENT);
         if let Some(children) = children {
@@ -90,6 +114,7 @@ impl<'a> InodeMut<'a> {
             let record = self.record();
             (record.kind, record.content) = (Kind::Directory, content);
         }
+        self.set_weight(weight);
     }
 
     /// Returns a mutable reference to the file, or `None` for a directory.

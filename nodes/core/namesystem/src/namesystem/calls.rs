@@ -5,12 +5,14 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::lease::is_namenode;
 use crate::output::{Answer, Event};
+use crate::path::names;
 use crate::walks::{CallError, CheckedSubtree, PendingCall};
 use alloc::format;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Kind, Reply, Request, Response};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
 use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
 
@@ -71,7 +73,8 @@ impl Namesystem {
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
-        let opens = matches!(call.request, Request::GetBlockLocations { opens: true, .. });
+        let opens = matches!(&call.request, Request::GetBlockLocations { opens: true, path, .. }
+            if !names(path).any(|name| name == SNAPSHOT_DIR));
         let unwritten = self.unwritten_block(caller, &call.request);
         let outcome = self.client_call(context, call.request, checked);
         if cached_holder.is_none()
@@ -92,7 +95,7 @@ impl Namesystem {
                     caller: caller.clone(),
                     call: ClientCall { request, ..call },
                 };
-                return self.begin_walk(pending, unfinished.walker, rounds);
+                return self.begin_walk(pending, unfinished.task, rounds);
             }
         };
         if skip_barrier {

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::inode::STICKY;
 use crate::namesystem::Namesystem;
 use crate::permission::{ALL, Access, Intent};
-use crate::status::file_status;
+use crate::status::target_status;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use hadal_proto::client::{AclEntry, AclKind, Response};
@@ -30,8 +30,8 @@ pub(super) enum AclChange<'a> {
 impl Namesystem {
     pub(super) fn get_acl_status(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
         let resolved = self.checker(caller).resolve(path, Intent::Read)?;
-        let entry = resolved.require_or("cannot find ")?;
-        let status = Some(file_status(&self.state.tree, entry));
+        resolved.require_or("cannot find ")?;
+        let status = target_status(&resolved);
         Ok(Response::FileInfo { status })
     }
 

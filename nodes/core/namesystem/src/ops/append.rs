@@ -4,7 +4,7 @@ use super::recovery::RecoverLeaseOp;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::permission::{Access, Intent, WRITE};
-use crate::status::file_status;
+use crate::status::inode_status;
 use alloc::boxed::Box;
 use alloc::format;
 use core::net::IpAddr;
@@ -41,6 +41,9 @@ impl Namesystem {
         let can_reopen =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && can_reopen(last));
+        if let Some(last) = reopened {
+            self.check_file_growth(inode, block_size - last.length, 0)?;
+        }
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
         // A file can close as soon as the first replicas are reported, and the next append may
@@ -134,7 +137,7 @@ impl Namesystem {
         Response::Appended {
             reopened,
             last,
-            status: Box::new(file_status(&self.state.tree, entry)),
+            status: Box::new(inode_status(&self.state.tree, inode)),
         }
     }
 

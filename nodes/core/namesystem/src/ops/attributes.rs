@@ -137,6 +137,7 @@ impl Namesystem {
             return Ok(Response::Flag { value: false });
         };
         if file.replication != replication {
+            self.check_replication_quota(inode, replication)?;
             self.edit(context, EditOp::SetReplication { inode, replication });
         }
         Ok(Response::Flag { value: true })

@@ -1,6 +1,7 @@
 //! The `concat` operation (`FSDirConcatOp` in HDFS), which moves blocks between files without
 //! copying any data.
 
+use super::snapshots::snapshot_fault;
 use super::{illegal, invalid, refused};
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -23,8 +24,9 @@ impl Namesystem {
         target: &str,
         sources: &[String],
     ) -> Result<Response, Fault> {
-        let op = self.check_concat(context, target, sources)?;
-        self.edit(context, op);
+        let (target, sources) = self.check_concat(context, target, sources)?;
+        self.check_concat_quota(target, &sources)?;
+        self.edit(context, EditOp::Concat { target, sources });
         Ok(Response::Done)
     }
 
@@ -33,7 +35,7 @@ impl Namesystem {
         context: Context<'_>,
         target: &str,
         sources: &[String],
-    ) -> Result<EditOp, Fault> {
+    ) -> Result<(InodeId, Vec<InodeId>), Fault> {
         if target.is_empty() {
             return Err(invalid("Target file name is empty".to_string()));
         }
@@ -87,10 +89,7 @@ impl Namesystem {
                 self.config.max_blocks_per_file
             )));
         }
-        Ok(EditOp::Concat {
-            target: target_entry.id,
-            sources: inodes,
-        })
+        Ok((target_entry.id, inodes))
     }
 
     /// Validates one source file for the target at `resolved`. Returns the source's inode ID and
@@ -129,6 +128,12 @@ impl Namesystem {
             .inode
             .file()
             .expect("the inode was checked to be a file");
+        // A block has one owner, so it cannot move while a snapshot shows it in the source.
+        if tree.newest_containing(entry.id).is_some() {
+            return Err(snapshot_fault(format!(
+                "Concat: the source file {source} is in snapshot"
+            )));
+        }
         if entry.id == target_entry.id {
             return Err(illegal(format!(
                 "concat: the src file {source} is the same with the target file {resolved}"

@@ -65,6 +65,7 @@ impl Namesystem {
             parent_permission,
             parent_permission,
         )?;
+        self.check_new_inode_quota(parent, replaced)?;
         let op = EditOp::Create {
             parent,
             inode: self.next_inode(),
@@ -76,6 +77,8 @@ impl Namesystem {
             block_size: new.block_size,
             holder: context.client(),
             replaced,
+            acl: alloc::vec::Vec::new(),
+            storage_policy: None,
         };
         let edit = Edit {
             time_ms: context.wall_ms,

@@ -8,11 +8,12 @@
 use super::{illegal, invalid, refused, unsupported};
 use crate::caller::Caller;
 use crate::namesystem::Namesystem;
-use crate::path::{Resolved, SNAPSHOTS};
+use crate::path::Resolved;
 use crate::permission::{Access, Intent, READ, WRITE, denied};
 use alloc::format;
 use alloc::string::String;
-use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Response, STORAGE_POLICY};
+use hadal_proto::client::{REPLICATION_POLICY, Response, STORAGE_POLICY};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, JavaException};
 
 /// The HDFS storage policies that Hadal does not support.
@@ -71,24 +72,6 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    pub(super) fn set_quota(
-        &self,
-        caller: &Caller,
-        path: &str,
-        changes: [QuotaChange; 2],
-    ) -> Result<Response, Fault> {
-        let checker = self.checker(caller);
-        checker.superuser()?;
-        checker.resolve(path, Intent::Write)?.require_directory()?;
-        if changes
-            .iter()
-            .any(|change| matches!(change, QuotaChange::Set { .. }))
-        {
-            return Err(unsupported("setQuota with a limit"));
-        }
-        Ok(Response::Done)
-    }
-
     pub(super) fn get_storage_policy(
         &self,
         caller: &Caller,
@@ -130,7 +113,7 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         let resolved = self.resolve_readable(caller, path)?;
-        if !resolved.is_reserved() && resolved.name() != SNAPSHOTS {
+        if !resolved.is_reserved() && resolved.name() != SNAPSHOT_DIR {
             resolved.require_or("Path not found: ")?;
         }
         Ok(Response::Done)
@@ -163,13 +146,6 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         self.resolve_readable(caller, path)?;
-        Ok(Response::Done)
-    }
-
-    pub(super) fn disallow_snapshot(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let checker = self.checker(caller);
-        checker.superuser()?;
-        checker.resolve(path, Intent::Write)?.require_directory()?;
         Ok(Response::Done)
     }
 }

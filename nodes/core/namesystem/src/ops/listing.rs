@@ -1,17 +1,19 @@
 //! Paginated directory listings.
 
 use super::invalid;
+use super::snapshots::require_snapshot_dir;
 use crate::caller::Caller;
 use crate::namesystem::Namesystem;
-use crate::path::{INODES, RAW, Resolved, SNAPSHOTS, has_reserved_prefix};
+use crate::path::{INODES, RAW, Resolved, has_reserved_prefix};
 use crate::permission::{Access, EXECUTE, Intent, READ};
-use crate::status::{file_status, reserved_status};
+use crate::status::{reserved_status, status_in};
 use crate::tree::Entry;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use hadal_proto::client::{FileStatus, Listing, ListingCursor, PathListing, Response};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException};
 
 /// Maximum number of paths in a batched listing (`dfs.batched.ls.limit` in HDFS).
@@ -19,6 +21,9 @@ const BATCH_PATHS_MAX: usize = 100;
 /// The maximum number of blocks in one listing page, as a multiple of the maximum blocks per file.
 /// The limit exists because computing a file's length requires summing its block lengths.
 const PAGE_BLOCKS_FACTOR: usize = 25;
+
+/// The highest number of remaining entries that a listing in a snapshot reports.
+const SNAPSHOT_REMAINING_MAX: usize = 1_000;
 
 /// The remaining budget for a page. The page ends as soon as any of the three limits is reached.
 struct PageBudget {
@@ -138,34 +143,46 @@ impl Namesystem {
             let status = |name| reserved_status(name, 0o770, &self.config.supergroup);
             return single_page(vec![status(INODES), status(RAW)], false);
         }
-        if resolved.name() == SNAPSHOTS {
+        if resolved.name() == SNAPSHOT_DIR {
             resolved.components.pop();
-            if resolved.is_root() {
-                return single_page(Vec::new(), false);
-            }
-            resolved.require_directory()?;
-            let message = format!("Directory is not a snapshottable directory: {resolved}");
-            return Err(
-                Fault::new(FaultClass::NotFound, message).thrown_as(JavaException::Snapshot)
-            );
+            let mut snapshots = tree
+                .snapshots
+                .list(require_snapshot_dir(&resolved)?, start_after);
+            let page = snapshots.by_ref().take(budget.entries);
+            let entries: Vec<_> = page
+                .map(|it| status_in(tree, tree.top_of(it), Some(it), None))
+                .collect();
+            budget.entries -= entries.len();
+            return Ok(Some(Listing {
+                entries,
+                remaining: snapshots.count() as u64,
+                is_file: false,
+            }));
         }
         let Some(entry) = resolved.target() else {
             return Ok(None);
         };
         if !entry.inode.is_dir() {
-            return single_page(vec![self.list_entry(entry, budget)], true);
+            return single_page(
+                self.list_entries(&resolved, [entry].into_iter(), 1, budget),
+                true,
+            );
         }
         checker.check(&resolved, Access::target(READ | EXECUTE))?;
-        let (available, children) = tree.children_after(entry.inode, start_after);
-        let mut entries = Vec::with_capacity(budget.entries.min(available));
-        for child in children {
-            entries.push(self.list_entry(child, budget));
-            if budget.is_exhausted() {
-                break;
-            }
+        let (entries, remaining);
+        if resolved.snapshot().is_some() {
+            let mut children = tree.children_in(entry.id, start_after, resolved.snapshot());
+            entries =
+                self.list_entries(&resolved, &mut children, entry.inode.child_count(), budget);
+            // An exact count would visit the whole directory for every page.
+            remaining = children.take(SNAPSHOT_REMAINING_MAX).count();
+        } else {
+            let (available, children) = tree.children_after(entry.inode, start_after);
+            entries = self.list_entries(&resolved, children, available, budget);
+            remaining = available - entries.len();
         }
         Ok(Some(Listing {
-            remaining: (available - entries.len()) as u64,
+            remaining: remaining as u64,
             entries,
             is_file: false,
         }))
@@ -184,19 +201,38 @@ impl Namesystem {
         })
     }
 
-    /// Returns the status of one entry and charges it to `budget`. As in HDFS, a user who can list
-    /// a file sees its block locations, but gets no tokens to read the blocks.
-    fn list_entry(&self, entry: Entry<'_>, budget: &mut PageBudget) -> FileStatus {
-        let mut status = file_status(&self.state.tree, entry);
-        budget.entries -= 1;
-        if let Some(file) = entry.inode.file() {
-            budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
-            if let Some(replicas) = &mut budget.replicas {
-                let expected_replicas = file.blocks.len() * usize::from(file.replication);
-                *replicas = replicas.saturating_sub(expected_replicas);
-                status.locations = Some(Box::new(self.locate_file(entry.id, file, None)));
+    /// Returns the status of entries at or under `path` until `budget` is exhausted. There are at
+    /// most `available` entries. As in HDFS, a user who can list a file sees its block locations, but
+    /// gets no tokens to read the blocks.
+    fn list_entries<'a>(
+        &self,
+        path: &Resolved<'_>,
+        entries: impl Iterator<Item = Entry<'a>>,
+        available: usize,
+        budget: &mut PageBudget,
+    ) -> Vec<FileStatus> {
+        let policy = path.storage_policy();
+        let mut page = Vec::with_capacity(budget.entries.min(available));
+        for entry in entries {
+            let mut status = status_in(path.tree, entry, path.snapshot(), policy);
+            budget.entries -= 1;
+            if let Some(file) = entry.inode.file() {
+                budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
+                if let Some(replicas) = &mut budget.replicas {
+                    let expected_replicas = file.blocks.len() * usize::from(file.replication);
+                    *replicas = replicas.saturating_sub(expected_replicas);
+                    status.locations = Some(Box::new(self.locate_file(
+                        entry.id,
+                        path.view_of(file),
+                        None,
+                    )));
+                }
+            }
+            page.push(status);
+            if budget.is_exhausted() {
+                break;
             }
         }
-        status
+        page
     }
 }

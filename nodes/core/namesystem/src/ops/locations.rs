@@ -39,7 +39,13 @@ impl Namesystem {
             .inode
             .file()
             .expect("the inode was checked to be a file");
-        let mut locations = self.locate_range(entry.id, file, range, limit as usize, reader_host);
+        let mut locations = self.locate_range(
+            entry.id,
+            resolved.view_of(file),
+            range,
+            limit as usize,
+            reader_host,
+        );
         // In safe mode, a block may have no locations only because its replicas have not been
         // reported yet, so fail with a safe mode error. A standby redirects the reader to the
         // active NameNode instead.
@@ -96,9 +102,11 @@ impl Namesystem {
         };
         let range_end = range.end.max(range.start.saturating_add(1));
         let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
-        for (index, block) in file.blocks.iter().enumerate() {
+        for (index, listed) in file.blocks.iter().enumerate() {
+            let block = self.state.tree.readable_block(inode, index, listed);
             let is_last = index + 1 == file.blocks.len();
-            let is_open = is_last && file.is_open && !self.is_finished(block);
+            let is_open =
+                is_last && file.is_open && block.id == listed.id && !self.is_finished(block);
             let end = start + block.length;
             if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {
                 blocks.push(locate(block, start, is_open));

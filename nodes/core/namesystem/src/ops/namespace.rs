@@ -4,9 +4,9 @@ use crate::context::Context;
 use crate::inode::PERMISSION_MASK;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length};
-use crate::permission::{ALL, Access, Checker, Intent, denied};
+use crate::permission::{Access, Checker, Intent, denied};
 use crate::tree::Entry;
-use crate::walk::{Rights, Walker};
+use crate::walk::{Task, Walker};
 use crate::walks::{CheckedSubtree, Progress};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -64,7 +64,7 @@ pub(super) enum Subtree {
     /// Too large for a single edit. The permission check has passed for the whole subtree.
     Large,
     /// So large that checking the caller's permissions requires a walk.
-    Unchecked(Walker),
+    Unchecked(Task),
 }
 
 impl Namesystem {
@@ -122,6 +122,7 @@ impl Namesystem {
         let groups = core::iter::repeat_n(missing.group, count);
         for (index, (name, group)) in missing.names.into_iter().zip(groups).enumerate() {
             let is_last = index + 1 == count && missing.name_error.is_none();
+            self.check_new_inode_quota(parent, None)?;
             let inode = self.next_inode();
             let context = if is_last {
                 context
@@ -137,6 +138,7 @@ impl Namesystem {
                     permission: PERMISSION_MASK & if is_last { permission } else { above },
                     owner: context.caller.user.clone(),
                     group,
+                    acl: alloc::vec::Vec::new(),
                 },
             );
             parent = inode;
@@ -158,7 +160,7 @@ impl Namesystem {
         checked: Option<CheckedSubtree>,
     ) -> Result<Progress, Fault> {
         let not_deleted = Ok(Progress::Done(Response::Flag { value: false }));
-        let op = {
+        let (inode, op) = {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve(path, Intent::Write)?;
             resolved.reject_reserved()?;
@@ -169,7 +171,7 @@ impl Namesystem {
             let inode = target.id;
             let op = match self.inspect_subtree(&checker, target, checked)? {
                 Subtree::Small => EditOp::Delete { inode },
-                Subtree::Unchecked(walker) if recursive => return Ok(Progress::Unfinished(walker)),
+                Subtree::Unchecked(task) if recursive => return Ok(Progress::Unfinished(task)),
                 // Without `recursive`, the call fails below anyway, so skip the walk.
                 Subtree::Large | Subtree::Unchecked(_) => EditOp::Detach { inode },
             };
@@ -183,9 +185,10 @@ impl Namesystem {
             if resolved.is_root() {
                 return not_deleted;
             }
-            op
+            (inode, op)
         };
-        self.edit(context, op);
+        self.require_no_snapshots(inode)?;
+        self.edit_and_reclaim(context, op);
         Ok(Progress::Done(Response::Flag { value: true }))
     }
 
@@ -202,21 +205,16 @@ impl Namesystem {
         if target.inode.child_count() == 0 {
             return Ok(Subtree::Small);
         }
-        let rights = Rights {
-            access: ALL,
-            ignore_empty: true,
-        };
-        let rights = (!checker.is_exempt()).then_some(rights);
         let checked = checked.filter(|checked| checked.top == target.id);
         let is_large = checked.is_some();
         let mut walker = match checked {
-            Some(checked) => Walker::with_visits(target.id, rights, checked.changed),
-            None => Walker::new(target.id, rights),
+            Some(checked) => Walker::with_visits(target.id, checked.changed),
+            None => Walker::new(target.id),
         };
         let is_complete = walker.run(checker, &mut { self.config.inodes_per_step })?;
-        Ok(match (is_complete, rights) {
+        Ok(match (is_complete, checker.is_exempt()) {
             (true, _) if !is_large => Subtree::Small,
-            (false, Some(_)) => Subtree::Unchecked(walker),
+            (false, false) => Subtree::Unchecked(Task::Delete(walker)),
             _ => Subtree::Large,
         })
     }

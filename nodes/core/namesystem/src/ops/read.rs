@@ -5,9 +5,10 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::Resolved;
-use crate::permission::{ALL, Access, EXECUTE, Intent, READ};
-use crate::status::{file_status, reserved_status};
-use crate::walk::{Rights, Walker};
+use crate::permission::{ALL, Access, Intent, READ};
+use crate::status::{reserved_status, target_status};
+use crate::summary::SummaryWalk;
+use crate::walk::Task;
 use crate::walks::Progress;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -39,10 +40,10 @@ impl Namesystem {
             if resolved.is_reserved() {
                 return Some(reserved_status(resolved.name(), 0o1770, ""));
             }
-            if resolved.is_in_snapshots() && resolved.components.len() == 1 {
+            if resolved.is_snapshot_dir() {
                 return Some(reserved_status(resolved.name(), 0o777, ""));
             }
-            Some(file_status(&self.state.tree, resolved.target()?))
+            target_status(&resolved)
         });
         Ok(Response::FileInfo { status })
     }
@@ -56,9 +57,9 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let found = self.look_up(caller, path)?.and_then(|resolved| {
             let entry = resolved.target()?;
-            Some((entry, entry.inode.file()?, resolved))
+            Some((target_status(&resolved)?, entry.inode.file()?, resolved))
         });
-        let Some((entry, file, resolved)) = found else {
+        let Some((mut status, file, resolved)) = found else {
             return self.get_file_info(caller, path);
         };
         // HDFS skips this check and issues block tokens to any user who can see the file.
@@ -66,9 +67,8 @@ impl Namesystem {
             self.checker(caller)
                 .check(&resolved, Access::target(READ))?;
         }
-        let mut locations = self.locate_file(entry.id, file, reader_host);
+        let mut locations = self.locate_file(status.inode, resolved.view_of(file), reader_host);
         locations.is_readable = for_reading;
-        let mut status = file_status(&self.state.tree, entry);
         status.locations = Some(Box::new(locations));
         Ok(Response::FileInfo {
             status: Some(status),
@@ -96,7 +96,8 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         let resolved = self.checker(caller).resolve(path, Intent::Read)?;
-        let status = Some(file_status(&self.state.tree, resolved.require_file()?));
+        resolved.require_file()?;
+        let status = target_status(&resolved);
         Ok(Response::FileInfo { status })
     }
 
@@ -117,31 +118,30 @@ impl Namesystem {
     /// Computes the content summary of a subtree. The caller must be allowed to list every
     /// directory in it. `missing` is the error message prefix for a path that does not exist.
     pub(super) fn summarize(
-        &self,
+        &mut self,
         caller: &Caller,
         path: &str,
         missing: &str,
     ) -> Result<Progress, Fault> {
+        self.state.tree.flush_usage();
         let checker = self.checker(caller);
         let resolved = checker.resolve(path, Intent::Read)?;
-        let rights = Rights {
-            access: READ | EXECUTE,
-            ignore_empty: false,
-        };
-        let rights = (!checker.is_exempt()).then_some(rights);
-        let mut walker = Walker::new(resolved.require_or(missing)?.id, rights);
-        if !walker.run(&checker, &mut { self.config.inodes_per_step })? {
-            return Ok(Progress::Unfinished(walker));
-        }
-        let summary = walker.into_tally().into_summary(&self.blocks);
-        Ok(Progress::Done(Response::ContentSummary { summary }))
+        resolved.require_or(missing)?;
+        let mut walk = SummaryWalk::new(&checker, &resolved)?;
+        Ok(match walk.run(&checker, self.config.inodes_per_step)? {
+            Some(summary) => Progress::Done(Response::ContentSummary { summary }),
+            None => Progress::Unfinished(Task::Summary(Box::new(walk))),
+        })
     }
 
     pub(super) fn is_file_closed(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
         let resolved = self.checker(caller).resolve(path, Intent::Read)?;
         let entry = resolved.require_file()?;
         Ok(Response::Flag {
-            value: !entry.inode.file().is_some_and(|file| file.is_open),
+            value: !entry
+                .inode
+                .file()
+                .is_some_and(|file| resolved.view_of(file).is_open),
         })
     }
 
@@ -223,7 +223,13 @@ impl Namesystem {
         let cookie = next.map_or(cookie, |next| next.0);
         let paths: Vec<String> = missing
             .iter()
-            .filter(|stored| self.may_be_within(stored.inode, subtree_root))
+            .filter(|stored| {
+                let snapshot = tree.retaining_snapshot(stored.inode);
+                self.may_be_within(
+                    snapshot.map_or(stored.inode, |it| it.directory),
+                    subtree_root,
+                )
+            })
             .map(|stored| tree.path_of(stored.inode))
             .collect();
         Ok(Response::CorruptFiles { paths, cookie })

@@ -268,7 +268,12 @@ impl Namesystem {
         holder: ClientId,
         last: Block,
     ) -> Result<bool, Fault> {
-        match self.blocks.check_start(now, last.id) {
+        let source = self.state.tree.copy_source(inode);
+        let checked = match source {
+            Some(source) => self.blocks.check_copy(now, last.id, source.id),
+            None => self.blocks.check_start(now, last.id),
+        };
+        match checked {
             Ok(()) => {}
             // Recovery is already running or is waiting for other DataNodes. Neither case counts as
             // a failed attempt.
@@ -298,9 +303,15 @@ impl Namesystem {
             },
         );
         let truncate_to = (holder == TRUNCATE_HOLDER).then_some(last.length);
-        self.blocks
-            .start_recovery(now, txid, last.id, recovery_id, truncate_to)
-            .expect("check_start just succeeded");
+        let started = match source {
+            Some(source) => self
+                .blocks
+                .start_copy(now, txid, last.id, recovery_id, source.id),
+            None => self
+                .blocks
+                .start_recovery(now, txid, last.id, recovery_id, truncate_to),
+        };
+        started.expect("the check just succeeded");
         self.lease_monitor.back_off(now, inode);
         self.event(Event::LeaseRecoveryStarted {
             inode,

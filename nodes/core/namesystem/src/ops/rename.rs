@@ -10,16 +10,25 @@ use crate::permission::{Access, Intent};
 use crate::tree::Entry;
 use crate::walks::{CheckedSubtree, Progress};
 use alloc::format;
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
+use hadal_types::InodeId;
 
 /// The options of [`Request::Rename`](hadal_proto::client::Request::Rename).
 #[derive(Clone, Copy)]
 pub(super) struct Options {
     pub(super) overwrite: bool,
     pub(super) to_trash: bool,
+}
+
+/// A rename whose paths and permissions have been checked.
+struct Plan {
+    inode: InodeId,
+    to_parent: InodeId,
+    to_name: String,
+    replaced: Option<InodeId>,
 }
 
 impl Namesystem {
@@ -33,16 +42,15 @@ impl Namesystem {
         options: Options,
         checked: Option<CheckedSubtree>,
     ) -> Result<Progress, Fault> {
-        let op = {
+        let plan = {
             let checker = self.checker(context.caller);
             let (source, target) = self.resolve_rename(context, from, to)?;
             checker.check(&source, Access::REMOVE)?;
             if options.to_trash
                 && let Some(moved) = source.target()
-                && let Subtree::Unchecked(walker) =
-                    self.inspect_subtree(&checker, moved, checked)?
+                && let Subtree::Unchecked(task) = self.inspect_subtree(&checker, moved, checked)?
             {
-                return Ok(Progress::Unfinished(walker));
+                return Ok(Progress::Unfinished(task));
             }
             checker.check(&target, Access::ADD)?;
             let moved = movable(&source)?;
@@ -55,9 +63,9 @@ impl Namesystem {
             // Overwriting removes the target, so the sticky bit applies. HDFS does not check it
             // here.
             checker.check(&target, Access::REMOVE)?;
-            rename_edit(moved, parent, &target)?
+            plan_rename(moved, parent, &target)?
         };
-        self.edit(context, op);
+        self.finish_rename(context, plan)?;
         Ok(Progress::Done(Response::Done))
     }
 
@@ -69,7 +77,7 @@ impl Namesystem {
         to: &str,
     ) -> Result<Response, Fault> {
         let respond = |value| Ok(Response::Flag { value });
-        let op = {
+        let plan = {
             let checker = self.checker(context.caller);
             let (source, mut target) = self.resolve_rename(context, from, to)?;
             checker.check(&source, Access::REMOVE)?;
@@ -88,10 +96,32 @@ impl Namesystem {
             let Ok(parent) = new_parent(&source, &target, false) else {
                 return respond(false);
             };
-            rename_edit(moved, parent, &target)?
+            plan_rename(moved, parent, &target)?
         };
-        self.edit(context, op);
+        self.finish_rename(context, plan)?;
         respond(true)
+    }
+
+    /// Checks the rules for snapshots and quotas, and applies the rename.
+    fn finish_rename(&mut self, context: Context<'_>, plan: Plan) -> Result<(), Fault> {
+        let Plan {
+            inode,
+            to_parent,
+            to_name,
+            replaced,
+        } = plan;
+        self.check_snapshots_for_rename(inode, to_parent, replaced)?;
+        self.check_rename_quota(inode, to_parent, replaced)?;
+        self.edit_and_reclaim(
+            context,
+            EditOp::Rename {
+                inode,
+                to_parent,
+                to_name,
+                replaced,
+            },
+        );
+        Ok(())
     }
 
     fn resolve_rename<'a>(
@@ -161,17 +191,13 @@ fn new_parent<'a>(
     })
 }
 
-fn rename_edit(
-    moved: Entry<'_>,
-    parent: Entry<'_>,
-    target: &Resolved<'_>,
-) -> Result<EditOp, Fault> {
+fn plan_rename(moved: Entry<'_>, parent: Entry<'_>, target: &Resolved<'_>) -> Result<Plan, Fault> {
     debug_assert!(
         parent.inode.is_dir(),
         "traversal checked that the parent is a directory"
     );
     target.check_new_name(target.components.len() - 1)?;
-    Ok(EditOp::Rename {
+    Ok(Plan {
         inode: moved.id,
         to_parent: parent.id,
         to_name: target.name().to_string(),

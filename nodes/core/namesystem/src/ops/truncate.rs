@@ -1,8 +1,9 @@
 //! The `truncate` operation. It completes immediately if the new length falls on a block boundary.
 //! Otherwise, block recovery shortens the last block.
 //!
-//! Replicas are truncated in place and keep their block ID, whereas HDFS gives the truncated copy a
-//! new ID. During a rolling upgrade, DataNodes first save a copy of the replica in the trash.
+//! Replicas are normally truncated in place and keep their block ID. During a rolling upgrade,
+//! DataNodes first save a copy of the replica in the trash. If a snapshot contains the block, the
+//! block stays as it is, and recovery copies the remaining data into a new block.
 
 use super::illegal;
 use super::recovery::RecoverLeaseOp;
@@ -64,10 +65,25 @@ impl Namesystem {
             .file()
             .expect("the inode was checked to be a file");
         let stamp = self.state.counters.generation_stamp.next();
-        let recovering = truncated_block(file.blocks, length).map(|block| Block {
-            generation_stamp: stamp,
-            ..block
-        });
+        let tree = &self.state.tree;
+        let is_shared = |index, block| tree.is_block_in_snapshot(inode, index, block);
+        let (mut recovering, mut is_copy) = (None, false);
+        if let Some((index, block)) = truncated_block(file.blocks, length) {
+            is_copy = is_shared(index, block);
+            let id = if is_copy { self.next_block() } else { block.id };
+            recovering = Some(Block {
+                id,
+                generation_stamp: stamp,
+                ..block
+            });
+            // The last block counts as full until recovery has finished.
+            let cut = file.blocks.iter().enumerate().skip(index);
+            let freed = cut
+                .filter(|(index, block)| !is_shared(*index, *block))
+                .map(|(_, it)| it.length)
+                .sum();
+            self.check_file_growth(inode, file.block_size, freed)?;
+        }
         let txid = self.edit(
             context,
             EditOp::Truncate {
@@ -76,7 +92,10 @@ impl Namesystem {
                 recovering,
             },
         );
-        if let Some(block) = recovering {
+        if is_copy {
+            // If the copy cannot start now, the lease monitor starts it later.
+            self.release_lease(context.now, context.wall_ms, inode).ok();
+        } else if let Some(block) = recovering {
             let to = Some(block.length);
             // If no DataNode currently has the block, the lease monitor starts the recovery later.
             let started = self
@@ -104,19 +123,22 @@ impl Namesystem {
     }
 }
 
-/// Returns the block that contains offset `length`, shortened to end at that offset. Returns `None`
-/// if the offset is on a block boundary.
-fn truncated_block(blocks: BlocksRef<'_>, length: u64) -> Option<Block> {
+/// Returns the block that contains offset `length`, shortened to end at that offset, along with its
+/// index. Returns `None` if the offset is on a block boundary.
+fn truncated_block(blocks: BlocksRef<'_>, length: u64) -> Option<(usize, Block)> {
     let mut start = 0;
-    for block in blocks.iter() {
+    for (index, block) in blocks.iter().enumerate() {
         if length <= start {
             return None;
         }
         if length < start + block.length {
-            return Some(Block {
-                length: length - start,
-                ..block
-            });
+            return Some((
+                index,
+                Block {
+                    length: length - start,
+                    ..block
+                },
+            ));
         }
         start += block.length;
     }

@@ -253,6 +253,11 @@ impl Namesystem {
             )));
         }
         let targets = self.choose_pipeline(path, open, preferences)?;
+        // Committing the previous block releases the space that it did not use.
+        let committed =
+            previous.filter(|_| !self.state.tree.counters.is_between_blocks(open.inode));
+        let unused = committed.map_or(0, |it| open.block_size.saturating_sub(it.length));
+        self.check_file_growth(open.inode, open.block_size, unused)?;
         let block = Block {
             id: self.next_block(),
             generation_stamp: self.state.counters.generation_stamp.next(),
@@ -447,6 +452,17 @@ impl Namesystem {
             // must not be abandoned.
             if self.blocks.is_complete(block.id) {
                 return Err(block_is_complete(block));
+            }
+            let has_data = open.last.is_some_and(|last| last.length > 0);
+            if has_data
+                && self
+                    .state
+                    .tree
+                    .is_block_in_snapshot(open.inode, open.blocks - 1, block)
+            {
+                return Err(refused(format!(
+                    "Cannot abandon {block} of {path}, because a snapshot contains its data"
+                )));
             }
             self.edit(
                 context,

@@ -76,6 +76,8 @@ fn concat_rejects_invalid_requests() {
         first_block: false,
         writer_host: None,
         must_exist: false,
+        storage_policy: None,
+        unmasked: None,
     });
     let inode = world.stat("/d/large").unwrap().inode;
     let block =

@@ -295,6 +295,8 @@ pub(crate) fn open_replicated(world: &mut World, path: &str) -> InodeId {
         first_block: false,
         writer_host: None,
         must_exist: false,
+        storage_policy: None,
+        unmasked: None,
     };
     match world.ok(request) {
         Response::Created { status, .. } => status.inode,

@@ -106,6 +106,7 @@ fn large_namespace() -> (Namesystem, KnownLocations) {
                 permission: 0o755,
                 owner: format!("user-{}", number % 3),
                 group: "group".into(),
+                acl: Vec::new(),
             });
         }
         inode += 1;
@@ -121,6 +122,8 @@ fn large_namespace() -> (Namesystem, KnownLocations) {
             block_size: 1 << 20,
             holder: ClientId(9),
             replaced: None,
+            acl: Vec::new(),
+            storage_policy: None,
         });
         let mut blocks = Vec::new();
         for _ in 0..[1, 1, 2, 1, 0][number as usize % 5] {

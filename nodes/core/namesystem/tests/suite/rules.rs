@@ -40,6 +40,7 @@ fn mkdirs_creates_parents_only_on_request() {
         path: path.into(),
         permission: 0o1711,
         create_parent: false,
+        unmasked: None,
     };
     assert_eq!(world.ok(non_recursive_mkdir("/x/w")), YES);
     assert_eq!(world.stat("/x/w").unwrap().permission, 0o1711);
@@ -113,6 +114,7 @@ fn mkdirs_adds_owner_write_and_execute_to_parents() {
         path: "/p/q".into(),
         permission: 0o444,
         create_parent: true,
+        unmasked: None,
     });
     assert_eq!(world.stat("/p").unwrap().permission, 0o744);
     assert_eq!(world.stat("/p/q").unwrap().permission, 0o444);
@@ -164,6 +166,8 @@ fn create_checks_block_size_and_replication() {
         first_block: false,
         writer_host: None,
         must_exist: false,
+        storage_policy: None,
+        unmasked: None,
     };
     for (replication, block_size, expected_message) in [
         (1, 1023, "less than configured minimum"),

@@ -350,6 +350,7 @@ pub(crate) fn mkdirs(path: &str) -> Request {
         path: path.into(),
         permission: 0o755,
         create_parent: true,
+        unmasked: None,
     }
 }
 
@@ -364,6 +365,8 @@ pub(crate) fn create(path: &str) -> Request {
         first_block: false,
         writer_host: None,
         must_exist: false,
+        storage_policy: None,
+        unmasked: None,
     }
 }
 
@@ -387,6 +390,8 @@ pub(crate) fn overwrite(path: &str) -> Request {
         first_block: false,
         writer_host: None,
         must_exist: false,
+        storage_policy: None,
+        unmasked: None,
     }
 }
 

@@ -337,6 +337,8 @@ mod tests {
                 first_block: false,
                 writer_host: None,
                 must_exist: false,
+                storage_policy: None,
+                unmasked: None,
             },
         );
         create.set_ownership("root", "hdfs", 0o644);

@@ -114,6 +114,7 @@ mod tests {
                 permission: 0o755,
                 owner: "hdfs".into(),
                 group: "supergroup".into(),
+                acl: Vec::new(),
             };
             let edit = Edit {
                 time_ms: 1,

@@ -574,6 +574,7 @@ fn corruption_in_any_section_is_reported() {
         permission: 0o755,
         owner: "o".into(),
         group: "g".into(),
+        acl: Vec::new(),
     };
     let edit = Edit {
         time_ms: 1,

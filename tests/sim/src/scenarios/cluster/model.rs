@@ -527,6 +527,9 @@ mod tests {
                 children: 0,
                 under_construction: false,
                 locations: None,
+                has_acl: false,
+                is_snapshottable: false,
+                storage_policy: None,
             });
         }
         listings

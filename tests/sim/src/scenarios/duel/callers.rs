@@ -132,6 +132,7 @@ impl Caller {
                 path: format!("/{name}"),
                 permission: 0o755,
                 create_parent: false,
+                unmasked: None,
             };
             match self.call(client, request).await {
                 Some(Ok(reply)) => {

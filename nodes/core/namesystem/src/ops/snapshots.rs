@@ -1,0 +1,376 @@
+//! The snapshot operations, and the rules that snapshots impose on deletes and renames.
+
+use super::{illegal, invalid, refused};
+use crate::caller::Caller;
+use crate::children::name_order;
+use crate::context::Context;
+use crate::namesystem::Namesystem;
+use crate::path::{Resolved, check_component, invalid_path};
+use crate::permission::{Access, Intent, READ};
+use crate::snapshot::diff::Diff;
+use crate::snapshot::{Snapshot, SnapshotId};
+use crate::status::{inode_status, status_in};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use chrono::DateTime;
+use hadal_proto::client::Response;
+use hadal_proto::edit::EditOp;
+use hadal_proto::snapshot::{
+    DiffPage, SNAPSHOT_DIR, SNAPSHOTS_MAX, SnapshotStatus, SnapshottableDirectory,
+};
+use hadal_proto::{Fault, FaultClass, JavaException};
+use hadal_types::InodeId;
+
+/// Hadoop's clients read snapshot IDs as signed 32-bit integers.
+const ID_MAX: SnapshotId = i32::MAX as SnapshotId;
+
+/// How many inodes one page of a diff may compare, as a multiple of `inodes_per_step`. Most inodes
+/// have not changed, and skipping one is much cheaper than listing it.
+const DIFF_VISITS_FACTOR: u64 = 8;
+
+/// Changing snapshots.
+impl Namesystem {
+    pub(super) fn allow_snapshot(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let inode = self.resolve_as_superuser(context.caller, path)?.id;
+        if self.state.tree.snapshots.is_allowed(inode) {
+            return Ok(Response::Done);
+        }
+        self.require_features("snapshots")?;
+        let below = self.state.tree.snapshottable_within(inode);
+        let above = self.snapshottable_above(inode).map(|id| ("ancestor", id));
+        if let Some((relation, other)) = above.or(below.first().map(|id| ("subdirectory", *id))) {
+            return Err(snapshot_fault(format!(
+                "Nested snapshottable directories not allowed: path={path}, the {relation} {} is \
+                 already a snapshottable directory.",
+                self.state.tree.path_of(other)
+            )));
+        }
+        self.edit(
+            context,
+            EditOp::SetSnapshottable {
+                inode,
+                allowed: true,
+            },
+        );
+        Ok(Response::Done)
+    }
+
+    pub(super) fn disallow_snapshot(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let inode = self.resolve_as_superuser(context.caller, path)?.id;
+        let snapshots = &self.state.tree.snapshots;
+        if snapshots.count_of(inode) > 0 {
+            return Err(snapshot_fault(format!(
+                "The directory {path} has snapshot(s). Please redo the operation after removing \
+                 all the snapshots."
+            )));
+        }
+        if snapshots.is_allowed(inode) {
+            self.edit(
+                context,
+                EditOp::SetSnapshottable {
+                    inode,
+                    allowed: false,
+                },
+            );
+        }
+        Ok(Response::Done)
+    }
+
+    pub(super) fn create_snapshot(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        name: &str,
+    ) -> Result<Response, Fault> {
+        let name = name_or_default(name, context.wall_ms);
+        let inode = self.resolve_own_snapshots(context, path, check_name(&name, path))?;
+        let snapshots = &self.state.tree.snapshots;
+        let refusal = if snapshots.next_id == ID_MAX {
+            "Failed to create the snapshot. The FileSystem has run out of snapshot IDs".into()
+        } else if snapshots.all().len() >= SNAPSHOTS_MAX as usize {
+            format!(
+                "Failed to create snapshot: there are already {SNAPSHOTS_MAX} snapshot(s) and the \
+                 file system snapshot limit is {SNAPSHOTS_MAX}"
+            )
+        } else if !snapshots.is_allowed(inode) {
+            // Only the root gets here. HDFS treats it as snapshottable with a limit of zero.
+            "Failed to add snapshot: there are already 0 snapshot(s) and the snapshot quota is 0"
+                .into()
+        } else if snapshots.named(inode, &name).is_some() {
+            format!(
+                "Failed to add snapshot: there is already a snapshot with the same name \"{name}\"."
+            )
+        } else {
+            let response = created(path, &name);
+            self.edit(context, EditOp::CreateSnapshot { inode, name });
+            return Ok(response);
+        };
+        Err(snapshot_fault(refusal))
+    }
+
+    pub(super) fn rename_snapshot(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        from: String,
+        to: String,
+    ) -> Result<Response, Fault> {
+        if to.is_empty() {
+            return Err(refused("The new snapshot name is null or empty.".into()));
+        }
+        // HDFS accepts names here that no path can reach, such as `..`. We check them as on creation.
+        let checked = match to.contains('/') {
+            true => Err(illegal("Snapshot name cannot contain \"/\"".into())),
+            false => check_name(&to, path),
+        };
+        let inode = self.resolve_own_snapshots(context, path, checked)?;
+        let snapshots = &self.state.tree.snapshots;
+        if snapshots.named(inode, &from).is_none() {
+            return Err(snapshot_fault(format!(
+                "The snapshot {from} does not exist for directory {path}"
+            )));
+        }
+        if from != to {
+            if snapshots.named(inode, &to).is_some() {
+                return Err(snapshot_fault(format!(
+                    "The snapshot {to} already exists for directory {path}"
+                )));
+            }
+            self.edit(context, EditOp::RenameSnapshot { inode, from, to });
+        }
+        Ok(Response::Done)
+    }
+
+    pub(super) fn delete_snapshot(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        name: String,
+    ) -> Result<Response, Fault> {
+        if name.is_empty() {
+            return Err(refused("The snapshot name is null or empty.".into()));
+        }
+        let inode = self.resolve_own_snapshots(context, path, Ok(()))?;
+        let tree = &self.state.tree;
+        if tree.snapshots.named(inode, &name).is_none() {
+            return Err(snapshot_fault(format!(
+                "Cannot delete snapshot {name} from path {}: the snapshot does not exist.",
+                tree.path_of(inode)
+            )));
+        }
+        self.edit_and_reclaim(context, EditOp::DeleteSnapshot { inode, name });
+        Ok(Response::Done)
+    }
+
+    /// Resolves a snapshottable directory that the caller owns. HDFS reports an invalid snapshot name
+    /// after a permission error but before any other error, so `name_check` is passed in.
+    fn resolve_own_snapshots(
+        &self,
+        context: Context<'_>,
+        path: &str,
+        name_check: Result<(), Fault>,
+    ) -> Result<InodeId, Fault> {
+        let resolved =
+            self.checker(context.caller)
+                .resolve_for(path, Intent::Write, Access::OWNER)?;
+        name_check?;
+        require_snapshot_dir(&resolved)
+    }
+
+    /// Returns the directory at or above an inode that allows snapshots, if any.
+    fn snapshottable_above(&self, inode: InodeId) -> Option<InodeId> {
+        let tree = &self.state.tree;
+        tree.self_and_ancestors(inode)
+            .find(|id| tree.snapshots.is_allowed(*id))
+    }
+
+    /// Checks that no directory at or under an inode has snapshots. Returns whether any of those
+    /// directories allows snapshots.
+    pub(super) fn require_no_snapshots(&mut self, inode: InodeId) -> Result<bool, Fault> {
+        let tree = &mut self.state.tree;
+        let directories = tree.snapshottable_within(inode);
+        let Some(directory) = directories
+            .iter()
+            .find(|id| tree.snapshots.count_of(**id) > 0)
+        else {
+            return Ok(!directories.is_empty());
+        };
+        let path = tree.path_of(*directory);
+        Err(snapshot_fault(format!(
+            "The directory {path} cannot be deleted since {path} is snapshottable and already has \
+             snapshots"
+        )))
+    }
+
+    pub(super) fn check_snapshots_for_rename(
+        &mut self,
+        moved: InodeId,
+        to_parent: InodeId,
+        replaced: Option<InodeId>,
+    ) -> Result<(), Fault> {
+        let moves_snapshottable = self.require_no_snapshots(moved)?;
+        if let Some(replaced) = replaced {
+            self.require_no_snapshots(replaced)?;
+        }
+        if moves_snapshottable && self.snapshottable_above(to_parent).is_some() {
+            return Err(snapshot_fault(format!(
+                "Unable to rename because {} has snapshottable descendant directories and {} is a \
+                 descent of a snapshottable directory, and HDFS does not support nested \
+                 snapshottable directory.",
+                self.state.tree.path_of(moved),
+                self.state.tree.path_of(to_parent)
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Listing and comparing snapshots.
+impl Namesystem {
+    pub(super) fn list_snapshottable(&self, caller: &Caller) -> Response {
+        let tree = &self.state.tree;
+        let is_visible =
+            |id: &InodeId| caller.superuser || tree.owner(tree.expect_inode(*id)).0 == caller.user;
+        let describe = |id| SnapshottableDirectory {
+            path: tree.path_of(id),
+            status: inode_status(tree, id),
+            snapshots: tree.snapshots.count_of(id) as u32,
+        };
+        let mut directories: Vec<_> = tree
+            .snapshots
+            .directories()
+            .filter(is_visible)
+            .map(describe)
+            .collect();
+        directories.sort_by(|a, b| {
+            let [a, b] = [a, b].map(|it| it.path.rsplit_once('/').unwrap_or_default());
+            name_order(a.0.as_bytes(), b.0.as_bytes())
+                .then(name_order(a.1.as_bytes(), b.1.as_bytes()))
+        });
+        Response::SnapshottableDirectories { directories }
+    }
+
+    pub(super) fn list_snapshots(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
+        let tree = &self.state.tree;
+        let resolved =
+            self.checker(caller)
+                .resolve_for(path, Intent::Read, Access::target(READ))?;
+        let snapshots = tree.snapshots.list(require_snapshot_dir(&resolved)?, "");
+        let snapshots = snapshots.map(|it| SnapshotStatus {
+            id: it.id,
+            status: status_in(tree, tree.top_of(it), Some(it), None),
+        });
+        Ok(Response::Snapshots {
+            snapshots: snapshots.collect(),
+        })
+    }
+
+    pub(super) fn diff_snapshots(
+        &self,
+        caller: &Caller,
+        path: &str,
+        names: [&str; 2],
+        start_after: &str,
+    ) -> Result<Response, Fault> {
+        let (tree, checker) = (&self.state.tree, self.checker(caller));
+        let resolved = checker.resolve(path, Intent::Read)?;
+        let top = resolved.require_directory()?.id;
+        let root = self
+            .snapshottable_above(top)
+            .or(resolved.is_root().then_some(top));
+        let Some(root) = root.filter(|_| resolved.snapshot().is_none()) else {
+            return Err(snapshot_fault(format!(
+                "The path {resolved} is neither snapshottable nor under a snapshot root!"
+            )));
+        };
+        let find = |name: &str| {
+            if name.is_empty() {
+                return Ok(None);
+            }
+            let Some(snapshot) = tree.snapshots.named(root, name) else {
+                return Err(snapshot_fault(format!(
+                    "Cannot find the snapshot of directory {} with name {name}",
+                    tree.path_of(root)
+                )));
+            };
+            if tree.route_in(root, top, Some(snapshot)).is_none() {
+                let message = format!("Directory does not exist in snapshot {name}: {resolved}");
+                return Err(Fault::new(FaultClass::NotFound, message));
+            }
+            Ok(Some(snapshot))
+        };
+        let (from, to) = (find(names[0])?, find(names[1])?);
+        let age = |state: Option<&Snapshot>| state.map_or(SnapshotId::MAX, |it| it.id);
+        let is_forward = age(from) < age(to);
+        let (earlier, later) = if is_forward { (from, to) } else { (to, from) };
+        let (entries, next) = match earlier.filter(|_| from != to) {
+            None => (Vec::new(), None),
+            Some(earlier) => Diff {
+                checker,
+                top,
+                earlier,
+                later,
+            }
+            .page(
+                start_after,
+                self.config.listing_limit as usize,
+                self.config
+                    .inodes_per_step
+                    .saturating_mul(DIFF_VISITS_FACTOR),
+            )?,
+        };
+        Ok(Response::SnapshotDiff {
+            page: DiffPage {
+                is_forward,
+                entries,
+                next,
+            },
+        })
+    }
+}
+
+/// Returns a path's target, provided it is a directory that has a `.snapshot` entry.
+pub(super) fn require_snapshot_dir(resolved: &Resolved<'_>) -> Result<InodeId, Fault> {
+    let id = resolved.require_directory()?.id;
+    if resolved.snapshot().is_none() && resolved.tree.snapshots.has_snapshot_dir(id) {
+        return Ok(id);
+    }
+    let message = format!("Directory is not a snapshottable directory: {resolved}");
+    Err(Fault::new(FaultClass::NotFound, message).thrown_as(JavaException::Snapshot))
+}
+
+/// Returns the name for a new snapshot. The default depends only on the time of the edit, so that a
+/// retried call gets the same name.
+pub(super) fn name_or_default(name: &str, time_ms: u64) -> String {
+    if !name.is_empty() {
+        return name.into();
+    }
+    let time = DateTime::from_timestamp_millis(time_ms.cast_signed()).unwrap_or_default();
+    time.format("s%Y%m%d-%H%M%S%.3f").to_string()
+}
+
+pub(super) fn created(directory: &str, name: &str) -> Response {
+    let path = format!("{}/{SNAPSHOT_DIR}/{name}", directory.trim_end_matches('/'));
+    Response::SnapshotCreated { path }
+}
+
+fn check_name(name: &str, directory: &str) -> Result<(), Fault> {
+    if matches!(name, "." | "..") || name.contains([':', '/']) {
+        return Err(invalid_path(format!("Invalid snapshot name: {name}")));
+    }
+    check_component(name, || directory.into())
+}
+
+/// Builds the fault for HDFS's `SnapshotException`.
+pub(super) fn snapshot_fault(message: String) -> Fault {
+    invalid(message).thrown_as(JavaException::Snapshot)
+}

@@ -1,0 +1,167 @@
+//! Content summaries.
+//!
+//! The totals for the current tree come from [`crate::usage`]. A walk is needed only to check that
+//! the caller may list every directory, and it skips each subtree whose counter proves that.
+//! Snapshots have no counters, so for a path in a snapshot the walk also adds up the totals.
+
+use crate::path::Resolved;
+use crate::permission::{Checker, EXECUTE, READ};
+use crate::snapshot::Snapshot;
+use crate::tree::Entry;
+use crate::usage::{Amount, Usage};
+use alloc::string::String;
+use alloc::vec::Vec;
+use hadal_proto::Fault;
+use hadal_proto::client::ContentSummary;
+use hadal_proto::quota::{Quota, SnapshotUsage, TypeUsage};
+use hadal_proto::storage::{StoragePolicy, StorageType};
+use hadal_types::InodeId;
+
+/// A directory whose entries are being visited.
+struct Cursor {
+    directory: InodeId,
+    /// The name of the last entry visited.
+    after: String,
+    policy: Option<StoragePolicy>,
+}
+
+/// A content summary in progress.
+pub(crate) struct SummaryWalk {
+    snapshot: Option<Snapshot>,
+    usage: Usage,
+    quota: Quota,
+    stack: Vec<Cursor>,
+}
+
+impl SummaryWalk {
+    /// Starts the summary of an existing path. The tree's usage counters must be up to date.
+    pub(crate) fn new(checker: &Checker<'_>, path: &Resolved<'_>) -> Result<Self, Fault> {
+        let (top, policy) = (path.last(), path.storage_policy());
+        let mut quota = top
+            .inode
+            .extras()
+            .quota
+            .as_deref()
+            .cloned()
+            .unwrap_or_default();
+        if path.is_root() {
+            // HDFS gives the root an effectively unlimited quota, which `count -q` displays.
+            quota.names.get_or_insert(i64::MAX as u64);
+        }
+        let usage = match path.snapshot() {
+            None => checker.tree.flushed_usage(top.id).under(policy),
+            Some(_) => Usage::default(),
+        };
+        let mut walk = Self {
+            snapshot: path.snapshot().cloned(),
+            usage,
+            quota,
+            stack: Vec::new(),
+        };
+        let cursor = visit(checker, path.snapshot(), top, policy, &mut walk.usage.live)?;
+        walk.stack.extend(cursor);
+        Ok(walk)
+    }
+
+    /// Visits up to `budget` inodes and blocks, and returns the summary once the walk has finished.
+    /// The tree must not change between calls.
+    ///
+    /// # Errors
+    /// Returns `AccessDenied` for the first directory that the caller may not list.
+    pub(crate) fn run(
+        &mut self,
+        checker: &Checker<'_>,
+        mut budget: u64,
+    ) -> Result<Option<ContentSummary>, Fault> {
+        let snapshot = self.snapshot.as_ref();
+        'directories: while let Some(cursor) = self.stack.last_mut() {
+            if budget == 0 {
+                return Ok(None);
+            }
+            for child in checker
+                .tree
+                .children_in(cursor.directory, &cursor.after, snapshot)
+            {
+                let blocks = child.inode.file().map_or(0, |file| file.blocks.len());
+                budget = budget.saturating_sub(1 + blocks as u64);
+                let below = visit(
+                    checker,
+                    snapshot,
+                    child,
+                    cursor.policy,
+                    &mut self.usage.live,
+                )?;
+                if below.is_some() || budget == 0 {
+                    cursor.after = child.name().into();
+                    self.stack.extend(below);
+                    continue 'directories;
+                }
+            }
+            self.stack.pop();
+        }
+        Ok(Some(self.summary()))
+    }
+
+    fn summary(&self) -> ContentSummary {
+        let (total, retained) = (self.usage.total(), self.usage.retained);
+        let of_type = |storage_type| TypeUsage {
+            storage_type,
+            consumed: total.of_type(storage_type),
+            quota: self.quota.of_type(storage_type),
+        };
+        ContentSummary {
+            directories: total.directories,
+            files: total.files,
+            length: total.length,
+            space_consumed: total.space(),
+            quota: self.quota.names,
+            space_quota: self.quota.space,
+            types: StorageType::ALL.map(of_type).into(),
+            in_snapshots: SnapshotUsage {
+                directories: retained.directories,
+                files: retained.files,
+                length: retained.length,
+                space_consumed: retained.space(),
+            },
+        }
+    }
+}
+
+/// Checks one inode, and adds it to `total` if it is in a snapshot. Returns a cursor if the walk has
+/// to visit the inode's entries.
+fn visit(
+    checker: &Checker<'_>,
+    snapshot: Option<&Snapshot>,
+    entry: Entry<'_>,
+    inherited: Option<StoragePolicy>,
+    total: &mut Amount,
+) -> Result<Option<Cursor>, Fault> {
+    let policy = entry.inode.extras().storage_policy.or(inherited);
+    if let Some(file) = entry.inode.file() {
+        if snapshot.is_some() {
+            let length = file.blocks.length();
+            let replicas = Amount::replicas(length, file.replication).under(policy);
+            *total = *total
+                + Amount {
+                    files: 1,
+                    length,
+                    ..replicas
+                };
+        }
+        return Ok(None);
+    }
+    if !checker.is_exempt() {
+        checker.require_access_in(entry.id, snapshot, READ | EXECUTE)?;
+    }
+    let counter = checker.tree.counters.get(entry.id);
+    if snapshot.is_some() {
+        total.directories += 1;
+    } else if checker.is_exempt() || counter.is_some_and(|it| it.is_as_listable_as(entry.inode)) {
+        return Ok(None);
+    }
+    Ok(Some(Cursor {
+        directory: entry.id,
+        after: String::new(),
+        policy,
+    }))
+}
