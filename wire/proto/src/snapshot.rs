@@ -78,3 +78,108 @@ wire_enum! {
         3 => Renamed { to: String },
     }
 }
+
+/// Turns the entries of all pages into a report, in the order that Hadoop's client prints it:
+/// modified paths are sorted, and each directory is followed by the entries that it gained and then
+/// by those that it lost. Unless `is_forward` is set, each change is replaced by its inverse.
+#[must_use]
+pub fn diff_report(mut entries: Vec<DiffEntry>, is_forward: bool) -> Vec<DiffEntry> {
+    // Java compares paths name by name, and its bytes are signed.
+    let key = |byte: u8| (byte != b'/').then_some(byte.cast_signed());
+    entries.sort_by(|left, right| {
+        let ((left, left_rank), (right, right_rank)) = (left.position(), right.position());
+        let by_path = left.bytes().map(key).cmp(right.bytes().map(key));
+        by_path.then(left_rank.cmp(&right_rank))
+    });
+    if !is_forward {
+        entries.iter_mut().for_each(DiffEntry::invert);
+    }
+    entries
+}
+
+impl DiffEntry {
+    /// Returns the modified path that a report lists this entry under, and the entry's rank there.
+    fn position(&self) -> (&str, u8) {
+        let parent = self.path.rsplit_once('/').map_or("", |(parent, _)| parent);
+        match self.change {
+            DiffChange::Modified => (self.path.as_str(), 0),
+            DiffChange::Created => (parent, 1),
+            DiffChange::Deleted | DiffChange::Renamed { .. } => (parent, 2),
+        }
+    }
+
+    fn invert(&mut self) {
+        match &mut self.change {
+            DiffChange::Modified => {}
+            DiffChange::Created => self.change = DiffChange::Deleted,
+            DiffChange::Deleted => self.change = DiffChange::Created,
+            DiffChange::Renamed { to } => core::mem::swap(to, &mut self.path),
+        }
+    }
+}
+
+impl DiffChange {
+    /// Returns the symbol that marks this kind of change in HDFS's reports.
+    #[must_use]
+    pub fn symbol(&self) -> &'static str {
+        match self {
+            Self::Modified => "M",
+            Self::Created => "+",
+            Self::Deleted => "-",
+            Self::Renamed { .. } => "R",
+        }
+    }
+
+    /// Returns the new path if this is a rename.
+    #[must_use]
+    pub fn target(&self) -> Option<&str> {
+        match self {
+            Self::Renamed { to } => Some(to.as_str()),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::format;
+
+    fn report(is_forward: bool) -> Vec<String> {
+        let changes = [
+            (DiffChange::Modified, ""),
+            (DiffChange::Renamed { to: "z".into() }, "a"),
+            (DiffChange::Modified, "a"),
+            (DiffChange::Deleted, "a/b"),
+            (DiffChange::Modified, "a/c"),
+            (DiffChange::Created, "a/d"),
+            (DiffChange::Modified, "a.txt"),
+            (DiffChange::Created, "b"),
+        ];
+        let entries = changes.map(|(change, path)| DiffEntry {
+            change,
+            path: path.into(),
+            inode: InodeId(2),
+            parent: InodeId(1),
+            is_dir: false,
+        });
+        let line = |entry: &DiffEntry| match entry.change.target() {
+            Some(to) => format!("{}>{to}", entry.path),
+            None => format!("{}{}", entry.change.symbol(), entry.path),
+        };
+        diff_report(entries.into(), is_forward)
+            .iter()
+            .map(line)
+            .collect()
+    }
+
+    #[test]
+    fn report_groups_changes_by_directory() {
+        assert_eq!(report(true).join(" "), "M +b a>z Ma +a/d -a/b Ma/c Ma.txt");
+    }
+
+    #[test]
+    fn backward_report_undoes_each_change() {
+        assert_eq!(report(false).join(" "), "M -b z>a Ma -a/d +a/b Ma/c Ma.txt");
+    }
+}
