@@ -6,12 +6,18 @@ mod cluster;
 mod default_state;
 mod ha;
 mod namespace;
+mod quota;
+mod snapshot;
+mod snapshot_diff;
 mod writing;
 
 pub use cluster::*;
 pub use default_state::*;
 pub use ha::*;
 pub use namespace::*;
+pub use quota::*;
+pub use snapshot::*;
+pub use snapshot_diff::*;
 pub use writing::*;
 
 use crate::hdfs::HdfsFileStatusProto;

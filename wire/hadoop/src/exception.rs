@@ -14,6 +14,9 @@ pub const NO_SUCH_METHOD: &str = "org.apache.hadoop.ipc.RpcNoSuchMethodException
 pub const NO_SUCH_PROTOCOL: &str = "org.apache.hadoop.ipc.RpcNoSuchProtocolException";
 /// HDFS has this method, but Hadal does not support it.
 pub const UNSUPPORTED: &str = "java.lang.UnsupportedOperationException";
+/// HDFS itself does not support this combination of arguments.
+pub const UNSUPPORTED_ACTION: &str =
+    "org.apache.hadoop.hdfs.server.namenode.UnsupportedActionException";
 /// An argument is invalid.
 pub const ILLEGAL_ARGUMENT: &str = "java.lang.IllegalArgumentException";
 /// No such file or directory.

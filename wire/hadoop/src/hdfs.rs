@@ -327,9 +327,12 @@ pub struct HdfsFileStatusProto {
     /// The number of entries, if this is a directory.
     #[prost(int32, optional, tag = "14")]
     pub children_num: Option<i32>,
-    /// The storage policy ID, or 0 if none is set on this path.
+    /// The storage policy ID, or 0 if neither this path nor an ancestor has a policy.
     #[prost(uint32, optional, tag = "16")]
     pub storage_policy: Option<u32>,
+    /// A bit mask of 1 (has an ACL) and 8 (allows snapshots). Absent if neither applies.
+    #[prost(uint32, optional, tag = "18")]
+    pub flags: Option<u32>,
 }
 
 /// Checksum algorithms.
@@ -400,6 +403,21 @@ pub struct ContentSummaryProto {
     /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
     #[prost(uint64, required, tag = "6")]
     pub space_quota: u64,
+    /// The figures for each storage type. Absent if no type has a quota or any usage.
+    #[prost(message, optional, tag = "7")]
+    pub type_quota_infos: Option<StorageTypeQuotaInfosProto>,
+    /// The part of `length` that exists only in snapshots.
+    #[prost(uint64, optional, tag = "8")]
+    pub snapshot_length: Option<u64>,
+    /// The part of `file_count` that exists only in snapshots.
+    #[prost(uint64, optional, tag = "9")]
+    pub snapshot_file_count: Option<u64>,
+    /// The part of `directory_count` that exists only in snapshots.
+    #[prost(uint64, optional, tag = "10")]
+    pub snapshot_directory_count: Option<u64>,
+    /// The part of `space_consumed` that exists only in snapshots.
+    #[prost(uint64, optional, tag = "11")]
+    pub snapshot_space_consumed: Option<u64>,
     /// The path's erasure coding policy: `Replicated` for a file, empty for a directory without
     /// one.
     #[prost(string, optional, tag = "12")]
@@ -407,7 +425,7 @@ pub struct ContentSummaryProto {
 }
 
 /// A subtree's quotas and current usage.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct QuotaUsageProto {
     /// The number of files and directories.
     #[prost(uint64, required, tag = "1")]
@@ -421,6 +439,31 @@ pub struct QuotaUsageProto {
     /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
     #[prost(uint64, required, tag = "4")]
     pub space_quota: u64,
+    /// The figures for each storage type. Absent if no type has a quota or any usage.
+    #[prost(message, optional, tag = "5")]
+    pub type_quota_infos: Option<StorageTypeQuotaInfosProto>,
+}
+
+/// A subtree's quotas and usage by storage type.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct StorageTypeQuotaInfosProto {
+    /// Clients assume that a missing type is unused and has no quota.
+    #[prost(message, repeated, tag = "1")]
+    pub type_quota_info: Vec<StorageTypeQuotaInfoProto>,
+}
+
+/// A subtree's quota and usage for one storage type.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct StorageTypeQuotaInfoProto {
+    /// The type that the figures refer to.
+    #[prost(enumeration = "StorageTypeProto", optional, tag = "1")]
+    pub storage_type: Option<i32>,
+    /// The quota in bytes, or `u64::MAX` (-1) if none is set.
+    #[prost(uint64, required, tag = "2")]
+    pub quota: u64,
+    /// The bytes that storage policies assign to this type.
+    #[prost(uint64, required, tag = "3")]
+    pub consumed: u64,
 }
 
 /// One page of a directory listing.

@@ -6,8 +6,8 @@ use hadal_env::Sockets;
 use hadal_hadoop::client::{
     AclRequestProto, AclStatusProto, EmptyBatchProto, GetAclStatusResponseProto,
     GetFsEcBlockGroupStatsResponseProto, GetStoragePoliciesResponseProto,
-    GetStoragePolicyResponseProto, GetXAttrsRequestProto, SetPolicyRequestProto,
-    SetQuotaRequestProto, TextProto, XAttrProto, quota_change,
+    GetStoragePolicyResponseProto, GetXAttrsRequestProto, SetPolicyRequestProto, TextProto,
+    XAttrProto,
 };
 use hadal_hadoop::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
 use hadal_proto::client::{AclEntry, Request, Response};
@@ -59,16 +59,6 @@ impl<E: Sockets> RpcCall<'_, E> {
         let names = x_attrs.iter().map(XAttrProto::prefixed_name).collect();
         self.forward_unit(Request::GetXAttrs { path: src, names })
             .await
-    }
-
-    pub(crate) async fn set_quota(&self) -> CallResult {
-        let request: SetQuotaRequestProto = self.request()?;
-        self.forward_unit(Request::SetQuota {
-            path: request.path,
-            names: quota_change(request.namespace_quota)?,
-            space: quota_change(request.storagespace_quota)?,
-        })
-        .await
     }
 
     pub(crate) async fn get_storage_policy(&self) -> CallResult {

@@ -3,6 +3,7 @@
 use crate::options::Options;
 use async_channel::Sender;
 use hadal_env::Sockets;
+use hadal_hadoop::client::DIFF_REPORTS_MAX;
 use hadal_namenode::LocalCalls;
 use hadal_quic::{ConnectionCounts, CountedConnection};
 use hadal_types::{BlockPoolId, LogLimit};
@@ -30,6 +31,8 @@ pub(crate) struct ServerContext<D> {
     pub(crate) hosts: ConnectionCounts<IpAddr>,
     /// Total size of partial requests and unsent responses across all connections, in bytes.
     pub(crate) buffered: AtomicUsize,
+    /// One permit per snapshot diff report that is being collected.
+    pub(crate) diff_reports: Semaphore,
     /// Queues of new connections, indexed by shard.
     pub(crate) inboxes: Vec<Sender<(D, Admission)>>,
     log_limit: LogLimit,
@@ -42,6 +45,7 @@ impl<D> ServerContext<D> {
             connections: Arc::new(Semaphore::new(options.connections_max)),
             hosts: ConnectionCounts::default(),
             buffered: AtomicUsize::new(0),
+            diff_reports: Semaphore::new(DIFF_REPORTS_MAX),
             log_limit: LogLimit::default(),
             inboxes,
             options,

@@ -14,9 +14,11 @@ mod front_end;
 mod methods;
 mod namespace;
 mod options;
+mod quota;
 mod rpc_call;
 mod server;
 mod small_protocols;
+mod snapshot;
 mod writing;
 
 pub use front_end::FrontEnd;

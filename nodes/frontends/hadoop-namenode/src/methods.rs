@@ -90,11 +90,20 @@ protocols! {
             "getStoragePolicies" => default_state::storage_policies(),
             "setStoragePolicy" => call.set_storage_policy().await,
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
-            "disallowSnapshot" => call.on_path(|path| Request::DisallowSnapshot { path }).await,
             "listCacheDirectives" | "listCachePools" => default_state::empty_batch(),
-            // An empty response means that there is no encryption key and no snapshottable
-            // directory.
-            "getDataEncryptionKey" | "getSnapshottableDirListing" => response(&EmptyProto {}),
+            // An empty response means that there is no encryption key.
+            "getDataEncryptionKey" => response(&EmptyProto {}),
+
+            "allowSnapshot" => call.on_path(|path| Request::AllowSnapshot { path }).await,
+            "disallowSnapshot" => call.on_path(|path| Request::DisallowSnapshot { path }).await,
+            "createSnapshot" => call.create_snapshot().await,
+            "renameSnapshot" => call.rename_snapshot().await,
+            "deleteSnapshot" => call.delete_snapshot().await,
+            "getSnapshottableDirListing" => call.get_snapshottable_dir_listing().await,
+            "getSnapshotListing" => call.get_snapshot_listing().await,
+            // Boxed so that its state does not enlarge the future of every other call.
+            "getSnapshotDiffReport" => Box::pin(call.get_snapshot_diff_report()).await,
+            "getSnapshotDiffReportListing" => call.get_snapshot_diff_report_listing().await,
 
             "getServerDefaults" => call.get_server_defaults().await,
             "getFsStats" => call.get_fs_stats().await,
@@ -151,14 +160,13 @@ protocols! {
         }
     }
     unsupported [
-        "addCacheDirective", "addCachePool", "addErasureCodingPolicies", "allowSnapshot",
-        "cancelDelegationToken", "createEncryptionZone", "createSnapshot", "createSymlink",
-        "deleteSnapshot", "disableErasureCodingPolicy", "enableErasureCodingPolicy",
+        "addCacheDirective", "addCachePool", "addErasureCodingPolicies",
+        "cancelDelegationToken", "createEncryptionZone", "createSymlink",
+        "disableErasureCodingPolicy", "enableErasureCodingPolicy",
         "getCurrentEditLogTxid", "getECTopologyResultForPolicies", "getEditsFromTxid",
-        "getSnapshotDiffReport", "getSnapshotDiffReportListing", "getSnapshotListing",
         "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
         "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy", "removeXAttr",
-        "renameSnapshot", "renewDelegationToken", "restoreFailedStorage", "satisfyStoragePolicy",
+        "renewDelegationToken", "restoreFailedStorage", "satisfyStoragePolicy",
         "setXAttr",
     ]
 

@@ -5,9 +5,9 @@ use crate::json;
 use crate::namespace::{PathRequest, empty_response, unexpected};
 use crate::operation::Feature;
 use axum::response::{IntoResponse, Response as HttpResponse};
-use hadal_hadoop::client::{XATTR_NAMESPACES, quota_change};
+use hadal_hadoop::client::XATTR_NAMESPACES;
 use hadal_hadoop::exception::HADOOP_ILLEGAL_ARGUMENT;
-use hadal_proto::client::{AclEntry, AclKind, QuotaChange, Request, Response};
+use hadal_proto::client::{AclEntry, AclKind, Request, Response};
 use serde_json::{Value, json};
 
 impl PathRequest<'_> {
@@ -32,9 +32,6 @@ impl PathRequest<'_> {
             }
             // Return no token, as HDFS does when Kerberos is off.
             Feature::GetDelegationToken => return reply(json!({"Token": null})),
-            Feature::GetSnapshottableDirectoryList => {
-                return reply(json!({"SnapshottableDirectoryList": null}));
-            }
             Feature::SetAcl => {
                 let entries = self.acl_spec(true)?;
                 (Request::SetAcl { path, entries }, None)
@@ -62,11 +59,6 @@ impl PathRequest<'_> {
                 Request::ListXAttrs { path },
                 Some(json!({"XAttrNames": "[]"})),
             ),
-            Feature::SetQuota => {
-                let names = self.quota("namespacequota")?;
-                let space = self.quota("storagespacequota")?;
-                (Request::SetQuota { path, names, space }, None)
-            }
             Feature::GetStoragePolicy => {
                 let policy = json!({"BlockStoragePolicy": json::hot_policy()});
                 (Request::GetStoragePolicy { path }, Some(policy))
@@ -85,7 +77,6 @@ impl PathRequest<'_> {
                 (Request::SetErasureCodingPolicy { path, policy }, None)
             }
             Feature::UnsetEcPolicy => (Request::UnsetErasureCodingPolicy { path }, None),
-            Feature::DisallowSnapshot => (Request::DisallowSnapshot { path }, None),
         };
         self.dfs.call(request).await?;
         body.map_or_else(empty_response, reply)
@@ -99,16 +90,6 @@ impl PathRequest<'_> {
             })
         });
         entries.collect()
-    }
-
-    fn quota(&self, name: &str) -> Result<QuotaChange, RemoteException> {
-        let Some(text) = self.parameters.text(name) else {
-            return Ok(QuotaChange::Keep);
-        };
-        let change = text.parse().ok().and_then(|sent| quota_change(sent).ok());
-        change.ok_or_else(|| {
-            RemoteException::parameter(name, format!("\"{text}\" is not a valid quota"))
-        })
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) fn location(url: &str) -> Value {
 /// Serializes a file status. `suffix` is the name relative to the requested path, and is empty for
 /// the path itself.
 pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
-    json!({
+    let mut value = json!({
         "accessTime": status.accessed_ms,
         "blockSize": status.block_size,
         "childrenNum": status.children,
@@ -61,9 +61,17 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
         "pathSuffix": suffix,
         "permission": format!("{:o}", status.permission),
         "replication": status.replication,
-        "storagePolicy": 0,
+        "storagePolicy": status.storage_policy.map_or(0, |policy| policy.tag()),
         "type": if status.is_dir { "DIRECTORY" } else { "FILE" },
-    })
+    });
+    // HDFS omits these flags unless they are set.
+    if status.has_acl {
+        value["aclBit"] = true.into();
+    }
+    if status.is_snapshottable {
+        value["snapshotEnabled"] = true.into();
+    }
+    value
 }
 
 /// Serializes a file status with its full path, in the format used by GETTRASHROOTS.
@@ -116,6 +124,16 @@ fn quota(quota: Option<u64>) -> i64 {
     quota.map_or(-1, |quota| i64::try_from(quota).unwrap_or(i64::MAX))
 }
 
+/// Serializes the storage types that have a quota. HDFS omits the usage of the other types.
+fn type_quotas(summary: &ContentSummary) -> Value {
+    let limited = summary.types.iter().filter(|usage| usage.quota.is_some());
+    let types = limited.map(|usage| {
+        let figures = json!({"consumed": usage.consumed, "quota": quota(usage.quota)});
+        (usage.storage_type.hdfs_name().to_owned(), figures)
+    });
+    Value::Object(types.collect())
+}
+
 pub(crate) fn content_summary(summary: &ContentSummary) -> Value {
     json!({"ContentSummary": {
         "directoryCount": summary.directories,
@@ -123,13 +141,13 @@ pub(crate) fn content_summary(summary: &ContentSummary) -> Value {
         "fileCount": summary.files,
         "length": summary.length,
         "quota": quota(summary.quota),
-        "snapshotDirectoryCount": 0,
-        "snapshotFileCount": 0,
-        "snapshotLength": 0,
-        "snapshotSpaceConsumed": 0,
+        "snapshotDirectoryCount": summary.in_snapshots.directories,
+        "snapshotFileCount": summary.in_snapshots.files,
+        "snapshotLength": summary.in_snapshots.length,
+        "snapshotSpaceConsumed": summary.in_snapshots.space_consumed,
         "spaceConsumed": summary.space_consumed,
         "spaceQuota": quota(summary.space_quota),
-        "typeQuota": {},
+        "typeQuota": type_quotas(summary),
     }})
 }
 
@@ -139,7 +157,7 @@ pub(crate) fn quota_usage(summary: &ContentSummary) -> Value {
         "quota": quota(summary.quota),
         "spaceConsumed": summary.space_consumed,
         "spaceQuota": quota(summary.space_quota),
-        "typeQuota": {},
+        "typeQuota": type_quotas(summary),
     }})
 }
 

@@ -26,8 +26,10 @@ mod namespace;
 mod operation;
 mod options;
 mod parameters;
+mod quota;
 mod request;
 mod serve;
+mod snapshot;
 mod transfer;
 mod upload;
 

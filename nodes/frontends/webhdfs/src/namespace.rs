@@ -103,6 +103,9 @@ impl PathRequest<'_> {
                 dfs.set_times(path, modified, accessed).await?;
                 return empty_response();
             }
+            Operation::SetQuota => return self.set_quota().await,
+            Operation::SetTypeQuota => return self.set_type_quota().await,
+            Operation::Snapshot(operation) => return self.snapshot(operation).await,
             Operation::Concat => {
                 dfs.concat(path, &parameters.paths("sources")?).await?;
                 return empty_response();

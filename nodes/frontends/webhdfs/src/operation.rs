@@ -1,6 +1,7 @@
 //! The REST API's operations.
 
 use crate::exception::{RemoteException, UNSUPPORTED};
+use crate::snapshot::SnapshotOperation;
 use axum::http::Method;
 
 /// The operations that Hadal supports.
@@ -27,6 +28,9 @@ pub(crate) enum Operation {
     SetOwner,
     SetPermission,
     SetTimes,
+    SetQuota,
+    SetTypeQuota,
+    Snapshot(SnapshotOperation),
     Append,
     Concat,
     Truncate,
@@ -47,7 +51,6 @@ pub(crate) enum Feature {
     RemoveAcl,
     GetXAttrs,
     ListXAttrs,
-    SetQuota,
     GetAllStoragePolicy,
     GetStoragePolicy,
     SetStoragePolicy,
@@ -55,43 +58,28 @@ pub(crate) enum Feature {
     GetEcPolicy,
     SetEcPolicy,
     UnsetEcPolicy,
-    GetSnapshottableDirectoryList,
-    DisallowSnapshot,
     GetDelegationToken,
 }
 
 /// HDFS operations that Hadal does not support, grouped by HTTP method.
 const UNSUPPORTED_OPERATIONS: [(&str, &[&str]); 4] = [
-    (
-        "GET",
-        &[
-            "GETECCODECS",
-            "GETECPOLICIES",
-            "GETSNAPSHOTDIFF",
-            "GETSNAPSHOTDIFFLISTING",
-            "GETSNAPSHOTLIST",
-            "NULL",
-        ],
-    ),
+    ("GET", &["GETECCODECS", "GETECPOLICIES", "NULL"]),
     (
         "PUT",
         &[
-            "ALLOWSNAPSHOT",
             "CANCELDELEGATIONTOKEN",
-            "CREATESNAPSHOT",
             "CREATESYMLINK",
             "DISABLEECPOLICY",
             "ENABLEECPOLICY",
             "NULL",
             "REMOVEXATTR",
-            "RENAMESNAPSHOT",
             "RENEWDELEGATIONTOKEN",
             "SATISFYSTORAGEPOLICY",
             "SETXATTR",
         ],
     ),
     ("POST", &["NULL"]),
-    ("DELETE", &["DELETESNAPSHOT", "NULL"]),
+    ("DELETE", &["NULL"]),
 ];
 
 impl Operation {
@@ -120,6 +108,19 @@ impl Operation {
             ("PUT", "SETOWNER") => Self::SetOwner,
             ("PUT", "SETPERMISSION") => Self::SetPermission,
             ("PUT", "SETTIMES") => Self::SetTimes,
+            ("PUT", "SETQUOTA") => Self::SetQuota,
+            ("PUT", "SETQUOTABYSTORAGETYPE") => Self::SetTypeQuota,
+            ("PUT", "ALLOWSNAPSHOT") => Self::Snapshot(SnapshotOperation::Allow),
+            ("PUT", "DISALLOWSNAPSHOT") => Self::Snapshot(SnapshotOperation::Disallow),
+            ("PUT", "CREATESNAPSHOT") => Self::Snapshot(SnapshotOperation::Create),
+            ("PUT", "RENAMESNAPSHOT") => Self::Snapshot(SnapshotOperation::Rename),
+            ("DELETE", "DELETESNAPSHOT") => Self::Snapshot(SnapshotOperation::Delete),
+            ("GET", "GETSNAPSHOTTABLEDIRECTORYLIST") => {
+                Self::Snapshot(SnapshotOperation::ListDirectories)
+            }
+            ("GET", "GETSNAPSHOTLIST") => Self::Snapshot(SnapshotOperation::List),
+            ("GET", "GETSNAPSHOTDIFF") => Self::Snapshot(SnapshotOperation::Diff),
+            ("GET", "GETSNAPSHOTDIFFLISTING") => Self::Snapshot(SnapshotOperation::DiffListing),
             ("POST", "APPEND") => Self::Append,
             ("POST", "CONCAT") => Self::Concat,
             ("POST", "TRUNCATE") => Self::Truncate,
@@ -134,7 +135,6 @@ impl Operation {
             ("PUT", "REMOVEACL") => Self::Feature(Feature::RemoveAcl),
             ("GET", "GETXATTRS") => Self::Feature(Feature::GetXAttrs),
             ("GET", "LISTXATTRS") => Self::Feature(Feature::ListXAttrs),
-            ("PUT", "SETQUOTA" | "SETQUOTABYSTORAGETYPE") => Self::Feature(Feature::SetQuota),
             ("GET", "GETALLSTORAGEPOLICY") => Self::Feature(Feature::GetAllStoragePolicy),
             ("GET", "GETSTORAGEPOLICY") => Self::Feature(Feature::GetStoragePolicy),
             ("PUT", "SETSTORAGEPOLICY") => Self::Feature(Feature::SetStoragePolicy),
@@ -142,10 +142,6 @@ impl Operation {
             ("GET", "GETECPOLICY") => Self::Feature(Feature::GetEcPolicy),
             ("PUT", "SETECPOLICY") => Self::Feature(Feature::SetEcPolicy),
             ("POST", "UNSETECPOLICY") => Self::Feature(Feature::UnsetEcPolicy),
-            ("GET", "GETSNAPSHOTTABLEDIRECTORYLIST") => {
-                Self::Feature(Feature::GetSnapshottableDirectoryList)
-            }
-            ("PUT", "DISALLOWSNAPSHOT") => Self::Feature(Feature::DisallowSnapshot),
             ("GET", "GETDELEGATIONTOKEN") => Self::Feature(Feature::GetDelegationToken),
             (method, name) => {
                 let mut others = UNSUPPORTED_OPERATIONS

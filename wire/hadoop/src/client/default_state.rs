@@ -1,7 +1,7 @@
 //! Messages for ACLs, extended attributes, quotas and policies.
 
 use crate::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
-use hadal_proto::client::{AclEntry, AclKind, QuotaChange};
+use hadal_proto::client::{AclEntry, AclKind};
 use hadal_proto::{Fault, FaultClass};
 
 /// The request for `setStoragePolicy` and `setErasureCodingPolicy`.
@@ -129,37 +129,6 @@ impl XAttrProto {
     pub fn prefixed_name(&self) -> String {
         let namespace = XATTR_NAMESPACES.get(self.namespace as usize);
         format!("{}.{}", namespace.unwrap_or(&"unknown"), self.name)
-    }
-}
-
-/// The request for `setQuota`. See [`quota_change`] for the special values.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SetQuotaRequestProto {
-    /// The directory to set the quota on.
-    #[prost(string, required, tag = "1")]
-    pub path: String,
-    /// The limit on the number of files and directories.
-    #[prost(int64, required, tag = "2")]
-    pub namespace_quota: i64,
-    /// The limit on bytes stored, counting every replica, either overall or for one storage type.
-    #[prost(int64, required, tag = "3")]
-    pub storagespace_quota: i64,
-}
-
-/// Interprets a quota value from a request: -1 clears the quota, and `Long.MAX_VALUE` leaves it
-/// unchanged.
-///
-/// # Errors
-/// Returns `InvalidArgument` for any other negative number.
-pub fn quota_change(sent: i64) -> Result<QuotaChange, Fault> {
-    match (sent, u64::try_from(sent)) {
-        (-1, _) => Ok(QuotaChange::Clear),
-        (i64::MAX, _) => Ok(QuotaChange::Keep),
-        (_, Ok(limit)) => Ok(QuotaChange::Set { limit }),
-        (_, Err(_)) => {
-            let message = format!("Illegal value for nsQuota or ssQuota : {sent}");
-            Err(Fault::new(FaultClass::InvalidArgument, message))
-        }
     }
 }
 

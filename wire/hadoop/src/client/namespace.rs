@@ -150,7 +150,7 @@ pub struct ContentSummaryResponseProto {
 }
 
 /// The response to `getQuotaUsage`.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct QuotaUsageResponseProto {
     /// The subtree's quotas and usage.
     #[prost(message, required, tag = "1")]

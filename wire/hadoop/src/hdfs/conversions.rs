@@ -8,13 +8,15 @@ use super::{
     BlockStoragePolicyProto, ChecksumTypeProto, ContentSummaryProto, DatanodeIdProto,
     DatanodeInfoProto, DirectoryListingProto, ExtendedBlockProto, FileTypeProto, FsPermissionProto,
     FsServerDefaultsProto, HdfsFileStatusProto, LocatedBlockProto, LocatedBlocksProto,
-    QuotaUsageProto, StorageTypeProto, StorageTypesProto, TokenProto,
+    QuotaUsageProto, StorageTypeProto, StorageTypeQuotaInfoProto, StorageTypeQuotaInfosProto,
+    StorageTypesProto, TokenProto,
 };
 use bytes::Bytes;
 use hadal_proto::client::{
     BlockToken, ContentSummary, FileStatus, Listing, LocatedBlock, LocatedBlocks, ReplicaTarget,
     STORAGE_POLICY, ServerDefaults,
 };
+use hadal_proto::storage::StorageType;
 use hadal_types::{
     Block, BlockId, BlockPoolId, CrcType, DatanodeUuid, GenerationStamp, StorageUuid,
 };
@@ -232,6 +234,7 @@ impl HdfsFileStatusProto {
         } else {
             FileTypeProto::IsFile
         };
+        let flags = u32::from(status.has_acl) | (u32::from(status.is_snapshottable) << 3);
         Self {
             file_type: file_type.into(),
             path: Bytes::new(),
@@ -250,7 +253,8 @@ impl HdfsFileStatusProto {
                 .map(|blocks| Box::new(LocatedBlocksProto::new(&blocks))),
             file_id: Some(status.inode.0),
             children_num: Some(i32::try_from(status.children).unwrap_or(i32::MAX)),
-            storage_policy: Some(0),
+            storage_policy: Some(status.storage_policy.map_or(0, |it| u32::from(it.tag()))),
+            flags: (flags != 0).then_some(flags),
         }
     }
 
@@ -291,6 +295,16 @@ impl DirectoryListingProto {
         }
         out.extend(prost::Message::encode_to_vec(&trailer));
         out
+    }
+}
+
+impl From<StorageType> for StorageTypeProto {
+    fn from(storage_type: StorageType) -> Self {
+        match storage_type {
+            StorageType::Ssd => Self::Ssd,
+            StorageType::Disk => Self::Disk,
+            StorageType::Archive => Self::Archive,
+        }
     }
 }
 
@@ -360,6 +374,11 @@ impl ContentSummaryProto {
             quota: quota(summary.quota),
             space_consumed: summary.space_consumed,
             space_quota: quota(summary.space_quota),
+            type_quota_infos: type_quotas(summary),
+            snapshot_length: Some(summary.in_snapshots.length),
+            snapshot_file_count: Some(summary.in_snapshots.files),
+            snapshot_directory_count: Some(summary.in_snapshots.directories),
+            snapshot_space_consumed: Some(summary.in_snapshots.space_consumed),
             erasure_coding_policy: Some(erasure_coding_label(summary).into()),
         }
     }
@@ -381,8 +400,22 @@ impl QuotaUsageProto {
             quota: quota(summary.quota),
             space_consumed: summary.space_consumed,
             space_quota: quota(summary.space_quota),
+            type_quota_infos: type_quotas(summary),
         }
     }
+}
+
+fn type_quotas(summary: &ContentSummary) -> Option<StorageTypeQuotaInfosProto> {
+    let mut types = summary.types.iter();
+    let has_figures = types.any(|usage| usage.quota.is_some() || usage.consumed > 0);
+    let infos = summary.types.iter().map(|usage| StorageTypeQuotaInfoProto {
+        storage_type: Some(StorageTypeProto::from(usage.storage_type).into()),
+        quota: quota(usage.quota),
+        consumed: usage.consumed,
+    });
+    has_figures.then(|| StorageTypeQuotaInfosProto {
+        type_quota_info: infos.collect(),
+    })
 }
 
 /// Encodes a quota. Hadoop represents "no quota" as -1, even though the field is unsigned.
