@@ -6,11 +6,12 @@ import org.apache.hadoop.fs.Trash;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 
-/** Tests Hadoop's client-side trash, which {@code -rm} uses if {@code fs.trash.interval} is set. */
+/** Tests Hadoop's client-side trash, which {@code -rm} uses if the server or the client sets an interval. */
 public final class Trashing extends Case {
   public static void main(String[] arguments) {
     run(arguments, Map.of(
         "collisions", Trashing::keepsFilesOfTheSameName,
+        "default", Trashing::needsNoClientSetting,
         "permissions", Trashing::takesOnlyWhatTheUserMayDelete));
   }
 
@@ -28,6 +29,14 @@ public final class Trashing extends Case {
     trash.checkpoint();
     trash.expungeImmediately();
     checkEquals(0L, fs.getContentSummary(root).getFileCount(), "files in the emptied trash");
+  }
+
+  private static void needsNoClientSetting() throws Exception {
+    FileSystem fs = connect();
+    Path file = new Path("/default/file");
+    write(fs, file, 10);
+    check(Trash.moveToAppropriateTrash(fs, file, fs.getConf()), "the server did not enable the trash");
+    checkContent(fs, new Path(fs.getTrashRoot(file), "Current" + file), 10);
   }
 
   private static void takesOnlyWhatTheUserMayDelete() throws Exception {

@@ -1,4 +1,5 @@
 import java.io.IOException;
+import java.lang.reflect.Method;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -10,6 +11,7 @@ import java.util.stream.Collectors;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.EditLogFileOutputStream;
+import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.metrics2.lib.DefaultMetricsSystem;
 
@@ -32,6 +34,9 @@ final class ApacheHdfs {
     conf.set("dfs.heartbeat.interval", "100ms");
     // Matches `hadal dev`.
     conf.setLong("dfs.namenode.fs-limits.min-block-size", 1024);
+    // Hadal always captures the length of open files and accepts satisfyStoragePolicy.
+    conf.setBoolean("dfs.namenode.snapshot.capture.openfiles", true);
+    conf.set("dfs.storage.policy.satisfier.mode", "external");
 
     DefaultMetricsSystem.setMiniClusterMode(true);
     EditLogFileOutputStream.setShouldSkipFsyncForTesting(true);
@@ -44,7 +49,11 @@ final class ApacheHdfs {
     if (!Cluster.await(datanode::isDatanodeFullyStarted)) {
       throw new IOException("the Apache HDFS DataNode did not start");
     }
-    return new Cluster(common, rpc, web);
+    Cluster cluster = new Cluster(common, rpc, web);
+    Method recount = FSDirectory.class.getDeclaredMethod("updateCountForQuota");
+    recount.setAccessible(true);
+    cluster.recount = () -> recount.invoke(namenode.getNamesystem().getFSDirectory());
+    return cluster;
   }
 
   /** Translates Hadal's groups file into {@code hadoop.user.group.static.mapping.overrides}. */

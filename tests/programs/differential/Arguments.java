@@ -1,5 +1,8 @@
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Random;
+import java.util.Set;
+import org.apache.hadoop.fs.permission.FsCreateModes;
 import org.apache.hadoop.fs.permission.FsPermission;
 
 /** Generates random arguments. Most make sense in the current namespace, and some are edge cases. */
@@ -41,6 +44,16 @@ final class Arguments {
     this.superuserPercent = oneOf(15, 50, 90);
   }
 
+  Set<Feature> features() {
+    Set<Feature> features = EnumSet.allOf(Feature.class);
+    features.removeIf(feature -> percent(65));
+    return features;
+  }
+
+  boolean uses(Feature feature) {
+    return reference.features.contains(feature);
+  }
+
   boolean percent(int chance) {
     return random.nextInt(100) < chance;
   }
@@ -75,6 +88,16 @@ final class Arguments {
   FsPermission mode() {
     int usual = oneOf(0777, 0777, 0777, 01777, 01777, 0775, 0770, 0755, 0666, 0644, 0700);
     return new FsPermission((short) (percent(25) ? below(02000) : usual));
+  }
+
+  /** Sometimes applies a umask, which has no effect under a directory with a default ACL. */
+  FsPermission masked(FsPermission mode) {
+    return percent(50) ? mode : FsCreateModes.applyUMask(mode, new FsPermission(oneOf("022", "077")));
+  }
+
+  String policy() {
+    // COLD is rare because it makes every write fail: neither cluster has ARCHIVE storage.
+    return percent(15) ? oneOf("COLD", "hot", "UNKNOWN", "") : oneOf("HOT", "WARM", "ONE_SSD", "ALL_SSD");
   }
 
   short replication() {
@@ -114,7 +137,8 @@ final class Arguments {
       return Target.of(oneOf(ODD_PATHS));
     }
     Target target = Target.of(path(percent(25) ? oneOf(Kind.values()) : kind));
-    if (percent(12)) {
+    // An inode ID cannot refer to a version in a snapshot.
+    if (percent(12) && !Tree.isInSnapshot(target.plain())) {
       target = reserved(target);
     }
     return percent(raw ? 25 : 4) ? target.spelled(misspell(target.text())) : target;
@@ -138,12 +162,14 @@ final class Arguments {
   }
 
   private List<String> paths(Kind kind) {
+    // Snapshots can outnumber the live paths, and they reject every change.
+    boolean snapshots = percent(25);
     return reference.tree.paths(entry -> switch (kind) {
       case FILE -> !entry.status().isDirectory();
       case OPEN_FILE -> entry.isOpen();
       case DIRECTORY -> entry.status().isDirectory();
       case EXISTING, NEW -> true;
-    });
+    }).stream().filter(path -> snapshots || !Tree.isInSnapshot(path)).toList();
   }
 
   /** The same path under {@code /.reserved}. */

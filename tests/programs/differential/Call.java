@@ -24,15 +24,23 @@ record Call(Route route, String method, boolean mutates, String user, List<?> ar
 
   /** Returns the plain path that each path argument was derived from. */
   List<String> paths() {
-    List<String> paths = new ArrayList<>();
+    return targets().stream().map(Target::plain).toList();
+  }
+
+  boolean involvesSnapshot() {
+    return targets().stream().map(Target::text).anyMatch(Tree::isInSnapshot);
+  }
+
+  private List<Target> targets() {
+    List<Target> targets = new ArrayList<>();
     for (Object argument : arguments) {
       for (Object item : argument instanceof List<?> list ? list : List.of(argument)) {
         if (item instanceof Target target) {
-          paths.add(target.plain());
+          targets.add(target);
         }
       }
     }
-    return paths;
+    return targets;
   }
 
   @Override

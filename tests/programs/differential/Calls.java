@@ -17,30 +17,28 @@ import org.apache.hadoop.fs.Options.Rename;
 import org.apache.hadoop.fs.PartialListing;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.RemoteIterator;
-import org.apache.hadoop.fs.permission.AclEntry;
 import org.apache.hadoop.fs.permission.FsAction;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.hdfs.DFSUtilClient;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
-import org.apache.hadoop.hdfs.XAttrHelper;
 import org.apache.hadoop.hdfs.client.HdfsDataOutputStream;
 import org.apache.hadoop.hdfs.client.HdfsDataOutputStream.SyncFlag;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
-import org.apache.hadoop.hdfs.protocol.HdfsConstants;
 import org.apache.hadoop.hdfs.protocol.LastBlockWithStatus;
 import org.apache.hadoop.hdfs.web.WebHdfsFileSystem;
 import org.apache.hadoop.io.EnumSetWritable;
+import org.apache.hadoop.io.IOUtils;
 import org.apache.hadoop.io.MD5Hash;
 import org.apache.hadoop.util.DataChecksum;
 import org.apache.hadoop.util.functional.RemoteIterators;
 
 /** Generates random calls. To cover another call, write a method and list it in the constructor. */
 final class Calls {
-  private interface Query<C, P> {
+  interface Query<C, P> {
     Object run(C client, P path) throws Exception;
   }
 
-  private interface Command<C, P> {
+  interface Command<C, P> {
     void run(C client, P path) throws Exception;
   }
 
@@ -49,8 +47,8 @@ final class Calls {
   private final List<Supplier<Call>> generators = new ArrayList<>();
 
   // These fields describe the current call. Each call runs on both clusters before the next is generated.
-  private Call.Route route;
-  private String user;
+  Call.Route route;
+  String user;
 
   Calls(Arguments random, Cluster reference) {
     this.random = random;
@@ -59,10 +57,14 @@ final class Calls {
     weigh(6, this::mkdirs, this::rename, this::rename2);
     weigh(4, this::append, this::delete, this::setPermission, this::setOwner, this::concat);
     weigh(3, this::truncate, this::getFileStatus, this::listStatus, this::read, this::access);
-    weigh(3, this::blockLocations, this::useStream, this::requestCurrentState);
+    weigh(3, this::blockLocations, this::useStream);
     weigh(2, this::setTimes, this::setReplication, this::listLocatedStatus, this::batchedListing);
-    weigh(2, this::contentSummary, this::checksum, this::recoverLease, this::getPolicy);
+    weigh(2, this::contentSummary, this::checksum, this::recoverLease);
     weigh(1, this::quotaUsage, this::isFileClosed, this::getAclStatus, this::linkStatus);
+    weigh(1, this::setErasureCodingPolicy, this::getErasureCodingPolicy);
+    new AttributeCalls(this, random).register();
+    new StorageCalls(this, random).register();
+    new SnapshotCalls(this, random, reference).register();
   }
 
   Call next() {
@@ -104,6 +106,11 @@ final class Calls {
       commands.add((fs, none) -> fs.setOwner(path, owner, group));
       commands.add((fs, none) -> fs.setPermission(path, mode));
     }
+    if (random.uses(Feature.SNAPSHOTS)) {
+      // The first few directories contain most of the files.
+      Path path = new Path(directories.get(random.below(3)));
+      commands.add((fs, none) -> fs.allowSnapshot(path));
+    }
     return new Call(Call.Route.DFS, "populate", true, Cluster.SUPERUSER, List.of(), cluster -> {
       for (var command : commands) {
         command.run(cluster.dfs(Cluster.SUPERUSER), null);
@@ -131,10 +138,11 @@ final class Calls {
   private Call mkdirs() {
     Target target = target(Arguments.Kind.NEW);
     FsPermission mode = random.mode();
+    FsPermission masked = random.masked(mode);
     boolean parents = route == Call.Route.WEB || random.percent(70);
-    return mutation("mkdirs", List.of(target, mode, "parents=" + parents), query(target,
+    return mutation("mkdirs", List.of(target, route == Call.Route.RPC ? masked : mode, "parents=" + parents), query(target,
         (fs, path) -> parents ? fs.mkdirs(path, mode) : ((DistributedFileSystem) fs).mkdir(path, mode),
-        (namenode, path) -> namenode.mkdirs(path, mode, parents)));
+        (namenode, path) -> namenode.mkdirs(path, masked, parents)));
   }
 
   private Call create() {
@@ -154,9 +162,12 @@ final class Calls {
     List<Object> arguments = new ArrayList<>(
         List.of(target, mode, flags, "parents=" + parents, replication, blockSize));
     if (route == Call.Route.RPC) {
+      FsPermission masked = random.masked(mode);
+      String policy = random.uses(Feature.POLICIES) && random.percent(40) ? random.policy() : null;
+      arguments.addAll(List.of(masked, "policy=" + policy));
       return mutation("create", arguments, cluster -> cluster.namenode(user).create(
-          target.string(cluster), mode, clientName(cluster), new EnumSetWritable<>(flags), parents,
-          replication, blockSize, CryptoProtocolVersion.supported(), null, null));
+          target.string(cluster), masked, clientName(cluster), new EnumSetWritable<>(flags), parents,
+          replication, blockSize, CryptoProtocolVersion.supported(), null, policy));
     }
     ChecksumOpt checksum = random.percent(85) ? null : new ChecksumOpt(
         random.oneOf(DataChecksum.Type.CRC32, DataChecksum.Type.CRC32C), random.oneOf(1, 64, 1024));
@@ -196,8 +207,7 @@ final class Calls {
       FSDataOutputStream out = (FSDataOutputStream) open.run(fs(cluster), target.path(cluster));
       if (leaveOpen) {
         cluster.streams.put(cluster.step, out);
-        out.write(data);
-        out.hflush();
+        writeToStream(cluster, cluster.step, data, "hflush", null);
       } else {
         write(out, data);
       }
@@ -214,8 +224,14 @@ final class Calls {
     String method = random.oneOf("close", "close", "hflush", "hsync");
     SyncFlag flag = random.oneOf(SyncFlag.values());
     String name = method.equals("hsync") ? "hsync(" + flag + ")" : method;
-    return mutation(name, List.of("stream of step " + key, data.length + " bytes"), cluster -> {
-      HdfsDataOutputStream out = (HdfsDataOutputStream) cluster.streams.get(key);
+    return mutation(name, List.of("stream of step " + key, data.length + " bytes"),
+        cluster -> writeToStream(cluster, key, data, method, flag));
+  }
+
+  private static long writeToStream(Cluster cluster, int key, byte[] data, String method, SyncFlag flag)
+      throws Exception {
+    HdfsDataOutputStream out = (HdfsDataOutputStream) cluster.streams.get(key);
+    try {
       out.write(data);
       switch (method) {
         case "close" -> out.close();
@@ -223,7 +239,11 @@ final class Calls {
         default -> out.hsync(EnumSet.of(flag));
       }
       return out.getPos();
-    });
+    } catch (IOException e) {
+      // A stream that has failed, for example on a quota, throws errors that depend on timing.
+      cluster.abandon(key);
+      throw e;
+    }
   }
 
   private Call truncate() {
@@ -326,31 +346,16 @@ final class Calls {
         (namenode, path) -> namenode.setReplication(path, replication)));
   }
 
-  /** Calls for features that Hadal lacks, with arguments that do not require the feature. */
-  private Call requestCurrentState() {
+  /** Sets the only erasure coding policy that Hadal accepts. */
+  private Call setErasureCodingPolicy() {
+    // HDFS stores the policy, so its snapshot diffs would report a change.
+    if (random.uses(Feature.SNAPSHOTS)) {
+      return null;
+    }
     Target target = target(Arguments.Kind.EXISTING);
-    FsPermission mode = random.mode();
-    List<AclEntry> acl = AclEntry.parseAclSpec("user::" + mode.getUserAction().SYMBOL
-        + ",group::" + mode.getGroupAction().SYMBOL + ",other::" + mode.getOtherAction().SYMBOL, true);
-    long reset = HdfsConstants.QUOTA_RESET;
-    return random.oneOf(
-        mutation("setAcl", List.of(target, acl), command(target,
-            (fs, path) -> fs.setAcl(path, acl), (namenode, path) -> namenode.setAcl(path, acl))),
-        mutation("modifyAclEntries", List.of(target, acl.get(1)), command(target,
-            (fs, path) -> fs.modifyAclEntries(path, acl.subList(1, 2)),
-            (namenode, path) -> namenode.modifyAclEntries(path, acl.subList(1, 2)))),
-        mutation("removeAcl", List.of(target),
-            command(target, FileSystem::removeAcl, ClientProtocol::removeAcl)),
-        mutation("removeDefaultAcl", List.of(target),
-            command(target, FileSystem::removeDefaultAcl, ClientProtocol::removeDefaultAcl)),
-        mutation("unsetStoragePolicy", List.of(target),
-            command(target, FileSystem::unsetStoragePolicy, ClientProtocol::unsetStoragePolicy)),
-        mutation("clearQuota", List.of(target), command(target,
-            (fs, path) -> fs.setQuota(path, reset, reset),
-            (namenode, path) -> namenode.setQuota(path, reset, reset, null))),
-        mutation("setErasureCodingPolicy", List.of(target, "replication"), command(target,
-            Calls::setReplicationPolicy,
-            (namenode, path) -> namenode.setErasureCodingPolicy(path, "replication"))));
+    return mutation("setErasureCodingPolicy", List.of(target, "replication"), command(target,
+        Calls::setReplicationPolicy,
+        (namenode, path) -> namenode.setErasureCodingPolicy(path, "replication")));
   }
 
   // --- Read-only calls
@@ -425,36 +430,30 @@ final class Calls {
         (namenode, path) -> namenode.checkAccess(path, action)));
   }
 
-  private Call contentSummary() {
+  Call contentSummary() {
     Target target = target(Arguments.Kind.EXISTING);
     return read("getContentSummary", List.of(target),
         query(target, FileSystem::getContentSummary, ClientProtocol::getContentSummary));
   }
 
-  private Call quotaUsage() {
+  Call quotaUsage() {
     Target target = target(Arguments.Kind.EXISTING);
     return read("getQuotaUsage", List.of(target),
         query(target, FileSystem::getQuotaUsage, ClientProtocol::getQuotaUsage));
   }
 
-  private Call getAclStatus() {
+  Call getAclStatus() {
     Target target = target(Arguments.Kind.EXISTING);
     return read("getAclStatus", List.of(target),
         query(target, FileSystem::getAclStatus, ClientProtocol::getAclStatus));
   }
 
-  private Call getPolicy() {
+  private Call getErasureCodingPolicy() {
     Target target = target(Arguments.Kind.EXISTING);
-    return random.oneOf(
-        read("getStoragePolicy", List.of(target),
-            query(target, FileSystem::getStoragePolicy, ClientProtocol::getStoragePolicy)),
-        read("getXAttrs", List.of(target), query(target,
-            (fs, path) -> fs.getXAttrs(path, List.of("user.absent")),
-            (namenode, path) -> namenode.getXAttrs(path, List.of(XAttrHelper.buildXAttr("user.absent"))))),
-        // The WebHDFS client cannot decode HDFS's response if there is no policy.
-        route == Call.Route.WEB ? null : read("getErasureCodingPolicy", List.of(target), query(target,
-            (fs, path) -> ((DistributedFileSystem) fs).getErasureCodingPolicy(path),
-            ClientProtocol::getErasureCodingPolicy)));
+    // The WebHDFS client cannot decode HDFS's response if there is no policy.
+    return route == Call.Route.WEB ? null : read("getErasureCodingPolicy", List.of(target), query(target,
+        (fs, path) -> ((DistributedFileSystem) fs).getErasureCodingPolicy(path),
+        ClientProtocol::getErasureCodingPolicy));
   }
 
   private Call isFileClosed() {
@@ -516,33 +515,39 @@ final class Calls {
   // --- Helpers
 
   @SafeVarargs
-  private void weigh(int weight, Supplier<Call>... calls) {
+  final void weigh(int weight, Supplier<Call>... calls) {
     for (int i = 0; i < weight; i++) {
       generators.addAll(List.of(calls));
     }
   }
 
-  private Target target(Arguments.Kind kind) {
+  Target target(Arguments.Kind kind) {
     return random.target(kind, route == Call.Route.RPC);
   }
 
-  private Call mutation(String method, List<?> arguments, Call.Body body) {
+  /** Prefers a path whose entry in the tree has the given field. */
+  Target targetWith(String field, Arguments.Kind otherwise) {
+    List<String> paths = reference.tree.paths(entry -> entry.fields().get(field) != null);
+    return paths.isEmpty() || random.percent(25) ? target(otherwise) : Target.of(random.pick(paths));
+  }
+
+  Call mutation(String method, List<?> arguments, Call.Body body) {
     return new Call(route, method, true, user, arguments, body);
   }
 
-  private Call read(String method, List<?> arguments, Call.Body body) {
+  Call read(String method, List<?> arguments, Call.Body body) {
     return new Call(route, method, false, user, arguments, body);
   }
 
   /** Runs the variant for the current route. */
-  private Call.Body query(
+  Call.Body query(
       Target target, Query<FileSystem, Path> onFileSystem, Query<ClientProtocol, String> onRpc) {
     return cluster -> route == Call.Route.RPC
         ? onRpc.run(cluster.namenode(user), target.string(cluster))
         : onFileSystem.run(fs(cluster), target.path(cluster));
   }
 
-  private Call.Body command(
+  Call.Body command(
       Target target, Command<FileSystem, Path> onFileSystem, Command<ClientProtocol, String> onRpc) {
     return query(target, returningDone(onFileSystem), returningDone(onRpc));
   }
@@ -554,7 +559,7 @@ final class Calls {
     };
   }
 
-  private FileSystem fs(Cluster cluster) {
+  FileSystem fs(Cluster cluster) {
     return route == Call.Route.WEB ? cluster.web(user) : cluster.dfs(user);
   }
 
@@ -571,9 +576,14 @@ final class Calls {
   }
 
   private static void write(FSDataOutputStream out, byte[] data) throws IOException {
-    try (out) {
+    // A failed stream may throw the same exception twice, which try-with-resources cannot handle.
+    try {
       out.write(data);
+    } catch (IOException e) {
+      IOUtils.closeStream(out);
+      throw e;
     }
+    out.close();
   }
 
   private static String digest(byte[] data) {

@@ -4,16 +4,24 @@ import java.net.URI;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.Callable;
+import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FSDataOutputStream;
 import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.StorageType;
 import org.apache.hadoop.fs.permission.FsPermission;
+import org.apache.hadoop.hdfs.DFSInotifyEventInputStream;
 import org.apache.hadoop.hdfs.DFSOutputStream;
+import org.apache.hadoop.hdfs.DFSUtilClient;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
+import org.apache.hadoop.hdfs.XAttrHelper;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
+import org.apache.hadoop.hdfs.protocol.HdfsConstants;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
+import org.apache.hadoop.hdfs.protocol.SnapshottableDirectoryStatus;
 import org.apache.hadoop.ipc.RemoteException;
 import org.apache.hadoop.security.UserGroupInformation;
 
@@ -33,6 +41,15 @@ final class Cluster {
   /** Streams that were left open, keyed by the step that opened them. */
   final Map<Integer, FSDataOutputStream> streams = new TreeMap<>();
 
+  final long rootId;
+
+  /** The features that the current sequence uses. */
+  Set<Feature> features = Set.of();
+
+  /** Recomputes the quota usage. HDFS's counters can drift, which must not affect later calls. */
+  Callable<?> recount = () -> null;
+
+  DFSInotifyEventInputStream events;
   Tree tree;
   int step;
 
@@ -45,6 +62,7 @@ final class Cluster {
       rpcClients.put(user, (DistributedFileSystem) FileSystem.newInstance(rpc, conf, user));
       webClients.put(user, FileSystem.newInstance(web, conf, user));
     }
+    rootId = namenode(SUPERUSER).getFileInfo("/").getFileId();
   }
 
   DistributedFileSystem dfs(String user) {
@@ -91,6 +109,8 @@ final class Cluster {
       abandon(key);
     }
     ClientProtocol namenode = namenode(SUPERUSER);
+    deleteSnapshots();
+    namenode.disallowSnapshot("/");
     for (HdfsFileStatus child : Tree.children(namenode, "/")) {
       namenode.delete("/" + child.getLocalName(), true);
     }
@@ -100,13 +120,56 @@ final class Cluster {
       // The root had no policy.
     }
     resetAttributes("/");
+    recount.call();
     stepByTime.clear();
     step = 0;
+  }
+
+  /** Returns the snapshot names of each snapshottable directory. */
+  Map<String, List<String>> snapshots() throws IOException {
+    Map<String, List<String>> snapshots = new TreeMap<>();
+    SnapshottableDirectoryStatus[] directories = namenode(SUPERUSER).getSnapshottableDirListing();
+    if (directories != null) {
+      for (SnapshottableDirectoryStatus directory : directories) {
+        String parent = DFSUtilClient.bytes2String(directory.getParentFullPath());
+        String path = Tree.child(parent, directory.getDirStatus().getLocalName());
+        snapshots.put(path, Stream.of(namenode(SUPERUSER).getSnapshotListing(path))
+            .map(snapshot -> snapshot.getDirStatus().getLocalName())
+            .toList());
+      }
+    }
+    return snapshots;
+  }
+
+  void deleteSnapshots() throws IOException {
+    for (var directory : snapshots().entrySet()) {
+      for (String name : directory.getValue()) {
+        namenode(SUPERUSER).deleteSnapshot(directory.getKey(), name);
+      }
+    }
+  }
+
+  /** Returns all extended attributes that the superuser can see, including the raw ones. */
+  Map<String, byte[]> xattrs(String path) throws IOException {
+    return dfs(SUPERUSER).getClient().getXAttrs(raw(path));
+  }
+
+  private static String raw(String path) {
+    return "/.reserved/raw" + (path.equals("/") ? "" : path);
   }
 
   /** Gives a directory the same attributes on both clusters. */
   void resetAttributes(String path) throws IOException {
     ClientProtocol namenode = namenode(SUPERUSER);
+    for (String name : xattrs(path).keySet()) {
+      namenode.removeXAttr(raw(path), XAttrHelper.buildXAttr(name));
+    }
+    for (StorageType type : StorageCalls.TYPES) {
+      namenode.setQuota(path, HdfsConstants.QUOTA_DONT_SET, HdfsConstants.QUOTA_RESET, type);
+    }
+    namenode.setQuota(path, HdfsConstants.QUOTA_RESET, HdfsConstants.QUOTA_RESET, null);
+    namenode.unsetStoragePolicy(path);
+    namenode.removeAcl(path);
     namenode.setOwner(path, SUPERUSER, "supergroup");
     namenode.setPermission(path, new FsPermission("777"));
     namenode.setTimes(path, 0, 0);

@@ -6,6 +6,7 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.SortedSet;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
@@ -20,6 +21,7 @@ import org.apache.hadoop.security.UserGroupInformation;
  *
  * <ul>
  *   <li>{@code --seeds FIRST..END}: run one sequence of calls per seed, excluding END
+ *   <li>{@code --features acls,quotas}: use exactly these {@link Feature}s, or {@code none}
  *   <li>{@code --messages}: also compare the first lines of exception messages
  *   <li>{@code --trace}: print every call, followed by a count of each outcome
  *   <li>{@code --control}: compare HDFS with a second HDFS, to check that the test is deterministic
@@ -33,6 +35,9 @@ public final class Differential {
   private final List<String> options;
   private final Findings findings = new Findings();
   private long seed;
+
+  /** Whether the namespaces have differed at any point in this sequence. */
+  private boolean diverged;
 
   private Differential(Cluster hdfs, Cluster hadal, List<String> options) {
     this.hdfs = hdfs;
@@ -64,6 +69,7 @@ public final class Differential {
 
     Differential test = new Differential(hdfs, hadal, options);
     try {
+      test.compareEvents();
       for (long seed = Long.parseLong(seeds[0]); seed < Long.parseLong(seeds[1]); seed++) {
         test.runSequence(seed);
       }
@@ -93,11 +99,13 @@ public final class Differential {
 
   private void runSequence(long newSeed) throws Exception {
     seed = newSeed;
-    for (Cluster cluster : List.of(hdfs, hadal)) {
-      cluster.clear();
-      cluster.refresh();
+    Arguments random = new Arguments(seed, hdfs);
+    int at = options.lastIndexOf("--features");
+    reset(at < 0 ? random.features() : parseFeatures(options.get(at + 1)));
+    if (random.uses(Feature.EVENTS)) {
+      compare(Events.subscribe(Cluster.SUPERUSER));
     }
-    Calls calls = new Calls(new Arguments(seed, hdfs), hdfs);
+    Calls calls = new Calls(random, hdfs);
     boolean inSync = compare(calls.populate());
     for (int i = 0; inSync && i < CALLS_PER_SEED; i++) {
       inSync = compare(calls.next());
@@ -105,6 +113,30 @@ public final class Differential {
     if (inSync) {
       compare(calls.readEverything());
     }
+    if (!diverged && random.uses(Feature.EVENTS)) {
+      compare(Events.structural());
+    }
+  }
+
+  private void compareEvents() throws Exception {
+    reset(Set.of(Feature.EVENTS));
+    compare(Events.subscribe("alice"));
+    compare(Events.subscribe(Cluster.SUPERUSER));
+    compare(Events.everyKind());
+  }
+
+  private void reset(Set<Feature> features) throws Exception {
+    diverged = false;
+    for (Cluster cluster : List.of(hdfs, hadal)) {
+      cluster.clear();
+      cluster.features = features;
+      cluster.refresh();
+    }
+  }
+
+  private static Set<Feature> parseFeatures(String names) {
+    return names.equals("none") ? Set.of()
+        : Stream.of(names.toUpperCase().split(",")).map(Feature::valueOf).collect(Collectors.toSet());
   }
 
   /** Runs a call on both clusters. Returns false if their namespaces have diverged for good. */
@@ -187,7 +219,7 @@ public final class Differential {
 
   private void report(Call call, Tree before, String difference, String expected, String actual) {
     List<String> lines = new ArrayList<>();
-    lines.add("seed " + seed + " step " + hdfs.step + ", " + call);
+    lines.add("seed " + seed + " " + hdfs.features + " step " + hdfs.step + ", " + call);
     before.along(call.paths()).forEach(entry -> lines.add("given " + entry));
     lines.add("HDFS:  " + expected);
     lines.add("Hadal: " + actual);
@@ -208,6 +240,11 @@ public final class Differential {
     // The repair gets its own step, because it changes modification times.
     hadal.step = ++hdfs.step;
     Thread.sleep(1);
+    diverged = true;
+    // Snapshots would preserve the differences.
+    hdfs.deleteSnapshots();
+    hadal.deleteSnapshots();
+    paths.removeIf(Tree::isInSnapshot);
     List<String> directories = new ArrayList<>();
     for (String path : paths) {
       if (Stream.of(hdfs, hadal).allMatch(it -> "directory".equals(it.tree.fields(path).get("type")))) {
@@ -224,6 +261,8 @@ public final class Differential {
       hdfs.resetAttributes(path);
       hadal.resetAttributes(path);
     }
+    hdfs.recount.call();
+    hadal.recount.call();
     return refreshTrees().isEmpty();
   }
 }

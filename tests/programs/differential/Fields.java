@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.stream.Collectors;
 import org.apache.hadoop.fs.BlockLocation;
@@ -14,12 +15,15 @@ import org.apache.hadoop.fs.ContentSummary;
 import org.apache.hadoop.fs.FileStatus;
 import org.apache.hadoop.fs.LocatedFileStatus;
 import org.apache.hadoop.fs.QuotaUsage;
+import org.apache.hadoop.fs.StorageType;
 import org.apache.hadoop.fs.permission.AclStatus;
 import org.apache.hadoop.hdfs.protocol.DirectoryListing;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 import org.apache.hadoop.hdfs.protocol.HdfsLocatedFileStatus;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 import org.apache.hadoop.hdfs.protocol.LocatedBlocks;
+import org.apache.hadoop.hdfs.protocol.SnapshotStatus;
+import org.apache.hadoop.hdfs.protocol.SnapshottableDirectoryStatus;
 
 /** A result as a set of named values, excluding those that always differ between clusters: IDs, ports and clocks. */
 final class Fields {
@@ -42,6 +46,14 @@ final class Fields {
       fields.addUsage(usage);
     } else if (result instanceof AclStatus acl) {
       fields.add("acl", acl).add("mode", acl.getPermission());
+    } else if (result instanceof SnapshottableDirectoryStatus directory) {
+      return of(cluster, directory.getDirStatus()).add("path", directory.getFullPath())
+          .add("snapshots", directory.getSnapshotNumber()).add("limit", directory.getSnapshotQuota());
+    } else if (result instanceof SnapshotStatus snapshot) {
+      fields.addStatus(cluster, (FileStatus) snapshot.getDirStatus());
+      fields.add("deleted", snapshot.isDeleted());
+      // HDFS counts the children of the live directory here.
+      fields.values.remove("children");
     } else if (result instanceof Object[] array) {
       return of(cluster, Arrays.asList(array));
     } else if (result instanceof List<?> list) {
@@ -58,6 +70,15 @@ final class Fields {
 
   Fields add(String name, Object value) {
     values.put(name, String.valueOf(value).replaceAll("\\.inodes/\\d+", ".inodes/ID"));
+    return this;
+  }
+
+  /**
+   * Removes the fields that HDFS takes from the live inode even for a path in a snapshot: block
+   * lengths and the storage policy. Hadal reports them as they were when the snapshot was taken.
+   */
+  Fields inSnapshot() {
+    values.keySet().removeIf(name -> name.matches("(.*\\.)?(blocks|lastBlock.*|locations|storagePolicy)"));
     return this;
   }
 
@@ -118,6 +139,8 @@ final class Fields {
       add("name", hdfs.getLocalName());
       add("children", hdfs.getChildrenNum());
       add("storagePolicy", hdfs.getStoragePolicy());
+      // HDFS sets this flag on the root even while the root does not allow snapshots.
+      add("snapshottable", status.isSnapshotEnabled() && hdfs.getFileId() != cluster.rootId);
     }
     if (status instanceof HdfsLocatedFileStatus located && located.getLocatedBlocks() != null) {
       addBlocks(located.getLocatedBlocks());
@@ -142,18 +165,33 @@ final class Fields {
     add("locations", blocks);
   }
 
-  private void addUsage(QuotaUsage usage) {
+  void addUsage(QuotaUsage usage) {
     add("names", usage.getFileAndDirectoryCount());
     add("space", usage.getSpaceConsumed());
     add("quota", usage.getQuota());
     add("spaceQuota", usage.getSpaceQuota());
+    for (StorageType type : StorageCalls.TYPES) {
+      add(type.name(), usage.getTypeConsumed(type) + "/" + usage.getTypeQuota(type));
+    }
     if (usage instanceof ContentSummary summary) {
       add("length", summary.getLength());
       add("files", summary.getFileCount());
       add("directories", summary.getDirectoryCount());
+      add("snapshotLength", summary.getSnapshotLength());
+      add("snapshotFiles", summary.getSnapshotFileCount());
+      add("snapshotDirectories", summary.getSnapshotDirectoryCount());
+      add("snapshotSpace", summary.getSnapshotSpaceConsumed());
       // Hadal accepts the policy "replication" without storing it (CHANGELOG.md).
       add("ecPolicy", String.valueOf(summary.getErasureCodingPolicy()).replace("replication", ""));
     }
+  }
+
+  /** Describes extended attributes by the length and hash of each value. */
+  static String describe(Map<String, byte[]> xattrs) {
+    Map<String, String> sorted = new TreeMap<>();
+    xattrs.forEach((name, value) ->
+        sorted.put(name, value == null ? "null" : value.length + "#" + Arrays.hashCode(value)));
+    return sorted.toString();
   }
 
   static String describe(LocatedBlock block) {

@@ -1,5 +1,6 @@
 import java.util.Set;
 import org.apache.hadoop.ipc.RemoteException;
+import org.apache.hadoop.security.AccessControlException;
 
 /** What a call returned ({@code fields}) or threw ({@code exception} and {@code message}). */
 record Outcome(Fields fields, String exception, String message) {
@@ -13,7 +14,8 @@ record Outcome(Fields fields, String exception, String message) {
 
   static Outcome of(Call call, Cluster cluster) {
     try {
-      return new Outcome(Fields.of(cluster, call.body().run(cluster)), null, null);
+      Fields fields = Fields.of(cluster, call.body().run(cluster));
+      return new Outcome(call.involvesSnapshot() ? fields.inSnapshot() : fields, null, null);
     } catch (Exception e) {
       return new Outcome(null, className(e), String.valueOf(e.getMessage()).split("\n")[0]);
     }

@@ -11,8 +11,13 @@ import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DirectoryListing;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
 
-/** A cluster's whole namespace at one moment, as the superuser sees it. */
-record Tree(SortedMap<String, Tree.Entry> entries) {
+/**
+ * A cluster's whole namespace at one moment, as the superuser sees it.
+ *
+ * @param entries every path, including those in snapshots
+ * @param snapshots the snapshot names of each snapshottable directory
+ */
+record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> snapshots) {
   record Entry(HdfsFileStatus status, Fields fields) {
     boolean isOpen() {
       return "true".equals(fields.get("open"));
@@ -21,6 +26,8 @@ record Tree(SortedMap<String, Tree.Entry> entries) {
     @Override
     public String toString() {
       String access = status.getPermission() + " " + status.getOwner() + ":" + status.getGroup();
+      String extras = fields.show(new TreeSet<>(List.of("acl", "xattrs", "quota", "spaceQuota", "snapshots")));
+      access = (access + " " + extras).trim();
       return status.isDirectory()
           ? "d" + access + " children=" + status.getChildrenNum()
           : "-" + access + " blockSize=" + status.getBlockSize() + " " + fields.get("blocks")
@@ -29,7 +36,7 @@ record Tree(SortedMap<String, Tree.Entry> entries) {
   }
 
   static Tree read(Cluster cluster) throws IOException {
-    Tree tree = new Tree(new TreeMap<>());
+    Tree tree = new Tree(new TreeMap<>(), cluster.snapshots());
     tree.add(cluster, "/", cluster.namenode(Cluster.SUPERUSER).getFileInfo("/"));
     return tree;
   }
@@ -47,6 +54,10 @@ record Tree(SortedMap<String, Tree.Entry> entries) {
 
   static String child(String parent, String name) {
     return (parent.equals("/") ? "" : parent) + "/" + name;
+  }
+
+  static boolean isInSnapshot(String path) {
+    return (path + "/").contains("/.snapshot/");
   }
 
   List<String> paths(Predicate<Entry> filter) {
@@ -82,9 +93,30 @@ record Tree(SortedMap<String, Tree.Entry> entries) {
   }
 
   private void add(Cluster cluster, String path, HdfsFileStatus status) throws IOException {
-    entries.put(path, new Entry(status, Fields.of(cluster, status)));
+    ClientProtocol namenode = cluster.namenode(Cluster.SUPERUSER);
+    Fields fields = Fields.of(cluster, status);
+    if (status.hasAcl()) {
+      fields.add("acl", namenode.getAclStatus(path).getEntries());
+    }
+    Map<String, byte[]> xattrs = cluster.features.contains(Feature.XATTRS) ? cluster.xattrs(path) : Map.of();
+    if (!xattrs.isEmpty()) {
+      fields.add("xattrs", Fields.describe(xattrs));
+    }
+    if (isInSnapshot(path)) {
+      fields.inSnapshot();
+    } else if (status.isDirectory() && cluster.features.contains(Feature.QUOTAS)) {
+      fields.addUsage(namenode.getQuotaUsage(path));
+    }
+    entries.put(path, new Entry(status, fields));
+    if (snapshots.containsKey(path)) {
+      fields.add("snapshots", snapshots.get(path));
+      for (String name : snapshots.get(path)) {
+        String top = child(path, ".snapshot/" + name);
+        add(cluster, top, namenode.getFileInfo(top));
+      }
+    }
     if (status.isDirectory() && status.getChildrenNum() != 0) {
-      for (HdfsFileStatus child : children(cluster.namenode(Cluster.SUPERUSER), path)) {
+      for (HdfsFileStatus child : children(namenode, path)) {
         add(cluster, child(path, child.getLocalName()), child);
       }
     }
