@@ -305,6 +305,14 @@ pub fn peek_version(bytes: &[u8]) -> Result<FormatVersion, DecodeError> {
     Ok(FormatVersion(u16::from_le_bytes(*version)))
 }
 
+/// Returns whether `value` can be encoded in the given version.
+pub(crate) fn exists_in<T: Wire>(value: &T, version: FormatVersion) -> bool {
+    let mut bytes = Vec::new();
+    let mut out = Output::new(&mut bytes, version);
+    value.encode(&mut out);
+    out.check().is_ok()
+}
+
 fn put<T: Wire>(bytes: &mut Vec<u8>, value: &T, version: FormatVersion) {
     let mut out = Output::new(bytes, version);
     value.encode(&mut out);

@@ -1,8 +1,7 @@
 //! Remote errors, in a form that the caller can act on.
 
-use crate::codec::NotInVersion;
+use crate::codec::{DecodeError, Input, NotInVersion, Output, Wire, exists_in};
 use crate::wire_enum;
-use crate::wire_struct;
 use alloc::string::{String, ToString};
 use core::fmt;
 
@@ -130,20 +129,43 @@ wire_enum! {
     }
 }
 
-wire_struct! {
-    /// A remote error.
-    pub struct Fault {
-        /// The error class, which callers use to decide how to react.
-        pub class: FaultClass,
-        /// A human-readable message that names the subject, the offending value and the remedy.
-        pub message: String,
-        /// A number whose meaning depends on the class, such as milliseconds, an epoch or a txid.
-        pub value: u64,
-        /// A name whose meaning depends on the class, such as the active NameNode's ID.
-        pub hint: String,
-        /// The exception that HDFS throws in this case, if it differs from the default for the
-        /// class.
-        pub exception: Option<JavaException>,
+/// A remote error.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fault {
+    /// The error class, which callers use to decide how to react.
+    pub class: FaultClass,
+    /// A human-readable message that names the subject, the offending value and the remedy.
+    pub message: String,
+    /// A number whose meaning depends on the class, such as milliseconds, an epoch or a txid.
+    pub value: u64,
+    /// A name whose meaning depends on the class, such as the active NameNode's ID.
+    pub hint: String,
+    /// The exception that HDFS throws in this case, if it differs from the default for the
+    /// class.
+    pub exception: Option<JavaException>,
+}
+
+impl Wire for Fault {
+    const MIN_LEN: usize = FaultClass::MIN_LEN + 2 * String::MIN_LEN + u64::MIN_LEN + 1;
+
+    fn encode(&self, out: &mut Output<'_>) {
+        self.class.encode(out);
+        self.message.encode(out);
+        self.value.encode(out);
+        self.hint.encode(out);
+        // A peer that is too old for the exception can still act on the class and the message.
+        let exception = self.exception.filter(|it| exists_in(it, out.version()));
+        exception.encode(out);
+    }
+
+    fn decode(input: &mut Input) -> Result<Self, DecodeError> {
+        Ok(Self {
+            class: Wire::decode(input)?,
+            message: Wire::decode(input)?,
+            value: Wire::decode(input)?,
+            hint: Wire::decode(input)?,
+            exception: Wire::decode(input)?,
+        })
     }
 }
 

@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use hadal_proto::client::{ClientCall, Request};
 use hadal_proto::edit::{Edit, EditOp};
-use hadal_proto::{Fault, FaultClass, Wire, decode, decode_versioned, encode, encode_versioned};
+use hadal_proto::{
+    Fault, FaultClass, JavaException, Wire, decode, decode_versioned, encode, encode_versioned,
+};
 use hadal_types::{
     BlockPoolId, CallId, ClientId, ClusterId, FormatRange, FormatVersion, InodeId, NamespaceInfo,
     TxId,
@@ -31,6 +33,15 @@ fn assert_stored_as<T: Wire + PartialEq + Debug>(value: &T, hex: &str) {
 fn assert_sent_as<T: Wire + PartialEq + Debug>(value: &T, hex: &str) {
     assert_eq!(encode(value, FIRST), bytes_of(hex));
     assert_eq!(decode(bytes_of(hex), FIRST).as_ref(), Ok(value));
+}
+
+#[test]
+fn older_peer_gets_a_fault_without_its_newer_exception() {
+    let plain = Fault::new(FaultClass::QuotaExceeded, "too many names");
+    let fault = plain.clone().thrown_as(JavaException::NameQuota);
+    let received = |version| decode::<Fault>(encode(&fault, version), version).unwrap();
+    assert_eq!(received(FormatVersion(2)), plain);
+    assert_eq!(received(FormatVersion(3)), fault);
 }
 
 /// Hadal 0.2.0 writes these bytes to disk and sends them to peers. They were derived from the
