@@ -156,6 +156,15 @@ section! {
         /// Maximum number of entries per page of a directory listing. Other calls wait while a page
         /// is being built (`dfs.ls.limit`).
         pub listing_limit: u32 = 1_000,
+        /// Ignore the client's umask in directories that have a default ACL, as POSIX requires
+        /// (`dfs.namenode.posix.acl.inheritance.enabled`).
+        pub posix_acl_inheritance: bool = true,
+        /// Maximum number of `user` and `trusted` extended attributes per file or directory, up to
+        /// 128 (`dfs.namenode.fs-limits.max-xattrs-per-inode`).
+        pub max_xattrs_per_inode: u32 = 32,
+        /// Maximum combined size of an extended attribute's name and value, up to 32 KiB
+        /// (`dfs.namenode.fs-limits.max-xattr-size`).
+        pub max_xattr_size: Size = Size(16 * KIB),
         /// Opening a file updates its access time if the stored time is older than this. 0 disables
         /// the updates (`dfs.namenode.accesstime.precision`).
         pub access_time_precision: Duration = Duration(3_600_000),

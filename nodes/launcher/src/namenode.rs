@@ -16,6 +16,7 @@ use hadal_namenode::{
     Start, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_quic::QuicNet;
 use hadal_shard::{Resources, ShardEnv, ShardOptions};
 use hadal_types::Role;
@@ -109,6 +110,14 @@ fn protected_directory(path: &str) -> Result<String> {
     Ok(format!("/{}", names.join("/")))
 }
 
+/// Checks a setting in the `namenode` section against its hard limit.
+fn at_most(key: &str, value: u64, limit: usize) -> Result<usize> {
+    match usize::try_from(value) {
+        Ok(value) if value <= limit => Ok(value),
+        _ => bail!("namenode.{key}: {value} exceeds the maximum of {limit}"),
+    }
+}
+
 fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     let section = &config.namenode;
     let protected = section.protected_directories.iter();
@@ -125,6 +134,13 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         supergroup: config.cluster.supergroup.clone(),
         block_tokens: config.cluster.block_tokens,
         permissions_enabled: section.permissions_enabled,
+        posix_acl_inheritance: section.posix_acl_inheritance,
+        max_xattrs_per_inode: at_most(
+            "max_xattrs_per_inode",
+            section.max_xattrs_per_inode.into(),
+            XATTRS_MAX,
+        )?,
+        max_xattr_size: at_most("max_xattr_size", section.max_xattr_size.0, XATTR_SIZE_MAX)?,
         lease_soft_limit_ms: section.lease_soft_limit.0,
         lease_hard_limit_ms: section.lease_hard_limit.0,
         retry_cache_ms: section.retry_cache.0,

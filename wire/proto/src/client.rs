@@ -175,6 +175,14 @@ wire_enum! {
         @since(3) 18 => Snapshots { snapshots: Vec<SnapshotStatus> },
         /// Response to `GetSnapshotDiff`.
         @since(3) 19 => SnapshotDiff { page: DiffPage },
+        /// Response to `GetAclStatus`.
+        @since(3) 23 => Acl {
+            status: Box<FileStatus>,
+            /// The entries that the permission bits do not represent. See [`crate::acl`].
+            entries: Vec<AclEntry>,
+        },
+        /// Response to `GetXAttrs` and `ListXAttrs`.
+        @since(3) 24 => XAttrs { xattrs: Vec<XAttr> },
     }
 }
 

@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+pub mod acl;
 pub mod admin;
 mod block_token;
 pub mod client;
@@ -32,6 +33,7 @@ pub mod snapshot;
 pub mod storage;
 pub mod transfer;
 pub mod upgrade;
+pub mod xattr;
 
 pub use codec::{
     DecodeError, Input, Output, Wire, decode, decode_versioned, encode, encode_versioned,

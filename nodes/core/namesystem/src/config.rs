@@ -34,6 +34,15 @@ pub struct NamesystemConfig {
     pub block_tokens: bool,
     /// Whether permission checking is enabled (`dfs.permissions.enabled`).
     pub permissions_enabled: bool,
+    /// Whether a default ACL overrides the client's umask
+    /// (`dfs.namenode.posix.acl.inheritance.enabled`).
+    pub posix_acl_inheritance: bool,
+    /// Maximum number of `user` and `trusted` extended attributes per inode
+    /// (`dfs.namenode.fs-limits.max-xattrs-per-inode`).
+    pub max_xattrs_per_inode: usize,
+    /// Maximum combined size of an extended attribute's name and value, in bytes. Must not exceed
+    /// [`hadal_proto::xattr::XATTR_SIZE_MAX`].
+    pub max_xattr_size: usize,
     /// Canonical paths of directories that cannot be deleted or renamed unless they are empty
     /// (`fs.protected.directories`).
     pub protected_directories: BTreeSet<String>,
@@ -109,6 +118,9 @@ impl Default for NamesystemConfig {
             supergroup: "supergroup".to_string(),
             block_tokens: true,
             permissions_enabled: true,
+            posix_acl_inheritance: true,
+            max_xattrs_per_inode: 32,
+            max_xattr_size: 16 << 10,
             protected_directories: BTreeSet::new(),
             protect_subdirectories: false,
             proxy_users: Vec::new(),

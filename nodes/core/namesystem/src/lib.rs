@@ -31,6 +31,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod acl;
 mod ancestors;
 mod apply;
 mod barrier;

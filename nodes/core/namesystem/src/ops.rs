@@ -22,9 +22,11 @@ mod snapshots;
 mod synchronization;
 mod truncate;
 mod write;
+mod xattr;
 
 pub(crate) use held_recoveries::HeldRecoveries;
 
+use crate::acl::AclChange;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
@@ -32,7 +34,6 @@ use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
 use crate::tree::Entry;
 use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
-use acl::AclChange;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -113,11 +114,12 @@ impl Namesystem {
                 path,
                 permission,
                 create_parent,
-                unmasked: _,
-            } => self.mkdirs(context, &path, permission, create_parent),
+                unmasked,
+            } => self.mkdirs(context, &path, permission, create_parent, unmasked),
             Request::Create {
                 path,
                 permission,
+                unmasked,
                 overwrite,
                 must_exist,
                 create_parent,
@@ -125,13 +127,14 @@ impl Namesystem {
                 block_size,
                 first_block,
                 writer_host,
-                unmasked: _,
+
                 storage_policy: _,
             } => self.create(
                 context,
                 &path,
                 create::NewFile {
                     permission,
+                    unmasked,
                     overwrite,
                     must_exist,
                     create_parent,
@@ -258,11 +261,21 @@ impl Namesystem {
             Request::RemoveAclEntries { path, entries } => {
                 self.change_acl(context, &path, AclChange::Remove(&entries))
             }
-            Request::RemoveDefaultAcl { path } | Request::RemoveAcl { path } => {
-                self.change_acl(context, &path, AclChange::Remove(&[]))
+            Request::RemoveDefaultAcl { path } => {
+                self.change_acl(context, &path, AclChange::RemoveDefault)
             }
+            Request::RemoveAcl { path } => {
+                self.change_acl(context, &path, AclChange::RemoveExtended)
+            }
+            Request::SetXAttr {
+                path,
+                xattr,
+                create,
+                replace,
+            } => self.set_xattr(context, &path, xattr, create, replace),
+            Request::RemoveXAttr { path, name } => self.remove_xattr(context, &path, &name),
             Request::GetXAttrs { path, names } => self.get_xattrs(caller, &path, &names),
-            Request::ListXAttrs { path } => self.get_xattrs(caller, &path, &[]),
+            Request::ListXAttrs { path } => self.list_xattrs(caller, &path),
             Request::SetQuota { path, names, space } => {
                 self.set_quota(context, &path, names, space)
             }
@@ -426,13 +439,14 @@ pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
         block_size: file.block_size,
         modified_ms: time_ms,
         accessed_ms: time_ms,
-        permission: file.permission,
+        permission: file.permission & !CreatedFile::HAS_ACL,
+        has_acl: file.permission & CreatedFile::HAS_ACL != 0,
         owner: file.owner,
         group: file.group,
         children: 0,
         under_construction: true,
         locations: None,
-        has_acl: false,
+
         is_snapshottable: false,
         storage_policy: None,
     }

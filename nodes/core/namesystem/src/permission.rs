@@ -1,6 +1,7 @@
-//! Permission checks that match `FSPermissionChecker` in HDFS: POSIX mode bits, the sticky bit and
-//! superuser privileges.
+//! Permission checks that match `FSPermissionChecker` in HDFS: POSIX mode bits, ACLs, the sticky
+//! bit and superuser privileges.
 
+use crate::acl;
 use crate::ancestors::Ancestry;
 use crate::caller::Caller;
 use crate::inode::STICKY;
@@ -101,6 +102,10 @@ impl<'a> Checker<'a> {
         let (owner, group) = self.tree.owner(inode);
         let bits = if owner == self.caller.user {
             inode.permission() >> 6
+        } else if let entries @ [first, ..] = inode.extras().acl.as_slice()
+            && !first.is_default
+        {
+            return acl::allows(inode.permission(), entries, group, self.caller, access);
         } else if self.caller.is_in(group) {
             inode.permission() >> 3
         } else {

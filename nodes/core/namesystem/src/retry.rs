@@ -66,11 +66,18 @@ pub(crate) enum Outcome {
 pub(crate) struct CreatedFile {
     pub(crate) inode: InodeId,
     pub(crate) name: String,
+    /// The permission bits, combined with [`Self::HAS_ACL`].
     pub(crate) permission: u16,
     pub(crate) owner: String,
     pub(crate) group: String,
     pub(crate) replication: u16,
     pub(crate) block_size: u64,
+}
+
+impl CreatedFile {
+    /// Set if the file inherited an ACL. Using a spare permission bit, as HDFS does, keeps the
+    /// outcome's encoding the same in all format versions.
+    pub(crate) const HAS_ACL: u16 = 1 << 12;
 }
 
 /// One call and its outcome.
@@ -115,6 +122,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
             inode,
             name,
             permission,
+            acl,
             owner,
             group,
             replication,
@@ -123,7 +131,11 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         } => Outcome::Created(Box::new(CreatedFile {
             inode: *inode,
             name: name.clone(),
-            permission: *permission,
+            permission: if acl.is_empty() {
+                *permission
+            } else {
+                *permission | CreatedFile::HAS_ACL
+            },
             owner: owner.clone(),
             group: group.clone(),
             replication: *replication,
@@ -161,13 +173,13 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::Delete { .. }
         | EditOp::Detach { .. }
         | EditOp::SetPermission { .. }
+        | EditOp::SetAcl { .. }
+        | EditOp::SetXAttr { .. }
+        | EditOp::RemoveXAttr { .. }
         | EditOp::SetOwner { .. }
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. }
         | EditOp::Concat { .. }
-        | EditOp::SetAcl { .. }
-        | EditOp::SetXAttr { .. }
-        | EditOp::RemoveXAttr { .. }
         | EditOp::SetQuota { .. }
         | EditOp::SetStoragePolicy { .. }
         | EditOp::SetSnapshottable { .. }

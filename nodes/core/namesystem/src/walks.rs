@@ -200,6 +200,7 @@ impl Walks {
             EditOp::Mkdir { inode, .. }
             | EditOp::Create { inode, .. }
             | EditOp::SetPermission { inode, .. }
+            | EditOp::SetAcl { inode, .. }
             | EditOp::SetOwner { inode, .. } => (*inode, false),
             EditOp::Rename { inode, .. } => (*inode, true),
             _ => return,

@@ -4,7 +4,7 @@
 use super::table::Cost::{Listing, LongResponse, Small, Walk};
 use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
-use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget};
+use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAttr};
 use crate::admin;
 use crate::storage::StorageType;
 use alloc::boxed::Box;
@@ -321,14 +321,14 @@ calls! {
     where kind = mutation("Cannot release a lease", Retry::Execute), paths = [],
         audit = Audit::denials("releaseLease"), cost = Small;
 
-    // HDFS features that Hadal supports only in their default state. A call that requests the
-    // default state succeeds if it passes HDFS's checks. Any other call fails with `Unsupported`.
+    // ACLs and extended attributes.
 
-    /// Returns the status of a path. Its ACL consists of just the permission bits.
+    /// Returns a path's status and ACL.
     42 => GetAclStatus { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getAclStatus"), cost = Small;
 
-    /// Replaces the ACL. The entries for owner, group and others become the permission bits.
+    /// Replaces the access ACL, the default ACL or both, depending on which of them `entries`
+    /// contains. An empty list has the same effect as `RemoveAcl`.
     43 => SetAcl { path: String, entries: Vec<AclEntry> }
     where kind = mutation("Cannot set ACL on ", Retry::Done), paths = [path],
         audit = Audit::always("setAcl").with_ownership(), cost = Small;
@@ -340,27 +340,47 @@ calls! {
 
     /// Removes entries from the ACL.
     45 => RemoveAclEntries { path: String, entries: Vec<AclEntry> }
-    where kind = mutation("Cannot remove ACL entries on ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot remove ACL entries on ", Retry::Done), paths = [path],
         audit = Audit::always("removeAclEntries").with_ownership(), cost = Small;
 
     /// Removes the default entries from the ACL.
     46 => RemoveDefaultAcl { path: String }
-    where kind = mutation("Cannot remove default ACL entries on ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot remove default ACL entries on ", Retry::Done), paths = [path],
         audit = Audit::always("removeDefaultAcl").with_ownership(), cost = Small;
 
     /// Removes everything from the ACL except the permission bits.
     47 => RemoveAcl { path: String }
-    where kind = mutation("Cannot remove ACL on ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot remove ACL on ", Retry::Done), paths = [path],
         audit = Audit::always("removeAcl").with_ownership(), cost = Small;
 
     /// Returns the named extended attributes, such as `user.color`, or all of them if `names` is
-    /// empty. In Hadal, paths never have extended attributes.
+    /// empty.
     48 => GetXAttrs { path: String, names: Vec<String> }
-    where kind = Read, paths = [path], audit = Audit::always("getXAttrs"), cost = Small;
+    where kind = Read, paths = [path], audit = Audit::always("getXAttrs"), cost = LongResponse;
 
-    /// Returns the names of a path's extended attributes.
+    /// Returns a path's extended attributes with their values left empty.
     49 => ListXAttrs { path: String }
-    where kind = Read, paths = [path], audit = Audit::always("listXAttrs"), cost = Small;
+    where kind = Read, paths = [path], audit = Audit::always("listXAttrs"), cost = LongResponse;
+
+    /// Sets an extended attribute.
+    @since(3) 85 => SetXAttr {
+        path: String,
+        xattr: XAttr,
+        /// Whether the call may add a new attribute.
+        create: bool,
+        /// Whether the call may replace an existing attribute's value.
+        replace: bool,
+    }
+    where kind = mutation("Cannot set XAttr on ", Retry::Done), paths = [path],
+        audit = Audit::always("setXAttr").with_ownership(), cost = Small;
+
+    /// Removes an extended attribute, which must exist.
+    @since(3) 86 => RemoveXAttr { path: String, name: String }
+    where kind = mutation("Cannot remove XAttr entry on ", Retry::Done), paths = [path],
+        audit = Audit::always("removeXAttr").with_ownership(), cost = Small;
+
+    // HDFS features that Hadal supports only in their default state. A call that requests the
+    // default state succeeds if it passes HDFS's checks. Any other call fails with `Unsupported`.
 
     /// Returns a path's storage policy, which is always [`STORAGE_POLICY`](super::STORAGE_POLICY).
     51 => GetStoragePolicy { path: String }

@@ -1,38 +1,34 @@
-//! Access control lists, limited to what the permission bits can express.
-//!
-//! Every inode has a minimal ACL, with one entry each for the owner, the group and others. Programs
-//! such as Spark and `distcp -p` read this ACL and write it back, which must work even without
-//! extended ACLs.
+//! The operations that read and change access control lists.
 
-use super::{invalid, unsupported};
+use super::invalid;
+use crate::acl::AclChange;
 use crate::caller::Caller;
 use crate::context::Context;
-use crate::inode::STICKY;
 use crate::namesystem::Namesystem;
-use crate::permission::{ALL, Access, Intent};
-use crate::status::target_status;
-use alloc::collections::BTreeSet;
+use crate::permission::{Access, Intent};
+use crate::status::{reserved_status, target_status};
+use alloc::boxed::Box;
 use alloc::format;
-use hadal_proto::client::{AclEntry, AclKind, Response};
+use alloc::string::String;
+use alloc::vec::Vec;
+use hadal_proto::client::{AclEntry, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, JavaException};
-
-const BASE_ENTRIES_REQUIRED: &str = "the user, group and other entries are required.";
-
-/// A requested change to an ACL.
-#[derive(Clone, Copy)]
-pub(super) enum AclChange<'a> {
-    Replace(&'a [AclEntry]),
-    Merge(&'a [AclEntry]),
-    Remove(&'a [AclEntry]),
-}
 
 impl Namesystem {
     pub(super) fn get_acl_status(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
         let resolved = self.checker(caller).resolve(path, Intent::Read)?;
-        resolved.require_or("cannot find ")?;
-        let status = target_status(&resolved);
-        Ok(Response::FileInfo { status })
+        if resolved.is_snapshot_dir() {
+            return Ok(Response::Acl {
+                status: Box::new(reserved_status(resolved.name(), 0o777, "")),
+                entries: Vec::new(),
+            });
+        }
+        let target = resolved.require_or("cannot find ")?;
+        Ok(Response::Acl {
+            status: Box::new(target_status(&resolved).expect("the target exists")),
+            entries: target.inode.extras().acl.clone(),
+        })
     }
 
     pub(super) fn change_acl(
@@ -45,72 +41,43 @@ impl Namesystem {
             let checker = self.checker(context.caller);
             let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
             let target = resolved.require_or("Directory/File does not exist ")?;
-            if let Some(reason) = change.violation(target.inode.is_dir()) {
-                let fault = invalid(format!("Invalid ACL: {reason} Path: {resolved}"));
-                return Err(fault.thrown_as(JavaException::Acl));
-            }
-            let (AclChange::Replace(entries) | AclChange::Merge(entries)) = change else {
-                // Only base entries exist, and those cannot be removed.
-                return Ok(Response::Done);
+            let rejected = |reason: String| {
+                invalid(format!("Invalid ACL: {reason} Path: {resolved}"))
+                    .thrown_as(JavaException::Acl)
             };
-            let mut permission = target.inode.permission();
-            for entry in entries {
-                let Some(shift) = shift_of(entry) else {
-                    return Err(unsupported("An ACL with named, mask or default entries"));
-                };
-                permission &= !(ALL << shift);
-                permission |= (u16::from(entry.access) & ALL) << shift;
+            let (permission, entries) = change
+                .apply(target.inode.permission(), &target.inode.extras().acl)
+                .map_err(rejected)?;
+            if !target.inode.is_dir() && entries.iter().any(|entry| entry.is_default) {
+                // HDFS's message names the path twice.
+                return Err(rejected(format!(
+                    "only directories may have a default ACL. Path: {resolved}"
+                )));
             }
-            debug_assert_eq!(permission & STICKY, target.inode.permission() & STICKY);
-            EditOp::SetPermission {
-                inode: target.id,
-                permission,
+            let inode = target.id;
+            match self.require_features("ACLs") {
+                Ok(()) => EditOp::SetAcl {
+                    inode,
+                    permission,
+                    entries,
+                },
+                // Programs such as Spark read a minimal ACL and write it back, which has to keep
+                // working until the upgrade is finalized.
+                Err(_) if entries.is_empty() => EditOp::SetPermission { inode, permission },
+                Err(fault) => return Err(fault),
             }
         };
         self.edit(context, op);
         Ok(Response::Done)
     }
-}
 
-impl AclChange<'_> {
-    /// Returns the reason HDFS would reject the resulting ACL, if any.
-    fn violation(self, is_dir: bool) -> Option<&'static str> {
-        let entries = match self {
-            Self::Remove(entries) => {
-                let removes_base = entries.iter().any(|entry| shift_of(entry).is_some());
-                return removes_base.then_some(BASE_ENTRIES_REQUIRED);
-            }
-            Self::Replace(entries) | Self::Merge(entries) => entries,
-        };
-        let replaces = matches!(self, Self::Replace(_));
-        let keys = entries.iter().map(|it| (it.is_default, it.kind, &it.name));
-        if replaces && keys.collect::<BTreeSet<_>>().len() < entries.len() {
-            return Some("multiple entries with same scope, type and name.");
-        }
-        let is_misnamed = |entry: &AclEntry| {
-            matches!(entry.kind, AclKind::Mask | AclKind::Other) && !entry.name.is_empty()
-        };
-        if entries.iter().any(is_misnamed) {
-            return Some("this entry type must not have a name.");
-        }
-        let replaces_access = replaces && entries.iter().any(|entry| !entry.is_default);
-        if replaces_access && entries.iter().filter_map(shift_of).count() < 3 {
-            return Some(BASE_ENTRIES_REQUIRED);
-        }
-        let is_misplaced = !is_dir && entries.iter().any(|entry| entry.is_default);
-        is_misplaced.then_some("only directories may have a default ACL.")
-    }
-}
-
-/// Returns the bit offset of a base entry within the mode, or `None` for any other entry.
-fn shift_of(entry: &AclEntry) -> Option<u32> {
-    if entry.is_default || !entry.name.is_empty() {
-        return None;
-    }
-    match entry.kind {
-        AclKind::User => Some(6),
-        AclKind::Group => Some(3),
-        AclKind::Other => Some(0),
-        AclKind::Mask => None,
+    /// Returns the client's unmasked mode if it applies to a new inode. In POSIX, the parent's
+    /// default ACL takes the place of the umask.
+    pub(super) fn unmasked_mode(
+        &self,
+        default_acl: &[AclEntry],
+        unmasked: Option<u16>,
+    ) -> Option<u16> {
+        unmasked.filter(|_| self.config.posix_acl_inheritance && !default_acl.is_empty())
     }
 }

@@ -3,8 +3,9 @@
 use super::namespace::{MissingDirectories, implicit_permission, parent_missing};
 use super::recovery::RecoverLeaseOp;
 use super::{created_status, refused};
+use crate::acl::inherit;
 use crate::context::Context;
-use crate::inode::{PERMISSION_MASK, REPLICATION_MAX};
+use crate::inode::REPLICATION_MAX;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, has_reserved_prefix, invalid_path};
 use crate::permission::{Access, Intent, WRITE};
@@ -21,6 +22,7 @@ use hadal_proto::{Fault, FaultClass};
 #[derive(Clone, Copy)]
 pub(super) struct NewFile {
     pub(super) permission: u16,
+    pub(super) unmasked: Option<u16>,
     pub(super) overwrite: bool,
     pub(super) must_exist: bool,
     pub(super) create_parent: bool,
@@ -59,6 +61,9 @@ impl Namesystem {
             ));
         }
         let group = missing.group.clone();
+        let unmasked = self.unmasked_mode(&missing.default_acl, new.unmasked);
+        let mode = unmasked.unwrap_or(new.permission);
+        let (permission, acl) = inherit(&missing.default_acl, mode, false);
         let parent = self.make_directories(
             context.without_call(),
             missing,
@@ -70,14 +75,15 @@ impl Namesystem {
             parent,
             inode: self.next_inode(),
             name,
-            permission: new.permission & PERMISSION_MASK,
+            permission,
+            acl,
             owner: context.caller.user.clone(),
             group,
             replication: new.replication,
             block_size: new.block_size,
             holder: context.client(),
             replaced,
-            acl: alloc::vec::Vec::new(),
+
             storage_policy: None,
         };
         let edit = Edit {

@@ -1,20 +1,19 @@
-//! HDFS features that Hadal supports only in their default state. There are no extended attributes,
+//! HDFS features that Hadal supports only in their default state. There are no
 //! quotas, erasure coding, encryption zones or snapshots, and there is only one storage policy.
 //!
 //! Ordinary applications query or explicitly request the default state. For example, MapReduce
 //! disables erasure coding on every staging directory. Such calls go through the same checks as in
 //! HDFS and succeed. A call that requests any other state fails with `Unsupported`.
 
-use super::{illegal, invalid, refused, unsupported};
+use super::{illegal, refused, unsupported};
 use crate::caller::Caller;
 use crate::namesystem::Namesystem;
 use crate::path::Resolved;
-use crate::permission::{Access, Intent, READ, WRITE, denied};
+use crate::permission::{Access, Intent, READ, WRITE};
 use alloc::format;
-use alloc::string::String;
+use hadal_proto::Fault;
 use hadal_proto::client::{REPLICATION_POLICY, Response, STORAGE_POLICY};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
-use hadal_proto::{Fault, JavaException};
 
 /// The HDFS storage policies that Hadal does not support.
 const OTHER_STORAGE_POLICIES: [&str; 7] = [
@@ -44,32 +43,6 @@ impl Namesystem {
     ) -> Result<Resolved<'a>, Fault> {
         let checker = self.checker(caller);
         checker.resolve_for(path, Intent::Write, Access::target(WRITE))
-    }
-
-    pub(super) fn get_xattrs(
-        &self,
-        caller: &Caller,
-        path: &str,
-        names: &[String],
-    ) -> Result<Response, Fault> {
-        let may_read = |name: &str| match name.split_once('.') {
-            Some(("user", _) | ("security", "hdfs.unreadable.by.superuser")) => true,
-            Some(("trusted", _)) => caller.superuser,
-            Some(("raw", _)) => path.starts_with("/.reserved/raw"),
-            _ => false,
-        };
-        if let Some(name) = names.iter().find(|name| !may_read(name)) {
-            return Err(denied(format!(
-                "User doesn't have permission for xattr: {name}"
-            )));
-        }
-        self.resolve_readable(caller, path)?
-            .require_or("cannot find ")?;
-        if !names.is_empty() {
-            let fault = invalid("At least one of the attributes provided was not found.".into());
-            return Err(fault.thrown_as(JavaException::XAttrNotFound));
-        }
-        Ok(Response::Done)
     }
 
     pub(super) fn get_storage_policy(

@@ -35,6 +35,11 @@ impl Namesystem {
         checker.traverse(&resolved, Intent::Read)?;
         let entry = resolved.require_file()?;
         checker.check(&resolved, Access::target(READ))?;
+        let is_readable = match self.check_superuser_may_read(caller, entry) {
+            Err(fault) if opens => return Err(fault),
+            // Tools such as fsck still get the locations, but no block tokens.
+            outcome => outcome.is_ok(),
+        };
         let file = entry
             .inode
             .file()
@@ -57,7 +62,7 @@ impl Namesystem {
         {
             return Err(self.safe_mode_fault(&format!("Zero blocklocations for {path}")));
         }
-        locations.is_readable = true;
+        locations.is_readable = is_readable;
         Ok(Response::Locations { locations })
     }
 

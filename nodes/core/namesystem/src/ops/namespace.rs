@@ -1,7 +1,7 @@
 //! The `mkdirs` and `delete` operations.
 
+use crate::acl::inherit;
 use crate::context::Context;
-use crate::inode::PERMISSION_MASK;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length};
 use crate::permission::{Access, Checker, Intent, denied};
@@ -10,7 +10,9 @@ use crate::walk::{Task, Walker};
 use crate::walks::{CheckedSubtree, Progress};
 use alloc::format;
 use alloc::string::{String, ToString};
-use hadal_proto::client::Response;
+use alloc::vec::Vec;
+use hadal_proto::acl::split_scopes;
+use hadal_proto::client::{AclEntry, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::InodeId;
@@ -22,6 +24,8 @@ pub(super) struct MissingDirectories {
     pub(super) parent: InodeId,
     /// The group that new inodes inherit.
     pub(super) group: String,
+    /// The default ACL that new inodes inherit, which is the same at every level.
+    pub(super) default_acl: Vec<AclEntry>,
     /// The names of the missing directories, outermost first.
     pub(super) names: SmallVec<[String; 1]>,
     /// The error for the first invalid path component, if any. As in HDFS, the directories above
@@ -45,6 +49,7 @@ impl MissingDirectories {
         Self {
             parent: parent.id,
             group: namesystem.state.tree.owner(parent.inode).1.to_string(),
+            default_acl: split_scopes(&parent.inode.extras().acl).1.to_vec(),
             names,
             name_error,
         }
@@ -74,6 +79,7 @@ impl Namesystem {
         path: &str,
         permission: u16,
         create_parent: bool,
+        unmasked: Option<u16>,
     ) -> Result<Response, Fault> {
         check_length("mkdirs", path)?;
         let missing = {
@@ -94,11 +100,12 @@ impl Namesystem {
             }
             MissingDirectories::of(self, &resolved, resolved.components.len())
         };
+        let unmasked = self.unmasked_mode(&missing.default_acl, unmasked);
         self.make_directories(
             context,
             missing,
-            permission,
-            implicit_permission(permission),
+            unmasked.unwrap_or(permission),
+            unmasked.unwrap_or(implicit_permission(permission)),
         )?;
         Ok(Response::Flag { value: true })
     }
@@ -124,6 +131,8 @@ impl Namesystem {
             let is_last = index + 1 == count && missing.name_error.is_none();
             self.check_new_inode_quota(parent, None)?;
             let inode = self.next_inode();
+            let mode = if is_last { permission } else { above };
+            let (permission, acl) = inherit(&missing.default_acl, mode, true);
             let context = if is_last {
                 context
             } else {
@@ -135,10 +144,10 @@ impl Namesystem {
                     parent,
                     inode,
                     name,
-                    permission: PERMISSION_MASK & if is_last { permission } else { above },
+                    permission,
+                    acl,
                     owner: context.caller.user.clone(),
                     group,
-                    acl: alloc::vec::Vec::new(),
                 },
             );
             parent = inode;

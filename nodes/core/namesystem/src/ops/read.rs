@@ -64,6 +64,7 @@ impl Namesystem {
         };
         // HDFS skips this check and issues block tokens to any user who can see the file.
         if for_reading {
+            self.check_superuser_may_read(caller, resolved.last())?;
             self.checker(caller)
                 .check(&resolved, Access::target(READ))?;
         }

@@ -479,13 +479,6 @@ fn acl_with_only_base_entries_sets_permission_bits() {
     assert_eq!(world.stat("/d").unwrap().permission, 0o1754);
     let partial = world.call(set(&[(User, "", 7)])).unwrap_err();
     assert_eq!(partial.exception, Some(JavaException::Acl));
-    let named = set(&[
-        (User, "", 0),
-        (User, "bob", 7),
-        (Group, "", 0),
-        (Other, "", 0),
-    ]);
-    assert_eq!(world.fails(named).0, FaultClass::Unsupported);
     assert_eq!(world.stat("/d").unwrap().permission, 0o1754);
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the namespace as a pure state machine, which takes calls and produces edits and
 //! replies.
 
+mod acls;
 mod append;
 mod barrier;
 mod bounds;
@@ -30,3 +31,4 @@ mod truncate;
 #[cfg(debug_assertions)]
 mod versions;
 mod walks;
+mod xattrs;

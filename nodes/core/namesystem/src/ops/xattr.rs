@@ -1,0 +1,245 @@
+//! The operations that read and change extended attributes.
+
+use super::{illegal, invalid, refused};
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::inode::STICKY;
+use crate::namesystem::Namesystem;
+use crate::permission::{Access, Intent, READ, WRITE, denied};
+use crate::tree::Entry;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use hadal_proto::client::{Response, XAttr};
+use hadal_proto::edit::EditOp;
+use hadal_proto::xattr::{XATTRS_MAX, canonical_name, is_raw_path, split_name};
+use hadal_proto::{Fault, JavaException};
+
+/// Prevents superusers from reading a file's data. It has no value and cannot be removed.
+const UNREADABLE: &str = "security.hdfs.unreadable.by.superuser";
+
+impl Namesystem {
+    pub(super) fn get_xattrs(
+        &self,
+        caller: &Caller,
+        path: &str,
+        names: &[String],
+    ) -> Result<Response, Fault> {
+        // A name can be repeated, so without a limit the response could be arbitrarily large.
+        if names.len() > XATTRS_MAX {
+            return Err(invalid(format!(
+                "getXAttrs accepts at most {XATTRS_MAX} names, but the request lists {}",
+                names.len()
+            )));
+        }
+        let names = names.iter().map(|name| accessible_name(caller, path, name));
+        let names = names.collect::<Result<Vec<_>, _>>()?;
+        let visible = self.visible_xattrs(caller, path)?;
+        let find = |name: &String| visible.iter().copied().find(|it| it.name == *name).cloned();
+        let xattrs: Option<Vec<XAttr>> = if names.is_empty() {
+            Some(visible.iter().copied().cloned().collect())
+        } else {
+            names.iter().map(find).collect()
+        };
+        let xattrs = xattrs.ok_or_else(|| {
+            invalid("At least one of the attributes provided was not found.".into())
+                .thrown_as(JavaException::XAttrNotFound)
+        })?;
+        Ok(Response::XAttrs { xattrs })
+    }
+
+    pub(super) fn list_xattrs(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
+        let without_value = |xattr: &XAttr| XAttr {
+            name: xattr.name.clone(),
+            value: Vec::new(),
+        };
+        let visible = self.visible_xattrs(caller, path)?;
+        let xattrs = visible.into_iter().map(without_value).collect();
+        Ok(Response::XAttrs { xattrs })
+    }
+
+    pub(super) fn set_xattr(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        xattr: XAttr,
+        create: bool,
+        replace: bool,
+    ) -> Result<Response, Fault> {
+        self.require_features("setXAttr")?;
+        let (_, short_name) = split_name(&xattr.name)?;
+        let (size, limit) = (
+            short_name.len() + xattr.value.len(),
+            self.config.max_xattr_size,
+        );
+        if size > limit {
+            return Err(illegal(format!(
+                "The XAttr is too big. The maximum combined size of the name and value is {limit}, \
+                 but the total size is {size}"
+            )));
+        }
+        let name = accessible_name(context.caller, path, &xattr.name)?;
+        if name == UNREADABLE && !xattr.value.is_empty() {
+            return Err(denied(format!(
+                "Attempt to set a value for '{UNREADABLE}'. Values are not allowed for this xattr."
+            )));
+        }
+        let target = self.resolve_for_xattr_change(context.caller, path, &name)?;
+        check_flags(short_name, has_xattr(target, &name), create, replace)?;
+        self.check_xattr_count(target, &name)?;
+        if name == UNREADABLE && target.inode.is_dir() {
+            return Err(refused(format!("Can only set '{UNREADABLE}' on a file.")));
+        }
+        let op = EditOp::SetXAttr {
+            inode: target.id,
+            xattr: XAttr { name, ..xattr },
+        };
+        self.edit(context, op);
+        Ok(Response::Done)
+    }
+
+    pub(super) fn remove_xattr(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        name: &str,
+    ) -> Result<Response, Fault> {
+        self.require_features("removeXAttr")?;
+        let name = accessible_name(context.caller, path, name)?;
+        let target = self.resolve_for_xattr_change(context.caller, path, &name)?;
+        // HDFS reports this error if the inode has any attribute, not just this one.
+        if name == UNREADABLE && !target.inode.extras().xattrs.is_empty() {
+            return Err(denied(format!(
+                "The xattr '{UNREADABLE}' can not be deleted."
+            )));
+        }
+        if !has_xattr(target, &name) {
+            return Err(refused(
+                "No matching attributes found for remove operation".into(),
+            ));
+        }
+        let inode = target.id;
+        self.edit(context, EditOp::RemoveXAttr { inode, name });
+        Ok(Response::Done)
+    }
+
+    /// Fails if the caller is a superuser and the file is marked as unreadable by superusers.
+    pub(super) fn check_superuser_may_read(
+        &self,
+        caller: &Caller,
+        file: Entry<'_>,
+    ) -> Result<(), Fault> {
+        if caller.superuser && self.config.permissions_enabled && has_xattr(file, UNREADABLE) {
+            return Err(denied(format!(
+                "Access is denied for {} since the superuser is not allowed to perform this \
+                 operation.",
+                caller.user
+            )));
+        }
+        Ok(())
+    }
+
+    fn visible_xattrs<'a>(
+        &'a self,
+        caller: &'a Caller,
+        path: &'a str,
+    ) -> Result<Vec<&'a XAttr>, Fault> {
+        let checker = self.checker(caller);
+        let resolved = checker.resolve_for(path, Intent::Read, Access::target(READ))?;
+        let target = resolved.require_or("cannot find ")?;
+        let all = target.inode.extras().xattrs.iter();
+        Ok(all
+            .filter(|it| is_accessible(caller, path, &it.name))
+            .collect())
+    }
+
+    fn resolve_for_xattr_change<'a>(
+        &'a self,
+        caller: &'a Caller,
+        path: &'a str,
+        name: &str,
+    ) -> Result<Entry<'a>, Fault> {
+        let checker = self.checker(caller);
+        let resolved = checker.resolve(path, Intent::Write)?;
+        let target = resolved.require_or("cannot find ")?;
+        if name.starts_with("user.") {
+            // Write permission means little on a sticky directory, because everyone usually has it.
+            let is_sticky = target.inode.is_dir() && target.inode.permission() & STICKY != 0;
+            let access = if is_sticky {
+                Access::OWNER
+            } else {
+                Access::target(WRITE)
+            };
+            checker.check(&resolved, access)?;
+        } else if name == UNREADABLE && checker.check(&resolved, Access::OWNER).is_err() {
+            // HDFS has no check here, which lets any user permanently hide another user's file
+            // from backups that run as the superuser.
+            checker.check(&resolved, Access::target(WRITE))?;
+        }
+        Ok(target)
+    }
+
+    /// Checks that the inode is within its limits once it has the attribute `name`.
+    fn check_xattr_count(&self, target: Entry<'_>, name: &str) -> Result<(), Fault> {
+        let existing = target
+            .inode
+            .extras()
+            .xattrs
+            .iter()
+            .map(|it| it.name.as_str());
+        let names = existing.filter(|it| *it != name).chain([name]);
+        // As in HDFS, the configured limit covers only these two namespaces.
+        let limited = names
+            .clone()
+            .filter(|it| it.starts_with("user.") || it.starts_with("trusted."));
+        for (count, limit) in [
+            (limited.count(), self.config.max_xattrs_per_inode),
+            (names.count(), XATTRS_MAX),
+        ] {
+            if count > limit {
+                return Err(refused(format!(
+                    "Cannot add additional XAttr to inode, would exceed limit of {limit}"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_xattr(entry: Entry<'_>, name: &str) -> bool {
+    entry.inode.extras().xattrs.iter().any(|it| it.name == name)
+}
+
+/// Returns whether the caller may use an attribute's namespace through this path.
+fn is_accessible(caller: &Caller, path: &str, name: &str) -> bool {
+    match name.split_once('.') {
+        Some(("user", _)) => true,
+        Some(("trusted", _)) => caller.superuser,
+        Some(("raw", _)) => is_raw_path(path),
+        _ => name == UNREADABLE,
+    }
+}
+
+/// Returns the canonical form of a name, provided that the caller may use it.
+fn accessible_name(caller: &Caller, path: &str, name: &str) -> Result<String, Fault> {
+    let name = canonical_name(name)?;
+    if !is_accessible(caller, path, &name) {
+        return Err(denied(format!(
+            "User doesn't have permission for xattr: {name}"
+        )));
+    }
+    Ok(name)
+}
+
+fn check_flags(name: &str, exists: bool, create: bool, replace: bool) -> Result<(), Fault> {
+    match (create, replace) {
+        (false, false) => Err(illegal("A flag must be specified.".into())),
+        (true, false) if exists => Err(refused(format!(
+            "XAttr: {name} already exists. The REPLACE flag must be specified."
+        ))),
+        (false, true) if !exists => Err(refused(format!(
+            "XAttr: {name} does not exist. The CREATE flag must be specified."
+        ))),
+        _ => Ok(()),
+    }
+}
