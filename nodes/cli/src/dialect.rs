@@ -197,11 +197,11 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
     let mut operands = Vec::new();
     while let Some(arg) = rest.next() {
         let word = arg.strip_prefix('-').unwrap_or_default();
-        // As in FsShell, option parsing stops at the first operand, except for `find`, `touch -t`
-        // and `cp -p`.
+        // As in FsShell, option parsing stops at the first operand, except for `find`, `getfattr`,
+        // `setfattr`, `touch -t` and `cp -p`.
         let is_option = !word.is_empty()
             && (operands.is_empty()
-                || verb.name == "find"
+                || matches!(verb.name, "find" | "getfattr" | "setfattr")
                 || verb.name == "touch" && word == "t"
                 || verb.name == "cp" && (word == "p" || preserve_letters(verb, word).is_some()));
         if arg == "--" {

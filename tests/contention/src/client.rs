@@ -158,6 +158,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
     fn create_options(&self, overwrite: bool) -> CreateOptions {
         CreateOptions {
             permission: 0o666,
+            unmasked: None,
             overwrite,
             must_exist: false,
             create_parent: false,

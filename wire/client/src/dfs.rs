@@ -320,11 +320,24 @@ impl<R: Runtime> DistributedFileSystem<R> {
         permission: u16,
         create_parent: bool,
     ) -> Result<bool, ClientError> {
+        self.mkdirs_with(path, permission, None, create_parent)
+            .await
+    }
+
+    /// Like [`mkdirs`](Self::mkdirs), for callers that apply a umask. See
+    /// [`CreateOptions::unmasked`].
+    pub async fn mkdirs_with(
+        &self,
+        path: &str,
+        permission: u16,
+        unmasked: Option<u16>,
+        create_parent: bool,
+    ) -> Result<bool, ClientError> {
         let request = Request::Mkdirs {
             path: path.into(),
             permission,
+            unmasked,
             create_parent,
-            unmasked: None,
         };
         call!(self, request, Response::Flag { value } => value)
     }

@@ -39,6 +39,7 @@
 //! the runtime's connections are.
 #![forbid(unsafe_code)]
 
+mod acl;
 mod admin;
 mod async_read;
 mod async_write;
@@ -64,7 +65,9 @@ mod standby_reads;
 mod tokio_runtime;
 mod writers;
 mod written_file;
+mod xattr;
 
+pub use acl::AclStatus;
 pub use background::Background;
 pub use dfs::DistributedFileSystem;
 pub use error::ClientError;
@@ -72,8 +75,8 @@ pub use file_checksum::FileChecksum;
 pub use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 pub use hadal_env::Address;
 pub use hadal_proto::client::{
-    ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile, ProxiedUser,
-    ServerDefaults,
+    AclEntry, AclKind, ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile,
+    ProxiedUser, ServerDefaults, XAttr,
 };
 pub use hadal_proto::{Fault, FaultClass, inode_path};
 pub use hadal_quic::Identity;
@@ -84,6 +87,7 @@ pub use options::{
 pub use output::DfsOutputStream;
 pub use tokio_runtime::{TokioRuntime, connect, connect_on};
 pub use written_file::WrittenFile;
+pub use xattr::{XAttrEncoding, XAttrMode};
 
 /// A client that runs on tokio, as returned by [`connect`].
 pub type Dfs = DistributedFileSystem<TokioRuntime>;

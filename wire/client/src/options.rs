@@ -122,6 +122,9 @@ pub struct CreateOptions {
     /// The file's permission bits. They are used as given, so the caller must apply any umask.
     /// Defaults to `0o644`.
     pub permission: u16,
+    /// The permission bits before the umask was applied. If the directory has a default ACL, they
+    /// are used instead of `permission`. Defaults to `None`.
+    pub unmasked: Option<u16>,
     /// Whether to replace an existing file. Defaults to `false`.
     pub overwrite: bool,
     /// Whether to fail if there is no existing file to replace. Defaults to `false`.
@@ -145,6 +148,7 @@ impl Default for CreateOptions {
     fn default() -> Self {
         Self {
             permission: 0o644,
+            unmasked: None,
             overwrite: false,
             must_exist: false,
             create_parent: true,

@@ -2,6 +2,7 @@
 //! numbers match `ClientNamenodeProtocol.proto`, `acl.proto`, `HAServiceProtocol.proto` and
 //! `GetUserMappingsProtocol.proto`. Calls whose messages have the same layout share one type.
 
+mod acl;
 mod cluster;
 mod default_state;
 mod ha;
@@ -10,7 +11,9 @@ mod quota;
 mod snapshot;
 mod snapshot_diff;
 mod writing;
+mod xattr;
 
+pub use acl::*;
 pub use cluster::*;
 pub use default_state::*;
 pub use ha::*;
@@ -19,6 +22,7 @@ pub use quota::*;
 pub use snapshot::*;
 pub use snapshot_diff::*;
 pub use writing::*;
+pub use xattr::*;
 
 use crate::hdfs::HdfsFileStatusProto;
 

@@ -121,12 +121,13 @@ fn options(config: &Config) -> Result<ClientOptions> {
     hadal_launcher::client_options(config)
 }
 
-/// Returns the options for creating a file with the replication factor and block size configured
-/// for the client. The caller must already have applied the umask to `permission`.
-pub(crate) fn create_options(config: &Config, permission: u16) -> CreateOptions {
+/// Returns the options for creating a file with the umask, replication factor and block size
+/// configured for the client.
+pub(crate) fn create_options(config: &Config) -> CreateOptions {
     let client = &config.client;
     CreateOptions {
-        permission,
+        permission: 0o666 & !client.umask.0,
+        unmasked: Some(0o666),
         overwrite: false,
         must_exist: false,
         create_parent: false,

@@ -1,16 +1,14 @@
 //! Calls for HDFS features that Hadal supports only in their default state.
 
-use crate::answer::{CallResult, Failure, parts, response};
+use crate::answer::{CallResult, Failure, response};
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
-    AclRequestProto, AclStatusProto, EmptyBatchProto, GetAclStatusResponseProto,
-    GetFsEcBlockGroupStatsResponseProto, GetStoragePoliciesResponseProto,
-    GetStoragePolicyResponseProto, GetXAttrsRequestProto, SetPolicyRequestProto, TextProto,
-    XAttrProto,
+    EmptyBatchProto, GetFsEcBlockGroupStatsResponseProto, GetStoragePoliciesResponseProto,
+    GetStoragePolicyResponseProto, SetPolicyRequestProto, TextProto,
 };
-use hadal_hadoop::hdfs::{BlockStoragePolicyProto, FsPermissionProto};
-use hadal_proto::client::{AclEntry, Request, Response};
+use hadal_hadoop::hdfs::BlockStoragePolicyProto;
+use hadal_proto::client::Request;
 
 pub(crate) fn storage_policies() -> CallResult {
     let policies = vec![BlockStoragePolicyProto::hot()];
@@ -31,36 +29,6 @@ pub(crate) fn empty_batch() -> CallResult {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    pub(crate) async fn get_acl_status(&self) -> CallResult {
-        let TextProto { value: path } = self.request()?;
-        let answer = self.forward(Request::GetAclStatus { path }).await?;
-        let status = parts!(answer, Response::FileInfo { status: Some(status) } => status);
-        let result = AclStatusProto {
-            owner: status.owner,
-            group: status.group,
-            sticky: status.permission & 0o1000 != 0,
-            permission: Some(FsPermissionProto {
-                perm: status.permission.into(),
-            }),
-        };
-        response(&GetAclStatusResponseProto { result })
-    }
-
-    /// Handles a call that takes a path and a list of ACL entries.
-    pub(crate) async fn on_acl(&self, request: fn(String, Vec<AclEntry>) -> Request) -> CallResult {
-        let AclRequestProto { src, acl_spec } = self.request()?;
-        let entries = acl_spec.into_iter().map(AclEntry::try_from);
-        self.forward_unit(request(src, entries.collect::<Result<_, _>>()?))
-            .await
-    }
-
-    pub(crate) async fn get_xattrs(&self) -> CallResult {
-        let GetXAttrsRequestProto { src, x_attrs } = self.request()?;
-        let names = x_attrs.iter().map(XAttrProto::prefixed_name).collect();
-        self.forward_unit(Request::GetXAttrs { path: src, names })
-            .await
-    }
-
     pub(crate) async fn get_storage_policy(&self) -> CallResult {
         let TextProto { value: path } = self.request()?;
         self.forward(Request::GetStoragePolicy { path }).await?;

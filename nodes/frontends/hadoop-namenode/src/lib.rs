@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod answer;
+mod attributes;
 mod buffers;
 mod cluster;
 mod connection;

@@ -140,7 +140,9 @@ protocols! {
         }
         "org.apache.hadoop.hdfs.protocol.proto.XAttrProtos" {
             "getXAttrs" => call.get_xattrs().await,
-            "listXAttrs" => call.on_path(|path| Request::ListXAttrs { path }).await,
+            "listXAttrs" => call.list_xattrs().await,
+            "setXAttr" => call.set_xattr().await,
+            "removeXAttr" => call.remove_xattr().await,
         }
         "org.apache.hadoop.hdfs.protocol.proto.ErasureCodingProtos" {
             "getErasureCodingPolicy" =>
@@ -165,9 +167,8 @@ protocols! {
         "disableErasureCodingPolicy", "enableErasureCodingPolicy",
         "getCurrentEditLogTxid", "getECTopologyResultForPolicies", "getEditsFromTxid",
         "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
-        "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy", "removeXAttr",
+        "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy",
         "renewDelegationToken", "restoreFailedStorage", "satisfyStoragePolicy",
-        "setXAttr",
     ]
 
     "org.apache.hadoop.ha.HAServiceProtocol"

@@ -212,8 +212,8 @@ impl<E: Sockets> RpcCall<'_, E> {
         self.forward_bool(Request::Mkdirs {
             path: request.src,
             permission: permission(request.masked),
+            unmasked: request.unmasked.map(permission),
             create_parent: request.create_parent,
-            unmasked: None,
         })
         .await
     }

@@ -141,6 +141,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let request = Request::Create {
             path: args.src,
             permission: permission(args.masked),
+            unmasked: args.unmasked.map(permission),
             overwrite: flag.overwrite(),
             must_exist: !flag.create(),
             create_parent: args.create_parent,
@@ -149,7 +150,6 @@ impl<E: Sockets> RpcCall<'_, E> {
             first_block: false,
             writer_host: None,
             storage_policy: None,
-            unmasked: None,
         };
         let created = self.forward_as_writer(&args.client_name, request).await?;
         let status = parts!(created, Response::Created { status, .. } => status);

@@ -90,16 +90,6 @@ pub(crate) fn trash_root(status: &FileStatus, path: &str) -> Value {
     })
 }
 
-pub(crate) fn acl_status(status: &FileStatus) -> Value {
-    json!({"AclStatus": {
-        "entries": [],
-        "group": status.group,
-        "owner": status.owner,
-        "permission": format!("{:o}", status.permission),
-        "stickyBit": status.permission & 0o1000 != 0,
-    }})
-}
-
 pub(crate) fn hot_policy() -> Value {
     json!({
         "copyOnCreateFile": false,

@@ -14,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod attributes;
 mod clients;
 mod datanode;
 mod datanodes;

@@ -1,6 +1,5 @@
 //! Operations that the NameNode's HTTP server handles directly.
 
-use crate::default_state::access_bits;
 use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
 use crate::json;
 use crate::operation::{Operation, unsupported};
@@ -12,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use hadal_client::{Dfs, FaultClass, FileStatus};
 use hadal_hadoop::exception::not_a_link;
+use hadal_proto::acl::access_bits;
 use hadal_proto::client::{self, Listing, Request};
 use serde_json::Value;
 
@@ -56,6 +56,7 @@ impl PathRequest<'_> {
                 client::Response::ContentSummary { summary } => json::quota_usage(&summary),
                 other => return Err(unexpected(&other)),
             },
+            Operation::Attribute(operation) => return self.attribute(operation).await,
             Operation::GetLinkTarget => {
                 let exists = dfs.try_file_status(path).await?.is_some();
                 let (class, message) = not_a_link(path, exists);
@@ -69,12 +70,9 @@ impl PathRequest<'_> {
             Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
             Operation::CheckAccess => return self.check_access().await,
             Operation::Mkdirs => {
-                // The Java client sends both a masked and an unmasked permission. The unmasked one
-                // is validated but ignored, because it only matters under a directory with default
-                // ACLs, which Hadal does not support.
-                parameters.permission("unmaskedpermission")?;
+                let unmasked = parameters.permission("unmaskedpermission")?;
                 let permission = self.permission()?;
-                json::boolean(dfs.mkdirs(path, permission, true).await?)
+                json::boolean(dfs.mkdirs_with(path, permission, unmasked, true).await?)
             }
             Operation::Rename => return self.rename().await,
             Operation::SetReplication => {

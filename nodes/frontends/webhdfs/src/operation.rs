@@ -1,5 +1,6 @@
 //! The REST API's operations.
 
+use crate::attributes::Attribute;
 use crate::exception::{RemoteException, UNSUPPORTED};
 use crate::snapshot::SnapshotOperation;
 use axum::http::Method;
@@ -35,6 +36,7 @@ pub(crate) enum Operation {
     Concat,
     Truncate,
     Delete,
+    Attribute(Attribute),
     GetLinkTarget,
     GetTrashRoots,
     Feature(Feature),
@@ -43,14 +45,6 @@ pub(crate) enum Operation {
 /// Operations for HDFS features that Hadal supports only in their default state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Feature {
-    GetAclStatus,
-    SetAcl,
-    ModifyAclEntries,
-    RemoveAclEntries,
-    RemoveDefaultAcl,
-    RemoveAcl,
-    GetXAttrs,
-    ListXAttrs,
     GetAllStoragePolicy,
     GetStoragePolicy,
     SetStoragePolicy,
@@ -72,10 +66,8 @@ const UNSUPPORTED_OPERATIONS: [(&str, &[&str]); 4] = [
             "DISABLEECPOLICY",
             "ENABLEECPOLICY",
             "NULL",
-            "REMOVEXATTR",
             "RENEWDELEGATIONTOKEN",
             "SATISFYSTORAGEPOLICY",
-            "SETXATTR",
         ],
     ),
     ("POST", &["NULL"]),
@@ -127,14 +119,16 @@ impl Operation {
             ("DELETE", "DELETE") => Self::Delete,
             ("GET", "GETLINKTARGET") => Self::GetLinkTarget,
             ("GET", "GETTRASHROOTS") => Self::GetTrashRoots,
-            ("GET", "GETACLSTATUS") => Self::Feature(Feature::GetAclStatus),
-            ("PUT", "SETACL") => Self::Feature(Feature::SetAcl),
-            ("PUT", "MODIFYACLENTRIES") => Self::Feature(Feature::ModifyAclEntries),
-            ("PUT", "REMOVEACLENTRIES") => Self::Feature(Feature::RemoveAclEntries),
-            ("PUT", "REMOVEDEFAULTACL") => Self::Feature(Feature::RemoveDefaultAcl),
-            ("PUT", "REMOVEACL") => Self::Feature(Feature::RemoveAcl),
-            ("GET", "GETXATTRS") => Self::Feature(Feature::GetXAttrs),
-            ("GET", "LISTXATTRS") => Self::Feature(Feature::ListXAttrs),
+            ("GET", "GETACLSTATUS") => Self::Attribute(Attribute::GetAclStatus),
+            ("PUT", "SETACL") => Self::Attribute(Attribute::SetAcl),
+            ("PUT", "MODIFYACLENTRIES") => Self::Attribute(Attribute::ModifyAclEntries),
+            ("PUT", "REMOVEACLENTRIES") => Self::Attribute(Attribute::RemoveAclEntries),
+            ("PUT", "REMOVEDEFAULTACL") => Self::Attribute(Attribute::RemoveDefaultAcl),
+            ("PUT", "REMOVEACL") => Self::Attribute(Attribute::RemoveAcl),
+            ("PUT", "SETXATTR") => Self::Attribute(Attribute::SetXAttr),
+            ("PUT", "REMOVEXATTR") => Self::Attribute(Attribute::RemoveXAttr),
+            ("GET", "GETXATTRS") => Self::Attribute(Attribute::GetXAttrs),
+            ("GET", "LISTXATTRS") => Self::Attribute(Attribute::ListXAttrs),
             ("GET", "GETALLSTORAGEPOLICY") => Self::Feature(Feature::GetAllStoragePolicy),
             ("GET", "GETSTORAGEPOLICY") => Self::Feature(Feature::GetStoragePolicy),
             ("PUT", "SETSTORAGEPOLICY") => Self::Feature(Feature::SetStoragePolicy),
@@ -183,7 +177,7 @@ mod tests {
 
     #[test]
     fn error_names_the_unsupported_operation() {
-        for (method, name) in [(Method::PUT, "SETXATTR"), (Method::GET, "NULL")] {
+        for (method, name) in [(Method::PUT, "CREATESYMLINK"), (Method::GET, "NULL")] {
             let error = Operation::parse(&method, name).unwrap_err();
             assert_eq!(error.class, UNSUPPORTED);
             assert_eq!(error.message, format!("op={name} is not supported"));

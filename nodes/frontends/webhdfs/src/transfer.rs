@@ -187,6 +187,7 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
     }
     Ok(CreateOptions {
         permission: parameters.permission("permission")?.unwrap_or(0o644),
+        unmasked: parameters.permission("unmaskedpermission")?,
         overwrite,
         must_exist,
         create_parent: parameters.flag("createparent", true)?,
@@ -211,6 +212,7 @@ mod tests {
             "permission=600&overwrite=True&createparent=false&replication=2&blocksize=1048576";
         let expected = CreateOptions {
             permission: 0o600,
+            unmasked: None,
             overwrite: true,
             must_exist: false,
             create_parent: false,

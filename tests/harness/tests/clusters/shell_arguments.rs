@@ -270,11 +270,26 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
         let same = [0, 1, 2].map(|at| copy[at] == source[at]);
         assert_eq!(same, preserved, "{option}: {copy:?}");
     }
-    for option in ["-pa", "-ptopx"] {
-        let copied = cluster.dfs(&["-cp", option, "/source", "/never"]);
-        assert_fails_with(&copied, &["UnsupportedOperation"]);
+    cluster
+        .dfs(&["-setfacl", "-m", "user:ann:rwx,mask::r-x", "/source"])
+        .ok();
+    cluster
+        .dfs(&["-setfattr", "-n", "user.a", "-v", "0x6f6b", "/source"])
+        .ok();
+    for (option, acl, xattr) in [
+        ("-p", false, false),
+        ("-pa", true, false),
+        ("-px", false, true),
+    ] {
+        cluster.dfs(&["-cp", "-f", option, "/source", "/copy"]).ok();
+        let prints = |args: &[&str], text: &str| cluster.dfs(args).ok().stdout.contains(text);
+        let found = [
+            prints(&["-ls", "/copy"], "-rwxr-x--x+"),
+            prints(&["-getfacl", "/copy"], "user:ann:rwx\t#effective:r-x\n"),
+            prints(&["-getfattr", "-d", "/copy"], "user.a=\"ok\"\n"),
+        ];
+        assert_eq!(found, [acl, acl, xattr], "{option}");
     }
-    assert_eq!(cluster.dfs(&["-test", "-e", "/never"]).code, 1);
 }
 
 fn setrep_does_not_wait_for_impossible_replication(cluster: &TestCluster) {

@@ -24,6 +24,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let request = Request::Create {
             path: path.into(),
             permission: options.permission,
+            unmasked: options.unmasked,
             overwrite: options.overwrite,
             must_exist: options.must_exist,
             create_parent: options.create_parent,
@@ -32,7 +33,6 @@ impl<R: Runtime> DfsOutputStream<R> {
             first_block: options.first_block,
             writer_host: dfs.shared.namenodes.host(),
             storage_policy: None,
-            unmasked: None,
         };
         let (reply, opening) = dfs.call_opening(request).await?;
         let (status, block) = match reply.response {

@@ -115,6 +115,9 @@ pub struct MkdirsRequestProto {
     /// Whether to create missing parent directories.
     #[prost(bool, required, tag = "3")]
     pub create_parent: bool,
+    /// The permission bits before the umask was applied.
+    #[prost(message, optional, tag = "4")]
+    pub unmasked: Option<FsPermissionProto>,
 }
 
 /// The request for `getListing`.

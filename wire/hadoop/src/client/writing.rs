@@ -72,6 +72,9 @@ pub struct CreateRequestProto {
     /// The block size, in bytes.
     #[prost(uint64, required, tag = "7")]
     pub block_size: u64,
+    /// The permission bits before the umask was applied.
+    #[prost(message, optional, tag = "9")]
+    pub unmasked: Option<FsPermissionProto>,
     /// The erasure coding policy. If empty, the directory's policy applies.
     #[prost(string, optional, tag = "10")]
     pub ec_policy_name: Option<String>,

@@ -23,7 +23,7 @@ const CHECKS_PER_MESSAGE: u32 = 40;
 
 /// Applies `work` to the paths in `arguments`, and if `recursive` is set, to everything under them.
 /// `work` may return a line to print.
-async fn change<F, W>(shell: &Shell, arguments: &[String], recursive: bool, work: W)
+pub(super) async fn change<F, W>(shell: &Shell, arguments: &[String], recursive: bool, work: W)
 where
     F: Future<Output = Result<Option<String>, Failure>>,
     W: Fn(PathData) -> F,
@@ -43,6 +43,16 @@ where
             Ok(None) => {}
             Err(failure) => shell.print_error(&failure),
         }
+    }
+}
+
+/// Checks that there is exactly one path. Some FsShell commands end the message with a period and
+/// others do not, so the caller supplies the `punctuation`.
+pub(super) fn check_single_path(arguments: &[String], punctuation: &str) -> Result<(), Failure> {
+    match arguments {
+        [] => Err(Failure::Usage(format!("<path> is missing{punctuation}"))),
+        [_] => Ok(()),
+        _ => Err(Failure::Usage(format!("Too many arguments{punctuation}"))),
     }
 }
 

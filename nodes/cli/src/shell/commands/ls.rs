@@ -187,8 +187,9 @@ fn format_line(
     } else {
         status.modified_ms
     };
+    let acl = if status.has_acl { '+' } else { ' ' };
     format!(
-        "{kind}{} {replication:>r$} {:<o$} {:<g$} {:>l$} {} {}",
+        "{kind}{}{acl}{replication:>r$} {:<o$} {:<g$} {:>l$} {} {}",
         humanize::permission(status.permission),
         status.owner,
         status.group,
@@ -214,6 +215,7 @@ pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
         "modified_ms": status.modified_ms,
         "accessed_ms": status.accessed_ms,
         "permission": format!("{:03o}", status.permission),
+        "has_acl": status.has_acl,
         "owner": status.owner,
         "group": status.group,
         // Omit the count for local directories, because computing it would require listing them.

@@ -1,5 +1,6 @@
 //! The commands of `hadal dfs`.
 
+pub(crate) mod acl;
 pub(crate) mod attributes;
 pub(crate) mod copy;
 pub(crate) mod find;
@@ -11,3 +12,4 @@ pub(crate) mod namespace;
 pub(crate) mod read;
 pub(crate) mod space;
 pub(crate) mod stat;
+pub(crate) mod xattr;

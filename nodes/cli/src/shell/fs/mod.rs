@@ -1,5 +1,6 @@
 //! The file systems that shell commands operate on: the cluster's nameservices and the local disk.
 
+mod attributes;
 pub(super) mod local;
 mod local_reader;
 mod operations;

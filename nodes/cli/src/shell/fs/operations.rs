@@ -97,7 +97,10 @@ impl PathData {
         match self.fs.client() {
             Some(client) => {
                 let permission = 0o777 & !client.config.client.umask.0;
-                let created = client.dfs.mkdirs(&self.path, permission, parents).await;
+                let created = client
+                    .dfs
+                    .mkdirs_with(&self.path, permission, Some(0o777), parents)
+                    .await;
                 created.at(&self.display_path).map(drop)
             }
             None if parents => self.on_disk(|path| std::fs::create_dir_all(path)).await,
@@ -116,7 +119,7 @@ impl PathData {
         };
         let options = CreateOptions {
             create_parent: parents,
-            ..session::create_options(&client.config, 0o666 & !client.config.client.umask.0)
+            ..session::create_options(&client.config)
         };
         let created = client.dfs.create(&self.path, &options).await;
         let mut file = created.at(&self.display_path)?;

@@ -11,8 +11,9 @@ use crate::shell::fs::local;
 use crate::shell::fs::path::PathData;
 use crate::shell::interrupt::Unfinished;
 use bytes::Bytes;
-use hadal_client::{DfsOutputStream, FileStatus, TokioRuntime, inode_path};
+use hadal_client::{AclEntry, DfsOutputStream, FileStatus, TokioRuntime, XAttr, inode_path};
 use hadal_proto::client::PATH_LEN_MAX;
+use hadal_proto::xattr::is_raw_path;
 use std::fs::{File, FileTimes, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, fchown};
@@ -38,6 +39,8 @@ pub(super) struct Preserve {
     pub(super) times: bool,
     pub(super) ownership: bool,
     pub(super) permission: bool,
+    pub(super) acl: bool,
+    pub(super) xattrs: bool,
 }
 
 impl Preserve {
@@ -46,6 +49,8 @@ impl Preserve {
         times: true,
         ownership: true,
         permission: true,
+        acl: false,
+        xattrs: false,
     };
 
     /// Returns the attributes that `-p` preserves if `enabled` is true, and none otherwise.
@@ -61,16 +66,9 @@ impl Preserve {
                 't' => preserve.times = true,
                 'o' => preserve.ownership = true,
                 'p' => preserve.permission = true,
-                'a' => {
-                    return Err(Failure::unsupported(
-                        "cp -pa (preserving access control lists)",
-                    ));
-                }
-                'x' => {
-                    return Err(Failure::unsupported(
-                        "cp -px (preserving extended attributes)",
-                    ));
-                }
+                // Part of an ACL is stored in the permission bits.
+                'a' => (preserve.acl, preserve.permission) = (true, true),
+                'x' => preserve.xattrs = true,
                 _ => {
                     return Err(Failure::Usage(format!(
                         "Illegal option -p{letters}: unknown attribute {letter}"
@@ -90,25 +88,54 @@ pub(super) struct Attributes {
     pub(super) group: Option<String>,
     /// Modification and access times, in milliseconds since the Unix epoch.
     pub(super) times: Option<(u64, u64)>,
+    /// The full ACL, or nothing if the permission bits represent all of it.
+    pub(super) acl: Vec<AclEntry>,
+    pub(super) xattrs: Vec<XAttr>,
 }
 
 impl Attributes {
-    pub(super) fn of(status: &FileStatus) -> Self {
+    /// Reads the attributes of `source` that its copy at `target` should have.
+    pub(super) async fn read(
+        source: &PathData,
+        target: &PathData,
+        preserve: Preserve,
+    ) -> Result<Self, Failure> {
+        let is_raw = is_raw_copy(source, target)?;
+        let status = source.require()?;
+        let mut attributes = Self::of(status).only(preserve);
+        if preserve.acl && status.has_acl {
+            attributes.acl = source.acl().await?;
+        }
+        if preserve.xattrs || is_raw {
+            attributes.xattrs = source.xattrs(&[]).await?;
+            attributes
+                .xattrs
+                .retain(|it| preserve.xattrs || it.name.starts_with("raw."));
+        }
+        if !attributes.acl.is_empty() || !attributes.xattrs.is_empty() {
+            target.dfs_for("preserving ACLs and extended attributes")?;
+        }
+        Ok(attributes)
+    }
+
+    fn of(status: &FileStatus) -> Self {
         Self {
             permission: Some(status.permission),
             owner: Some(status.owner.clone()),
             group: Some(status.group.clone()),
             times: Some((status.modified_ms, status.accessed_ms)),
+            ..Self::default()
         }
     }
 
-    /// Keeps only the attributes selected by `preserve`.
-    pub(super) fn only(self, preserve: Preserve) -> Self {
+    /// Keeps only the parts of the status that `preserve` selects.
+    fn only(self, preserve: Preserve) -> Self {
         Self {
             permission: self.permission.filter(|_| preserve.permission),
             owner: self.owner.filter(|_| preserve.ownership),
             group: self.group.filter(|_| preserve.ownership),
             times: self.times.filter(|_| preserve.times),
+            ..self
         }
     }
 
@@ -120,6 +147,10 @@ impl Attributes {
         if target.fs.is_local() {
             let applied = File::open(&target.path).and_then(|file| self.apply_local(&file));
             return applied.at(&target.display_path);
+        }
+        // These come first, because they need write permission, which the later steps may revoke.
+        for xattr in self.xattrs.iter().rev() {
+            target.set_xattr(&xattr.name, &xattr.value).await?;
         }
         if let Some((modified_ms, accessed_ms)) = self.times {
             target
@@ -133,6 +164,11 @@ impl Attributes {
         }
         if let Some(permission) = self.permission {
             target.set_permission(permission).await?;
+        }
+        if !self.acl.is_empty() {
+            let dfs = target.dfs_for("setAcl")?;
+            let set = dfs.set_acl(&target.path, &self.acl).await;
+            set.at(&target.display_path)?;
         }
         Ok(())
     }
@@ -154,6 +190,21 @@ impl Attributes {
         }
         Ok(())
     }
+}
+
+/// Returns whether both paths are in `/.reserved/raw`, in which case a copy always keeps its
+/// `raw.*` attributes. As in FsShell, it is an error if only one of them is.
+pub(super) fn is_raw_copy(source: &PathData, target: &PathData) -> Result<bool, Failure> {
+    let (path, from, to) = match (is_raw_path(&source.path), is_raw_path(&target.path)) {
+        (true, false) => (source, "", "non "),
+        (false, true) => (target, "non ", ""),
+        (both, _) => return Ok(both),
+    };
+    let problem = format!(
+        "copy from {from}'/.reserved/raw' to {to}'/.reserved/raw'. Either both source and target \
+         must be in '/.reserved/raw' or neither."
+    );
+    Err(Failure::path(&path.display_path, &problem))
 }
 
 /// A file that is open for writing.
@@ -202,10 +253,13 @@ impl<'a> TargetFile<'a> {
         let unfinished = shell.interrupt.begin()?;
         let (output, staging) = match target.fs.client() {
             Some(client) => {
-                let default = 0o666 & !client.config.client.umask.0;
-                let permission = attributes.permission.unwrap_or(default);
                 let temporary = temporary_path(&target.path).filter(|_| !flags.direct);
-                let mut options = session::create_options(&client.config, permission);
+                let mut options = session::create_options(&client.config);
+                if let Some(permission) = attributes.permission {
+                    // The owner needs write permission to set the other attributes.
+                    options.permission = permission | 0o200;
+                    options.unmasked = None;
+                }
                 options.overwrite = flags.overwrite && temporary.is_none();
                 options.first_block = has_data;
                 if flags.one_replica {
@@ -262,8 +316,13 @@ impl<'a> TargetFile<'a> {
                         path: inode_path(stream.written_file().inode),
                         ..target.clone()
                     };
+                    // An inode path gives no access to `raw.*` attributes.
+                    let raw = is_raw_path(&path).then(|| PathData {
+                        path: path.clone(),
+                        ..target.clone()
+                    });
                     // Keep a complete file even if its attributes cannot be set.
-                    let applied = self.attributes.apply(&file).await;
+                    let applied = self.attributes.apply(raw.as_ref().unwrap_or(&file)).await;
                     if path != target.path {
                         let renamed = client.dfs.rename(&file.path, &target.path, self.overwrite);
                         renamed.await.at(&target.display_path)?;
@@ -311,6 +370,7 @@ mod tests {
             owner: Some("me".into()),
             group: Some("us".into()),
             times: Some((1, 2)),
+            ..Attributes::default()
         };
         let of = |letters: &str| attributes.clone().only(Preserve::parse(letters).unwrap());
         assert_eq!(of("top"), attributes);
@@ -327,10 +387,7 @@ mod tests {
             (Some("me".into()), None)
         );
         assert_eq!((of("p").permission, of("p").times), (Some(0o600), None));
-        for letters in ["a", "topx"] {
-            let error = Preserve::parse(letters).unwrap_err().message();
-            assert!(error.contains("UnsupportedOperation"), "{error}");
-        }
+        assert_eq!(of("a").permission, Some(0o600));
         assert!(matches!(Preserve::parse("q"), Err(Failure::Usage(_))));
     }
 

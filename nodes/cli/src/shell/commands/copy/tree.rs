@@ -4,7 +4,7 @@
 use super::jobs::Jobs;
 use super::progress::Progress;
 use super::source::local_argument;
-use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile};
+use super::target_file::{Attributes, CopyFlags, Preserve, TargetFile, is_raw_copy};
 use crate::common::session;
 use crate::shell::commands::namespace::{check_destination, check_not_into_itself, target_of};
 use crate::shell::commands::read;
@@ -188,6 +188,7 @@ impl Copier {
             return Err(Failure::path(&source.display_path, problem));
         }
         check_not_into_itself(source, &transfer.target)?;
+        is_raw_copy(source, &transfer.target)?;
         let entries = self.shell.children(source).await?;
         let target = self.look_up_target(transfer).await?;
         match &target.status {
@@ -208,7 +209,7 @@ impl Copier {
     }
 
     async fn leave(&self, directory: &Transfer) -> Result<(), Failure> {
-        let attributes = self.preserved(&directory.source)?;
+        let attributes = self.preserved(directory).await?;
         attributes.apply(&directory.target).await?;
         if self.is_move {
             directory.source.pinned()?.delete(false).await?;
@@ -216,8 +217,8 @@ impl Copier {
         Ok(())
     }
 
-    fn preserved(&self, source: &PathData) -> Result<Attributes, Failure> {
-        Ok(Attributes::of(source.require()?).only(self.flags.preserve))
+    async fn preserved(&self, transfer: &Transfer) -> Result<Attributes, Failure> {
+        Attributes::read(&transfer.source, &transfer.target, self.flags.preserve).await
     }
 
     /// Starts copying a file as soon as a job slot is free.
@@ -254,7 +255,7 @@ impl Copier {
                 "are identical",
             ));
         }
-        let attributes = self.preserved(source)?;
+        let attributes = self.preserved(transfer).await?;
         let reader = Reader::open(source).await?;
         self.write(reader, &target, &attributes).await?;
         if self.is_move {

@@ -1,0 +1,90 @@
+//! `-getfattr` and `-setfattr`, which show and change extended attributes.
+
+use super::attributes::{change, check_single_path};
+use crate::shell::context::{Shell, paths};
+use crate::shell::failure::{At, Failure};
+use crate::shell::fs::path::PathData;
+use futures_util::StreamExt;
+use hadal_client::{XAttr, XAttrEncoding};
+use hadal_proto::xattr::split_name;
+use std::pin::pin;
+
+/// Runs `-getfattr`.
+pub(crate) async fn getfattr(shell: &Shell) -> Result<(), Failure> {
+    let args = &shell.args;
+    let encoding = args.value("e").unwrap_or("text");
+    let encoding = XAttrEncoding::from_name(encoding).ok_or_else(|| {
+        Failure::Usage(format!(
+            "Invalid/unsupported encoding option specified: {encoding}"
+        ))
+    })?;
+    let name = match args.value("n") {
+        _ if args.has("d") => None,
+        None => {
+            return Err(Failure::Usage(
+                "Must specify '-n name' or '-d' option.".into(),
+            ));
+        }
+        name => name,
+    };
+    check_single_path(&args.args, ".")?;
+    let roots = shell.existing(&args.args).await;
+    let mut found = pin!(paths(shell, roots, args.has("R")));
+    while let Some(path) = found.next().await {
+        shell.report_error(print_xattrs(shell, &path, name, encoding).await);
+    }
+    Ok(())
+}
+
+async fn print_xattrs(
+    shell: &Shell,
+    path: &PathData,
+    name: Option<&str>,
+    encoding: XAttrEncoding,
+) -> Result<(), Failure> {
+    shell.line(format!("# file: {}", path.display_path));
+    name.map_or(Ok(()), check_name)?;
+    let mut xattrs = path.xattrs(name.as_slice()).await?;
+    xattrs.sort_by(|a, b| a.name.cmp(&b.name));
+    for XAttr { name, value } in xattrs {
+        if value.is_empty() {
+            shell.line(name);
+        } else {
+            shell.line(format!("{name}={}", encoding.encode(&value)));
+        }
+    }
+    Ok(())
+}
+
+/// Runs `-setfattr`.
+pub(crate) async fn setfattr(shell: &Shell) -> Result<(), Failure> {
+    let args = &shell.args;
+    let value = XAttrEncoding::decode(args.value("v").unwrap_or("")).map_err(Failure::Client)?;
+    let usage = |problem: &str| Err(Failure::Usage(problem.into()));
+    let (name, value) = match (args.value("n"), args.value("x")) {
+        (Some(name), None) => (name, Some(value.as_slice())),
+        (None, Some(name)) => (name, None),
+        (Some(_), Some(_)) => return usage("Can not specify both '-n name' and '-x name' option."),
+        (None, None) => return usage("Must specify '-n name' or '-x name' option."),
+    };
+    check_single_path(&args.args, ".")?;
+    change(shell, &args.args, false, |path| async move {
+        check_name(name)?;
+        if let Some(value) = value {
+            path.set_xattr(name, value).await?;
+        } else {
+            let dfs = path.dfs_for("removeXAttr")?;
+            let removed = dfs.remove_xattr(&path.path, name).await;
+            removed.at(&path.display_path)?;
+        }
+        Ok(None)
+    })
+    .await;
+    Ok(())
+}
+
+/// The NameNode also checks the name, but FsShell treats a malformed one as a usage error.
+fn check_name(name: &str) -> Result<(), Failure> {
+    split_name(name).map_err(|fault| Failure::Usage(fault.message))?;
+    Ok(())
+}
