@@ -274,7 +274,8 @@ section! {
 section! {
     /// DataNode settings.
     pub struct Datanode {
-        /// Data directories. Each one is a separate volume.
+        /// Data directories. Each one is a separate volume. A prefix sets the storage type, as in
+        /// `[SSD]/data/1` or `[ARCHIVE]/data/2`. The default type is DISK.
         pub dirs: Vec<PathBuf> = vec!["/var/lib/hadal/datanode".into()],
         /// Directory where a DataNode records its list of volumes, so that it can detect an
         /// unmounted disk. Several DataNodes can share this directory. It must not be on any of the

@@ -1,5 +1,6 @@
 //! Implements `hadal datanode`.
 
+use crate::data_dirs::data_dirs;
 use crate::process::{
     Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
     warn_about_unknown_nameservices,
@@ -22,7 +23,7 @@ use store_replica::StoreOptions;
 /// nameservice's subdirectory within it.
 pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
     let config = load(args)?;
-    let configured = &config.datanode.dirs;
+    let configured = &data_dirs(&config.datanode)?.0;
     let names = config.cluster.nameservice_views();
     for dir in dirs {
         let dir = std::path::absolute(dir)?;
@@ -185,10 +186,12 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
     // The configured scan rate is per disk, so divide it among the nameservices that share the
     // disk.
     let nameservices = 1 + config.cluster.nameservices.len() as u64;
+    let (dirs, storage_types) = data_dirs(section)?;
     Ok(DatanodeConfig {
         name: id.to_owned(),
         nameservice: nameservice.clone(),
-        dirs: section.dirs.iter().map(nameservice_dir_of).collect(),
+        dirs: dirs.iter().map(nameservice_dir_of).collect(),
+        storage_types,
         state_dir: state_dir.map(nameservice_dir_of),
         address: section.address.clone(),
         shards,
@@ -235,7 +238,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let shards = datanode_shards(section)?;
     let pins = pins(section, shards)?;
     let identity = identity(&config, Role::Datanode, &id)?;
-    for dir in &section.dirs {
+    for dir in &data_dirs(section)?.0 {
         warn_about_unknown_nameservices(&config.cluster, dir);
     }
     let settings: Result<Vec<DatanodeConfig>> = config

@@ -7,6 +7,7 @@
 mod audit;
 mod bind;
 mod client;
+mod data_dirs;
 mod datanode;
 mod domain_socket;
 pub mod groups;
@@ -26,6 +27,7 @@ mod watch;
 pub use audit::AuditLines;
 pub use bind::{bind_address, datanode_bind_address};
 pub use client::client_options;
+pub use data_dirs::data_dirs;
 pub use datanode::{accept_volumes, datanode, datanode_shards};
 pub use journalnode::journalnode;
 pub use namenode::namenode;

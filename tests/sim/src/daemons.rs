@@ -14,6 +14,7 @@ use hadal_namenode::{
     StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use hadal_proto::storage::StorageType;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -146,6 +147,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         name: datanode_name(index),
         nameservice: String::new(),
         dirs: vec![PathBuf::from("/data")],
+        storage_types: Vec::new(),
         state_dir: None,
         address: datanode_address(index).into(),
         shards: 1,
@@ -186,6 +188,12 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         block_tokens: true,
         software: "simulated".into(),
     }
+}
+
+/// Gives a DataNode one volume of each storage type.
+pub fn use_all_storage_types(config: &mut DatanodeConfig) {
+    config.dirs = ["/data", "/ssd", "/archive"].map(PathBuf::from).into();
+    config.storage_types = vec![StorageType::Disk, StorageType::Ssd, StorageType::Archive];
 }
 
 /// Runs the cluster's only JournalNode.

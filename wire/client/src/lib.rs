@@ -62,6 +62,7 @@ mod pipeline;
 mod polled;
 mod replica_file;
 mod standby_reads;
+mod storage_policy;
 mod tokio_runtime;
 mod writers;
 mod written_file;
@@ -78,6 +79,7 @@ pub use hadal_proto::client::{
     AclEntry, AclKind, ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile,
     ProxiedUser, ServerDefaults, XAttr,
 };
+pub use hadal_proto::storage::{StoragePolicy, StorageType};
 pub use hadal_proto::{Fault, FaultClass, inode_path};
 pub use hadal_quic::Identity;
 pub use input::DfsInputStream;

@@ -526,6 +526,10 @@ wire_struct! {
         pub upgrade: Option<OpenUpgrade>,
         /// Whether this NameNode has the rollback image for the upgrade in progress.
         pub has_rollback_image: bool,
+        /// Blocks with a replica that must move to satisfy their storage policy.
+        @since(3, 0) pub misplaced_blocks: u64,
+        /// Whether the NameNode is still looking for such blocks.
+        @since(3, false) pub is_checking_policies: bool,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

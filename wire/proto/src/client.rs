@@ -11,7 +11,7 @@ use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, ProxiedClient, ProxiedUser};
 use crate::quota::{SnapshotUsage, TypeUsage};
 use crate::snapshot::{DiffPage, SnapshotStatus, SnapshottableDirectory};
-use crate::storage::StoragePolicy;
+use crate::storage::{StoragePolicy, StorageType};
 use crate::{Fault, wire_enum, wire_struct};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -33,8 +33,6 @@ pub const PATH_DEPTH_MAX: usize = 1000;
 /// across several calls, so that each call stays short.
 pub const RENEWED_FILES_MAX: usize = 1000;
 
-/// HDFS's name for Hadal's only storage policy, which stores every replica on disk.
-pub const STORAGE_POLICY: &str = "HOT";
 /// HDFS's name for the erasure coding policy that means plain replication.
 pub const REPLICATION_POLICY: &str = "replication";
 
@@ -377,6 +375,8 @@ wire_struct! {
         pub shards: u16,
         /// The rack, such as `/default-rack`.
         pub rack: String,
+        /// The kind of device behind the storage.
+        @since(3, StorageType::Disk) pub storage_type: StorageType,
     }
 }
 

@@ -5,6 +5,7 @@ pub use crate::block_token::{BlockKey, KeySecret};
 use crate::client::{BadReplica, BlockToken, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::protocol::{Protocol, ProtocolId};
+use crate::storage::StorageType;
 pub use crate::upgrade::RolledBack;
 use crate::{wire_enum, wire_struct};
 use alloc::string::{String, ToString};
@@ -294,6 +295,8 @@ wire_struct! {
         /// The recent average time to close a replica durably, in microseconds. Zero if no replica
         /// has been closed.
         pub sync_us: u32,
+        /// The kind of device behind the storage.
+        @since(3, StorageType::Disk) pub storage_type: StorageType,
     }
 }
 
@@ -575,7 +578,8 @@ wire_struct! {
     pub struct TransferWork {
         /// The block whose replica is transferred.
         pub block: Block,
-        /// The targets, in pipeline order.
+        /// The targets, in pipeline order. If the only target is the source itself, the replica
+        /// moves to that target's storage.
         pub targets: Vec<ReplicaTarget>,
     }
 }

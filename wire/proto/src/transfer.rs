@@ -60,7 +60,7 @@ wire_struct! {
         pub block: Block,
         /// The reason for setting up the pipeline.
         pub stage: WriteStage,
-        /// The storage to use on the receiving DataNode.
+        /// A storage on the receiving DataNode, which uses any of its volumes of the same type.
         pub storage: StorageUuid,
         /// The downstream nodes, in pipeline order.
         pub targets: Vec<ReplicaTarget>,

@@ -126,6 +126,8 @@ faults! {
     IgnoreNewer,
     /// Blocks are never re-replicated.
     SkipReplication,
+    /// An excess replica counts as live again after it moves to another volume of its DataNode.
+    ForgetExcessOnMove,
 
     // DataNodes.
     /// New replicas are not reported until the next full report.

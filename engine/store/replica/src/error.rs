@@ -136,6 +136,12 @@ pub enum StoreError {
         /// The block being written.
         id: BlockId,
     },
+    /// The operation conflicts with a move between volumes, and can be retried.
+    #[error("{id}: the replica is moving to another volume")]
+    Moving {
+        /// The replica's block ID.
+        id: BlockId,
+    },
     /// No volume has enough free space.
     #[error("no volume has room{}; free up space or add a volume", for_bytes(.wanted))]
     OutOfSpace {

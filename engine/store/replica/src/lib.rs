@@ -54,6 +54,7 @@ pub use store::directory::DirectoryFindings;
 pub use store::reader::CachePolicy;
 pub use store::reader::CachedPart;
 pub use store::reader::ReplicaReader;
+pub use store::relocate::ReplicaMove;
 pub use store::split::StorePart;
 pub use store::writer::ReplicaWriter;
 pub use volume::loans::Borrower;

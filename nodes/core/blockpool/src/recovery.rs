@@ -355,6 +355,7 @@ mod tests {
             address: ([127, 0, 0, 1], 1).into(),
             shards: 1,
             rack: "/r".into(),
+            storage_type: Default::default(),
         };
         RecoveryWork {
             block: block(5, 0),

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use core::net::{IpAddr, SocketAddr};
+use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, InodeId};
 
 /// A block as recorded in the block map.
@@ -39,6 +40,10 @@ pub struct PlacementRequest<'a> {
     /// policy. If no DataNode has the exact address, any DataNode on that host is used. Unknown or
     /// unsuitable DataNodes are skipped.
     pub favored: &'a [SocketAddr],
+    /// The file's effective storage policy.
+    pub policy: StoragePolicy,
+    /// The storage types of the replicas on `existing`.
+    pub existing_types: &'a [StorageType],
 }
 
 /// Why a block recovery could not be started, or why its result was rejected.

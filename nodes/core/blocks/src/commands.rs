@@ -158,11 +158,11 @@ impl Deletions {
     /// Schedules a replica for deletion, unless it is already listed with the same generation
     /// stamp.
     pub(crate) fn add(&mut self, key: u64, block: Block, storage: u32, cause: TxId) {
-        if self
-            .pending
-            .get(&key)
-            .is_some_and(|old| old.block.generation_stamp == block.generation_stamp)
+        if let Some(old) = self.pending.get_mut(&key)
+            && old.block.generation_stamp == block.generation_stamp
         {
+            // The replica may have moved to another volume.
+            old.storage = storage;
             return;
         }
         let deletion = Deletion {

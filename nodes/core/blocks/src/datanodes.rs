@@ -184,6 +184,10 @@ impl BlockManager {
             }
         }
         let storage = self.nodes.find_or_add_storage(node, report);
+        if self.nodes.type_of(storage) != report.storage_type {
+            // The operator changed the type, so the replicas may now violate their policies.
+            self.populate();
+        }
         self.nodes.refresh_storage(storage, report);
         match (report.failed, self.nodes.storage(storage).lost) {
             (true, false) => self.remove_storage(storage),

@@ -2,6 +2,7 @@
 //! replicas takes only 40 bytes.
 
 use core::ops::Deref;
+use hadal_proto::storage::StoragePolicy;
 use hadal_types::{Block, BlockState, GenerationStamp, InodeId, U48, unmix};
 
 /// The number of replicas stored inline in an entry. Any others are stored in a side table.
@@ -36,6 +37,8 @@ pub(crate) struct Entry {
     /// little-endian indices in order of arrival.
     replicas: [[u8; 3]; INLINE],
     pub(crate) replication: u16,
+    /// A copy of the file's effective storage policy.
+    pub(crate) policy: StoragePolicy,
     /// The number of replicas, including those spilled to the side table.
     pub(crate) count: u8,
     bits: u8,
@@ -58,6 +61,7 @@ impl Entry {
             inode: U48::new(inode.0),
             replicas: [[0; 3]; INLINE],
             replication,
+            policy: StoragePolicy::default(),
             count: 0,
             bits: 0,
         };

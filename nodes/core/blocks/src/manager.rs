@@ -81,6 +81,8 @@ pub struct BlockManager {
     /// Set when a storage reports to this active NameNode or becomes readable again, which means
     /// that postponed blocks must be rechecked.
     pub(crate) recheck: bool,
+    /// See [`Self::pause_moves`].
+    pub(crate) moves_paused: bool,
     /// The number of reports waiting for edits, across all partitions.
     pub(crate) queued: u64,
     pub(crate) newer: Newer,
@@ -132,6 +134,7 @@ impl BlockManager {
             round: Tick(0),
             scan: None,
             recheck: false,
+            moves_paused: false,
             queued: 0,
             newer: Newer::default(),
             upgrades: Upgrades::new(),
@@ -402,6 +405,7 @@ impl BlockManager {
         View {
             active: self.is_active(),
             populated: self.is_populated(),
+            moves_paused: self.moves_paused,
             nodes: &self.nodes,
             config: &self.config,
             now: self.now,

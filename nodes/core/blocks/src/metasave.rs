@@ -8,7 +8,7 @@
 use crate::decommission::AdminState;
 use crate::merge::partition_keys;
 use crate::partition::{CorruptReason, Partition};
-use crate::redundancy::LEVELS;
+use crate::redundancy::{LEVELS, MISPLACED};
 use crate::{BlockManager, BlockStats};
 use alloc::format;
 use alloc::string::String;
@@ -79,7 +79,7 @@ impl BlockManager {
         };
         match section {
             Section::Waiting => {
-                let waiting: usize = (0..LEVELS - 1).map(in_level).sum();
+                let waiting: usize = (0..MISPLACED).map(in_level).sum();
                 writeln!(out, "Live Datanodes: {live_datanodes}")?;
                 writeln!(out, "Dead Datanodes: {dead_datanodes}")?;
                 writeln!(
@@ -121,7 +121,7 @@ impl BlockManager {
     ) -> core::fmt::Result {
         match section {
             Section::Waiting => {
-                let levels = partition.levels.0[..LEVELS - 1].iter().flatten();
+                let levels = partition.levels.0[..MISPLACED].iter().flatten();
                 self.write_block_list(partition, levels, path_of, out)
             }
             Section::Missing => {

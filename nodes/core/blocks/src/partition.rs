@@ -9,7 +9,7 @@ use crate::digests::PartitionDigests;
 use crate::entry::Entry;
 use crate::failed_copies::FailedCopies;
 use crate::merge::partition_keys;
-use crate::redundancy::{Levels, Pending};
+use crate::redundancy::{Levels, MISPLACED, Pending};
 use crate::registry::id_of;
 use crate::remembered::Remembered;
 use crate::table::BlockTable;
@@ -17,7 +17,7 @@ use crate::under_construction::{ObsoleteReplicas, Open};
 use crate::view::{Effect, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, ReplicaState, mix};
+use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, Planted, ReplicaState, mix};
 use smallvec::SmallVec;
 
 /// An edit's effect on one block.
@@ -182,6 +182,8 @@ pub(crate) struct Partition {
     /// The balancer's hint about which DataNode's replica to delete first. Set only while a report
     /// is being handled.
     pub(crate) hint: Option<u32>,
+    /// Whether any block has had a storage policy other than the default.
+    pub(crate) has_policies: bool,
 }
 
 impl Partition {
@@ -201,6 +203,7 @@ impl Partition {
             pending: BTreeMap::new(),
             failed: BTreeMap::new(),
             hint: None,
+            has_policies: false,
         }
     }
 
@@ -355,7 +358,10 @@ impl Partition {
         for other in self.table.replicas(key) {
             if view.nodes.node_of(other) == node && other != storage {
                 self.table.remove_replica(key, other);
-                self.drop_excess(key, other);
+                if Planted::ForgetExcessOnMove.is_on() {
+                    self.drop_excess(key, other);
+                }
+                self.move_excess(key, other, storage, out);
             }
         }
         self.drop_corrupt(key, |replica| replica.storage != storage);
@@ -415,6 +421,7 @@ impl Partition {
         self.leave_level(key);
         self.postponed.remove(&key);
         self.failed.remove(&key);
+        self.levels.0[MISPLACED].remove(&key);
         if let Some(pending) = self.pending.remove(&key) {
             out.extend(pending.release());
         }

@@ -1,11 +1,13 @@
 //! Chooses where new replicas go and the order in which readers try existing ones. The rack rules
 //! follow the default HDFS placement policy.
 
+use crate::storage_types::{Demand, Purpose, Types};
 use crate::{BlockManager, NotEnoughTargets, PlacementRequest};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget};
+use hadal_proto::storage::PolicyFit;
 use hadal_types::{BlockId, DatanodeUuid, StorageUuid, mix};
 
 /// The number of random picks to try before checking every node in a scope.
@@ -39,6 +41,8 @@ struct Selection<'a> {
     storages: Vec<u32>,
     excluded: &'a [u32],
     bytes: u64,
+    /// The types that the next replica may use, best first.
+    types: Types,
 }
 
 impl BlockManager {
@@ -65,15 +69,27 @@ impl BlockManager {
         };
         let (existing, excluded) = (find(request.existing), find(request.exclude));
         let writers = self.nodes.on_host(request.writer_host);
+        let replication = request.existing_types.len() + request.count;
+        let existing_types = request.existing_types.iter().copied();
+        let mut demand = Demand {
+            bytes: request.block_size,
+            policy: request.policy,
+            fit: PolicyFit::new(request.policy, replication, existing_types),
+            purpose: if existing.is_empty() {
+                Purpose::Create
+            } else {
+                Purpose::Repair
+            },
+        };
         let Selection {
             nodes,
             mut storages,
             ..
-        } = self.favored(request, &existing, &excluded);
+        } = self.favored(request, &mut demand, &existing, &excluded);
         let count = request.count - storages.len();
-        storages.extend(self.place(count, request.block_size, &writers, &nodes, &excluded));
+        storages.extend(self.place(count, demand, &writers, &nodes, &excluded));
         if existing.is_empty() && storages.is_empty() && !self.nodes.isolated.is_empty() {
-            storages.extend(self.lone_storage(request.block_size, &excluded));
+            storages.extend(self.lone_storage(demand, &excluded));
         }
         let found = existing.len() + storages.len();
         if storages.is_empty() || found < usize::from(self.config.min_replication) {
@@ -86,12 +102,13 @@ impl BlockManager {
     }
 
     /// Picks a storage for a pipeline of one node, which works even if that node is isolated.
-    fn lone_storage(&self, bytes: u64, excluded: &[u32]) -> Option<u32> {
+    fn lone_storage(&self, demand: Demand, excluded: &[u32]) -> Option<u32> {
         let selection = Selection {
             nodes: Vec::new(),
             storages: Vec::new(),
             excluded,
-            bytes,
+            bytes: demand.bytes,
+            types: demand.choices(&self.nodes).into_iter().flatten().collect(),
         };
         let constraints = Constraints {
             healthy: false,
@@ -107,6 +124,7 @@ impl BlockManager {
     fn favored<'a>(
         &self,
         request: &PlacementRequest<'_>,
+        demand: &mut Demand,
         existing: &[u32],
         excluded: &'a [u32],
     ) -> Selection<'a> {
@@ -115,6 +133,7 @@ impl BlockManager {
             storages: Vec::new(),
             excluded,
             bytes: request.block_size,
+            types: Types::new(),
         };
         let constraints = Constraints {
             healthy: true,
@@ -130,8 +149,10 @@ impl BlockManager {
             if nodes.iter().any(is_exact) {
                 nodes.retain(is_exact);
             }
+            selection.types = demand.lacking();
             if let Some((node, storage)) = self.pick(Scope::Nodes(&nodes), constraints, &selection)
             {
+                demand.fit.add(self.nodes.type_of(storage));
                 selection.nodes.push(node);
                 selection.storages.push(storage);
             }
@@ -143,7 +164,7 @@ impl BlockManager {
     pub(crate) fn place(
         &mut self,
         count: usize,
-        bytes: u64,
+        mut demand: Demand,
         writers: &[u32],
         existing: &[u32],
         excluded: &[u32],
@@ -152,7 +173,8 @@ impl BlockManager {
             nodes: existing.to_vec(),
             storages: Vec::new(),
             excluded,
-            bytes,
+            bytes: demand.bytes,
+            types: Types::new(),
         };
         let racks = self.nodes.rack_nodes.iter();
         let racks = racks.filter(|nodes| !nodes.is_empty()).count();
@@ -196,14 +218,26 @@ impl BlockManager {
                 2 => [Scope::Rack(rack(0)), Scope::Any],
                 _ => [Scope::Any, Scope::Any],
             };
-            let found = steps.iter().find_map(|constraints| {
-                [scopes[0], scopes[1], Scope::Any]
-                    .into_iter()
-                    .find_map(|scope| self.pick(scope, *constraints, &selection))
+            let choices = demand.choices(&self.nodes);
+            // As in HDFS, a busy node is better than a fallback type, which in turn is better than
+            // a crowded rack.
+            let found = steps.chunks(2).find_map(|steps| {
+                choices
+                    .iter()
+                    .filter(|it| !it.is_empty())
+                    .find_map(|types| {
+                        selection.types.clone_from(types);
+                        steps.iter().find_map(|constraints| {
+                            [scopes[0], scopes[1], Scope::Any]
+                                .into_iter()
+                                .find_map(|scope| self.pick(scope, *constraints, &selection))
+                        })
+                    })
             });
             let Some((node, storage)) = found else {
                 break;
             };
+            demand.fit.add(self.nodes.type_of(storage));
             selection.nodes.push(node);
             selection.storages.push(storage);
         }
@@ -273,15 +307,7 @@ impl BlockManager {
         if on_rack >= constraints.rack_max {
             return None;
         }
-        let needed = selection
-            .bytes
-            .saturating_mul(self.config.min_free_blocks.max(1));
-        (0..entry.storages.len())
-            .map(|at| entry.storages[(rotation + at) % entry.storages.len()])
-            .find(|storage| {
-                let storage = self.nodes.storage(*storage);
-                !storage.lost && storage.free() >= needed
-            })
+        self.storage_with_room(node, &selection.types, selection.bytes, rotation)
     }
 
     /// Orders the storages so that each is as close as possible to the previous one, starting from

@@ -17,6 +17,8 @@ pub enum Reason {
     NoRoom,
     /// Every volume has failed, or none has been reported.
     NoVolume,
+    /// No working volume has a type that the file's storage policy allows.
+    WrongType,
     /// A volume is hung, and no other volume has room.
     Hung,
     /// The node cannot reach other DataNodes.
@@ -36,6 +38,7 @@ impl Reason {
         match self {
             Self::NoRoom => "no room for a whole block",
             Self::NoVolume => "no working volume",
+            Self::WrongType => "no volume of a type that the storage policy allows",
             Self::Hung => "hung volume",
             Self::Isolated => "cannot reach other DataNodes",
             Self::Excluded => "excluded by the client",
@@ -151,6 +154,8 @@ impl BlockManager {
     ) -> NotEnoughTargets {
         let mut skipped: Vec<SkippedNodes> = Vec::new();
         let mut excluded = 0;
+        let mut allowed = request.policy.distinct_types();
+        allowed.extend(request.policy.creation_fallbacks());
         let existing = request.existing.iter();
         let existing = existing.filter(|uuid| self.nodes.find(**uuid).is_some());
         for (index, node) in (0..).zip(&self.nodes.nodes) {
@@ -160,6 +165,8 @@ impl BlockManager {
                 continue;
             }
             let volumes = node.storages.iter().map(|it| self.nodes.storage(*it));
+            let has_volume = volumes.clone().any(|it| !it.lost);
+            let volumes = volumes.filter(|it| allowed.contains(&it.report.storage_type));
             let emptiest = volumes.filter(|it| !it.lost).max_by_key(|it| it.free());
             let reason = match (node.admin_state, emptiest) {
                 _ if !node.alive => Reason::Dead,
@@ -172,6 +179,7 @@ impl BlockManager {
                 }
                 _ if node.has_hung_volume() => Reason::Hung,
                 _ if node.is_isolated() => Reason::Isolated,
+                (AdminState::Normal, None) if has_volume => Reason::WrongType,
                 (AdminState::Normal, None) => Reason::NoVolume,
                 (AdminState::Normal, Some(_)) => Reason::NoRoom,
             };

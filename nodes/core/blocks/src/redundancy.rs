@@ -6,11 +6,12 @@ use crate::partition::Partition;
 use crate::view::{Effect, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use hadal_proto::storage::PolicyFit;
 use hadal_types::Tick;
 use smallvec::SmallVec;
 
 /// The number of priority levels.
-pub(crate) const LEVELS: usize = 5;
+pub(crate) const LEVELS: usize = 6;
 /// Only one live replica remains.
 pub(crate) const HIGHEST: usize = 0;
 /// The block has fewer than a third of its target number of replicas.
@@ -19,8 +20,11 @@ const VERY_LOW: usize = 1;
 const LOW: usize = 2;
 /// The block has enough replicas, but they are all on one rack.
 pub(crate) const BADLY_DISTRIBUTED: usize = 3;
+/// A replica is on the wrong storage type. A block can be in this level in addition to another one,
+/// so its entry does not record this level.
+pub(crate) const MISPLACED: usize = 4;
 /// The block has no live replica to copy from. It is queued only for statistics.
-const NO_LIVE: usize = 4;
+const NO_LIVE: usize = 5;
 
 /// The factor by which a transfer's timeout is extended while its source is busy. There has to be a
 /// limit, because a source may have dropped this transfer and still be busy with others.
@@ -116,7 +120,8 @@ impl Partition {
         } else {
             None
         };
-        if level.is_none() && pending == 0 && !self.failed.is_empty() {
+        let is_misplaced = self.check_policy(key, view);
+        if level.is_none() && pending == 0 && !is_misplaced && !self.failed.is_empty() {
             self.failed.remove(&key);
         }
         if level != old {
@@ -144,7 +149,7 @@ impl Partition {
                 block,
             }));
         }
-        if live > replication_factor {
+        if live > replication_factor && !self.is_moving_locally(key) {
             self.choose_excess(key, replication_factor, view, out);
         }
         if has_corrupt {
@@ -190,12 +195,13 @@ impl Partition {
             self.postponed.insert(key);
             return;
         }
-        let Some(block) = self.table.get(key).map(|entry| entry.block()) else {
+        let Some((block, policy)) = self.table.get(key).map(|it| (it.block(), it.policy)) else {
             return;
         };
         // Count only the candidates. Replicas on a lost storage stay in the map for a while.
         while candidates.len() > keep {
-            let Some(storage) = choose_replica_to_delete(&candidates, self.hint, view) else {
+            let fit = view.nodes.fit(policy, keep, &candidates);
+            let Some(storage) = choose_replica_to_delete(&candidates, fit, self.hint, view) else {
                 return;
             };
             candidates.retain(|other| *other != storage);
@@ -311,14 +317,21 @@ impl Partition {
         self.counters.under + self.counters.over > 0
             || !self.corrupt.is_empty()
             || view.nodes.has_multiple_racks
+            || self.may_violate_policies(view)
     }
 }
 
 /// Picks a replica to delete. The hinted replica is chosen unless deleting it would leave the
 /// remaining replicas concentrated on one rack. The fallback is a replica that shares its rack with
 /// another. Among those replicas, one on a stale DataNode is preferred, followed by the one whose
-/// storage has the least free space.
-fn choose_replica_to_delete(candidates: &[u32], hint: Option<u32>, view: &View<'_>) -> Option<u32> {
+/// storage has the least free space. As far as the racks allow, only replicas on a storage type
+/// with a surplus are considered.
+fn choose_replica_to_delete(
+    candidates: &[u32],
+    fit: PolicyFit,
+    hint: Option<u32>,
+    view: &View<'_>,
+) -> Option<u32> {
     // Never delete a readable replica in favor of one on a hung disk, which may never recover.
     let mut storages = candidates.iter().copied();
     if let Some(unreadable) = storages.find(|storage| view.nodes.is_unreadable(*storage)) {
@@ -328,29 +341,21 @@ fn choose_replica_to_delete(candidates: &[u32], hint: Option<u32>, view: &View<'
     for storage in candidates {
         *racks.entry(view.nodes.rack_of(*storage)).or_default() += 1;
     }
-    if let Some(hint) = hint
-        && let Some(storage) = candidates
-            .iter()
-            .find(|storage| view.nodes.node_of(**storage) == hint)
-        && (racks[&view.nodes.rack_of(*storage)] > 1
-            || racks.len() > 2
-            || racks.len() == candidates.len())
-    {
-        return Some(*storage);
-    }
-    let on_shared_rack: Vec<u32> = candidates
-        .iter()
-        .copied()
-        .filter(|storage| racks[&view.nodes.rack_of(*storage)] > 1)
-        .collect();
-    let pool = if on_shared_rack.is_empty() {
-        candidates
-    } else {
-        &on_shared_rack
+    let shares_rack = |storage: u32| racks[&view.nodes.rack_of(storage)] > 1;
+    let is_spare = |storage: u32| {
+        fit.has_surplus(view.nodes.type_of(storage))
+            && (shares_rack(storage) || racks.len() > 2 || racks.len() == candidates.len())
     };
-    pool.iter().copied().min_by_key(|storage| {
+    let mut storages = candidates.iter().copied();
+    let hinted = storages.find(|storage| Some(view.nodes.node_of(*storage)) == hint);
+    if hinted.is_some_and(is_spare) {
+        return hinted;
+    }
+    candidates.iter().copied().min_by_key(|storage| {
         let node = view.nodes.owner(*storage);
         (
+            !is_spare(*storage),
+            !shares_rack(*storage),
             !node.stale && !node.is_isolated(),
             view.nodes.storage(*storage).report.remaining,
             *storage,

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
+use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 
 /// The times of the first and latest attempts by another process to register under a live
@@ -166,6 +167,8 @@ pub(crate) struct Registry {
     pub(crate) racks: Vec<String>,
     /// Whether more than one rack has live DataNodes.
     pub(crate) has_multiple_racks: bool,
+    /// Whether each storage type has been reported since startup.
+    pub(crate) seen_types: [bool; StorageType::ALL.len()],
     /// The number of DataNodes, live or dead, that are leaving service and still hold replicas.
     pub(crate) leaving: usize,
     /// The number of nodes in `leaving` that are in or entering maintenance.
@@ -252,6 +255,7 @@ impl Registry {
             address: node.address,
             shards: node.shards,
             rack: self.racks[node.rack as usize].clone(),
+            storage_type: self.type_of(storage),
         }
     }
 
@@ -455,6 +459,7 @@ impl Registry {
 
     /// Updates a storage's statistics from a heartbeat or registration.
     pub(crate) fn refresh_storage(&mut self, storage: u32, report: &StorageReport) {
+        self.seen_types[report.storage_type as usize] = true;
         let entry = self.storage_mut(storage);
         entry.report = report.clone();
         entry.scheduled = 0;

@@ -43,9 +43,12 @@ impl BlockManager {
                 let hint = self.nodes.find(change.delete_hint);
                 let entry = self.nodes.node_mut(node);
                 entry.recent_changes.record(report.sequence, storage, key);
+                // A replica that moved to another volume is also reported as deleted from the old
+                // one, which does not confirm a deletion.
                 let listed = entry
                     .deletions
                     .get(key)
+                    .filter(|it| change.kind != ChangeKind::Deleted || it.storage == storage)
                     .map(|deletion| deletion.block.generation_stamp);
                 let same = listed == Some(change.block.generation_stamp);
                 if listed.is_some() && same == (change.kind == ChangeKind::Deleted) {

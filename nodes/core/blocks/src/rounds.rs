@@ -6,12 +6,13 @@
 
 use crate::BlockManager;
 use crate::partition::Partition;
-use crate::redundancy::{HIGHEST, LEVELS, Pending};
+use crate::redundancy::{HIGHEST, LEVELS, MISPLACED, Pending};
 use crate::steps::Budget;
+use crate::storage_types::{Demand, Purpose};
 use alloc::vec::Vec;
 use core::ops::Bound;
 use hadal_proto::datanode::{Action, TransferWork};
-use hadal_types::{PARTITION_COUNT, Planted, Tick};
+use hadal_types::{Block, PARTITION_COUNT, Planted, Tick, mix, partition_of};
 
 /// A periodic round moves on to the next priority level after this many consecutive blocks that
 /// cannot be replicated right now.
@@ -289,7 +290,11 @@ impl BlockManager {
                 break;
             };
             budget.spend(CANDIDATE_COST);
-            if self.schedule_transfer(round.level, partition, key) {
+            let is_scheduled = match round.level {
+                MISPLACED => self.schedule_move(partition, key),
+                level => self.schedule_transfer(level, partition, key),
+            };
+            if is_scheduled {
                 round.transfers -= 1;
                 round.misses = 0;
             } else {
@@ -331,7 +336,7 @@ impl BlockManager {
     }
 
     /// Returns the DataNodes that can send one of these replicas now.
-    fn free_sources(&self, replicas: &[u32], level: usize) -> Vec<u32> {
+    pub(crate) fn free_sources(&self, replicas: &[u32], level: usize) -> Vec<u32> {
         let mut replicas = replicas.to_vec();
         replicas.retain(|storage| self.nodes.can_be_source(*storage));
         let mut sources: Vec<u32> = self.nodes_of(&replicas);
@@ -372,13 +377,17 @@ impl BlockManager {
         let in_service = partition.in_service_replicas(key, &view);
         let badly_distributed = in_service.len() >= wanted;
         let missing = wanted.saturating_sub(in_service.len()).max(1);
-        let parts = self.parts(block.length);
-        let failed = partition.failed.get(&key);
-        let sources = failed.map_or(sources.clone(), |failed| failed.best(&sources));
-        let source = sources[self.random.borrow_mut().below(sources.len())];
+        let source = self.choose_source(at, key, &sources);
         let existing: Vec<u32> = self.nodes_of(&spread);
         let has_corrupt = partition.corrupt.contains_key(&key);
-        let targets = self.choose_transfer_targets(at, key, missing, block.length, &existing);
+        let demand = Demand::of(entry, &spread, Purpose::Repair, &self.nodes);
+        // A second rack matters more than the storage policy, whose types may all be on one rack.
+        let excluded = if badly_distributed && self.nodes.has_tiers() {
+            self.nodes.on_racks_of(&spread)
+        } else {
+            Vec::new()
+        };
+        let targets = self.choose_transfer_targets(at, key, missing, demand, &existing, excluded);
         if targets.is_empty() && has_corrupt {
             // Every DataNode has a replica, but some are corrupt. One of those may have to be
             // deleted to make room.
@@ -396,6 +405,27 @@ impl BlockManager {
         {
             return false;
         }
+        self.start_transfer(level, block, source, &targets)
+    }
+
+    /// Picks one of `sources` at random, avoiding those whose transfers of this block failed.
+    pub(crate) fn choose_source(&self, at: usize, key: u64, sources: &[u32]) -> u32 {
+        let failed = self.partitions[at].failed.get(&key);
+        let sources = failed.map_or_else(|| sources.to_vec(), |failed| failed.best(sources));
+        sources[self.random.borrow_mut().below(sources.len())]
+    }
+
+    /// Commands DataNode `source` to send a block to the storages in `targets`. Returns `false` if
+    /// a target is busy.
+    pub(crate) fn start_transfer(
+        &mut self,
+        level: usize,
+        block: Block,
+        source: u32,
+        targets: &[u32],
+    ) -> bool {
+        let (at, key) = (partition_of(block.id), mix(block.id));
+        let parts = self.parts(block.length);
         // Without this limit, all sources could converge on one target, such as the only node with
         // free space. If a target is busy, try again later. Excluding busy nodes instead would
         // violate the rack placement policy.
@@ -406,20 +436,20 @@ impl BlockManager {
         if targets.iter().any(is_full) {
             return false;
         }
-        for storage in &targets {
+        for storage in targets {
             self.nodes.note_scheduled(*storage, block.length);
             let node = self.nodes.node_of(*storage);
             self.nodes.node_mut(node).receiving += parts;
         }
         let pending = Pending {
-            targets: self.nodes_of(&targets),
+            targets: self.nodes_of(targets),
             source: Some(source),
             parts,
             since: self.now,
         };
         let work = TransferWork {
             block,
-            targets: self.nodes.targets(&targets),
+            targets: self.nodes.targets(targets),
         };
         let cause = self.txid;
         let entry = self.nodes.node_mut(source);
@@ -435,7 +465,7 @@ impl BlockManager {
     }
 
     /// Returns the DataNode for each of the given storages.
-    fn nodes_of<T: FromIterator<u32>>(&self, storages: &[u32]) -> T {
+    pub(crate) fn nodes_of<T: FromIterator<u32>>(&self, storages: &[u32]) -> T {
         let node_of = |storage: &u32| self.nodes.node_of(*storage);
         storages.iter().map(node_of).collect()
     }
@@ -444,16 +474,17 @@ impl BlockManager {
     /// it. DataNodes with any replica of the block are excluded, even if the replica is corrupt or
     /// about to be deleted. Stale DataNodes and the targets of previously failed transfers are
     /// chosen only as a last resort.
-    fn choose_transfer_targets(
+    pub(crate) fn choose_transfer_targets(
         &mut self,
         at: usize,
         key: u64,
         count: usize,
-        length: u64,
+        demand: Demand,
         existing: &[u32],
+        mut excluded: Vec<u32>,
     ) -> Vec<u32> {
         let partition = &self.partitions[at];
-        let mut excluded: Vec<u32> = self.nodes_of(&partition.table.replicas(key));
+        excluded.append(&mut self.nodes_of(&partition.table.replicas(key)));
         let corrupt = partition.corrupt.get(&key).into_iter().flatten();
         excluded.extend(corrupt.map(|replica| self.nodes.node_of(replica.storage)));
         let deleting = self.nodes.alive.iter().copied().filter(|node| {
@@ -468,9 +499,9 @@ impl BlockManager {
         let alive = self.nodes.alive.iter();
         avoided.extend(alive.filter(|node| self.nodes.node(**node).stale));
         let excluded_or_avoided = [&excluded[..], &avoided].concat();
-        let targets = self.place(count, length, &[], existing, &excluded_or_avoided);
+        let targets = self.place(count, demand, &[], existing, &excluded_or_avoided);
         if targets.is_empty() && !avoided.is_empty() {
-            return self.place(count, length, &[], existing, &excluded);
+            return self.place(count, demand, &[], existing, &excluded);
         }
         targets
     }

@@ -260,6 +260,8 @@ impl BlockManager {
     /// epoch.
     pub fn fill_namenode_stats(&self, stats: &mut NamenodeStats) {
         let counts = self.stats();
+        stats.misplaced_blocks = self.misplaced_blocks();
+        stats.is_checking_policies = self.scan.is_some() || !self.is_populated();
         stats.epoch = self.epoch;
         stats.safe_mode = self.in_safe_mode();
         stats.safe_blocks = counts.safe;
@@ -344,6 +346,7 @@ impl BlockManager {
     #[must_use]
     pub fn under_replicated(&self, limit: usize) -> Vec<StoredBlock> {
         (0..crate::redundancy::LEVELS)
+            .filter(|level| *level != crate::redundancy::MISPLACED)
             .flat_map(|level| {
                 self.partitions
                     .iter()

@@ -377,10 +377,14 @@ impl Partition {
         } else if reported_stamp < current_stamp && state == ReplicaState::Finalized {
             self.mark_stale(key, report, view, out);
         } else {
-            self.open
-                .entry(key)
-                .or_default()
-                .note(report.storage, report.block, state);
+            let open = self.open.entry(key).or_default();
+            if view.nodes.has_tiers() {
+                // A replica that moved between volumes as its block was reopened must count once.
+                for other in &view.nodes.owner(report.storage).storages {
+                    open.forget(*other, |block| *block == report.block);
+                }
+            }
+            open.note(report.storage, report.block, state);
         }
     }
 }

@@ -15,6 +15,8 @@ pub(crate) struct View<'a> {
     pub(crate) active: bool,
     /// Whether this NameNode is active and out of safe mode, which allows replication and deletion.
     pub(crate) populated: bool,
+    /// See [`crate::BlockManager::pause_moves`].
+    pub(crate) moves_paused: bool,
     /// The first block ID that no applied edit has allocated.
     pub(crate) next_block: u64,
     /// The last generation stamp allocated by an applied edit.

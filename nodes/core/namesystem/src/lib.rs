@@ -62,6 +62,7 @@ mod packed;
 mod path;
 mod path_hints;
 mod permission;
+mod policy_walk;
 mod radix;
 mod retry;
 mod snapshot;

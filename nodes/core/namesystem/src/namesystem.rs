@@ -16,6 +16,7 @@ use crate::lease_monitor::LeaseMonitor;
 use crate::ops::HeldRecoveries;
 use crate::output::{Event, Output};
 use crate::path::Resolved;
+use crate::policy_walk::PolicyWalk;
 use crate::retry::RetryCache;
 use crate::standby_reads::StandbyReads;
 use crate::state::{Counters, Format, State, View};
@@ -53,6 +54,7 @@ pub struct Namesystem {
     /// Set only while this NameNode is active and [`NamesystemConfig::alone`] is true.
     committed_view: Option<CommittedView>,
     pub(crate) walks: Walks,
+    pub(crate) policy_walk: PolicyWalk,
     /// The txid of the last `Reclaim` edit this NameNode wrote.
     pub(crate) reclaimed: TxId,
     /// The earliest time for the next `Reclaim` edit.
@@ -116,6 +118,7 @@ impl Namesystem {
         let mut barrier = Barrier::default();
         barrier.commit(state.counters.txid);
         let upgrade = UpgradeProgress::new(config.formats.newest);
+        let policy_walk = PolicyWalk::new(&state.tree);
         let mut namesystem = Self {
             config,
             state,
@@ -134,6 +137,7 @@ impl Namesystem {
             last_checkpoint: TxId(0),
             committed_view: None,
             walks: Walks::default(),
+            policy_walk,
             reclaimed: TxId(0),
             next_reclaim: Tick::default(),
         };
@@ -202,11 +206,13 @@ impl Namesystem {
         );
         self.state.leases.set_now(now);
         let edit = &*planted_replay(edit);
+        self.policy_walk.before_edit(&self.state.tree, &edit.op);
         self.state.apply(edit, &mut self.effects);
         self.apply_planted_faults(edit);
         forward(&mut self.effects, txid, &mut self.blocks, |_| {});
         self.update_block_counters();
         self.update_block_history_after(&edit.op);
+        self.set_policy_of_new_block(&edit.op);
         self.note_upgrade_edit(&edit.op);
         self.barrier.commit(txid);
         self.serve_ready_standby_reads(now);
@@ -412,6 +418,7 @@ impl Namesystem {
             self.blocks.expire_discarded_metadata(wall_ms);
             self.blocks.handle_timeout(now);
         }
+        self.continue_policy_walk(now);
         self.finish_walks(now, wall_ms);
         self.reclaim(now, wall_ms);
         if self.lease_monitor.next_check <= now {
@@ -431,6 +438,7 @@ impl Namesystem {
             leases,
             self.blocks.poll_timeout(),
             self.standby_reads.poll_timeout(self.applied()),
+            self.policy_walk.poll_timeout(),
             self.walks.poll_timeout(),
             self.reclaim_timeout(),
         ]
@@ -483,6 +491,7 @@ impl Namesystem {
         // Read the version before applying the edit, because the edit that finishes an upgrade is
         // itself stored in the old version.
         let version = self.state.format.version;
+        self.policy_walk.before_edit(&self.state.tree, &edit.op);
         let txid = self.state.apply(&edit, &mut self.effects);
         self.barrier.push_edit(txid, &edit, version);
         self.walks.edited(&edit.op);
@@ -491,6 +500,7 @@ impl Namesystem {
         });
         self.update_block_counters();
         self.update_block_history_after(&edit.op);
+        self.set_policy_of_new_block(&edit.op);
         self.note_upgrade_edit(&edit.op);
         if let Some(committed_view) = &mut self.committed_view {
             committed_view.edited(&self.state, &edit.op);

@@ -19,6 +19,7 @@ mod read;
 mod recovery;
 mod rename;
 mod snapshots;
+mod storage_policy;
 mod synchronization;
 mod truncate;
 mod write;
@@ -128,7 +129,7 @@ impl Namesystem {
                 first_block,
                 writer_host,
 
-                storage_policy: _,
+                storage_policy,
             } => self.create(
                 context,
                 &path,
@@ -142,6 +143,7 @@ impl Namesystem {
                     block_size,
                     first_block,
                     writer_host,
+                    storage_policy: self.parse_storage_policy(storage_policy.as_deref())?,
                 },
             ),
             Request::AddBlock {
@@ -286,9 +288,10 @@ impl Namesystem {
             } => self.set_type_quota(context, &path, storage_type, space),
             Request::GetStoragePolicy { path } => self.get_storage_policy(caller, &path),
             Request::SetStoragePolicy { path, policy } => {
-                self.set_storage_policy(caller, &path, Some(&policy))
+                self.set_storage_policy(context, &path, Some(&policy))
             }
-            Request::UnsetStoragePolicy { path } => self.set_storage_policy(caller, &path, None),
+            Request::UnsetStoragePolicy { path } => self.set_storage_policy(context, &path, None),
+            Request::SatisfyStoragePolicy { path } => self.satisfy_storage_policy(caller, &path),
             Request::GetErasureCodingPolicy { path } => self.get_erasure_coding(caller, &path),
             Request::SetErasureCodingPolicy { path, policy } => {
                 self.set_erasure_coding(caller, &path, Some(&policy))

@@ -2,6 +2,7 @@
 
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_env::{Address, IoWatch};
+use hadal_proto::storage::StorageType;
 use std::path::{Path, PathBuf};
 use store_replica::StoreOptions;
 
@@ -27,6 +28,8 @@ pub struct DatanodeConfig {
     pub nameservice: String,
     /// The data directories, each of which holds one storage.
     pub dirs: Vec<PathBuf>,
+    /// The type of each directory in `dirs`. Directories beyond the end of this list are DISK.
+    pub storage_types: Vec<StorageType>,
     /// A directory on a separate disk that holds an extra copy of the volume list. This lets the
     /// DataNode detect missing volumes even if all of its data disks are missing.
     pub state_dir: Option<PathBuf>,

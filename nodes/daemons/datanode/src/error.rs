@@ -62,7 +62,9 @@ pub(crate) fn fault_of(error: &StoreError) -> Fault {
         | StoreError::VolumeFailed { .. }
         | StoreError::NoVolume
         | StoreError::Disk(_) => FaultClass::DiskFailed,
-        StoreError::VolumeHung { .. } | StoreError::OnFailedVolume { .. } => FaultClass::Retry,
+        StoreError::VolumeHung { .. }
+        | StoreError::OnFailedVolume { .. }
+        | StoreError::Moving { .. } => FaultClass::Retry,
         StoreError::TooLong { .. }
         | StoreError::BadChunkSize(_)
         | StoreError::ChecksumCount { .. } => FaultClass::InvalidArgument,

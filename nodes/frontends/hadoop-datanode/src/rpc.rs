@@ -285,7 +285,7 @@ impl<E: Sockets> Session<'_, E> {
         let volumes = self.describe().await?.volumes.into_iter();
         let volumes = volumes.map(|volume| DatanodeVolumeInfoProto {
             path: volume.dir,
-            storage_type: StorageTypeProto::Disk.into(),
+            storage_type: StorageTypeProto::from(volume.report.storage_type).into(),
             used_space: volume.report.used,
             free_space: volume.report.remaining,
             reserved_space: volume.reserved,

@@ -10,6 +10,7 @@ use crate::target::{forget, link, targets_of};
 use bytes::{Bytes, BytesMut};
 use hadal_datanode::{AckSink, FrameSource, LocalShard, PipelineError};
 use hadal_env::{Sockets, TcpStream, within};
+use hadal_hadoop::hdfs::parse_storage;
 use hadal_hadoop::transfer::{
     BlockConstructionStage, BlockOpResponseProto, DataChecksum, OpWriteBlockProto,
     PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO, put_message,
@@ -305,7 +306,7 @@ async fn translate<E: Sockets>(
             }
         },
         stage,
-        storage: Default::default(),
+        storage: parse_storage(request.storage_id()).unwrap_or_default(),
         targets,
         bytes_per_checksum: stored_chunk(checksum),
         writer_crc: Some(checksum.writer_crc()),

@@ -294,6 +294,7 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64) -> DatanodeInfoProto {
         address: node.address,
         shards: node.shards,
         rack: node.rack.clone(),
+        storage_type: Default::default(),
     });
     let http = node.http_address.0;
     info.id.info_port = http.map_or(0, |http| http.port().into());
@@ -326,7 +327,7 @@ fn storage_report(storage: &StorageReport) -> StorageReportProto {
         block_pool_used: Some(storage.pool_used),
         storage: Some(DatanodeStorageProto {
             storage_uuid,
-            storage_type: Some(StorageTypeProto::Disk.into()),
+            storage_type: Some(StorageTypeProto::from(storage.storage_type).into()),
         }),
     }
 }

@@ -4,16 +4,9 @@ use crate::answer::{CallResult, Failure, response};
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{
-    EmptyBatchProto, GetFsEcBlockGroupStatsResponseProto, GetStoragePoliciesResponseProto,
-    GetStoragePolicyResponseProto, SetPolicyRequestProto, TextProto,
+    EmptyBatchProto, GetFsEcBlockGroupStatsResponseProto, SetPolicyRequestProto, TextProto,
 };
-use hadal_hadoop::hdfs::BlockStoragePolicyProto;
 use hadal_proto::client::Request;
-
-pub(crate) fn storage_policies() -> CallResult {
-    let policies = vec![BlockStoragePolicyProto::hot()];
-    response(&GetStoragePoliciesResponseProto { policies })
-}
 
 pub(crate) fn block_group_stats() -> CallResult {
     response(&GetFsEcBlockGroupStatsResponseProto {
@@ -29,22 +22,6 @@ pub(crate) fn empty_batch() -> CallResult {
 }
 
 impl<E: Sockets> RpcCall<'_, E> {
-    pub(crate) async fn get_storage_policy(&self) -> CallResult {
-        let TextProto { value: path } = self.request()?;
-        self.forward(Request::GetStoragePolicy { path }).await?;
-        let storage_policy = BlockStoragePolicyProto::hot();
-        response(&GetStoragePolicyResponseProto { storage_policy })
-    }
-
-    pub(crate) async fn set_storage_policy(&self) -> CallResult {
-        let SetPolicyRequestProto { src, policy_name } = self.request()?;
-        self.forward_unit(Request::SetStoragePolicy {
-            path: src,
-            policy: policy_name.unwrap_or_default(),
-        })
-        .await
-    }
-
     pub(crate) async fn set_erasure_coding_policy(&self) -> CallResult {
         let SetPolicyRequestProto { src, policy_name } = self.request()?;
         let policy = policy_name.filter(|name| !name.is_empty());

@@ -20,6 +20,7 @@ mod rpc_call;
 mod server;
 mod small_protocols;
 mod snapshot;
+mod storage_policy;
 mod writing;
 
 pub use front_end::FrontEnd;

@@ -87,9 +87,10 @@ protocols! {
             "getEnclosingRoot" => call.get_enclosing_root().await,
             "setQuota" => call.set_quota().await,
             "getStoragePolicy" => call.get_storage_policy().await,
-            "getStoragePolicies" => default_state::storage_policies(),
+            "getStoragePolicies" => crate::storage_policy::list(),
             "setStoragePolicy" => call.set_storage_policy().await,
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
+            "satisfyStoragePolicy" => call.on_path(|path| Request::SatisfyStoragePolicy { path }).await,
             "listCacheDirectives" | "listCachePools" => default_state::empty_batch(),
             // An empty response means that there is no encryption key.
             "getDataEncryptionKey" => response(&EmptyProto {}),
@@ -167,8 +168,8 @@ protocols! {
         "disableErasureCodingPolicy", "enableErasureCodingPolicy",
         "getCurrentEditLogTxid", "getECTopologyResultForPolicies", "getEditsFromTxid",
         "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
-        "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy",
-        "renewDelegationToken", "restoreFailedStorage", "satisfyStoragePolicy",
+    "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy",
+    "renewDelegationToken", "restoreFailedStorage",
     ]
 
     "org.apache.hadoop.ha.HAServiceProtocol"

@@ -16,9 +16,7 @@ use hadal_hadoop::hdfs::{
     DatanodeInfoProto, ExtendedBlockProto, HdfsFileStatusProto, LocatedBlockProto, TokenProto,
     parse_storage,
 };
-use hadal_proto::client::{
-    LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response, STORAGE_POLICY,
-};
+use hadal_proto::client::{LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 use std::net::{IpAddr, SocketAddr};
@@ -132,12 +130,6 @@ impl<E: Sockets> RpcCall<'_, E> {
                 "erasure coding policy {ec_policy}"
             )));
         }
-        let storage_policy = args.storage_policy.unwrap_or_default();
-        if !storage_policy.is_empty() && !storage_policy.eq_ignore_ascii_case(STORAGE_POLICY) {
-            return Err(Failure::unsupported(&format!(
-                "storage policy {storage_policy}"
-            )));
-        }
         let request = Request::Create {
             path: args.src,
             permission: permission(args.masked),
@@ -149,7 +141,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             block_size: args.block_size,
             first_block: false,
             writer_host: None,
-            storage_policy: None,
+
+            storage_policy: args.storage_policy.filter(|name| !name.is_empty()),
         };
         let created = self.forward_as_writer(&args.client_name, request).await?;
         let status = parts!(created, Response::Created { status, .. } => status);

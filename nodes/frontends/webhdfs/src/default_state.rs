@@ -6,6 +6,7 @@ use crate::namespace::{PathRequest, empty_response};
 use crate::operation::Feature;
 use axum::response::{IntoResponse, Response as HttpResponse};
 use hadal_proto::client::Request;
+use hadal_proto::storage::StoragePolicy;
 use serde_json::{Value, json};
 
 impl PathRequest<'_> {
@@ -19,14 +20,15 @@ impl PathRequest<'_> {
         // empty response.
         let (request, body) = match operation {
             Feature::GetAllStoragePolicy => {
-                let all = json!({"BlockStoragePolicy": [json::hot_policy()]});
+                let all =
+                    json!({"BlockStoragePolicy": StoragePolicy::ALL.map(json::storage_policy)});
                 return reply(json!({"BlockStoragePolicies": all}));
             }
             // Return no token, as HDFS does when Kerberos is off.
             Feature::GetDelegationToken => return reply(json!({"Token": null})),
             Feature::GetStoragePolicy => {
-                let policy = json!({"BlockStoragePolicy": json::hot_policy()});
-                (Request::GetStoragePolicy { path }, Some(policy))
+                let policy = json::storage_policy(self.dfs.storage_policy(&path).await?);
+                return reply(json!({"BlockStoragePolicy": policy}));
             }
             Feature::SetStoragePolicy => {
                 let policy = self.parameters.text("storagepolicy").ok_or_else(|| {
@@ -36,6 +38,7 @@ impl PathRequest<'_> {
                 (Request::SetStoragePolicy { path, policy }, None)
             }
             Feature::UnsetStoragePolicy => (Request::UnsetStoragePolicy { path }, None),
+            Feature::SatisfyStoragePolicy => (Request::SatisfyStoragePolicy { path }, None),
             Feature::GetEcPolicy => (Request::GetErasureCodingPolicy { path }, Some(Value::Null)),
             Feature::SetEcPolicy => {
                 let policy = self.parameters.required("ecpolicy")?.to_owned();

@@ -9,7 +9,8 @@ use hadal_client::{
     ContentSummary, FileChecksum, FileStatus, FsStats, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
 use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of};
-use hadal_proto::client::{ReplicaTarget, STORAGE_POLICY};
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::storage::{StoragePolicy, hdfs_names};
 use serde_json::{Value, json};
 
 /// The type ID for CRC32C in HDFS's `DataChecksum`.
@@ -90,14 +91,14 @@ pub(crate) fn trash_root(status: &FileStatus, path: &str) -> Value {
     })
 }
 
-pub(crate) fn hot_policy() -> Value {
+pub(crate) fn storage_policy(policy: StoragePolicy) -> Value {
     json!({
         "copyOnCreateFile": false,
-        "creationFallbacks": [],
-        "id": HOT_POLICY_ID,
-        "name": STORAGE_POLICY,
-        "replicationFallbacks": ["ARCHIVE"],
-        "storageTypes": ["DISK"],
+        "creationFallbacks": hdfs_names(policy.creation_fallbacks()),
+        "id": policy.tag(),
+        "name": policy.hdfs_name(),
+        "replicationFallbacks": hdfs_names(policy.replication_fallbacks()),
+        "storageTypes": hdfs_names(&policy.distinct_types()),
     })
 }
 
@@ -195,7 +196,7 @@ pub(crate) fn block_locations(located: &LocatedBlocks) -> Value {
             "length": block.block.length,
             "names": each(&|node| node.address.to_string()),
             "offset": block.offset,
-            "storageTypes": each(&|_| "DISK".into()),
+            "storageTypes": each(&|node| node.storage_type.hdfs_name().into()),
             "topologyPaths": each(&|node| format!("{}/{}", node.rack, node.address)),
         })
     };
@@ -226,7 +227,8 @@ fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode]) -> 
             datanode_info(target, known)
         })
         .collect();
-    let types = vec!["DISK"; locations.len()];
+    let replicas = located.locations.iter();
+    let types: Vec<&str> = replicas.map(|it| it.storage_type.hdfs_name()).collect();
     json!({
         "block": {
             "blockId": located.block.id.0,
@@ -348,6 +350,7 @@ mod tests {
             address: ([10, 0, 0, 7], 9866).into(),
             shards: 1,
             rack: "/r1".into(),
+            storage_type: Default::default(),
         };
         let block = LocatedBlock {
             block: Block {

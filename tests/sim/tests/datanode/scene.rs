@@ -482,6 +482,7 @@ impl Scene {
             address: datanode_address(index),
             shards: 1,
             rack: "/default-rack".into(),
+            storage_type: Default::default(),
         }
     }
 

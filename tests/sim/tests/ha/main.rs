@@ -8,6 +8,7 @@ mod election;
 mod promotion;
 mod roles;
 mod sickness;
+mod storage_policies;
 // Release builds have no newer version to upgrade to.
 #[cfg(debug_assertions)]
 mod versions;

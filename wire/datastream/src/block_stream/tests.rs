@@ -17,6 +17,7 @@ fn node(number: u128) -> ReplicaTarget {
         address: ([10, 0, 0, number as u8], 9866).into(),
         shards: 1,
         rack: String::new(),
+        storage_type: Default::default(),
     }
 }
 

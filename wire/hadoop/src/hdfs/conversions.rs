@@ -14,9 +14,9 @@ use super::{
 use bytes::Bytes;
 use hadal_proto::client::{
     BlockToken, ContentSummary, FileStatus, Listing, LocatedBlock, LocatedBlocks, ReplicaTarget,
-    STORAGE_POLICY, ServerDefaults,
+    ServerDefaults,
 };
-use hadal_proto::storage::StorageType;
+use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{
     Block, BlockId, BlockPoolId, CrcType, DatanodeUuid, GenerationStamp, StorageUuid,
 };
@@ -152,6 +152,7 @@ impl DatanodeIdProto {
             address,
             shards,
             rack: String::new(),
+            storage_type: Default::default(),
         })
     }
 }
@@ -188,7 +189,9 @@ impl LocatedBlockProto {
             corrupt: block.corrupt,
             block_token: TokenProto::from_block_token(&block.token),
             is_cached: vec![false; locs.len()],
-            storage_types: vec![StorageTypeProto::Disk.into(); locs.len()],
+            storage_types: replicas()
+                .map(|target| StorageTypeProto::from(target.storage_type).into())
+                .collect(),
             storage_ids: replicas()
                 .map(|target| target.storage.to_string())
                 .collect(),
@@ -308,19 +311,20 @@ impl From<StorageType> for StorageTypeProto {
     }
 }
 
-impl BlockStoragePolicyProto {
-    /// Returns `HOT`, the only storage policy that Hadal supports.
-    #[must_use]
-    pub fn hot() -> Self {
-        let types = |types: &[StorageTypeProto]| StorageTypesProto {
-            storage_types: types.iter().map(|kind| (*kind).into()).collect(),
+impl From<StoragePolicy> for BlockStoragePolicyProto {
+    fn from(policy: StoragePolicy) -> Self {
+        let types = |types: &[StorageType]| StorageTypesProto {
+            storage_types: types
+                .iter()
+                .map(|it| StorageTypeProto::from(*it).into())
+                .collect(),
         };
         Self {
-            policy_id: HOT_POLICY_ID,
-            name: STORAGE_POLICY.into(),
-            creation_policy: types(&[StorageTypeProto::Disk]),
-            creation_fallback_policy: Some(types(&[])),
-            replication_fallback_policy: Some(types(&[StorageTypeProto::Archive])),
+            policy_id: policy.tag().into(),
+            name: policy.hdfs_name().into(),
+            creation_policy: types(&policy.distinct_types()),
+            creation_fallback_policy: Some(types(policy.creation_fallbacks())),
+            replication_fallback_policy: Some(types(policy.replication_fallbacks())),
         }
     }
 }
@@ -458,6 +462,7 @@ mod tests {
             address: ([10, 1, 2, 3], 9866).into(),
             shards,
             rack: "/default-rack".into(),
+            storage_type: Default::default(),
         }
     }
 

@@ -382,19 +382,25 @@ calls! {
     // HDFS features that Hadal supports only in their default state. A call that requests the
     // default state succeeds if it passes HDFS's checks. Any other call fails with `Unsupported`.
 
-    /// Returns a path's storage policy, which is always [`STORAGE_POLICY`](super::STORAGE_POLICY).
+    /// Returns a path's status, which includes its storage policy. Requires read access.
     51 => GetStoragePolicy { path: String }
     where kind = Read, paths = [path], audit = Audit::denials("getStoragePolicy"), cost = Small;
 
     /// Sets a path's storage policy by name.
     52 => SetStoragePolicy { path: String, policy: String }
-    where kind = mutation("Cannot set storage policy for ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot set storage policy for ", Retry::Done), paths = [path],
         audit = Audit::always("setStoragePolicy").with_ownership(), cost = Small;
 
     /// Makes a path inherit its storage policy.
     53 => UnsetStoragePolicy { path: String }
-    where kind = mutation("Cannot unset storage policy for ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot unset storage policy for ", Retry::Done), paths = [path],
         audit = Audit::always("unsetStoragePolicy").with_ownership(), cost = Small;
+
+    /// Requests that the blocks under a path move to satisfy their storage policies. The NameNode
+    /// does this without being asked, so the call only performs HDFS's checks.
+    @since(3) 90 => SatisfyStoragePolicy { path: String }
+    where kind = mutation("Cannot satisfy storage policy for ", Retry::Execute), paths = [path],
+        audit = Audit::always("satisfyStoragePolicy").with_ownership(), cost = Small;
 
     /// Returns a path's erasure coding policy. Paths in Hadal never have one.
     54 => GetErasureCodingPolicy { path: String }

@@ -2,11 +2,11 @@
 
 use crate::layout::geometry::Geometry;
 use crate::replica::body::Body;
-use crate::replica::{Location, Meta};
+use crate::replica::{Location, Meta, Replica};
 use crate::volume::Volume;
 use crate::{CreateSpec, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
-use hadal_types::{BlockId, GenerationStamp, ReplicaState};
+use hadal_types::{BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use std::rc::Rc;
 
 impl<D: Disk> ReplicaStore<D> {
@@ -26,20 +26,42 @@ impl<D: Disk> ReplicaStore<D> {
             }
             return Ok(volume.clone());
         }
+        self.next_volume(wanted, |_| true)
+    }
+
+    /// Chooses a storage for [`CreateSpec::storage`] as the store itself would, but only among
+    /// those that `is_allowed` accepts. Returns `None` if none of them can take `bytes`.
+    pub fn choose_storage(
+        &self,
+        bytes: u64,
+        is_allowed: impl Fn(StorageUuid) -> bool,
+    ) -> Option<StorageUuid> {
+        let volume = self.next_volume(bytes.max(1), is_allowed).ok()?;
+        Some(volume.storage)
+    }
+
+    fn next_volume(
+        &self,
+        wanted: u64,
+        is_allowed: impl Fn(StorageUuid) -> bool,
+    ) -> Result<Rc<Volume<D>>, StoreError> {
+        let volumes = &self.inner.volumes;
         if volumes.iter().all(|volume| volume.is_failed()) {
             return Err(StoreError::NoVolume);
         }
         let (index, volume) = (0..volumes.len())
             .map(|step| (self.inner.next_volume.get() + step) % volumes.len())
             .map(|index| (index, &volumes[index]))
+            .filter(|(_, volume)| is_allowed(volume.storage))
             .filter(|(_, volume)| !volume.is_failed() && volume.remaining() >= wanted)
-            .min_by_key(|(_, volume)| volume.health())
+            .min_by_key(|(_, volume)| (volume.health(), volume.last_chosen.get()))
             .ok_or(StoreError::OutOfSpace { wanted })?;
         if volume.health().is_hung() {
             let dir = volume.dir.clone();
             return Err(StoreError::VolumeHung { dir });
         }
         self.inner.next_volume.set(index + 1);
+        volume.last_chosen.set(self.inner.next_instance.get());
         Ok(volume.clone())
     }
 
@@ -50,6 +72,22 @@ impl<D: Disk> ReplicaStore<D> {
         spec: &CreateSpec,
         state: ReplicaState,
     ) -> Result<ReplicaWriter<D>, StoreError> {
+        let replica = self.list(self.create_unlisted(id, stamp, spec, state)?);
+        Ok(ReplicaWriter::new(self.clone(), replica, 1))
+    }
+
+    /// Creates an open replica that is not in the map. Its writer token is 1.
+    pub(super) fn create_unlisted(
+        &self,
+        id: BlockId,
+        stamp: GenerationStamp,
+        spec: &CreateSpec,
+        state: ReplicaState,
+    ) -> Result<Rc<Replica<D>>, StoreError> {
+        if self.inner.moving.borrow().contains(&id) {
+            // Even if the original has been deleted, the move still owns the block's file names.
+            return Err(StoreError::Moving { id });
+        }
         let max = self.inner.options.block_bytes_max;
         if spec.expected_length > max {
             return Err(StoreError::TooLong {
@@ -81,8 +119,7 @@ impl<D: Disk> ReplicaStore<D> {
             self.inner.options.small_bytes as usize,
             spec.expected_length,
         );
-        let replica = self.admit(&volume, id, geometry, meta, Some(Box::new(body)));
-        Ok(ReplicaWriter::new(self.clone(), replica, 1))
+        Ok(self.instantiate(&volume, id, geometry, meta, Some(Box::new(body))))
     }
 
     /// Creates an RBW replica without touching the disk. Nothing is written until the writer

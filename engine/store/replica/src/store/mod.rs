@@ -5,6 +5,7 @@ pub(crate) mod directory;
 pub(crate) mod lend;
 pub(crate) mod operations;
 pub(crate) mod reader;
+pub(crate) mod relocate;
 pub(crate) mod scanner;
 pub(crate) mod split;
 pub(crate) mod startup;
@@ -61,6 +62,8 @@ pub(crate) struct Inner<D: Disk> {
     purged_volumes: Cell<usize>,
     /// The replicas that this process has copied to the trash for an upgrade.
     pub(crate) copied: RefCell<BTreeSet<(TxId, Block)>>,
+    /// The blocks that are moving between volumes.
+    pub(crate) moving: RefCell<BTreeSet<BlockId>>,
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -80,6 +83,7 @@ impl<D: Disk> ReplicaStore<D> {
                 next_volume: Cell::new(shard.into()),
                 purged_volumes: Cell::new(0),
                 copied: RefCell::default(),
+                moving: RefCell::default(),
             }),
         }
     }
@@ -302,18 +306,34 @@ impl<D: Disk> ReplicaStore<D> {
         meta: Meta<D>,
         body: Option<Box<Body<D>>>,
     ) -> Rc<Replica<D>> {
+        self.list(self.instantiate(volume, id, geometry, meta, body))
+    }
+
+    /// Creates a replica without adding it to the map.
+    fn instantiate(
+        &self,
+        volume: &Rc<Volume<D>>,
+        id: BlockId,
+        geometry: Geometry,
+        meta: Meta<D>,
+        body: Option<Box<Body<D>>>,
+    ) -> Rc<Replica<D>> {
         let instance = self.inner.next_instance.get();
         self.inner.next_instance.set(instance + 1);
-        let replica = Rc::new(Replica {
+        Rc::new(Replica {
             id,
             instance,
             volume: volume.clone(),
             geometry,
             meta: MetaCell::new(meta, id, volume.clone()),
             body: Mutex::new(body),
-        });
+        })
+    }
+
+    /// Puts a replica in the map, displacing any other replica of the block.
+    fn list(&self, replica: Rc<Replica<D>>) -> Rc<Replica<D>> {
         self.inner.map.borrow_mut().insert(replica.clone());
-        if volume.is_failed() {
+        if replica.volume.is_failed() {
             // Another shard has marked the volume as failed in the meantime. Force `forget_failed`
             // to check again.
             self.inner.purged_volumes.set(0);
@@ -354,7 +374,15 @@ impl<D: Disk> ReplicaStore<D> {
         replica: &Rc<Replica<D>>,
     ) -> Result<Deleted, StoreError> {
         replica.take_over();
-        let mut guard = replica.body.lock().await;
+        let guard = replica.body.lock().await;
+        self.delete_locked(replica, guard).await
+    }
+
+    async fn delete_locked(
+        &self,
+        replica: &Rc<Replica<D>>,
+        mut guard: writer::BodyGuard<'_, D>,
+    ) -> Result<Deleted, StoreError> {
         replica.check_present()?;
         let state = replica.state();
         if let Some(body) = guard.as_mut() {

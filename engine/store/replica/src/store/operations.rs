@@ -406,6 +406,14 @@ impl<D: Disk> ReplicaStore<D> {
             // Reporting an existing replica as absent could make the primary discard acknowledged
             // data.
             Err(_) if self.is_on_failed_volume(id) => Err(StoreError::OnFailedVolume { id }),
+            // The replica moved to another volume while this call waited for the lock.
+            Err(StoreError::NotFound { .. })
+                if self
+                    .get(id)
+                    .is_some_and(|it| it.state == ReplicaState::Finalized) =>
+            {
+                Err(StoreError::Moving { id })
+            }
             Err(StoreError::NotFound { .. }) => Ok(None),
             Err(error) => Err(error),
         }

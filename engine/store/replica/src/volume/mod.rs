@@ -19,7 +19,7 @@ use hadal_env::{Disk, DiskError, DiskHealth, DiskOp, File};
 use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid};
 use loans::Loans;
 use shared::SharedVolumeState;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -64,6 +64,9 @@ pub(crate) struct Volume<D: Disk> {
     /// Digest tree of this shard's FINALIZED replicas.
     pub(crate) digest: RefCell<DigestTree>,
     pub(crate) loans: Loans,
+    /// The instance number of the last replica for which this volume was chosen. This keeps the
+    /// rotation fair when successive replicas are restricted to different volumes.
+    pub(crate) last_chosen: Cell<u64>,
     /// Held while an extent is being added.
     pub(crate) growing: Mutex<()>,
     /// The directory lock, which the first shard holds on behalf of all shards.
@@ -136,6 +139,7 @@ impl<D: Disk> Volume<D> {
             extents: RefCell::default(),
             digest: RefCell::new(DigestTree::new(parts.digest_key)),
             loans: Loans::default(),
+            last_chosen: Cell::new(0),
             growing: Mutex::new(()),
             _lock: lock,
         })

@@ -80,6 +80,7 @@ fn move_target(node: &DatanodeStatus) -> ReplicaTarget {
         address: node.address,
         shards: node.shards,
         rack: node.rack.clone(),
+        storage_type: Default::default(),
     }
 }
 

@@ -277,6 +277,7 @@ mod tests {
                 pool_used: 1024,
                 blocks: 5,
                 sync_us: 0,
+                storage_type: Default::default(),
             }],
             software: "0.1.0".into(),
             held_up: Vec::new(),

@@ -242,6 +242,7 @@ pub(super) mod tests {
                     address: ([127, 0, 0, 1], node as u16).into(),
                     shards: 1,
                     rack: "/default-rack".into(),
+                    storage_type: Default::default(),
                 })
                 .collect(),
             corrupt,

@@ -29,6 +29,7 @@ fn place(w: &mut World) -> Result<Vec<String>, hadal_blocks::NotEnoughTargets> {
         existing: &[],
         exclude: &[],
         favored: &[],
+        ..Default::default()
     })?;
     let mut names: Vec<String> = targets.into_iter().map(|target| target.name).collect();
     names.sort();

@@ -17,6 +17,7 @@ mod safe_mode;
 mod slow_nodes;
 mod states;
 mod steps;
+mod storage_types;
 mod suspects;
 mod upgrade;
 mod windows;

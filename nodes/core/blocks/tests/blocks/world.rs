@@ -7,6 +7,7 @@ use hadal_proto::datanode::{
     OpenReplica, Registration, ReplicaChange, ReportEntries, Request, Response, RoundTrip,
     StorageReport,
 };
+use hadal_proto::storage::StorageType;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{
     Block, BlockId, BlockPoolId, ClusterId, DatanodeUuid, Epoch, FormatRange, GenerationStamp,
@@ -25,6 +26,8 @@ pub(crate) struct Dn {
     pub(crate) rack: String,
     pub(crate) address: SocketAddr,
     pub(crate) storages: Vec<StorageUuid>,
+    /// The type of each storage. Storages beyond the end of this list are DISK.
+    pub(crate) types: Vec<StorageType>,
     pub(crate) remaining: u64,
     pub(crate) streams: u32,
     pub(crate) transfers: u32,
@@ -90,6 +93,7 @@ impl World {
                 rack: (*rack).into(),
                 address: ([10, 0, 0, at as u8], 9866).into(),
                 storages: vec![StorageUuid(1000 + at as u128)],
+                types: Vec::new(),
                 remaining: 100 * GB,
                 streams: 0,
                 transfers: 0,
@@ -158,7 +162,8 @@ impl World {
     fn storage_reports(&self, dn: &Dn) -> Vec<StorageReport> {
         dn.storages
             .iter()
-            .map(|storage| StorageReport {
+            .enumerate()
+            .map(|(at, storage)| StorageReport {
                 storage: *storage,
                 failed: false,
                 capacity: 200 * GB,
@@ -167,6 +172,7 @@ impl World {
                 pool_used: 0,
                 blocks: 0,
                 sync_us: dn.sync_us,
+                storage_type: dn.types.get(at).copied().unwrap_or_default(),
             })
             .collect()
     }

@@ -209,6 +209,7 @@ impl Namesystem {
         let counts = self.state.tree.counts;
         let mut stats = NamenodeStats::default();
         self.blocks.fill_namenode_stats(&mut stats);
+        stats.is_checking_policies |= !self.policy_walk.is_idle();
         stats.state = self.ha;
         stats.epoch = self.epoch;
         stats.inodes = counts.directories + counts.files;

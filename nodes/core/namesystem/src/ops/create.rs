@@ -16,6 +16,7 @@ use alloc::string::ToString;
 use core::net::IpAddr;
 use hadal_proto::client::Response;
 use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{Fault, FaultClass};
 
 /// The client's options for the new file.
@@ -30,6 +31,7 @@ pub(super) struct NewFile {
     pub(super) block_size: u64,
     pub(super) first_block: bool,
     pub(super) writer_host: Option<IpAddr>,
+    pub(super) storage_policy: Option<StoragePolicy>,
 }
 
 impl Namesystem {
@@ -84,7 +86,7 @@ impl Namesystem {
             holder: context.client(),
             replaced,
 
-            storage_policy: None,
+            storage_policy: new.storage_policy,
         };
         let edit = Edit {
             time_ms: context.wall_ms,

@@ -357,6 +357,12 @@ impl Namesystem {
                 existing: &[],
                 exclude: preferences.exclude,
                 favored: preferences.favored,
+                policy: self
+                    .state
+                    .tree
+                    .storage_policy(open.inode)
+                    .unwrap_or_default(),
+                existing_types: &[],
             })
             .map_err(|error| {
                 let class = if error.is_transient() {
@@ -689,11 +695,13 @@ impl Namesystem {
         let open = self.check_lease(context, path, inode)?;
         let last = self.check_open_block(path, &open, block)?;
         let offset = open.length - last.length;
+        let recorded: Vec<_> = existing.iter().map(|n| (n.datanode, n.storage)).collect();
+        let known = self.blocks.targets_of(&recorded);
         if count == 0 {
-            let recorded: Vec<_> = existing.iter().map(|n| (n.datanode, n.storage)).collect();
-            let block = located(last, offset, self.blocks.targets_of(&recorded));
+            let block = located(last, offset, known);
             return Ok(Response::LocatedBlock { block: Some(block) });
         }
+        let existing_types: Vec<_> = known.iter().map(|target| target.storage_type).collect();
         let existing_ids: Vec<_> = existing.iter().map(|target| target.datanode).collect();
         let added = self
             .blocks
@@ -702,6 +710,12 @@ impl Namesystem {
                 block_size: open.block_size,
                 writer_host: None,
                 existing: &existing_ids,
+                existing_types: &existing_types,
+                policy: self
+                    .state
+                    .tree
+                    .storage_policy(open.inode)
+                    .unwrap_or_default(),
                 favored: &[],
                 exclude,
             })

@@ -310,6 +310,7 @@ fn abandon_fsync_and_pipeline_updates() {
         address: ([10, 0, 0, 1], 9866).into(),
         shards: 1,
         rack: "/default-rack".into(),
+        storage_type: Default::default(),
     }];
     let extended = expect_block(world.ok(Request::GetAdditionalDatanode {
         path: "/f".into(),

@@ -530,7 +530,7 @@ fn enabling_an_unsupported_feature_fails() {
         },
         Request::SetStoragePolicy {
             path: path(),
-            policy: "COLD".into(),
+            policy: "LAZY_PERSIST".into(),
         },
         Request::SetQuota {
             path: path(),

@@ -33,6 +33,8 @@ pub(crate) struct Common {
     pub(crate) writers: Counter,
     /// Transfers requested by a NameNode.
     pub(crate) copies: Semaphore,
+    /// Moves between this DataNode's volumes. Few run at a time, because each holds buffers.
+    pub(crate) relocations: Semaphore,
     /// Balancer moves.
     pub(crate) moves: Counter,
     /// Block recoveries that this node is coordinating.
@@ -55,6 +57,7 @@ impl Common {
             streams: Counter::default(),
             writers: Counter::default(),
             copies: Semaphore::new(COPIES_PER_DISK * config.dirs.len().max(1)),
+            relocations: Semaphore::new(config.dirs.len().max(1)),
             moves: Counter::default(),
             recoveries: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
@@ -75,6 +78,7 @@ impl Common {
             streams: self.streams.clone(),
             writers: self.writers.clone(),
             copies: self.copies.clone(),
+            relocations: self.relocations.clone(),
             moves: self.moves.clone(),
             recoveries: self.recoveries.clone(),
             balance: Arc::clone(&self.balance),

@@ -47,7 +47,7 @@ fn storages<E: Env>(service: &BlockPoolService<E>) -> Vec<StorageReport> {
     volumes
         .map(|volume| StorageReport {
             sync_us: service.first.sync_us(volume.storage),
-            ..report(volume)
+            ..report(service, volume)
         })
         .collect()
 }
@@ -87,7 +87,7 @@ pub(crate) async fn heartbeat<E: Env>(
 }
 
 /// Builds the storage report for a volume.
-pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
+pub(crate) fn report<E: Env>(service: &BlockPoolService<E>, volume: VolumeStatus) -> StorageReport {
     StorageReport {
         storage: volume.storage,
         failed: volume.failed.is_some(),
@@ -97,6 +97,7 @@ pub(crate) fn report(volume: VolumeStatus) -> StorageReport {
         pool_used: volume.pool_used,
         blocks: volume.replicas as u64,
         sync_us: 0,
+        storage_type: service.first.type_of(volume.storage),
     }
 }
 

@@ -76,7 +76,7 @@ fn pool<E: Env>(
             volume.dir.display().to_string(),
         );
         let reserved_for_replicas = volume.reserved;
-        let report = report(volume);
+        let report = report(service, volume);
         used += report.pool_used;
         blocks += report.blocks;
         match volumes.get_mut(&disk) {

@@ -21,6 +21,7 @@ use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
+use hadal_proto::storage::StorageType;
 use hadal_proto::transfer::WriteBlock;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::ConnectionPool;
@@ -311,6 +312,21 @@ impl<E: Env> Shard<E> {
             }
         }
         self.report_bad(info.block, info.storage).await;
+    }
+
+    /// Returns a storage's type, or DISK if the storage is unknown.
+    pub(crate) fn type_of(&self, storage: StorageUuid) -> StorageType {
+        let disk = self.disks.borrow().get(&storage).copied();
+        let configured = disk.and_then(|disk| self.config.storage_types.get(disk));
+        configured.copied().unwrap_or_default()
+    }
+
+    /// Chooses a storage with room for `bytes` and the same type as `requested`.
+    pub(crate) fn storage_like(&self, requested: StorageUuid, bytes: u64) -> Option<StorageUuid> {
+        let wanted = self.type_of(requested);
+        self.store()
+            .ok()?
+            .choose_storage(bytes, |storage| self.type_of(storage) == wanted)
     }
 
     /// Registers a task that reads from this storage in the background.

@@ -1,6 +1,7 @@
 //! Transfers a replica to other DataNodes on behalf of a NameNode (re-replication), the balancer,
 //! or a client that is adding a node to its pipeline.
 
+use super::relocate::relocate;
 use crate::common::background::BackgroundTask;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
@@ -16,7 +17,7 @@ use hadal_proto::{Fault, FaultClass, Protocol};
 use hadal_quic::{AckReceiver, AppendSender, open_append};
 use hadal_types::{Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role};
 use std::rc::Rc;
-use store_replica::{ReplicaInfo, ReplicaReader, StoreError};
+use store_replica::{ReadPart, ReplicaInfo, ReplicaReader, StoreError};
 
 /// The reason a transfer failed.
 enum CopyFailure {
@@ -56,6 +57,13 @@ impl From<Fault> for CopyError {
 
 /// Re-replicates a FINALIZED replica, reporting any failure to the active NameNode.
 pub(crate) async fn copy<E: Env>(shard: Rc<Shard<E>>, work: TransferWork) {
+    if let [target] = &work.targets[..]
+        && shard
+            .identity()
+            .is_ok_and(|it| it.datanode == target.datanode)
+    {
+        return Box::pin(relocate(&shard, work.block, target.storage)).await;
+    }
     let _permit = shard.common.copies.acquire().await;
     let Block {
         id,
@@ -289,6 +297,23 @@ async fn send_once<E: Env>(
     }
 }
 
+/// Reads and verifies the next part. If `reads` is set, waits for the background scheduler first.
+pub(super) async fn read_part<E: Env>(
+    shard: &Shard<E>,
+    reads: Option<&BackgroundTask<'_>>,
+    reader: &mut ReplicaReader<VolumeDisk<E>>,
+) -> Result<Result<Option<ReadPart>, StoreError>, Fault> {
+    if let Some(reads) = reads {
+        reads.turn(&shard.env).await;
+    }
+    let part = shard.within(shard.work_timeout_ms(), reader.next_verified());
+    let part = part.await;
+    if let Some(reads) = reads {
+        reads.end_turn(shard.env.now());
+    }
+    part.ok_or_else(|| shard.busy("a transfer"))
+}
+
 /// Sends all bytes and returns the sequence number of the last frame. If `reads` is set, each read
 /// waits until the background scheduler allows it.
 async fn stream<E: Env, C: Conn>(
@@ -302,15 +327,8 @@ async fn stream<E: Env, C: Conn>(
     let connection_lost =
         |error: hadal_env::NetError| CopyFailure::connection_lost(error.to_string());
     while !reader.range().is_empty() {
-        if let Some(reads) = reads {
-            reads.turn(&shard.env).await;
-        }
-        let part = shard.within(shard.work_timeout_ms(), reader.next_verified());
-        let part = part.await;
-        if let Some(reads) = reads {
-            reads.end_turn(shard.env.now());
-        }
-        let part = part.ok_or_else(|| CopyFailure::Local(shard.busy("a transfer")))?;
+        let part = read_part(shard, reads, &mut reader).await;
+        let part = part.map_err(CopyFailure::Local)?;
         let Some(part) = part.map_err(CopyFailure::Source)? else {
             break;
         };

@@ -50,11 +50,12 @@ async fn open_writer<E: Env>(
     header: &WriteBlock,
 ) -> Result<ReplicaWriter<VolumeDisk<E>>, PipelineError> {
     let store = shard.store().map_err(PipelineError::here)?;
-    let spec = CreateSpec {
+    let spec = || CreateSpec {
         bytes_per_checksum: header.bytes_per_checksum,
         writer_crc: header.writer_crc,
         expected_length: header.expected_length,
-        storage: None,
+        // If that type has no room left, any volume will do. The NameNode moves the replica later.
+        storage: shard.storage_like(header.storage, header.expected_length),
     };
     let Block {
         id,
@@ -82,10 +83,10 @@ async fn open_writer<E: Env>(
     let opened = match &header.stage {
         WriteStage::Create => match earlier_attempt(shard, header.block) {
             Some(old) => store.recover_rbw(id, old, stamp, 0, 0).await,
-            None => store.create_rbw(id, stamp, spec).await,
+            None => store.create_rbw(id, stamp, spec()).await,
         },
         WriteStage::Copy | WriteStage::Replace { .. } => {
-            let created = store.create_temporary(id, stamp, spec).await;
+            let created = store.create_temporary(id, stamp, spec()).await;
             if let Err(StoreError::AlreadyExists { .. }) = created {
                 report_existing_replica(shard, id).await;
             }
@@ -93,7 +94,7 @@ async fn open_writer<E: Env>(
         }
         WriteStage::TransferRbw => {
             remove_outdated(shard, id, stamp).await;
-            store.create_temporary(id, stamp, spec).await
+            store.create_temporary(id, stamp, spec()).await
         }
         WriteStage::Append { old } => {
             store

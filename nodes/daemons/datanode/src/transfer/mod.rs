@@ -10,5 +10,6 @@ pub(crate) mod kept_stamp;
 pub(crate) mod read;
 pub(crate) mod receive;
 pub(crate) mod recovery;
+pub(crate) mod relocate;
 pub(crate) mod truncate_copy;
 pub(crate) mod upstream;

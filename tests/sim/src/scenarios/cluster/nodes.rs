@@ -235,6 +235,9 @@ async fn drain_audit_log(env: SimEnv, name: String, log: AuditLog, hung_logs: Hu
 async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Intervals) {
     env.world().count("datanode starts", 1);
     let mut config = datanode_config(index, namenodes, tempo);
+    if env.world().seed() % 4 == 3 {
+        daemons::use_all_storage_types(&mut config);
+    }
     config.shards = 1 + (env.random_u64() % u64::from(DATANODE_SHARDS)) as u16;
     env.world().count(
         "datanode starts with several shards",

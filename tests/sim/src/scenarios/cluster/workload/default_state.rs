@@ -3,7 +3,7 @@
 //! visible effect.
 
 use super::Client;
-use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request, STORAGE_POLICY};
+use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request};
 
 impl Client {
     pub(super) async fn request_default_state(&mut self) {
@@ -23,7 +23,7 @@ impl Client {
             2 => Request::RemoveAcl { path },
             3 => Request::SetStoragePolicy {
                 path,
-                policy: STORAGE_POLICY.into(),
+                policy: "HOT".into(),
             },
             4 => Request::UnsetStoragePolicy { path },
             5 => Request::SetErasureCodingPolicy {

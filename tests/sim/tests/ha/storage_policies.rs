@@ -1,0 +1,199 @@
+//! Replicas follow their storage policies through renames, crashes and failovers. Each of the three
+//! DataNodes has every storage type, so all moves are between the volumes of one DataNode.
+
+use crate::cluster::{Cluster, PERIOD_MS, Setup, Task, automatic};
+use hadal_client::StoragePolicy::{self, AllSsd, Cold, OneSsd, Warm};
+use hadal_client::StorageType::{self, Archive, Disk, Ssd};
+use hadal_client::{AppendOptions, CreateOptions};
+use hadal_env::Env;
+use hadal_types::Role;
+use sim::daemons::{self, datanode_address, datanode_name};
+use sim::{Crash, NodeId, SimEnv};
+use std::time::Duration;
+
+/// Three blocks have their own files, and the last one is small enough for a slot.
+const LENGTH: usize = 200_000;
+const FILE: &str = "/d/sub/f";
+
+async fn datanode(env: SimEnv, index: usize) {
+    let mut config = daemons::datanode_config(index, 2);
+    daemons::use_all_storage_types(&mut config);
+    let result = hadal_datanode::run(env.clone(), config).await;
+    env.stop(1, &format!("{result:?}"));
+}
+
+fn content(length: usize) -> Vec<u8> {
+    (0..length).map(|at| (at % 251) as u8).collect()
+}
+
+/// Starts a cluster and writes [`FILE`] under the policy ALL_SSD.
+fn start(seed: u64, setup: &Setup, replication: u16) -> (Cluster, Vec<NodeId>) {
+    let cluster = Cluster::start(seed, setup);
+    let add = |index| {
+        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
+        let (name, address) = (datanode_name(index), datanode_address(index));
+        cluster
+            .world
+            .add_node(&name, Role::Datanode, address, start)
+    };
+    let datanodes = (0..3).map(add).collect();
+    cluster.until("the DataNodes have registered", |it| {
+        it.active()
+            .is_some_and(|nn| it.stats(nn).live_datanodes == 3)
+    });
+    cluster.mkdirs("/d/sub");
+    set_policy(&cluster, "/d", AllSsd);
+    let dfs = cluster.dfs.clone();
+    cluster.world.block_on(cluster.admin, async move {
+        let options = CreateOptions {
+            replication: Some(replication),
+            ..CreateOptions::default()
+        };
+        let mut file = dfs.create(FILE, &options).await.unwrap();
+        file.write_all(&content(LENGTH)).await.unwrap();
+        file.close().await.unwrap();
+    });
+    assert!(types(&cluster, FILE).concat().iter().all(|it| *it == Ssd));
+    (cluster, datanodes)
+}
+
+fn set_policy(cluster: &Cluster, path: &'static str, policy: StoragePolicy) {
+    let dfs = cluster.dfs.clone();
+    let set = async move { dfs.set_storage_policy(path, policy).await };
+    cluster.world.block_on(cluster.admin, set).unwrap();
+}
+
+/// Returns the sorted types of each block's replicas.
+fn types(cluster: &Cluster, path: &'static str) -> Vec<Vec<StorageType>> {
+    let dfs = cluster.dfs.clone();
+    let locate = async move { dfs.locations(path, 0, u64::MAX).await };
+    let located = cluster.world.block_on(cluster.admin, locate).unwrap();
+    let blocks = located.blocks.iter().map(|block| {
+        let mut types: Vec<_> = block.locations.iter().map(|it| it.storage_type).collect();
+        types.sort();
+        types
+    });
+    blocks.collect()
+}
+
+#[track_caller]
+fn await_types(cluster: &Cluster, path: &'static str, expected: &[StorageType]) {
+    cluster.until("the replicas have moved", |it| {
+        types(it, path).iter().all(|block| block == expected)
+    });
+}
+
+fn read(cluster: &Cluster, path: &'static str) -> Vec<u8> {
+    let dfs = cluster.dfs.clone();
+    cluster.world.block_on(cluster.admin, async move {
+        let mut file = dfs.open(path).await.unwrap();
+        file.read_to_end().await.unwrap()
+    })
+}
+
+/// Runs until a DataNode starts to write to its disk.
+fn await_disk_writes(cluster: &Cluster, datanodes: &[NodeId]) {
+    let changes = || -> Vec<_> {
+        datanodes
+            .iter()
+            .map(|it| cluster.world.disk_of(*it).changes())
+            .collect()
+    };
+    let before = changes();
+    for _ in 0..10_000 {
+        if changes() != before {
+            return;
+        }
+        cluster.world.run_for(Duration::from_millis(1));
+    }
+    panic!("no move has started");
+}
+
+#[test]
+fn replicas_follow_policy_changes_and_renames() {
+    let (cluster, _) = start(1, &automatic(), 3);
+    set_policy(&cluster, "/d", Warm);
+    await_types(&cluster, FILE, &[Disk, Archive, Archive]);
+    cluster.mkdirs("/e");
+    set_policy(&cluster, "/e", OneSsd);
+    let dfs = cluster.dfs.clone();
+    let rename = async move { dfs.rename("/d/sub", "/e/sub", false).await };
+    cluster.world.block_on(cluster.admin, rename).unwrap();
+    await_types(&cluster, "/e/sub/f", &[Ssd, Disk, Disk]);
+    let dfs = cluster.dfs.clone();
+    let unset = async move { dfs.unset_storage_policy("/e").await };
+    cluster.world.block_on(cluster.admin, unset).unwrap();
+    await_types(&cluster, "/e/sub/f", &[Disk; 3]);
+    assert!(read(&cluster, "/e/sub/f") == content(LENGTH));
+}
+
+#[test]
+fn the_only_replica_survives_a_crash_during_its_move() {
+    for seed in 0..12_u64 {
+        let (cluster, datanodes) = start(seed, &automatic(), 1);
+        set_policy(&cluster, "/d", Cold);
+        await_disk_writes(&cluster, &datanodes);
+        cluster
+            .world
+            .run_for(Duration::from_millis(seed * seed / 2));
+        for node in datanodes {
+            let crash = if seed.is_multiple_of(3) {
+                Crash::Process
+            } else {
+                Crash::Power
+            };
+            cluster.world.crash(node, crash);
+            cluster.world.restart(node);
+        }
+        // The NameNode may have to wait for the lost transfers to time out.
+        cluster.world.run_for(Duration::from_secs(300));
+        await_types(&cluster, FILE, &[Archive]);
+        assert!(read(&cluster, FILE) == content(LENGTH), "seed {seed}");
+    }
+}
+
+#[test]
+fn appends_and_reads_succeed_during_moves() {
+    for seed in 0..6 {
+        let (cluster, datanodes) = start(seed, &automatic(), 3);
+        set_policy(&cluster, "/d", Cold);
+        await_disk_writes(&cluster, &datanodes);
+        cluster.world.run_for(Duration::from_millis(seed * seed));
+        let dfs = cluster.dfs.clone();
+        cluster.world.block_on(cluster.admin, async move {
+            let mut file = dfs.append(FILE, &AppendOptions::default()).await.unwrap();
+            file.write_all(&content(LENGTH + 99)[LENGTH..])
+                .await
+                .unwrap();
+            file.close().await.unwrap();
+        });
+        assert!(read(&cluster, FILE) == content(LENGTH + 99), "seed {seed}");
+        await_types(&cluster, FILE, &[Archive; 3]);
+        assert!(read(&cluster, FILE) == content(LENGTH + 99), "seed {seed}");
+    }
+}
+
+#[test]
+fn moves_resume_after_a_failover_and_are_not_undone_by_a_restart() {
+    let mut setup = automatic();
+    setup.checkpoint.period_ms = PERIOD_MS;
+    setup.checkpoint.check_ms = 1_000;
+    let (cluster, datanodes) = start(2, &setup, 3);
+    set_policy(&cluster, "/d", Cold);
+    await_disk_writes(&cluster, &datanodes);
+    let active = cluster.namenodes[cluster.active().unwrap()];
+    cluster.world.crash(active, Crash::Process);
+    await_types(&cluster, FILE, &[Archive; 3]);
+
+    // Let a checkpoint happen, so that the policy has to come from an image.
+    cluster.world.restart(active);
+    cluster.world.run_for(Duration::from_secs(90));
+    assert!(cluster.images(0).last() > Some(&0));
+    for node in &cluster.namenodes {
+        cluster.world.crash(*node, Crash::Process);
+        cluster.world.restart(*node);
+    }
+    cluster.world.run_for(Duration::from_secs(90));
+    assert_eq!(types(&cluster, FILE), [[Archive; 3]; 4]);
+    assert_eq!(cluster.stats(cluster.active().unwrap()).misplaced_blocks, 0);
+}
