@@ -6,6 +6,8 @@ use crate::admin::dfsadmin::Dfsadmin;
 use crate::admin::fsck;
 use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
+use crate::admin::mover::{self, MoverArgs};
+use crate::admin::storagepolicies::{self, Storagepolicies};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
 use crate::common::global::Global;
@@ -97,6 +99,11 @@ pub(crate) enum Command {
     ClientConfig(ClientConfigArgs),
     /// Move blocks between DataNodes to even out disk usage
     Balancer(BalancerArgs),
+    /// List, get, set and unset storage policies
+    #[command(subcommand)]
+    Storagepolicies(Storagepolicies),
+    /// Wait until the NameNode has moved all blocks to the storage types of their policies
+    Mover(MoverArgs),
     /// Show the namespace stored in an fsimage file
     Oiv(OivArgs),
     /// Show the edits stored in an edit log segment
@@ -345,6 +352,8 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         }
         Command::ClientConfig(args) => client_config::run(&global, &console, &args),
         Command::Balancer(args) => balancer::run(&global, console, args),
+        Command::Storagepolicies(verb) => storagepolicies::run(&global, console, &verb),
+        Command::Mover(args) => mover::run(&global, console, &args),
         Command::Oiv(args) => oiv::run(&console, args),
         Command::Oev(args) => oev::run(&console, &args),
     }

@@ -11,7 +11,7 @@ use clap::Command;
 pub(crate) struct UsageError(pub(crate) String);
 
 /// Commands whose first argument is a subcommand, with or without a leading dash.
-const SUBCOMMAND_GROUPS: [&str; 3] = ["dfsadmin", "haadmin", "debug"];
+const SUBCOMMAND_GROUPS: [&str; 4] = ["dfsadmin", "haadmin", "debug", "storagepolicies"];
 /// Commands whose long options take a single dash in Hadoop.
 const SINGLE_DASH_COMMANDS: [&str; 7] = [
     "fsck",
@@ -64,7 +64,7 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
                 .expect("every group is a subcommand");
             convert_group_command(&mut out, rest, group)?;
         }
-        "balancer" => out.extend(
+        "balancer" | "mover" => out.extend(
             convert_list_files(rest)
                 .map(convert_generic_option)
                 .map(word),

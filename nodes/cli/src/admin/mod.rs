@@ -5,3 +5,5 @@ pub(crate) mod debug;
 pub(crate) mod dfsadmin;
 pub(crate) mod fsck;
 pub(crate) mod haadmin;
+pub(crate) mod mover;
+pub(crate) mod storagepolicies;

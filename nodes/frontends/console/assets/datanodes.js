@@ -27,7 +27,7 @@ function volumes(node) {
       return el('div', { class: 'volume', 'data-key': volume.id },
         el('code', { title: volume.id }, volume.id.slice(0, 12)),
         volume.failed ? badge('bad', 'failed') : bar(fraction, `${percent(fraction)} used`),
-        el('span', { class: 'number' }, `${bytes(volume.used)} used, ${bytes(volume.remaining)} remaining, ${plural(volume.blocks, 'replica')}`));
+        el('span', { class: 'number' }, `${volume.type ?? 'DISK'}: ${bytes(volume.used)} used, ${bytes(volume.remaining)} remaining, ${plural(volume.blocks, 'replica')}`));
     }));
 }
 

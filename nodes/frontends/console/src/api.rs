@@ -155,6 +155,7 @@ fn datanode(node: &DatanodeStatus) -> Value {
     let volumes = node.storages.iter().map(|storage| {
         json!({
             "id": storage.storage.to_string(),
+            "type": storage.storage_type.hdfs_name(),
             "failed": storage.failed,
             "capacity": storage.capacity,
             "used": storage.used,

@@ -61,6 +61,7 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     let volumes = info.volumes.iter().map(|volume| {
         json!({
             "dir": volume.dir,
+            "type": volume.report.storage_type.hdfs_name(),
             "capacity": volume.report.capacity,
             "used": volume.report.used,
             "remaining": volume.report.remaining,

@@ -239,6 +239,11 @@ fn namespace_metrics(
         stats.pending_deletion,
     )?;
     out.gauge(
+        "namenode_misplaced_blocks",
+        "Blocks with a replica that must move to satisfy their storage policy",
+        stats.misplaced_blocks,
+    )?;
+    out.gauge(
         "namenode_inodes",
         "Total number of files and directories",
         stats.inodes,

@@ -8,6 +8,7 @@ use hadal_balancer::{Candidate, Dispatch, Limits, Move, Plan};
 use hadal_client::{ClientError, FaultClass};
 use hadal_proto::admin::{BlocksPage, DatanodeStatus, Request, Response};
 use hadal_proto::client::ReplicaTarget;
+use hadal_proto::storage::StorageType;
 use hadal_types::{BlockId, DatanodeUuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,14 +40,28 @@ pub(super) struct Outcome {
 
 /// A snapshot of the DataNodes for one iteration.
 struct Nodes {
+    storage_type: StorageType,
     racks: BTreeMap<DatanodeUuid, String>,
     holders: BTreeMap<DatanodeUuid, ReplicaTarget>,
 }
 
 impl Nodes {
     /// Returns the blocks in a page, each paired with the DataNodes that hold a replica of it.
-    fn candidates<'a>(&'a self, page: &'a BlocksPage) -> impl Iterator<Item = Candidate> + 'a {
-        page.blocks.iter().map(|entry| Candidate {
+    /// Skips blocks whose replica on `source` is on another storage type.
+    fn candidates<'a>(
+        &'a self,
+        source: DatanodeUuid,
+        page: &'a BlocksPage,
+    ) -> impl Iterator<Item = Candidate> + 'a {
+        let is_movable = move |at: &u32| {
+            let holder = page.holders.get(*at as usize);
+            holder.is_some_and(|it| it.datanode == source && it.storage_type == self.storage_type)
+        };
+        let blocks = page
+            .blocks
+            .iter()
+            .filter(move |entry| entry.holders.iter().any(is_movable));
+        blocks.map(|entry| Candidate {
             block: entry.block,
             holders: entry
                 .holders
@@ -62,15 +77,21 @@ impl Nodes {
 /// Moves blocks, and holds the state that carries over between iterations.
 pub(super) struct Mover<'a> {
     operator: &'a Operator,
+    /// Replicas move only between storages of this type, so that policies stay satisfied.
+    storage_type: StorageType,
     /// For each source, the position of the next page of blocks.
     cursors: BTreeMap<DatanodeUuid, Option<u64>>,
     /// Blocks moved in the last iteration.
     moved: BTreeSet<BlockId>,
 }
 
-/// Describes a DataNode as the target of a move. The DataNode chooses the storage itself.
-fn move_target(node: &DatanodeStatus) -> ReplicaTarget {
-    let healthy_storage = node.storages.iter().find(|storage| !storage.failed);
+/// Describes a DataNode as the target of a move. The DataNode chooses among its storages of the
+/// given type.
+fn move_target(node: &DatanodeStatus, storage_type: StorageType) -> ReplicaTarget {
+    let healthy_storage = node
+        .storages
+        .iter()
+        .find(|storage| !storage.failed && storage.storage_type == storage_type);
     ReplicaTarget {
         datanode: node.uuid,
         storage: healthy_storage
@@ -80,14 +101,15 @@ fn move_target(node: &DatanodeStatus) -> ReplicaTarget {
         address: node.address,
         shards: node.shards,
         rack: node.rack.clone(),
-        storage_type: Default::default(),
+        storage_type,
     }
 }
 
 impl<'a> Mover<'a> {
-    pub(super) fn new(operator: &'a Operator) -> Self {
+    pub(super) fn new(operator: &'a Operator, storage_type: StorageType) -> Self {
         Self {
             operator,
+            storage_type,
             cursors: BTreeMap::new(),
             moved: BTreeSet::new(),
         }
@@ -107,10 +129,11 @@ impl<'a> Mover<'a> {
         let (_, all) = self.operator.datanodes().await?;
         let racks = all.iter().map(|node| (node.uuid, node.rack.clone()));
         Ok(Nodes {
+            storage_type: self.storage_type,
             racks: racks.collect(),
             holders: all
                 .iter()
-                .map(|node| (node.uuid, move_target(node)))
+                .map(|node| (node.uuid, move_target(node, self.storage_type)))
                 .collect(),
         })
     }
@@ -152,7 +175,7 @@ impl<'a> Mover<'a> {
                 Some(page) = pages.next(), if !pages.is_empty() => {
                     let (source, page): (DatanodeUuid, BlocksPage) = page?;
                     self.cursors.insert(source, page.next);
-                    let blocks = nodes.candidates(&page);
+                    let blocks = nodes.candidates(source, &page);
                     dispatch.handle_blocks(source, blocks, page.next.is_some());
                 }
                 Some((next, outcome)) = copies.next(), if !copies.is_empty() => {
@@ -219,7 +242,7 @@ impl<'a> Mover<'a> {
             let (pages, after) = progress.get(&source).copied().unwrap_or_default();
             let (_, page) = self.page(source, after, 1).await?;
             let has_more = page.next.is_some() && pages + 1 < SMALL_PAGES_MAX;
-            dispatch.handle_blocks(source, nodes.candidates(&page), has_more);
+            dispatch.handle_blocks(source, nodes.candidates(source, &page), has_more);
             if dispatch.poll_move().is_some() {
                 return Ok(true);
             }

@@ -14,6 +14,7 @@ use clap::{Args, ValueEnum};
 use hadal_balancer::{NodeUsage, PlanOptions, Policy, plan};
 use hadal_env::Address;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_proto::storage::StorageType;
 use hadal_quic::host;
 use hadal_types::DatanodeUuid;
 use iteration::{Mover, Outcome};
@@ -29,7 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const BALANCED: i32 = 0;
 const ALREADY_RUNNING: i32 = 255;
 const NO_MOVE_BLOCK: i32 = 254;
-const NO_MOVE_PROGRESS: i32 = 253;
+pub(super) const NO_MOVE_PROGRESS: i32 = 253;
 const IO_EXCEPTION: i32 = 252;
 const ILLEGAL_ARGUMENTS: i32 = 251;
 const INTERRUPTED: i32 = 250;
@@ -232,8 +233,12 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: BalancerArgs) ->
     })
 }
 
-fn node_usage(node: &DatanodeStatus) -> NodeUsage {
-    let healthy_storages = || node.storages.iter().filter(|storage| !storage.failed);
+fn node_usage(node: &DatanodeStatus, storage_type: StorageType) -> NodeUsage {
+    let healthy_storages = || {
+        node.storages
+            .iter()
+            .filter(|storage| !storage.failed && storage.storage_type == storage_type)
+    };
     NodeUsage {
         datanode: node.uuid,
         rack: node.rack.clone(),
@@ -250,6 +255,7 @@ fn node_usage(node: &DatanodeStatus) -> NodeUsage {
 async fn wait_for_usage(
     operator: &Operator,
     pause: Duration,
+    storage_type: StorageType,
     before: &[NodeUsage],
     outcome: &Outcome,
 ) -> Result<()> {
@@ -264,7 +270,9 @@ async fn wait_for_usage(
         let current = nodes
             .iter()
             .filter(|node| datanode_ids.contains(&node.uuid));
-        let used: u64 = current.map(|node| node_usage(node).used).sum();
+        let used: u64 = current
+            .map(|node| node_usage(node, storage_type).used)
+            .sum();
         if used < used_before.saturating_add(outcome.smallest / 2) {
             break;
         }
@@ -287,15 +295,10 @@ fn print_row(console: &Console, cells: [&str; 5]) {
 /// code.
 async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
     let console = &operator.console;
-    let config = &operator.config;
     let selection = Selection::read(args)?;
-    // Pause long enough between iterations for the DataNodes to report their usage.
-    let pause = Duration::from_millis(
-        2 * config.datanode.heartbeat_interval.0 + config.namenode.replication_interval.0,
-    );
-    let mut mover = Mover::new(operator);
+
     let mut totals = Totals::default();
-    let mut idle = 0;
+
     print_row(
         console,
         [
@@ -306,7 +309,37 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
             "Bytes Being Moved",
         ],
     );
-    let (code, message) = loop {
+    let (mut code, mut message) = (BALANCED, String::new());
+    let mut bytes_left = 0;
+    // DISK goes last, so that the report shows its average utilization.
+    for storage_type in [StorageType::Ssd, StorageType::Archive, StorageType::Disk] {
+        let result = balance_type(operator, args, &selection, storage_type, &mut totals).await?;
+        bytes_left += totals.bytes_left;
+        if code == BALANCED {
+            (code, message) = result;
+        }
+    }
+    totals.bytes_left = bytes_left;
+    report(console, code, &message, &totals);
+    Ok(code)
+}
+
+/// Balances the storages of one type. Returns an exit code and its explanation.
+async fn balance_type(
+    operator: &Operator,
+    args: &BalancerArgs,
+    selection: &Selection,
+    storage_type: StorageType,
+    totals: &mut Totals,
+) -> Result<(i32, String)> {
+    let (console, config) = (&operator.console, &operator.config);
+    // Pause long enough between iterations for the DataNodes to report their usage.
+    let pause = Duration::from_millis(
+        2 * config.datanode.heartbeat_interval.0 + config.namenode.replication_interval.0,
+    );
+    let mut mover = Mover::new(operator, storage_type);
+    let mut idle = 0;
+    Ok(loop {
         let (_, mut nodes) = operator.datanodes().await?;
         nodes.retain(|node| selection.allows(node));
         let sources = nodes.iter().filter(|node| selection.source.name(node));
@@ -326,7 +359,10 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
             max_bytes_per_node: config.balancer.max_size_to_move.0,
             sources,
         };
-        let usages: Vec<NodeUsage> = nodes.iter().map(node_usage).collect();
+        let usages: Vec<NodeUsage> = nodes
+            .iter()
+            .map(|node| node_usage(node, storage_type))
+            .collect();
         let plan = plan(&usages, &options);
         totals.bytes_left = plan.bytes_left;
         totals.average_percent = plan.average_percent;
@@ -361,10 +397,8 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
                     .into(),
             );
         }
-        wait_for_usage(operator, pause, &usages, &outcome).await?;
-    };
-    report(console, code, &message, &totals);
-    Ok(code)
+        wait_for_usage(operator, pause, storage_type, &usages, &outcome).await?;
+    })
 }
 
 fn report(console: &Console, code: i32, message: &str, totals: &Totals) {

@@ -136,6 +136,7 @@ pub(crate) async fn volumes(operator: &Operator, id: &str) -> Result<i32> {
             json!({
                 "directory": volume.dir,
                 "storage": report.storage.to_string(),
+                "storage_type": report.storage_type.hdfs_name(),
                 "used": report.used,
                 "remaining": report.remaining,
                 "blocks": report.blocks,
@@ -148,7 +149,7 @@ pub(crate) async fn volumes(operator: &Operator, id: &str) -> Result<i32> {
     for volume in &info.volumes {
         let report = &volume.report;
         console.line(format!("\nDirectory: {}", volume.dir));
-        console.line("StorageType: DISK");
+        console.line(format!("StorageType: {}", report.storage_type.hdfs_name()));
         console.line(format!("Capacity Used: {}", report_size(report.used)));
         console.line(format!("Capacity Left: {}", report_size(report.remaining)));
         console.line(format!("Blocks: {}", report.blocks));

@@ -20,6 +20,9 @@ pub(crate) struct FsckArgs {
     /// Print the rack of each replica
     #[arg(long)]
     pub(super) racks: bool,
+    /// Summarize how well the blocks satisfy their storage policies
+    #[arg(long)]
+    pub(super) storagepolicies: bool,
     /// List only the files that have missing blocks
     #[arg(long = "list-corruptfileblocks")]
     pub(super) list_corruptfileblocks: bool,
@@ -55,8 +58,6 @@ pub(super) struct Missing {
     pub(super) maintenance: bool,
     #[arg(long = "replicaDetails", hide = true)]
     pub(super) replica_details: bool,
-    #[arg(long, hide = true)]
-    pub(super) storagepolicies: bool,
     #[arg(long, hide = true)]
     pub(super) upgradedomains: bool,
 }

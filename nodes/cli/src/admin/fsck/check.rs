@@ -1,6 +1,8 @@
 //! Checks the health of a file's blocks.
 
+use super::policies::PolicySummary;
 use hadal_client::{FileStatus, LocatedBlock, LocatedBlocks};
+use hadal_proto::storage::StoragePolicy;
 use hadal_types::BlockPoolId;
 use std::collections::BTreeSet;
 
@@ -68,6 +70,7 @@ pub(super) struct FileCheck {
     pub(super) path: String,
     pub(super) length: u64,
     pub(super) replication: usize,
+    pub(super) policy: StoragePolicy,
     pub(super) open: bool,
     pub(super) pool: BlockPoolId,
     pub(super) blocks: Vec<BlockCheck>,
@@ -94,6 +97,7 @@ impl FileCheck {
             path,
             length: located.file_length,
             replication: target_replication,
+            policy: status.storage_policy.unwrap_or_default(),
             open: located.under_construction,
             pool: located.pool,
             blocks,
@@ -164,6 +168,7 @@ pub(super) struct Tally {
     pub(super) replicas: u64,
     pub(super) replicas_expected: u64,
     pub(super) replicas_missing: u64,
+    pub(super) policies: PolicySummary,
 }
 
 impl Tally {
@@ -190,6 +195,7 @@ impl Tally {
             }
             let live = block.replicas.live;
             self.blocks += 1;
+            self.policies.add(file.policy, &block.located);
             self.replicas += live as u64;
             self.replicas_expected += file.replication as u64;
             self.replicas_missing += file.replication.saturating_sub(live) as u64;

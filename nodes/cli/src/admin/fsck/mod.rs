@@ -3,6 +3,7 @@
 mod args;
 mod block;
 mod check;
+mod policies;
 mod remains;
 mod report;
 
@@ -38,7 +39,6 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
         (missing.include_snapshots, "-includeSnapshots"),
         (missing.maintenance, "-maintenance"),
         (missing.replica_details, "-replicaDetails"),
-        (missing.storagepolicies, "-storagepolicies"),
         (missing.upgradedomains, "-upgradedomains"),
     ] {
         if is_set {
@@ -198,10 +198,16 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
         summary["status"] = json!(verdict);
         summary["files"] = json!(problems);
         summary["failed"] = json!(failed);
+        if args.storagepolicies {
+            summary["misplaced_blocks"] = json!(tally.policies.misplaced());
+        }
         console.json(&summary);
     } else {
         for line in report::summary(&tally) {
             console.line(line);
+        }
+        if args.storagepolicies {
+            console.line(tally.policies.report());
         }
         console.line(format!(
             "FSCK ended at {} in {} milliseconds\n\n\nThe filesystem under path '{path}' is {verdict}",

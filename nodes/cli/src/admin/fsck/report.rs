@@ -100,8 +100,10 @@ fn block_line(index: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -
                     format!("{}/{}", node.rack, node.address)
                 } else {
                     format!(
-                        "DatanodeInfoWithStorage[{},{},DISK]",
-                        node.address, node.storage
+                        "DatanodeInfoWithStorage[{},{},{}]",
+                        node.address,
+                        node.storage,
+                        node.storage_type.hdfs_name()
                     )
                 }
             })
@@ -247,6 +249,7 @@ pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
                     "datanode": node.name,
                     "address": node.address,
                     "storage": node.storage.to_string(),
+                    "storage_type": node.storage_type.hdfs_name(),
                     "rack": node.rack,
                 })
             });

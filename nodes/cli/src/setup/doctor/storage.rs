@@ -24,8 +24,16 @@ pub(super) fn directories(config: &Config, explicit: &[PathBuf]) -> Vec<PathBuf>
         &config.journalnode.dir,
         &config.cluster.shared_edits_dir,
     ];
-    let all = configured.into_iter().chain(&config.datanode.dirs);
+    let data = data_dirs(config);
+    let all = configured.into_iter().chain(&data);
     all.filter(|dir| dir.is_dir()).cloned().collect()
+}
+
+/// Returns the data directories, or none if an entry is invalid. The DataNode reports that error.
+fn data_dirs(config: &Config) -> Vec<PathBuf> {
+    hadal_launcher::data_dirs(&config.datanode)
+        .unwrap_or_default()
+        .0
 }
 
 /// Returns the kernel's name for the disk that holds a directory, or the device number if it is not
@@ -53,7 +61,7 @@ pub(super) fn disks(config: &Config) -> Vec<Finding> {
         });
         pairs.collect()
     };
-    let data = disk_pairs(&config.datanode.dirs);
+    let data = disk_pairs(&data_dirs(config));
     let journal = disk_pairs(std::slice::from_ref(&config.journalnode.dir));
     check_shared_disks(&data, &journal)
 }

@@ -60,7 +60,7 @@ fn node(local: &Member, info: &DatanodeInfo, host: &str) -> Value {
             "freeSpace": report.remaining,
             "reservedSpace": 0,
             "reservedSpaceForReplicas": 0,
-            "storageType": "DISK",
+            "storageType": report.storage_type.hdfs_name(),
         });
         (volume.dir.clone(), value)
     });
