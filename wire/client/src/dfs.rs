@@ -8,6 +8,7 @@ use crate::namenode::Namenodes;
 use crate::options::{ClientOptions, CreateOptions};
 use crate::output::DfsOutputStream;
 use crate::peers::Peers;
+use crate::snapshot::{check_same_snapshot, pinned_path};
 use crate::writers::{Opening, Writers};
 use futures_channel::mpsc;
 use futures_util::lock::Mutex as AsyncMutex;
@@ -16,7 +17,7 @@ use hadal_proto::client::{
     ContentSummary, FileStatus, FsStats, LocatedBlocks, OpenFile, Reply, Request, Response,
     ServerDefaults,
 };
-use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{ClientId, HaState, InodeId, TxId};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -518,9 +519,9 @@ impl<R: Runtime> DistributedFileSystem<R> {
             && let Some(next) = all.blocks.last().map(|it| it.offset + it.block.length)
             && next < end
         {
-            // Look up the next page by inode, because the path may refer to a different file by
-            // now.
-            let next_page = page(inode_path(all.inode), next).await?;
+            // Pin the path, because it may refer to a different file by now.
+            let next_page = page(pinned_path(path, all.inode), next).await?;
+            check_same_snapshot(path, &all, &next_page)?;
             page_len = next_page.blocks.len();
             let blocks = all.blocks.into_iter().chain(next_page.blocks).collect();
             all = LocatedBlocks {

@@ -5,9 +5,9 @@ use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
 use crate::options::{AppendOptions, KeepStamp};
 use crate::output::DfsOutputStream;
+use crate::snapshot::pinned_path;
 use hadal_env::Runtime;
 use hadal_proto::client::{Request, Response};
-use hadal_proto::inode_path;
 
 /// The initial delay between checks for whether a file is closed.
 const WAIT_MIN_MS: u64 = 20;
@@ -65,7 +65,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
         length: u64,
         limit_ms: u64,
     ) -> Result<bool, ClientError> {
-        let file = &self.resolve_inode_path(path).await?;
+        let file = &self.pin(path).await?;
         Ok(self.truncate(file, length).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
@@ -94,14 +94,14 @@ impl<R: Runtime> DistributedFileSystem<R> {
         path: &str,
         limit_ms: u64,
     ) -> Result<bool, ClientError> {
-        let file = &self.resolve_inode_path(path).await?;
+        let file = &self.pin(path).await?;
         Ok(self.recover_lease(file).await? || self.wait_until_closed(file, limit_ms).await?)
     }
 
-    /// Returns the inode path of the file that is currently at `path`. The inode path keeps
+    /// Returns the pinned path of the file that is currently at `path`. The pinned path keeps
     /// referring to that file even if another file later replaces it at `path`.
-    async fn resolve_inode_path(&self, path: &str) -> Result<String, ClientError> {
-        Ok(inode_path(self.file_status(path).await?.inode))
+    async fn pin(&self, path: &str) -> Result<String, ClientError> {
+        Ok(pinned_path(path, self.file_status(path).await?.inode))
     }
 
     async fn wait_until_closed(&self, path: &str, limit_ms: u64) -> Result<bool, ClientError> {

@@ -3,10 +3,11 @@
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
+use crate::snapshot::{is_snapshot_path, pinned_path};
 use hadal_env::{Expect, Runtime};
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
-use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockPoolId, CrcType, Role};
 use md5::{Digest, Md5};
 use std::fmt;
@@ -120,9 +121,17 @@ impl<R: Runtime> DistributedFileSystem<R> {
             Ok(checksum) => return Ok(checksum),
             Err(error) => error,
         };
-        let file_by_inode = inode_path(file.inode);
-        let fresh = self.locations(&file_by_inode, block.offset, 1).await?;
-        match fresh.blocks.iter().find(|it| it.block == block.block) {
+        let pinned = pinned_path(path, file.inode);
+        let fresh = self.locations(&pinned, block.offset, 1).await?;
+        let mut expected = block.block;
+        // An append to the live file changes the generation stamp of a snapshot's block, but not
+        // the bytes that the snapshot contains.
+        if is_snapshot_path(path)
+            && let Some(current) = fresh.blocks.first()
+        {
+            expected.generation_stamp = current.block.generation_stamp;
+        }
+        match fresh.blocks.iter().find(|it| it.block == expected) {
             Some(block) => self.query_replicas(path, &file.pool, block).await,
             None => Err(error),
         }

@@ -11,12 +11,13 @@ use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::local::LocalReads;
 use crate::polled::Polled;
+use crate::snapshot::{check_same_snapshot, pinned_path};
 use bytes::{Buf, Bytes};
 use fetch::Fetch;
 use hadal_datastream::{ReplicaChoice, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
-use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{InodeId, Planted};
 use source::{ReadFailure, Source, Verified};
 use std::collections::VecDeque;
@@ -34,10 +35,11 @@ const SKIP_MAX: u64 = 1 << 20;
 ///
 /// The stream always reads the file that was originally opened, even if that file is renamed. If
 /// the file is deleted or replaced, reads succeed for as long as the DataNodes still have the data,
-/// and then fail with [`ClientError::FileGone`].
+/// and then fail with [`ClientError::FileGone`]. Reads from a snapshot may also fail with that
+/// error once the snapshot is renamed or deleted.
 pub struct DfsInputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
-    /// The path that the file was opened with, used in error messages.
+    /// The path that the file was opened with.
     path: String,
     /// The locations of the blocks near the current position. Locations for other blocks are
     /// fetched on demand.
@@ -201,12 +203,15 @@ impl<R: Runtime> DfsInputStream<R> {
     }
 
     /// Returns the inode of the file that was opened.
-    ///
-    /// Pass it to [`inode_path`](crate::inode_path) to get a path that stays valid if the file is
-    /// renamed.
     #[must_use]
     pub fn inode(&self) -> InodeId {
         self.located.inode
+    }
+
+    /// Returns a path to the file that was opened, which stays valid if the file is renamed.
+    #[must_use]
+    pub fn pinned_path(&self) -> String {
+        pinned_path(&self.path, self.located.inode)
     }
 
     /// Returns the offset at which the next read starts.
@@ -377,15 +382,15 @@ impl<R: Runtime> DfsInputStream<R> {
             .find(|block| block.offset <= position && position < block.offset + block.block.length)
     }
 
-    /// Fetches block locations starting at the current position. Identifies the file by its inode,
-    /// because its path may refer to a different file by now.
+    /// Fetches block locations starting at the current position. Uses the pinned path, because the
+    /// original path may refer to a different file by now.
     async fn locate(&mut self) -> Result<(), ClientError> {
         let options = &self.dfs.shared.options;
         let span = options.locations_span;
         let file = if Planted::ReadByPath.is_on() {
             self.path.clone()
         } else {
-            inode_path(self.located.inode)
+            self.pinned_path()
         };
         let located = self.dfs.locations(&file, self.position, span).await;
         let mut located = located.map_err(|error| {
@@ -397,6 +402,7 @@ impl<R: Runtime> DfsInputStream<R> {
                 error
             }
         })?;
+        check_same_snapshot(&self.path, &self.located, &located)?;
         // The NameNode does not know the visible length of an open block, so keep the length that
         // this reader determined when it opened the file.
         if let Some(known) = self.located.last_block()

@@ -60,7 +60,9 @@ mod pages;
 mod peers;
 mod pipeline;
 mod polled;
+mod quota;
 mod replica_file;
+mod snapshot;
 mod standby_reads;
 mod storage_policy;
 mod tokio_runtime;
@@ -75,10 +77,13 @@ pub use error::ClientError;
 pub use file_checksum::FileChecksum;
 pub use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 pub use hadal_env::Address;
+pub use hadal_proto::client::QuotaChange;
 pub use hadal_proto::client::{
     AclEntry, AclKind, ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile,
     ProxiedUser, ServerDefaults, XAttr,
 };
+pub use hadal_proto::quota::{SnapshotUsage, TypeUsage};
+pub use hadal_proto::snapshot::{DiffChange, DiffEntry, SnapshotStatus, SnapshottableDirectory};
 pub use hadal_proto::storage::{StoragePolicy, StorageType};
 pub use hadal_proto::{Fault, FaultClass, inode_path};
 pub use hadal_quic::Identity;
@@ -87,6 +92,7 @@ pub use options::{
     AppendOptions, ClientOptions, CreateOptions, KeepStamp, NamenodeAddress, SyncOptions,
 };
 pub use output::DfsOutputStream;
+pub use snapshot::{is_snapshot_path, pinned_path};
 pub use tokio_runtime::{TokioRuntime, connect, connect_on};
 pub use written_file::WrittenFile;
 pub use xattr::{XAttrEncoding, XAttrMode};

@@ -98,6 +98,9 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// # Errors
     /// Any [`ClientError`] closes the stream, and later calls return [`ClientError::StreamClosed`].
     /// Data that was already flushed remains readable.
+    ///
+    /// Fails with [`FaultClass::QuotaExceeded`] if a quota has no room for the next block. The file
+    /// then ends after the last finished block.
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<(), ClientError> {
         self.ready().await?;
         let outcome = self.write_inner(data).await;
@@ -152,7 +155,15 @@ impl<R: Runtime> DfsOutputStream<R> {
             BlockCursor::Abandoning(_) => self.allocate(None).await?,
             BlockCursor::Between { last } => {
                 self.cursor = BlockCursor::Between { last };
-                self.allocate(last).await?
+                match self.allocate(last).await {
+                    Err(error) if error.class() == Some(FaultClass::QuotaExceeded) => {
+                        // Every earlier block is finished, so close the file instead of leaving it
+                        // locked until the lease expires. The quota error is the one to report.
+                        drop(self.complete().await);
+                        return Err(error);
+                    }
+                    allocated => allocated?,
+                }
             }
         };
         self.cursor = BlockCursor::Inside(pipeline);

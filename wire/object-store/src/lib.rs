@@ -42,7 +42,7 @@ use crate::upload::Upload;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use hadal_client::{ClientError, Dfs, FaultClass, FileStatus, inode_path};
+use hadal_client::{ClientError, Dfs, FaultClass, FileStatus, pinned_path};
 use object_store::path::Path;
 use object_store::{
     Attributes, CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload,
@@ -117,8 +117,9 @@ impl HadalStore {
             if options.head || range.is_empty() {
                 return Ok((meta, range, stream::empty().boxed()));
             }
-            // Open by inode, so that the data matches the status we just fetched.
-            let mut input = match self.dfs.open(&inode_path(status.inode)).await {
+            // Pin the path, so that the data matches the status we just fetched.
+            let file = pinned_path(&self.file(location), status.inode);
+            let mut input = match self.dfs.open(&file).await {
                 // Another writer replaced the object in the meantime. Read the new one.
                 Err(error) if error.is_not_found() => continue,
                 opened => opened.map_err(|error| store_error(location, error))?,

@@ -1,0 +1,142 @@
+//! Manages snapshots, and keeps a snapshot's files apart from their live versions.
+
+use crate::dfs::{DistributedFileSystem, call, unexpected};
+use crate::error::ClientError;
+use hadal_env::Runtime;
+use hadal_proto::client::{LocatedBlocks, Request, Response};
+use hadal_proto::inode_path;
+use hadal_proto::snapshot::{
+    DiffEntry, SNAPSHOT_DIR, SnapshotStatus, SnapshottableDirectory, diff_report,
+};
+use hadal_types::InodeId;
+
+/// Returns whether `path` is a `.snapshot` directory or lies under one.
+#[must_use]
+pub fn is_snapshot_path(path: &str) -> bool {
+    path.split('/').any(|name| name == SNAPSHOT_DIR)
+}
+
+/// Returns the path to use for further calls about `inode`, which was found at `path`.
+///
+/// For a live file, this is its [`inode_path`], which stays valid if the file is renamed. A path
+/// in a snapshot is returned unchanged, because the inode path would refer to the live file.
+#[must_use]
+pub fn pinned_path(path: &str, inode: InodeId) -> String {
+    if is_snapshot_path(path) {
+        path.to_owned()
+    } else {
+        inode_path(inode)
+    }
+}
+
+/// Fails if `path` is in a snapshot and no longer has the contents that `known` describes. Backup
+/// scripts reuse snapshot names, and a reader must not mix data from two snapshots.
+pub(crate) fn check_same_snapshot(
+    path: &str,
+    known: &LocatedBlocks,
+    fresh: &LocatedBlocks,
+) -> Result<(), ClientError> {
+    // Generation stamps are left out, because an append to the live file changes them.
+    let identity = |file: &LocatedBlocks| {
+        let last = file.last_block().map(|last| last.block.id);
+        (file.inode, file.file_length, last)
+    };
+    if is_snapshot_path(path) && identity(known) != identity(fresh) {
+        return Err(ClientError::FileGone { path: path.into() });
+    }
+    Ok(())
+}
+
+impl<R: Runtime> DistributedFileSystem<R> {
+    /// Allows snapshots of a directory. Requires superuser privileges.
+    pub async fn allow_snapshot(&self, path: &str) -> Result<(), ClientError> {
+        call!(self, Request::AllowSnapshot { path: path.into() }, Response::Done => ())
+    }
+
+    /// Disallows snapshots of a directory, which must not have any. Requires superuser privileges.
+    pub async fn disallow_snapshot(&self, path: &str) -> Result<(), ClientError> {
+        call!(self, Request::DisallowSnapshot { path: path.into() }, Response::Done => ())
+    }
+
+    /// Takes a snapshot of a directory and returns its path, such as `/data/.snapshot/monday`.
+    ///
+    /// If `name` is `None`, the snapshot is named after the current time.
+    pub async fn create_snapshot(
+        &self,
+        path: &str,
+        name: Option<&str>,
+    ) -> Result<String, ClientError> {
+        let request = Request::CreateSnapshot {
+            path: path.into(),
+            name: name.unwrap_or_default().into(),
+        };
+        call!(self, request, Response::SnapshotCreated { path } => path)
+    }
+
+    /// Renames one of a directory's snapshots.
+    pub async fn rename_snapshot(
+        &self,
+        path: &str,
+        from: &str,
+        to: &str,
+    ) -> Result<(), ClientError> {
+        let request = Request::RenameSnapshot {
+            path: path.into(),
+            from: from.into(),
+            to: to.into(),
+        };
+        call!(self, request, Response::Done => ())
+    }
+
+    /// Deletes a snapshot. The data that only this snapshot retained is freed in the background.
+    pub async fn delete_snapshot(&self, path: &str, name: &str) -> Result<(), ClientError> {
+        let request = Request::DeleteSnapshot {
+            path: path.into(),
+            name: name.into(),
+        };
+        call!(self, request, Response::Done => ())
+    }
+
+    /// Lists this user's directories that allow snapshots. A superuser sees all of them.
+    pub async fn list_snapshottable_directories(
+        &self,
+    ) -> Result<Vec<SnapshottableDirectory>, ClientError> {
+        let request = Request::ListSnapshottableDirectories;
+        call!(self, request, Response::SnapshottableDirectories { directories } => directories)
+    }
+
+    /// Lists a directory's snapshots, sorted by name.
+    pub async fn list_snapshots(&self, path: &str) -> Result<Vec<SnapshotStatus>, ClientError> {
+        let request = Request::ListSnapshots { path: path.into() };
+        call!(self, request, Response::Snapshots { snapshots } => snapshots)
+    }
+
+    /// Returns the changes that turn snapshot `from` into snapshot `to`, in the order that HDFS
+    /// reports them. `path` is a snapshottable directory or a directory under one.
+    ///
+    /// `None` stands for the current state. The report is fetched in pages, so it may include only
+    /// some of the changes that clients make during the call.
+    pub async fn snapshot_diff(
+        &self,
+        path: &str,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<Vec<DiffEntry>, ClientError> {
+        let mut entries = Vec::new();
+        let mut start_after = String::new();
+        loop {
+            let request = Request::GetSnapshotDiff {
+                path: path.into(),
+                from: from.unwrap_or_default().into(),
+                to: to.unwrap_or_default().into(),
+                start_after,
+            };
+            let page = call!(self, request, Response::SnapshotDiff { page } => page)?;
+            entries.extend(page.entries);
+            match page.next {
+                Some(next) => start_after = next,
+                None => return Ok(diff_report(entries, page.is_forward)),
+            }
+        }
+    }
+}
