@@ -7,6 +7,7 @@ use crate::admin::fsck;
 use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
 use crate::admin::mover::{self, MoverArgs};
+use crate::admin::snapshots::SnapshotTool;
 use crate::admin::storagepolicies::{self, Storagepolicies};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
@@ -62,6 +63,8 @@ pub(crate) enum Command {
     Haadmin(Haadmin),
     /// Check files for missing or corrupt blocks
     Fsck(FsckArgs),
+    #[command(flatten)]
+    Snapshots(SnapshotTool),
     /// Inspect the internal state of nodes, for testing and emergency recovery
     #[command(subcommand)]
     Debug(Debug),
@@ -108,6 +111,15 @@ pub(crate) enum Command {
     Oiv(OivArgs),
     /// Show the edits stored in an edit log segment
     Oev(OevArgs),
+    /// Manage erasure coding (not supported in this version)
+    #[command(hide = true)]
+    Ec(unsupported::AnyArguments),
+    /// Manage encryption zones (not supported in this version)
+    #[command(hide = true)]
+    Crypto(unsupported::AnyArguments),
+    /// Manage centralized caching (not supported in this version)
+    #[command(hide = true)]
+    Cacheadmin(unsupported::AnyArguments),
 }
 
 /// Selects the node to run.
@@ -322,6 +334,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Haadmin(verb) => admin::haadmin::run(&global, console, verb),
         Command::Debug(verb) => admin::debug::run(&global, console, verb),
         Command::Fsck(args) => fsck::run(&global, console, args),
+        Command::Snapshots(tool) => admin::snapshots::run(&global, console, &tool),
         Command::Getconf(args) => getconf::run(&global, &console, &args),
         Command::Tls(verb) => tls::run(&console, &verb),
         Command::Doctor(args) => doctor::run(&global, console, &args),
@@ -356,6 +369,9 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Mover(args) => mover::run(&global, console, &args),
         Command::Oiv(args) => oiv::run(&console, args),
         Command::Oev(args) => oev::run(&console, &args),
+        Command::Ec(_) => Ok(unsupported::missing(&console, "ec")),
+        Command::Crypto(_) => Ok(unsupported::missing(&console, "crypto")),
+        Command::Cacheadmin(_) => Ok(unsupported::missing(&console, "cacheadmin")),
     }
 }
 
@@ -421,6 +437,9 @@ impl Cli {
             Command::Dfs(args) => args.0.as_ref().is_none_or(|args| args.verb.supported),
             Command::Dfsadmin(Dfsadmin::Other(_))
             | Command::Haadmin(Haadmin::Other(_))
+            | Command::Ec(_)
+            | Command::Crypto(_)
+            | Command::Cacheadmin(_)
             | Command::Debug(Debug::Other(_)) => false,
             Command::Namenode(NamenodeArgs { node, .. })
             | Command::Datanode(DatanodeArgs { node, .. })

@@ -1,6 +1,7 @@
 //! Converts Hadoop-style command lines into a form that clap can parse. For example,
 //! `fsck / -files` becomes `fsck / --files`.
 
+use crate::admin::snapshots;
 use crate::common::unsupported;
 use crate::shell::syntax;
 use clap::Command;
@@ -71,6 +72,9 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
         ),
         name if SINGLE_DASH_COMMANDS.contains(&name) => {
             out.extend(rest.into_iter().map(convert_generic_option).map(word));
+        }
+        name if snapshots::TOOLS.contains(&name) => {
+            out.extend(rest.into_iter().map(convert_generic_option));
         }
         _ => out.extend(rest),
     }
@@ -217,6 +221,14 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
             operands.push(arg);
         } else if let Some(letters) = preserve_letters(verb, word) {
             out.push(format!("--preserve={letters}"));
+        } else if verb.name == "count" && word == "t" {
+            // The list of storage types is optional. As in FsShell, the next word is the list
+            // unless it is an option or the only path.
+            let has_list = rest.as_slice().split_first().is_some_and(|(next, later)| {
+                !next.starts_with('-') && later.iter().any(|it| !it.starts_with('-'))
+            });
+            let list = if has_list { rest.next() } else { None };
+            out.extend([arg, list.unwrap_or_else(|| "all".into())]);
         } else if verb.has_option(word) {
             out.push(if word.len() == 1 {
                 arg.clone()
@@ -292,6 +304,9 @@ mod tests {
             ("dfs -put -t 4 a /a", "dfs -put -t 4 a /a"),
             ("dfs -put -t4 a /a", "dfs -put -t4 a /a"),
             ("dfs -cp -ptop /a /b", "dfs -cp --preserve=top /a /b"),
+            ("dfs -count -q -t ssd /a", "dfs -count -q -t ssd /a"),
+            ("dfs -count -q -t /a", "dfs -count -q -t all /a"),
+            ("dfs -count -t -q /a /b", "dfs -count -t all -q /a /b"),
             ("dfs -cp -p /a /b", "dfs -cp -p /a /b"),
             (
                 "dfs -D dfs.replication=2 -put a b",

@@ -7,8 +7,8 @@
 //!
 //! * `cli`: defines the command line for clap, and dispatches each command.
 //! * `dialect`: converts Hadoop-style command lines into a form that clap can parse.
-//! * `shell`: the file system shell (`dfs`).
 //! * `admin`: the admin tools (`dfsadmin`, `haadmin`, `fsck`, `balancer` and `debug`).
+//! * `shell`: the file system shell (`dfs`).
 //! * `dev`: the development cluster (`dev` and `demo`).
 //! * `setup`: the host setup commands (`tls`, `getconf`, `client-config` and `doctor`).
 //! * `viewers`: the offline viewers (`oiv` and `oev`).
@@ -66,15 +66,21 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
             }
         }
     }
-    let words = dialect::normalize(words, &cli::Cli::command()).map_err(|refusal| {
+    let root = cli::Cli::command();
+    let words = dialect::normalize(words, &root).map_err(|refusal| {
         eprintln!("{}", refusal.0);
         USAGE
     })?;
+    // Unlike HDFS's other tools, its snapshot tools exit with 1 after a usage error.
+    let usage_code = match words.iter().find_map(|word| root.find_subcommand(word)) {
+        Some(command) if admin::snapshots::TOOLS.contains(&command.get_name()) => FAILED,
+        _ => USAGE,
+    };
     let program = std::iter::once("hadal".to_owned());
     cli::Cli::try_parse_from(program.chain(words)).map_err(|error| {
         // Help goes to standard output, and errors go to standard error. If the stream is closed,
         // there is nowhere to report the failure.
         drop(error.print());
-        if error.use_stderr() { USAGE } else { 0 }
+        if error.use_stderr() { usage_code } else { 0 }
     })
 }

@@ -314,6 +314,9 @@ fn unsupported_features_are_reported_by_name() {
         (&["namenode", "-rollback"], "namenode -rollback"),
         (&["balancer", "-asService"], "balancer -asService"),
         (&["oiv", "-i", "f", "-p", "Web"], "oiv -p Web"),
+        (&["ec", "-listPolicies"], "ec is not supported"),
+        (&["crypto", "-listZones"], "crypto is not supported"),
+        (&["cacheadmin"], "cacheadmin is not supported"),
     ] {
         let result = shell.run(args);
         assert_eq!(result.code, 1, "{args:?}: {}", result.err);

@@ -6,4 +6,5 @@ pub(crate) mod dfsadmin;
 pub(crate) mod fsck;
 pub(crate) mod haadmin;
 pub(crate) mod mover;
+pub(crate) mod snapshots;
 pub(crate) mod storagepolicies;

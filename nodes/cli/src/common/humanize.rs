@@ -36,6 +36,17 @@ pub(crate) fn binary(number: u64, unit: &str, decimals: usize) -> String {
     format!("{text} {}{unit}", UNITS[index].0)
 }
 
+/// Parses a number with an optional binary prefix, such as `512` or `3p`. As in Hadoop, the result
+/// must fit in a Java `long`.
+pub(crate) fn parse_binary(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_uppercase();
+    let mut units = UNITS.into_iter();
+    let prefixed = units.find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)));
+    let (digits, shift) = prefixed.unwrap_or((text.as_str(), 0));
+    let number = digits.parse::<i64>().ok()?.checked_mul(1 << shift)?;
+    u64::try_from(number).ok()
+}
+
 /// Formats a size for a listing, either in bytes or, with `-h`, as `1.5 K`.
 pub(crate) fn size(bytes: u64, human: bool) -> String {
     if human {
@@ -97,6 +108,11 @@ pub(crate) fn now_ms() -> u64 {
     u64::try_from(Utc::now().timestamp_millis()).unwrap_or(0)
 }
 
+/// Formats bytes as lowercase hexadecimal digits.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// Formats permission bits, such as `rwxr-xr-t`.
 pub(crate) fn permission(bits: u16) -> String {
     let mut text: String = (0..9)
@@ -135,6 +151,11 @@ impl Table {
 
     /// Renders the table as lines of text.
     pub(crate) fn lines(&self) -> Vec<String> {
+        self.lines_separated_by("  ")
+    }
+
+    /// Like [`Self::lines`], but with a different separator between columns.
+    pub(crate) fn lines_separated_by(&self, separator: &str) -> Vec<String> {
         let width = |column: usize| {
             let cells = self.rows.iter().map(|row| row[column].chars().count());
             cells.max().unwrap_or(0)
@@ -150,7 +171,7 @@ impl Table {
                     (false, false) => format!("{cell:<width$}"),
                 }
             });
-            cells.collect::<Vec<_>>().join("  ")
+            cells.collect::<Vec<_>>().join(separator)
         };
         self.rows.iter().map(line).collect()
     }

@@ -4,11 +4,7 @@ use super::console::Console;
 
 /// Hadoop `dfsadmin` commands that Hadal does not support.
 const DFSADMIN_UNSUPPORTED: &[&str] = &[
-    "allowSnapshot",
-    "clrQuota",
-    "clrSpaceQuota",
     "deleteBlockPool",
-    "disallowSnapshot",
     "finalizeUpgrade",
     "provisionSnapshotTrash",
     "reconfig",
@@ -17,13 +13,19 @@ const DFSADMIN_UNSUPPORTED: &[&str] = &[
     "refreshServiceAcl",
     "refreshSuperUserGroupsConfiguration",
     "restoreFailedStorage",
-    "setQuota",
-    "setSpaceQuota",
     "upgrade",
 ];
 
 /// Hadoop `debug` commands that Hadal does not support.
 const DEBUG_UNSUPPORTED: &[&str] = &["verifyEC"];
+
+/// The arguments of an unsupported tool. Anything is accepted, so that the user sees the "not
+/// supported" message instead of a usage error.
+#[derive(clap::Args, Debug)]
+pub(crate) struct AnyArguments {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+    _words: Vec<String>,
+}
 
 /// Returns whether `command` is a Hadoop command that Hadal does not support.
 pub(crate) fn is_missing(group: &str, command: &str) -> bool {

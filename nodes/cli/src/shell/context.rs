@@ -13,13 +13,10 @@
 use super::failure::Failure;
 use super::fs::FileSystems;
 use super::fs::path::PathData;
-use super::glob;
 use super::interrupt::Interrupt;
 use super::syntax::{Verb, VerbArgs};
 use crate::common::console::Console;
 use crate::common::exit::USAGE;
-use crate::common::paths::normalize;
-use crate::common::uri;
 use futures_util::{Stream, stream};
 use serde_json::Value;
 use std::str::FromStr;
@@ -168,36 +165,17 @@ impl Shell {
 
     /// Looks up a path exactly as written, treating pattern characters and backslashes literally.
     pub(crate) async fn lookup_literal(&self, argument: &str) -> Result<PathData, Failure> {
-        self.file_systems.resolve(argument)?.refresh().await
+        self.file_systems.lookup_literal(argument).await
     }
 
-    /// Expands an argument. A pattern yields its matches in sorted order. Any other path yields
-    /// itself, whether or not it exists.
+    /// Expands an argument as [`FileSystems::expand`] does, and reports the matches that it skips.
     pub(crate) async fn expand(&self, argument: &str) -> Result<Vec<PathData>, Failure> {
-        // The brackets around an IPv6 address are not a pattern.
-        let (uri, path) = argument.split_at(uri::path_start(argument));
-        if !glob::is_pattern(path) {
-            let literal = self
-                .lookup_literal(&format!("{uri}{}", glob::unescape(path)))
-                .await?;
-            return Ok(vec![match literal.status {
-                Some(_) => literal.matched_by(argument)?,
-                None => literal,
-            }]);
+        let mut skipped = Vec::new();
+        let found = self.file_systems.expand(argument, &mut skipped).await;
+        for failure in &skipped {
+            self.print_error(failure);
         }
-        let mut found = Vec::new();
-        for pattern in glob::expand_braces(path).map_err(illegal_pattern)? {
-            found.extend(self.expand_pattern(uri, &pattern).await?);
-        }
-        if found.is_empty() {
-            return Err(Failure::not_found(argument));
-        }
-        found.sort_by(|a, b| a.path.cmp(&b.path));
-        found.dedup_by(|a, b| a.path == b.path);
         found
-            .into_iter()
-            .map(|path| path.matched_by(argument))
-            .collect()
     }
 
     /// Like [`Shell::expand`], but fails unless the argument expands to exactly one path.
@@ -207,61 +185,6 @@ impl Shell {
             1 => Ok(found.remove(0)),
             _ => Err(Failure::path(argument, "Too many matches")),
         }
-    }
-
-    /// Finds the matches of `pattern`. `uri` is the scheme and authority that precede it, if any.
-    async fn expand_pattern(&self, uri: &str, pattern: &str) -> Result<Vec<PathData>, Failure> {
-        // Treat everything before the first component that contains a pattern as literal.
-        let first = pattern
-            .split_inclusive('/')
-            .take_while(|component| !glob::is_pattern(component))
-            .map(str::len)
-            .sum();
-        let (literal_prefix, rest) = pattern.split_at(first);
-        let start = match literal_prefix {
-            "" => self.lookup_literal(".").await?,
-            _ => {
-                self.lookup_literal(&format!("{uri}{}", glob::unescape(literal_prefix)))
-                    .await?
-            }
-        };
-        let mut level: Vec<PathData> = start
-            .status
-            .is_some()
-            .then_some(start)
-            .into_iter()
-            .collect();
-        let components: Vec<&str> = rest.split('/').filter(|name| !name.is_empty()).collect();
-        for (at, component) in components.iter().enumerate() {
-            let is_last = at + 1 == components.len();
-            let mut next = Vec::new();
-            if glob::is_pattern(component) {
-                let compiled = glob::Pattern::new(component).map_err(illegal_pattern)?;
-                for directory in level {
-                    let listing = match directory.list().await {
-                        Err(Failure::NotFound(_)) => continue,
-                        listing => listing?,
-                    };
-                    for name in listing.invalid.iter().filter(|name| compiled.matches(name)) {
-                        self.print_error(&Failure::not_utf8(&directory.child(name).display_path));
-                    }
-                    next.extend(listing.entries.into_iter().filter(|entry| {
-                        compiled.matches(entry.name()) && (is_last || entry.is_dir())
-                    }));
-                }
-            } else {
-                for directory in level {
-                    let child = directory.child(&glob::unescape(component));
-                    let path = normalize("/", &child.path);
-                    let child = PathData { path, ..child }.refresh().await?;
-                    if child.status.is_some() {
-                        next.push(child);
-                    }
-                }
-            }
-            level = next;
-        }
-        Ok(level)
     }
 
     /// Returns a directory's entries, sorted by name. A file has no entries.
@@ -342,8 +265,4 @@ pub(crate) fn paths(
         };
         Some((path, walk))
     })
-}
-
-fn illegal_pattern(problem: String) -> Failure {
-    Failure::Message(format!("Illegal file pattern: {problem}"))
 }

@@ -2,8 +2,8 @@
 
 pub(crate) mod commands;
 pub(crate) mod context;
-mod failure;
-mod fs;
+pub(crate) mod failure;
+pub(crate) mod fs;
 mod glob;
 mod interrupt;
 pub(crate) mod syntax;
@@ -118,8 +118,10 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
         "chmod" => commands::attributes::chmod(shell).await,
         "chown" => commands::attributes::chown(shell).await,
         "concat" => commands::length::concat(shell).await,
-        "count" => commands::space::count(shell).await,
+        "count" => commands::count::run(shell).await,
         "cp" => commands::copy::cp(shell).await,
+        "createSnapshot" => commands::snapshot::create(shell).await,
+        "deleteSnapshot" => commands::snapshot::delete(shell).await,
         "df" => commands::space::df(shell).await,
         "du" | "dus" => commands::space::du(shell).await,
         "find" => commands::find::run(shell).await,
@@ -134,6 +136,7 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
         "moveToLocal" => commands::copy::get(shell, true).await,
         "mv" => commands::namespace::mv(shell).await,
         "put" | "copyFromLocal" => commands::copy::put(shell, false).await,
+        "renameSnapshot" => commands::snapshot::rename(shell).await,
         "rm" | "rmr" => commands::namespace::rm(shell).await,
         "rmdir" => commands::namespace::rmdir(shell).await,
         "setfacl" => commands::acl::setfacl(shell).await,

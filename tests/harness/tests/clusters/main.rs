@@ -31,6 +31,7 @@ mod object_store;
 mod observer;
 mod operators;
 mod proxied;
+mod quotas_and_snapshots;
 mod recover_namespace;
 mod recovery;
 mod refresh;

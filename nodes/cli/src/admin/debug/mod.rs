@@ -160,7 +160,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Debug) -> 
                 let request = Request::NamespaceDigest;
                 match ask_namenode(&operator, id.as_deref(), &request).await? {
                     Response::Digest { txid, digest } => {
-                        let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+                        let hex = crate::common::humanize::hex(&digest[..]);
                         json!({ "txid": txid.0, "digest": hex })
                     }
                     other => return Err(unexpected(&other)),

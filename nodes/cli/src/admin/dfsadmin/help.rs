@@ -1,6 +1,6 @@
 //! `dfsadmin -help`.
 //!
-//! Hadoop's test suite compares the help text of five commands line by line, so those commands use
+//! Hadoop's test suite compares the help text of nine commands line by line, so those commands use
 //! HDFS's exact wording, including a typo and a trailing space. A closing paragraph maps the HDFS
 //! setting names to Hadal's.
 
@@ -54,6 +54,51 @@ const METASAVE: &str = "\
 
 \tIn Hadal, that directory is audit.dir.";
 
+const SET_QUOTA: &str = "\
+-setQuota <quota> <dirname>...<dirname>: Set the quota <quota> for each directory <dirName>.
+\tThe directory quota is a long integer that puts a hard limit
+\ton the number of names in the directory tree
+\tFor each directory, attempt to set the quota. An error will be reported if
+\t\t1. quota is not a positive integer, or
+\t\t2. User is not an administrator, or
+\t\t3. The directory does not exist or is a file.";
+
+const CLR_QUOTA: &str = "\
+-clrQuota <dirname>...<dirname>: Clear the quota for each directory <dirName>.
+\tFor each directory, attempt to clear the quota. An error will be reported if
+\t\t1. the directory does not exist or is a file, or
+\t\t2. user is not an administrator.
+\tIt does not fault if the directory has no quota.";
+
+const SET_SPACE_QUOTA: &str = "\
+-setSpaceQuota <quota> [-storageType <storagetype>] <dirname>...<dirname>: \
+Set the space quota <quota> for each directory <dirName>.
+\tThe space quota is a long integer that puts a hard limit
+\ton the total size of all the files under the directory tree.
+\tEvery replica counts. The quota may have a binary prefix, as in 500g or 2p.
+\tFor each directory, attempt to set the quota. An error will be reported if
+\t\t1. quota is not a positive integer or zero, or
+\t\t2. user is not an administrator, or
+\t\t3. the directory does not exist or is a file.
+\tThe storage type specific quota is set when -storageType option is specified.
+\tThe storage types are SSD, DISK and ARCHIVE.";
+
+const CLR_SPACE_QUOTA: &str = "\
+-clrSpaceQuota [-storageType <storagetype>] <dirname>...<dirname>: \
+Clear the space quota for each directory <dirName>.
+\tFor each directory, attempt to clear the quota. An error will be reported if
+\t\t1. the directory does not exist or is a file, or
+\t\t2. user is not an administrator.
+\tIt does not fault if the directory has no quota.
+\tThe storage type specific quota is cleared when -storageType option is specified.
+\tAvailable storageTypes are
+\t\t- DISK
+\t\t- SSD
+\t\t- ARCHIVE
+\t\t- PROVIDED
+
+\tPROVIDED exists only in HDFS; Hadal rejects it.";
+
 const HELP: &str = "\
 -help [cmd]:  Displays help for the given command or all commands if none
 \tis specified.";
@@ -67,6 +112,10 @@ pub(crate) fn run(console: &Console, mut root: clap::Command, command: Option<&s
         "safemode" => console.line(SAFEMODE),
         "refreshNodes" => console.line(REFRESH_NODES),
         "metasave" => console.line(METASAVE),
+        "setQuota" => console.line(SET_QUOTA),
+        "clrQuota" => console.line(CLR_QUOTA),
+        "setSpaceQuota" => console.line(SET_SPACE_QUOTA),
+        "clrSpaceQuota" => console.line(CLR_SPACE_QUOTA),
         "help" => console.line(HELP),
         _ if is_missing("dfsadmin", name) => return missing(console, &format!("dfsadmin -{name}")),
         _ => {

@@ -1,6 +1,7 @@
 //! `hadal dfsadmin`: administers NameNodes and DataNodes, like the HDFS command of the same name.
 
 pub(crate) mod datanode;
+pub(crate) mod directory;
 pub(crate) mod fetch_image;
 pub(crate) mod help;
 pub(crate) mod report;
@@ -163,6 +164,8 @@ pub(crate) enum Dfsadmin {
         #[arg(long = "blockingDecommission")]
         blocking_decommission: bool,
     },
+    #[command(flatten)]
+    Directory(directory::DirectoryCommand),
     /// Show help for one command, or list all commands
     Help {
         /// The command to describe
@@ -197,6 +200,7 @@ impl Dfsadmin {
             Self::Metasave { .. } => "metasave",
             Self::FetchImage { .. } => "fetchImage",
             Self::ListOpenFiles { .. } => "listOpenFiles",
+            Self::Directory(command) => command.name(),
             Self::Help { .. } => "help",
             Self::Other(words) => &words[0],
         }
@@ -244,6 +248,9 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Dfsadmin) 
     };
     if let Some(words) = unsupported {
         return Ok(missing(&console, &format!("dfsadmin -{words}")));
+    }
+    if let Dfsadmin::Directory(command) = subcommand {
+        return directory::run(global, &console, command);
     }
     let settings = global.settings()?;
     operator::run(global, console, async |operator| {
@@ -331,7 +338,7 @@ async fn execute(operator: &Operator, subcommand: Dfsadmin) -> Result<i32> {
             path,
             blocking_decommission,
         } => open_files(operator, &path, blocking_decommission).await,
-        Dfsadmin::Help { .. } | Dfsadmin::Other(_) => {
+        Dfsadmin::Directory(_) | Dfsadmin::Help { .. } | Dfsadmin::Other(_) => {
             unreachable!("handled before connecting to the cluster")
         }
     }

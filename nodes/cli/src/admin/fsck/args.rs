@@ -29,6 +29,9 @@ pub(crate) struct FsckArgs {
     /// Also check files that are open for writing
     #[arg(long)]
     pub(super) openforwrite: bool,
+    /// Also check the files in snapshots
+    #[arg(long = "includeSnapshots")]
+    pub(super) include_snapshots: bool,
     /// Copy the readable parts of corrupt files to /lost+found
     #[arg(long = "move")]
     pub(super) move_corrupt: bool,
@@ -52,8 +55,6 @@ pub(crate) struct FsckArgs {
 /// HDFS options that Hadal does not support.
 #[derive(Args, Clone, Debug, Default)]
 pub(super) struct Missing {
-    #[arg(long = "includeSnapshots", hide = true)]
-    pub(super) include_snapshots: bool,
     #[arg(long, hide = true)]
     pub(super) maintenance: bool,
     #[arg(long = "replicaDetails", hide = true)]

@@ -16,14 +16,15 @@ use crate::common::humanize::{now_ms, report_time};
 use crate::common::operator::{self, Operator};
 use crate::common::paths::join;
 use crate::common::unsupported;
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use check::{FileCheck, LeavingNodes, Tally};
 use futures_util::{StreamExt, stream};
-use hadal_client::{FaultClass, FileStatus, inode_path};
+use hadal_client::{FaultClass, FileStatus, inode_path, is_snapshot_path};
 use hadal_proto::admin::{
     self as operators, DatanodeState, DatanodeStatus, STALE_METADATA, SafeModeAction,
 };
 use hadal_proto::client::{Request, Response};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::sync::Arc;
@@ -36,7 +37,6 @@ const CONCURRENT_CHECKS: usize = 32;
 pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Result<i32> {
     let missing = &args.missing;
     for (is_set, flag) in [
-        (missing.include_snapshots, "-includeSnapshots"),
         (missing.maintenance, "-maintenance"),
         (missing.replica_details, "-replicaDetails"),
         (missing.upgradedomains, "-upgradedomains"),
@@ -66,7 +66,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: FsckArgs) -> Res
             let (_, nodes) = operator.datanodes().await?;
             block::run(&operator, &args.block_ids, &leaving(&nodes)).await?
         } else if args.list_corruptfileblocks {
-            list_corrupt(&operator, &path).await?
+            list_corrupt(&operator, &args, &path).await?
         } else {
             check_all(&operator, &args, &path).await?
         };
@@ -94,7 +94,31 @@ async fn check_safe_mode(operator: &Operator, code: i32) -> i32 {
     if code == 0 { 1 } else { code }
 }
 
-async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
+/// Finds corrupt files by walking the tree, because the NameNode's list names at most one path per
+/// file, however many snapshots contain it.
+async fn find_corrupt_in_snapshots(operator: &Operator, path: &str) -> Result<Vec<String>> {
+    let Some(root) = operator.dfs.try_file_status(path).await? else {
+        return Ok(Vec::new());
+    };
+    let mut checker = Checker {
+        operator,
+        args: &FsckArgs {
+            include_snapshots: true,
+            list_corruptfileblocks: true,
+            ..FsckArgs::default()
+        },
+        leaving: &LeavingNodes::default(),
+        tally: &mut Tally::default(),
+        problems: &mut Vec::new(),
+        corrupt_paths: Vec::new(),
+        spinner: &ProgressBar::hidden(),
+        failed: false,
+    };
+    checker.walk(path, root).await?;
+    Ok(checker.corrupt_paths)
+}
+
+async fn list_corrupt(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i32> {
     let mut found: Vec<String> = Vec::new();
     let mut cookie = 0;
     loop {
@@ -113,6 +137,9 @@ async fn list_corrupt(operator: &Operator, path: &str) -> Result<i32> {
             break;
         }
         cookie = next;
+    }
+    if args.include_snapshots {
+        found.extend(find_corrupt_in_snapshots(operator, path).await?);
     }
     found.sort();
     found.dedup();
@@ -184,6 +211,7 @@ async fn check_all(operator: &Operator, args: &FsckArgs, path: &str) -> Result<i
         leaving: &leaving_nodes,
         tally: &mut tally,
         problems: &mut problems,
+        corrupt_paths: Vec::new(),
         spinner: &spinner,
         failed: false,
     };
@@ -243,6 +271,12 @@ async fn handle_corrupt_file(
     status: &FileStatus,
 ) -> Result<()> {
     let console = &operator.console;
+    // Both actions address the file by inode, which would select the live file instead.
+    let has_action = args.move_corrupt || args.delete;
+    ensure!(
+        !(has_action && is_snapshot_path(&file.path)),
+        "a file in a snapshot cannot be moved or deleted; delete the snapshot instead"
+    );
     if args.move_corrupt {
         let remains = remains::save(&operator.dfs, file, status).await?;
         let (directory, files) = (remains.directory, remains.files);
@@ -266,6 +300,8 @@ struct Checker<'a> {
     tally: &'a mut Tally,
     /// The files to include in JSON output: those with problems, or all of them with `-files`.
     problems: &'a mut Vec<serde_json::Value>,
+    /// The files with lost blocks. Collected only for `-list-corruptfileblocks`.
+    corrupt_paths: Vec<String>,
     spinner: &'a ProgressBar,
     /// Whether moving or deleting a corrupt file failed.
     failed: bool,
@@ -276,8 +312,8 @@ impl Checker<'_> {
         if !root.is_dir {
             return self.files(vec![(path.to_owned(), root)]).await;
         }
-        let mut pending_dirs = vec![path.to_owned()];
-        while let Some(directory) = pending_dirs.pop() {
+        let mut pending_dirs = vec![(path.to_owned(), root.is_snapshottable)];
+        while let Some((directory, is_snapshottable)) = pending_dirs.pop() {
             self.tally.directories += 1;
             self.spinner.set_message(printable(&directory).into_owned());
             let entries = match self.operator.dfs.list(&directory).await {
@@ -292,7 +328,11 @@ impl Checker<'_> {
                 .into_iter()
                 .map(|entry| (join(&directory, &entry.name), entry))
                 .partition(|(_, entry)| entry.is_dir);
-            pending_dirs.extend(directories.into_iter().rev().map(|(path, _)| path));
+            let directories = directories.into_iter().rev();
+            pending_dirs.extend(directories.map(|(path, entry)| (path, entry.is_snapshottable)));
+            if self.args.include_snapshots && is_snapshottable && !is_snapshot_path(&directory) {
+                pending_dirs.push((join(&directory, SNAPSHOT_DIR), false));
+            }
             self.files(files).await?;
         }
         Ok(())
@@ -318,6 +358,12 @@ impl Checker<'_> {
                 continue;
             }
             let file = FileCheck::new(path, &status, located, self.leaving);
+            if self.args.list_corruptfileblocks {
+                if file.has_lost_blocks() {
+                    self.corrupt_paths.push(file.path);
+                }
+                continue;
+            }
             self.tally.add(&file);
             let console = &self.operator.console;
             if console.json {

@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod attributes;
 pub(crate) mod copy;
+pub(crate) mod count;
 pub(crate) mod find;
 pub(crate) mod help;
 pub(crate) mod length;
@@ -10,6 +11,7 @@ pub(crate) mod ls;
 pub(crate) mod mode;
 pub(crate) mod namespace;
 pub(crate) mod read;
+pub(crate) mod snapshot;
 pub(crate) mod space;
 pub(crate) mod stat;
 pub(crate) mod xattr;

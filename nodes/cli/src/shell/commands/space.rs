@@ -1,4 +1,4 @@
-//! `-du`, `-df` and `-count`, which report sizes and counts.
+//! `-du` and `-df`, which report sizes.
 
 use crate::common::humanize::{self, Table};
 use crate::shell::context::Shell;
@@ -36,7 +36,12 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
             .map(str::to_owned),
         );
     }
-    let mut results = summaries(targets);
+    let figures = if shell.args.has("x") {
+        Figures::WithoutSnapshots
+    } else {
+        Figures::All
+    };
+    let mut results = summaries(targets, figures);
     while let Some((path, outcome)) = results.next().await {
         match outcome {
             Ok(summary) if shell.console.json => shell.row(json!({
@@ -58,12 +63,40 @@ pub(crate) async fn du(shell: &Shell) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Selects the figures to fetch for a path.
+#[derive(Clone, Copy)]
+pub(super) enum Figures {
+    All,
+    /// Leaves what exists only in snapshots out of the totals.
+    WithoutSnapshots,
+    /// Only the quotas and the usage that counts toward them.
+    QuotaUsage,
+}
+
+fn without_snapshots(mut summary: ContentSummary) -> ContentSummary {
+    let retained = summary.in_snapshots;
+    for (total, part) in [
+        (&mut summary.directories, retained.directories),
+        (&mut summary.files, retained.files),
+        (&mut summary.length, retained.length),
+        (&mut summary.space_consumed, retained.space_consumed),
+    ] {
+        *total = total.saturating_sub(part);
+    }
+    summary
+}
+
 /// Fetches the summaries of the given paths, preserving their order.
-fn summaries(
+pub(super) fn summaries(
     paths: Vec<PathData>,
+    figures: Figures,
 ) -> impl Stream<Item = (PathData, Result<ContentSummary, Failure>)> {
     let summary = move |path: PathData| async move {
-        let outcome = path.summary().await;
+        let outcome = match figures {
+            Figures::All => path.summary().await,
+            Figures::WithoutSnapshots => path.summary().await.map(without_snapshots),
+            Figures::QuotaUsage => path.quota_usage().await,
+        };
         (path, outcome)
     };
     stream::iter(paths)
@@ -120,133 +153,4 @@ pub(crate) async fn df(shell: &Shell) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Runs `-count`.
-pub(crate) async fn count(shell: &Shell) -> Result<(), Failure> {
-    shell.reject_options(&["e", "s", "t"])?;
-    let columns = Columns {
-        quota: shell.args.has("q") || shell.args.has("u"),
-        counts: !shell.args.has("u"),
-        human: shell.args.has("h"),
-    };
-    if columns.quota && shell.args.has("x") && !shell.console.json {
-        shell.line("q or u option is given, the -x option is ignored.");
-    }
-    if shell.args.has("v") && !shell.console.json {
-        shell.line(columns.header());
-    }
-    let mut results = summaries(shell.existing(&shell.args.args).await);
-    while let Some((path, outcome)) = results.next().await {
-        match outcome {
-            Ok(summary) if shell.console.json => shell.row(json!({
-                "path": path.path,
-                "directories": summary.directories,
-                "files": summary.files,
-                "length": summary.length,
-                "space_consumed": summary.space_consumed,
-                "quota": summary.quota,
-                "space_quota": summary.space_quota,
-            })),
-            Ok(summary) => shell.line(columns.line(&summary, &path.display_path)),
-            Err(failure) => shell.print_error(&failure),
-        }
-    }
-    Ok(())
-}
-
-/// The columns that `-count` prints.
-struct Columns {
-    quota: bool,
-    counts: bool,
-    human: bool,
-}
-
-impl Columns {
-    fn header(&self) -> String {
-        let mut text = String::new();
-        if self.quota {
-            text += &format!(
-                "{:>12} {:>15} {:>15} {:>15} ",
-                "QUOTA", "REM_QUOTA", "SPACE_QUOTA", "REM_SPACE_QUOTA"
-            );
-        }
-        if self.counts {
-            text += &format!(
-                "{:>12} {:>12} {:>18} ",
-                "DIR_COUNT", "FILE_COUNT", "CONTENT_SIZE"
-            );
-        }
-        text + "PATHNAME"
-    }
-
-    fn line(&self, summary: &ContentSummary, path: &str) -> String {
-        let mut text = String::new();
-        let size = |bytes| humanize::size(bytes, self.human);
-        if self.quota {
-            // A quota can be set below the current usage, in which case the remainder is negative.
-            let quota_cells = |quota: Option<u64>, used: u64| match quota {
-                None => ("none".to_owned(), "inf".to_owned()),
-                Some(quota) if used > quota => (size(quota), format!("-{}", size(used - quota))),
-                Some(quota) => (size(quota), size(quota - used)),
-            };
-            let (quota, quota_remaining) =
-                quota_cells(summary.quota, summary.directories + summary.files);
-            let (space, space_remaining) = quota_cells(summary.space_quota, summary.space_consumed);
-            text +=
-                &format!("{quota:>12} {quota_remaining:>15} {space:>15} {space_remaining:>15} ");
-        }
-        if self.counts {
-            text += &format!(
-                "{:>12} {:>12} {:>18} ",
-                size(summary.directories),
-                size(summary.files),
-                size(summary.length)
-            );
-        }
-        text + path
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn count_columns_match_hdfs() {
-        let mut summary = ContentSummary {
-            directories: 2,
-            files: 3,
-            length: 1536,
-            space_consumed: 4608,
-            quota: None,
-            space_quota: None,
-            in_snapshots: Default::default(),
-            types: Vec::new(),
-        };
-        let mut columns = Columns {
-            quota: false,
-            counts: true,
-            human: false,
-        };
-        assert_eq!(
-            columns.line(&summary, "/a"),
-            "           2            3               1536 /a"
-        );
-        columns.quota = true;
-        assert_eq!(
-            columns.line(&summary, "/a"),
-            "        none             inf            none             inf            2            3               1536 /a"
-        );
-        assert_eq!(
-            columns.header(),
-            "       QUOTA       REM_QUOTA     SPACE_QUOTA REM_SPACE_QUOTA    DIR_COUNT   FILE_COUNT       CONTENT_SIZE PATHNAME"
-        );
-        summary.quota = Some(4);
-        columns.counts = false;
-        assert_eq!(
-            columns.line(&summary, "/a"),
-            "           4              -1            none             inf /a"
-        );
-    }
 }

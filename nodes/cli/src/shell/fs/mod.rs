@@ -1,6 +1,7 @@
 //! The file systems that shell commands operate on: the cluster's nameservices and the local disk.
 
 mod attributes;
+mod expand;
 pub(super) mod local;
 mod local_reader;
 mod operations;

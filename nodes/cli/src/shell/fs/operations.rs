@@ -8,7 +8,7 @@ use super::system::FileSystem;
 use crate::common::paths::normalize;
 use crate::common::session;
 use crate::shell::failure::{At, Failure};
-use hadal_client::{ContentSummary, CreateOptions, FaultClass, FileChecksum, FsStats, inode_path};
+use hadal_client::{ContentSummary, CreateOptions, FaultClass, FileChecksum, FsStats, pinned_path};
 use nix::unistd::AccessFlags;
 use std::fs::{File, Permissions};
 use std::io;
@@ -61,12 +61,12 @@ impl PathData {
         Ok(Self { status, ..self })
     }
 
-    /// Returns an inode-based path that still refers to this file after a rename. A local path is
+    /// Returns a path that still refers to this file after a rename. A local path is
     /// returned unchanged, because the local disk has no equivalent.
     pub(crate) fn pinned(&self) -> Result<Self, Failure> {
         let mut pinned = self.clone();
         if !self.fs.is_local() {
-            pinned.path = inode_path(self.require()?.inode);
+            pinned.path = pinned_path(&self.path, self.require()?.inode);
         }
         Ok(pinned)
     }
@@ -254,6 +254,18 @@ impl PathData {
                 .await
                 .at(&self.display_path),
             None => self.on_disk(local::summary).await,
+        }
+    }
+
+    /// Returns this path's quotas and the usage that counts toward them.
+    pub(crate) async fn quota_usage(&self) -> Result<ContentSummary, Failure> {
+        match self.fs.client() {
+            Some(client) => client
+                .dfs
+                .quota_usage(&self.path)
+                .await
+                .at(&self.display_path),
+            None => self.summary().await,
         }
     }
 

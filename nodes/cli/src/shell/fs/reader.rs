@@ -4,7 +4,7 @@ use super::local_reader::LocalReader;
 use super::path::PathData;
 use crate::shell::failure::{At, Failure};
 use bytes::Bytes;
-use hadal_client::{Dfs, DfsInputStream, TokioRuntime, inode_path};
+use hadal_client::{Dfs, DfsInputStream, TokioRuntime};
 use hadal_types::InodeId;
 use std::os::unix::fs::MetadataExt;
 
@@ -90,10 +90,7 @@ impl Reader {
     pub(crate) async fn resume(&mut self) -> Result<(), Failure> {
         match &mut self.source {
             Source::Cluster(dfs, file) => {
-                **file = dfs
-                    .open(&inode_path(file.inode()))
-                    .await
-                    .at(&self.display_path)?;
+                **file = dfs.open(&file.pinned_path()).await.at(&self.display_path)?;
                 file.seek(self.position);
                 Ok(())
             }
