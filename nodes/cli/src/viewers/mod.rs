@@ -118,6 +118,18 @@ pub(crate) fn xml_value(
     }
 }
 
+/// Splits an extended attribute's name into its uppercase namespace and the rest, as HDFS's viewers
+/// show it.
+fn xattr_name(name: &str) -> (String, &str) {
+    let (namespace, rest) = name.split_once('.').unwrap_or(("", name));
+    (namespace.to_ascii_uppercase(), rest)
+}
+
+/// Formats a quota, using -1 for "no limit" as HDFS does.
+fn quota_limit(limit: Option<u64>) -> i64 {
+    limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX))
+}
+
 /// Escapes text for XML. Characters that XML 1.0 cannot represent are written as `\ABCD;`, with the
 /// code point in hexadecimal. This matches the encoding used by HDFS's `XMLUtils`. The backslash
 /// itself is also escaped.

@@ -5,14 +5,16 @@
 //! that exist in both systems. The fields come from Hadal's edits, which refer to inodes where HDFS
 //! uses paths.
 
-use super::{ViewerFiles, xml_value};
+use super::{ViewerFiles, quota_limit, xattr_name, xml_value};
 use crate::common::console::Console;
+use crate::common::humanize;
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use hadal_proto::acl::access_symbols;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
-use hadal_proto::quota::Quota;
+use hadal_proto::quota::{Quota, TypeQuota};
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{DecodeError, decode_versioned};
 use hadal_types::{
@@ -185,19 +187,38 @@ impl Render for bool {
 
 impl Render for AclEntry {
     fn render(&self) -> Value {
-        json!(format!("{self:?}"))
+        let scope = if self.is_default { "DEFAULT" } else { "ACCESS" };
+        let name = (!self.name.is_empty()).then_some(&self.name);
+        json!({
+            "SCOPE": scope,
+            "TYPE": self.kind.name().to_ascii_uppercase(),
+            "NAME": name,
+            "PERM": access_symbols(self.access),
+        })
     }
 }
 
 impl Render for XAttr {
     fn render(&self) -> Value {
-        json!(format!("{self:?}"))
+        let (namespace, name) = xattr_name(&self.name);
+        let value = format!("0x{}", humanize::hex(&self.value));
+        json!({ "NAMESPACE": namespace, "NAME": name, "VALUE": value })
     }
 }
 
 impl Render for Quota {
     fn render(&self) -> Value {
-        json!(format!("{self:?}"))
+        json!({
+            "NSQUOTA": quota_limit(self.names),
+            "DSQUOTA": quota_limit(self.space),
+            "TYPEQUOTA": self.types.render(),
+        })
+    }
+}
+
+impl Render for TypeQuota {
+    fn render(&self) -> Value {
+        json!({ "STORAGETYPE": self.storage_type.hdfs_name(), "DSQUOTA": self.limit })
     }
 }
 
@@ -330,6 +351,47 @@ mod tests {
                         <RPC_CALLID>4</RPC_CALLID>\n      <INODEID>7</INODEID>\n      <BLOCK>\n        <BLOCK_ID>1</BLOCK_ID>\n        \
                         <GENSTAMP>2</GENSTAMP>\n        <NUM_BYTES>30</NUM_BYTES>\n      </BLOCK>\n    </DATA>\n  </RECORD>\n";
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn attribute_and_snapshot_edits_use_hdfs_names() {
+        let inode = InodeId(7);
+        let xattr = XAttr {
+            name: "user.a.b".into(),
+            value: vec![0, 255],
+        };
+        let quota = Quota {
+            names: Some(5),
+            ..Quota::default()
+        };
+        let entries = AclEntry::parse_spec("default:group:staff:r-x").unwrap();
+        let ops = [
+            EditOp::SetXAttr { inode, xattr },
+            EditOp::SetQuota { inode, quota },
+            EditOp::SetAcl {
+                inode,
+                permission: 0o750,
+                entries,
+            },
+            EditOp::SetSnapshottable {
+                inode,
+                allowed: false,
+            },
+        ];
+        let text = ops.map(render).concat();
+        for part in [
+            "<NAMESPACE>USER<",
+            "<NAME>a.b<",
+            "<VALUE>0x00ff<",
+            "<NSQUOTA>5<",
+            "<DSQUOTA>-1<",
+            "<SCOPE>DEFAULT<",
+            "<TYPE>GROUP<",
+            "<PERM>r-x<",
+            "<OPCODE>OP_DISALLOW_SNAPSHOT<",
+        ] {
+            assert!(text.contains(part), "{part} not found in: {text}");
+        }
     }
 
     #[test]

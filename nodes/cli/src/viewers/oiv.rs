@@ -1,19 +1,19 @@
 //! `hadal oiv`: the offline image viewer. Prints a NameNode's image file as XML, as a table, or as
 //! a file size distribution.
 //!
-//! The formats match those of the HDFS viewer. Features that Hadal does not have (quotas, snapshots
-//! and policies) are omitted from the XML. In the table, their columns hold the values that HDFS
-//! prints when the feature is not in use.
+//! The formats match those of the HDFS viewer, except for the contents of snapshots. HDFS prints
+//! its internal diff lists, whereas `--includeSnapshots` lists each snapshot as clients see it.
 
-use super::{ViewerFiles, escaped};
+use super::{ViewerFiles, escaped, quota_limit, xattr_name};
 use crate::common::console::Console;
 use crate::common::{humanize, unsupported};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use hadal_namenode::{ImageContents, read_image};
 use hadal_namesystem::{InodeView, View};
+use hadal_proto::client::XAttr;
 use hadal_shard::{Cores, ShardOptions, run_on_this_thread};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{Result as IoResult, Write};
 
@@ -39,6 +39,20 @@ pub(crate) struct OivArgs {
     /// Print human-readable sizes in the output of the FileDistribution processor
     #[arg(long)]
     format: bool,
+    #[command(flatten)]
+    include: Include,
+}
+
+/// The optional parts of the output.
+#[derive(Args, Clone, Copy, Debug, Default)]
+struct Include {
+    /// Also list the contents of every snapshot. The FileDistribution processor counts each deleted
+    /// file once, however many snapshots contain it
+    #[arg(long = "includeSnapshots", alias = "include-snapshots")]
+    snapshots: bool,
+    /// Add a column with each inode's own storage policy ID to the output of the Delimited processor
+    #[arg(long = "sp")]
+    storage_policy: bool,
 }
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,9 +105,9 @@ pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
     let image = read.with_context(display_path)?;
     args.files.show(console, |out| {
         match args.processor {
-            Processor::Delimited => table(out, &image.view, args.delimiter)?,
+            Processor::Delimited => table(out, &image.view, args.delimiter, args.include)?,
             Processor::FileDistribution => distribution(out, &image.view, &args)?,
-            _ => xml(out, &image)?,
+            _ => xml(out, &image, args.include)?,
         }
         Ok(())
     })
@@ -104,7 +118,7 @@ fn element(name: &str, value: impl Display) -> String {
     format!("<{name}>{value}</{name}>")
 }
 
-fn xml(out: &mut dyn Write, image: &ImageContents) -> IoResult<()> {
+fn xml(out: &mut dyn Write, image: &ImageContents, include: Include) -> IoResult<()> {
     let (namespace, view) = (&image.namespace, &image.view);
     let ids = view.last_ids();
     writeln!(
@@ -146,7 +160,77 @@ fn xml(out: &mut dyn Write, image: &ImageContents) -> IoResult<()> {
         let entry = element("id", open.id.0) + &path;
         writeln!(out, "{}", element("inode", entry))?;
     }
-    writeln!(out, "</FileUnderConstructionSection>\n</fsimage>")
+    writeln!(out, "</FileUnderConstructionSection>")?;
+    xml_snapshots(out, view, include)?;
+    writeln!(out, "</fsimage>")
+}
+
+/// Formats an element with the given children, or nothing if there are none.
+fn list(name: &str, children: impl Iterator<Item = String>) -> String {
+    let children: String = children.collect();
+    if children.is_empty() {
+        children
+    } else {
+        element(name, children)
+    }
+}
+
+fn xml_snapshots(out: &mut dyn Write, view: &View, include: Include) -> IoResult<()> {
+    let counter = element("snapshotCounter", view.next_snapshot_id());
+    let count = element("numSnapshots", view.snapshots().count());
+    let ids = view.snapshottable_directories();
+    let directories = list("snapshottableDir", ids.map(|id| element("dir", id.0)));
+    writeln!(out, "<SnapshotSection>{counter}{count}{directories}")?;
+    for snapshot in view.snapshots() {
+        let root = [
+            element("id", snapshot.directory.0),
+            element("type", "DIRECTORY"),
+            element("name", escaped(snapshot.name)),
+            element("mtime", snapshot.modified_ms),
+        ];
+        let (id, root) = (element("id", snapshot.id), element("root", root.concat()));
+        writeln!(out, "<snapshot>{id}{root}")?;
+        if include.snapshots {
+            for (path, inode) in view.snapshot_inodes(snapshot.id) {
+                let fields = element("path", escaped(&path)) + &xml_inode(&inode);
+                writeln!(out, "{}", element("inode", fields))?;
+            }
+        }
+        writeln!(out, "</snapshot>")?;
+    }
+    writeln!(out, "</SnapshotSection>")
+}
+
+fn xml_xattr(xattr: &XAttr) -> String {
+    let (namespace, name) = xattr_name(&xattr.name);
+    let value = match std::str::from_utf8(&xattr.value) {
+        Ok(text) => element("val", escaped(text)),
+        Err(_) => element("valHex", humanize::hex(&xattr.value)),
+    };
+    let fields = [
+        element("ns", namespace),
+        element("name", escaped(name)),
+        value,
+    ];
+    element("xattr", fields.concat())
+}
+
+/// Returns a directory's name quota and space quota.
+fn quotas(directory: &InodeView) -> [i64; 2] {
+    let quota = directory.extras.quota.as_deref();
+    quota
+        .map_or([None; 2], |it| [it.names, it.space])
+        .map(quota_limit)
+}
+
+fn xml_quotas(directory: &InodeView) -> String {
+    let [names, space] = quotas(directory);
+    let mut text = element("nsquota", names) + &element("dsquota", space);
+    for quota in directory.extras.quota.iter().flat_map(|it| &it.types) {
+        let kind = element("type", quota.storage_type.hdfs_name());
+        text += &element("typeQuota", kind + &element("quota", quota.limit));
+    }
+    text
 }
 
 fn xml_inode(inode: &InodeView) -> String {
@@ -168,8 +252,14 @@ fn xml_inode(inode: &InodeView) -> String {
     let (owner, group) = (escaped(inode.owner), escaped(inode.group));
     let permission = format!("{owner}:{group}:{:04o}", inode.permission);
     text += &element("permission", permission);
+    text += &list("xattrs", inode.extras.xattrs.iter().map(xml_xattr));
+    let acl = inode.extras.acl.iter().map(ToString::to_string);
+    text += &list("acls", acl.map(|entry| element("acl", escaped(&entry))));
+    if let Some(policy) = inode.extras.storage_policy {
+        text += &element("storagePolicyId", policy.tag());
+    }
     let Some(file) = &inode.file else {
-        return text;
+        return text + &xml_quotas(inode);
     };
     let mut blocks = String::new();
     for block in &file.blocks {
@@ -204,17 +294,26 @@ const COLUMNS: [&str; 12] = [
     "GroupName",
 ];
 
-fn table(out: &mut dyn Write, view: &View, delimiter: u8) -> Result<()> {
+/// Returns the contents of every snapshot along with their paths, if they were requested.
+fn snapshot_inodes(view: &View, include: Include) -> impl Iterator<Item = (String, InodeView<'_>)> {
+    let snapshots = view.snapshots().filter(move |_| include.snapshots);
+    snapshots.flat_map(move |snapshot| view.snapshot_inodes(snapshot.id))
+}
+
+fn table(out: &mut dyn Write, view: &View, delimiter: u8, include: Include) -> Result<()> {
     let mut table = csv::WriterBuilder::new();
     let mut table = table.delimiter(delimiter).from_writer(out);
-    table.write_record(COLUMNS)?;
-    for inode in view.inodes() {
-        let mut row = vec![view.path_of(inode.id)];
+    let policy_column = include.storage_policy.then_some("StoragePolicyId");
+    table.write_record(COLUMNS.into_iter().chain(policy_column))?;
+    let live = view.inodes().map(|inode| (view.path_of(inode.id), inode));
+    for (path, inode) in live.chain(snapshot_inodes(view, include)) {
+        let mut row = vec![path];
         let modified = humanize::listing_time(inode.modified_ms);
         let kind = match &inode.file {
             None => {
                 row.extend(["0".into(), modified, humanize::listing_time(0)]);
-                row.extend(["0", "0", "0", "-1", "-1"].map(String::from));
+                row.extend(["0", "0", "0"].map(String::from));
+                row.extend(quotas(&inode).map(|limit| limit.to_string()));
                 'd'
             }
             Some(file) => {
@@ -226,8 +325,13 @@ fn table(out: &mut dyn Write, view: &View, delimiter: u8) -> Result<()> {
                 '-'
             }
         };
-        let permission = format!("{kind}{}", humanize::permission(inode.permission));
+        let acl = if inode.extras.acl.is_empty() { "" } else { "+" };
+        let permission = format!("{kind}{}{acl}", humanize::permission(inode.permission));
         row.extend([permission, inode.owner.into(), inode.group.into()]);
+        if include.storage_policy {
+            let policy = inode.extras.storage_policy;
+            row.push(policy.map_or(0, |it| it.tag()).to_string());
+        }
         table.write_record(&row)?;
     }
     Ok(table.flush()?)
@@ -238,7 +342,12 @@ fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()
     let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
     let (mut files, mut directories, mut blocks, mut space, mut max_file_size) =
         (0u64, 0u64, 0u64, 0u64, 0);
-    for inode in view.inodes() {
+    let mut seen = BTreeSet::new();
+    let in_snapshots = snapshot_inodes(view, args.include).map(|(_, inode)| inode);
+    for inode in view.inodes().chain(in_snapshots) {
+        if args.include.snapshots && !seen.insert(inode.id) {
+            continue;
+        }
         let Some(file) = &inode.file else {
             directories += 1;
             continue;
@@ -276,7 +385,10 @@ fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()
 mod tests {
     use super::*;
     use hadal_namesystem::{Namesystem, NamesystemConfig};
+    use hadal_proto::client::AclEntry;
     use hadal_proto::edit::{Edit, EditOp};
+    use hadal_proto::quota::{Quota, TypeQuota};
+    use hadal_proto::storage::{StoragePolicy, StorageType};
     use hadal_types::{
         Block, BlockId, BlockPoolId, CallId, ClientId, ClusterId, GenerationStamp, InodeId,
         NamespaceInfo, Tick, TxId,
@@ -285,6 +397,11 @@ mod tests {
     /// Builds an image with two files: a closed 30-byte file inside `directory`, and an open file
     /// in the root.
     fn image(directory: &str) -> ImageContents {
+        image_after(directory, Vec::new())
+    }
+
+    /// Like [`image`], but applies further edits.
+    fn image_after(directory: &str, later: Vec<EditOp>) -> ImageContents {
         let config = NamesystemConfig {
             superuser: "hdfs".into(),
             supergroup: "supergroup".into(),
@@ -335,7 +452,7 @@ mod tests {
             },
             create(root, root + 3, "open"),
         ];
-        for (txid, op) in (1..).zip(ops) {
+        for (txid, op) in (1..).zip(ops.into_iter().chain(later)) {
             let edit = Edit {
                 time_ms: 86_400_000,
                 client: ClientId(0),
@@ -363,7 +480,7 @@ mod tests {
 
     #[test]
     fn xml_contains_the_entire_image() {
-        let text = text(|out| Ok(xml(out, &image("d&"))?));
+        let text = text(|out| Ok(xml(out, &image("d&"), Include::default())?));
         let root = InodeId::ROOT.0;
         let (d, f, open) = (root + 1, root + 2, root + 3);
         for part in [
@@ -372,7 +489,7 @@ mod tests {
                 .into(),
             format!("<INodeSection><lastInodeId>{open}</lastInodeId><numInodes>4</numInodes>\n"),
             format!(
-                "<inode><id>{d}</id><type>DIRECTORY</type><name>d&amp;</name><mtime>86400000</mtime><permission>alice:staff:0755</permission></inode>\n"
+                "<inode><id>{d}</id><type>DIRECTORY</type><name>d&amp;</name><mtime>86400000</mtime><permission>alice:staff:0755</permission><nsquota>-1</nsquota><dsquota>-1</dsquota></inode>\n"
             ),
             format!(
                 "<inode><id>{f}</id><type>FILE</type><name>f</name><replication>3</replication><mtime>86400000</mtime><atime>86400000</atime><preferredBlockSize>1024</preferredBlockSize><permission>alice:staff:0640</permission><blocks><block><id>1073741825</id><genstamp>1001</genstamp><numBytes>30</numBytes></block></blocks></inode>\n"
@@ -391,7 +508,7 @@ mod tests {
     #[test]
     fn table_and_distribution_match_hdfs_format() {
         let image = image("d&");
-        let table = text(|out| table(out, &image.view, b'|'));
+        let table = text(|out| table(out, &image.view, b'|', Include::default()));
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(lines.len(), 5, "{table}");
         assert_eq!(lines[0], COLUMNS.join("|"));
@@ -419,12 +536,71 @@ mod tests {
             max_size: 100,
             step: 20,
             format: false,
+            include: Include::default(),
         };
         let counts = text(|out| Ok(distribution(out, &image.view, &args)?));
         let expected = "Size\tNumFiles\n0\t1\n40\t1\ntotalFiles = 2\ntotalDirectories = 2\ntotalBlocks = 1\n\
                         totalSpace = 90\nmaxFileSize = 30\n";
         assert_eq!(counts, expected);
     }
+
+    #[test]
+    fn attributes_and_snapshots_are_shown() {
+        let (inode, file) = (InodeId(InodeId::ROOT.0 + 1), InodeId(InodeId::ROOT.0 + 2));
+        let entries = AclEntry::parse_spec("user:bob:r-x,group::r-x").unwrap();
+        let xattr = XAttr {
+            name: "user.tag".into(),
+            value: vec![255],
+        };
+        let quota = Quota {
+            names: Some(9),
+            space: None,
+            types: vec![TypeQuota {
+                storage_type: StorageType::Ssd,
+                limit: 7,
+            }],
+        };
+        let (policy, name) = (Some(StoragePolicy::Cold), "s".to_owned());
+        let edits = vec![
+            EditOp::SetAcl {
+                inode,
+                permission: 0o755,
+                entries,
+            },
+            EditOp::SetXAttr { inode, xattr },
+            EditOp::SetQuota { inode, quota },
+            EditOp::SetStoragePolicy { inode, policy },
+            EditOp::SetSnapshottable {
+                inode,
+                allowed: true,
+            },
+            EditOp::CreateSnapshot { inode, name },
+            EditOp::Delete { inode: file },
+        ];
+        let image = image_after("d", edits);
+        let include = Include {
+            snapshots: true,
+            storage_policy: true,
+        };
+        let output = text(|out| {
+            xml(out, &image, include)?;
+            table(out, &image.view, b'|', include)
+        });
+        for part in [
+            "<xattrs><xattr><ns>USER</ns><name>tag</name><valHex>ff</valHex></xattr></xattrs>",
+            "<acls><acl>user:bob:r-x</acl><acl>group::r-x</acl></acls>",
+            "<storagePolicyId>2</storagePolicyId><nsquota>9</nsquota><dsquota>-1</dsquota>",
+            "<typeQuota><type>SSD</type><quota>7</quota></typeQuota>",
+            "<snapshotCounter>1</snapshotCounter><numSnapshots>1</numSnapshots>",
+            "<path>/d/.snapshot/s/f</path>",
+            "|9|-1|drwxr-xr-x+|alice|staff|2\n",
+            "\n/d/.snapshot/s/f|3|",
+        ] {
+            assert!(output.contains(part), "{part} not found in: {output}");
+        }
+        assert!(!output.contains("/d/f"), "{output}");
+    }
+
     /// A name can contain any character except `/` and NUL. Whatever its name, each inode must
     /// produce exactly one twelve-column row and one XML element.
     #[test]
@@ -432,7 +608,7 @@ mod tests {
         let name = "a\tb,c\nd\"e\"\r\u{1}\u{1b}[31m\u{fffe}<&>\\\u{9b}|";
         let image = image(name);
         for delimiter in *b"\t,|" {
-            let table = text(|out| table(out, &image.view, delimiter));
+            let table = text(|out| table(out, &image.view, delimiter, Include::default()));
             let mut rows = csv::ReaderBuilder::new();
             let mut rows = rows.delimiter(delimiter).from_reader(table.as_bytes());
             let rows: Vec<csv::StringRecord> = rows.records().map(Result::unwrap).collect();
@@ -440,7 +616,7 @@ mod tests {
             assert!(rows.iter().all(|row| row.len() == COLUMNS.len()));
             assert!(rows.iter().any(|row| row[0] == format!("/{name}")));
         }
-        let xml = text(|out| Ok(xml(out, &image)?));
+        let xml = text(|out| Ok(xml(out, &image, Include::default())?));
         let names = crate::viewers::tests::texts(&xml, "name");
         assert!(names.iter().any(|it| it == name), "{names:?}");
     }
