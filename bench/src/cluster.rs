@@ -286,10 +286,22 @@ impl Cluster {
         description: &str,
         condition: impl Fn(&NamenodeStats) -> bool,
     ) -> Result<NamenodeStats> {
+        self.await_stats_of(dfs, NAMENODE, description, condition)
+            .await
+    }
+
+    /// Like [`Self::await_stats`], but polls the NameNode `id`.
+    pub(crate) async fn await_stats_of(
+        &self,
+        dfs: &Dfs,
+        id: &str,
+        description: &str,
+        condition: impl Fn(&NamenodeStats) -> bool,
+    ) -> Result<NamenodeStats> {
         let deadline = Instant::now() + STATS_TIMEOUT;
         loop {
             // The NameNode may still be starting.
-            let stats = self.namenode_stats(dfs, NAMENODE).await;
+            let stats = self.namenode_stats(dfs, id).await;
             match stats {
                 Ok(stats) if condition(&stats) => return Ok(stats),
                 stats => ensure!(Instant::now() < deadline, "{description}: {stats:?}"),
@@ -335,9 +347,14 @@ impl Cluster {
     /// # Errors
     /// Fails if the JournalNodes reject the request.
     pub fn begin_journal(&self, id: &str) -> Result<()> {
+        self.run_offline(id, "-initializeSharedEdits")
+    }
+
+    /// Runs a stopped NameNode with a startup option such as `-bootstrapStandby`, without prompting.
+    pub(crate) fn run_offline(&self, id: &str, option: &str) -> Result<()> {
         let config = self.config_file(id);
         let config = config.display().to_string();
-        let args = ["namenode", "-initializeSharedEdits", "--force"];
+        let args = ["namenode", option, "--force"];
         self.client_command(&[&args[..], &["--id", id, "--config", &config]].concat())
             .map(|_| ())
     }

@@ -11,8 +11,6 @@ use crate::standby::Writers;
 use crate::stats::{Latencies, median};
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::{ClientError, Dfs};
-use hadal_proto::datanode::{Heartbeat, Newest, Request, StorageReport};
-use hadal_types::Epoch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -255,26 +253,9 @@ impl Heartbeats {
         let task = tokio::spawn(async move {
             let mut latencies = Latencies::default();
             while !ended.load(Ordering::Relaxed) {
-                let heartbeat = Heartbeat {
-                    uuid: datanode.uuid(),
-                    storages: vec![StorageReport {
-                        storage: datanode.storage(),
-                        ..StorageReport::default()
-                    }],
-                    transfers: 0,
-                    streams: 0,
-                    failed_volumes: 0,
-                    acknowledged: Epoch(0),
-                    registered_epoch: Epoch(0),
-                    newest: Newest::default(),
-                    wants_report: Vec::new(),
-                    executed: 0,
-                    round_trips: Vec::new(),
-                    set_aside: Vec::new(),
-                    impairments: Vec::new(),
-                };
+                let heartbeat = datanode.heartbeat();
                 let start = Instant::now();
-                client.call(&Request::Heartbeat { heartbeat }).await?;
+                client.call(&heartbeat).await?;
                 latencies.record(start.elapsed());
                 tokio::time::sleep(HEARTBEAT).await;
             }

@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use hadal_proto::datanode::{
-    BlockReport, DigestReport, DigestRequest, DigestRound, Newest, REPORT_PART_MAX, Registration,
-    ReportEntries, Request, Response, StorageReport,
+    BlockReport, DigestReport, DigestRequest, DigestRound, Heartbeat, Newest, REPORT_PART_MAX,
+    Registration, ReportEntries, Request, Response, StorageReport,
 };
 use hadal_proto::encode;
 use hadal_types::{
@@ -146,6 +146,30 @@ impl FakeDatanode {
                 registered_epoch: Epoch(0),
             },
         }
+    }
+
+    /// Builds a heartbeat. It reports no free space, so the DataNode is not given new blocks.
+    #[must_use]
+    pub fn heartbeat(&self) -> Request {
+        let heartbeat = Heartbeat {
+            uuid: self.uuid(),
+            storages: vec![StorageReport {
+                storage: self.storage(),
+                ..StorageReport::default()
+            }],
+            transfers: 0,
+            streams: 0,
+            failed_volumes: 0,
+            acknowledged: Epoch(0),
+            registered_epoch: Epoch(0),
+            newest: Newest::default(),
+            wants_report: Vec::new(),
+            executed: 0,
+            round_trips: Vec::new(),
+            set_aside: Vec::new(),
+            impairments: Vec::new(),
+        };
+        Request::Heartbeat { heartbeat }
     }
 
     /// Builds a full report, with one request per part.

@@ -17,7 +17,7 @@ use std::time::Instant;
 /// The number of single-block files.
 const FILES: [usize; 2] = [100_000, 1_000_000];
 /// The number of files per directory.
-const FILES_PER_DIR: usize = 100;
+pub(crate) const FILES_PER_DIR: usize = 100;
 const BLOCK_BYTES: u64 = 128 << 20;
 pub(crate) const NOW: Tick = Tick::from_ms(1_000_000);
 pub(crate) const WALL_MS: u64 = 1_700_000_000_000;
@@ -125,6 +125,21 @@ pub(crate) fn block_of(number: u64) -> Block {
 
 /// Builds a namespace by replaying edits. It consists of directories of closed, single-block files.
 pub(crate) fn build(files: usize) -> Namesystem {
+    build_with(files, FILES_PER_DIR)
+}
+
+/// Returns the name of a directory that [`build`] creates in the root.
+pub(crate) fn directory_name(number: usize) -> String {
+    format!("directory-{number:06}")
+}
+
+/// Returns the name of a file that [`build`] creates.
+pub(crate) fn file_name(number: usize) -> String {
+    format!("part-{number:08}")
+}
+
+/// Like [`build`], but with the given directory size.
+pub(crate) fn build_with(files: usize, files_per_dir: usize) -> Namesystem {
     let mut namesystem =
         Namesystem::format(NamesystemConfig::default(), BlockConfig::default(), 42);
     let apply = |namesystem: &mut Namesystem, op: EditOp| {
@@ -139,10 +154,10 @@ pub(crate) fn build(files: usize) -> Namesystem {
     let (owner, group) = ("hdfs".to_owned(), "supergroup".to_owned());
     let (mut inode, mut parent) = (InodeId::ROOT, InodeId::ROOT);
     for number in 0..files {
-        if number % FILES_PER_DIR == 0 {
+        if number % files_per_dir == 0 {
             inode = InodeId(inode.0 + 1);
             parent = inode;
-            let name = format!("directory-{:06}", number / FILES_PER_DIR);
+            let name = directory_name(number / files_per_dir);
             let (owner, group) = (owner.clone(), group.clone());
             let root = InodeId::ROOT;
             apply(
@@ -163,7 +178,7 @@ pub(crate) fn build(files: usize) -> Namesystem {
         let create = EditOp::Create {
             parent,
             inode,
-            name: format!("part-{number:08}"),
+            name: file_name(number),
             permission: 0o644,
             owner: owner.clone(),
             group: group.clone(),

@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::fake_datanode::{FakeDatanode, replica_nodes};
-use crate::image::{block_of, build, save};
+use crate::image::{FILES_PER_DIR, block_of, build_with, save};
 use crate::restart::REPLICATION;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -37,12 +37,23 @@ impl LargeNamespace {
         files: usize,
         datanodes: usize,
     ) -> Result<Self> {
+        Self::install_with(cluster, info, files, FILES_PER_DIR, datanodes)
+    }
+
+    /// Like [`Self::install`], but with the given directory size. Any other NameNode must be stopped.
+    pub(crate) fn install_with(
+        cluster: &Cluster,
+        info: NamespaceInfo,
+        files: usize,
+        files_per_dir: usize,
+        datanodes: usize,
+    ) -> Result<Self> {
         cluster.kill("dn1")?;
         cluster.stop(NAMENODE)?;
         let directory = cluster.data(NAMENODE).join("images");
         std::fs::remove_dir_all(&directory)?;
         std::fs::create_dir(&directory)?;
-        write_image(&directory, &info, files)?;
+        write_image(&directory, &info, files, files_per_dir)?;
         cluster.begin_journal(NAMENODE)?;
         cluster.restart_daemon(NAMENODE)?;
         let mut blocks = vec![Vec::new(); datanodes];
@@ -58,6 +69,11 @@ impl LargeNamespace {
             info,
             files,
         })
+    }
+
+    /// Returns the DataNodes, in the same order as their clients.
+    pub(crate) fn datanodes(&self) -> &[FakeDatanode] {
+        &self.datanodes
     }
 
     /// Returns the total number of replicas on all DataNodes.
@@ -83,9 +99,18 @@ impl LargeNamespace {
         cluster
             .await_stats(&admin, "waiting for the image to load", loaded)
             .await?;
+        self.register_with(cluster, NAMENODE).await
+    }
+
+    /// Registers all DataNodes with a NameNode that has loaded the image.
+    pub(crate) async fn register_with(
+        &self,
+        cluster: &Cluster,
+        namenode: &str,
+    ) -> Result<Vec<CallClient<DatanodeProtocol>>> {
         let mut clients = Vec::new();
         for datanode in &self.datanodes {
-            let (_, client) = cluster.as_datanode(NAMENODE, &datanode.name()).await?;
+            let (_, client) = cluster.as_datanode(namenode, &datanode.name()).await?;
             client.call(&datanode.registration(&self.info)).await?;
             clients.push(client);
         }
@@ -138,8 +163,13 @@ impl LargeNamespace {
 
 /// Writes an image with `files` files, using the layout in
 /// `nodes/daemons/namenode/src/checkpoint/mod.rs`.
-fn write_image(directory: &Path, info: &NamespaceInfo, files: usize) -> Result<()> {
-    let namesystem = build(files);
+fn write_image(
+    directory: &Path,
+    info: &NamespaceInfo,
+    files: usize,
+    files_per_dir: usize,
+) -> Result<()> {
+    let namesystem = build_with(files, files_per_dir);
     let (view, chunks) = (namesystem.view(), save(&namesystem)?);
     run_on_this_thread(
         ShardOptions::new("bench-image"),

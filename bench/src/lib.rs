@@ -48,5 +48,6 @@ pub mod report;
 pub mod restart;
 pub mod settings;
 pub mod small_files;
+pub mod snapshots;
 pub mod standby;
 pub mod stats;

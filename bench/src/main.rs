@@ -9,7 +9,7 @@ use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
     background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
     fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot, quic,
-    recovery, restart, small_files, standby,
+    recovery, restart, small_files, snapshots, standby,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -64,6 +64,8 @@ enum Benchmark {
     /// Impact on other clients when one user runs counts, listings, renames and deletes on very
     /// large trees.
     Fairness,
+    /// The life of a snapshot of a very large directory, and its impact on other clients.
+    Snapshots,
     /// Standby lag, and the impact of checkpoints on the active NameNode.
     Standby,
     /// Appending records with a flush after each one.
@@ -160,7 +162,7 @@ struct Options {
     #[arg(long, global = true)]
     connections: Option<usize>,
     /// Number of operations or files per run (namespace, small-files, image), or number of existing
-    /// files (failover, standby).
+    /// files (failover, standby, snapshots).
     #[arg(long, global = true)]
     files: Option<usize>,
     /// Total calls per second during checkpoints (standby). Defaults to half the callers' maximum
@@ -168,7 +170,7 @@ struct Options {
     #[arg(long, global = true)]
     rate: Option<f64>,
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
-    /// workload names. For network: cpu or links.
+    /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
     #[arg(long, global = true, value_delimiter = ',')]
     op: Vec<String>,
     /// Blocks per storage to measure, one value per row (block-report).
@@ -242,6 +244,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
         Benchmark::Failover => failover::run(settings),
         Benchmark::Endurance => endurance::run(settings),
         Benchmark::Fairness => fairness::run(settings),
+        Benchmark::Snapshots => snapshots::run(settings),
         Benchmark::Standby => standby::run(settings),
         Benchmark::Flush => flush::run(settings),
         Benchmark::Recovery => recovery::run(settings),
@@ -252,7 +255,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Benchmark; 19] = [
+const ALL: [Benchmark; 20] = [
     Benchmark::Disk,
     Benchmark::Quic,
     Benchmark::Edits,
@@ -266,6 +269,7 @@ const ALL: [Benchmark; 19] = [
     Benchmark::Failover,
     Benchmark::Endurance,
     Benchmark::Fairness,
+    Benchmark::Snapshots,
     Benchmark::Standby,
     Benchmark::Flush,
     Benchmark::Recovery,

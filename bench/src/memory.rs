@@ -12,6 +12,7 @@ use hadal_namesystem::{ImageLoader, LocationSource, Namesystem, NamesystemConfig
 use hadal_proto::datanode::{ChangeKind, IncrementalReport, ReplicaChange, Request};
 use hadal_proto::decode;
 use hadal_types::{Block, DatanodeUuid, FormatVersion};
+use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 /// The number of single-block files.
@@ -81,22 +82,22 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 /// # Errors
 /// Propagates errors from the core.
 pub fn footprint(files: usize) -> Result<Footprint> {
-    let before = resident()?;
+    let before = resident(Pid::this())?;
     let namesystem = grown(files)?;
     let per_file = |bytes: u64| bytes as f64 / files as f64;
     Ok(Footprint {
-        resident: per_file(resident()?.saturating_sub(before)),
+        resident: per_file(resident(Pid::this())?.saturating_sub(before)),
         tree: per_file(namesystem.memory_estimate().tree_bytes),
         map: per_file(namesystem.blocks().map_bytes()),
     })
 }
 
-/// Returns the resident memory of this process, in bytes.
-fn resident() -> Result<u64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
+/// Returns the resident memory of a process, in bytes.
+pub(crate) fn resident(pid: Pid) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    Ok(kib.context("no VmRSS in /proc/self/status")? * 1024)
+    Ok(kib.context("no VmRSS in the process status")? * 1024)
 }
 
 /// Builds a NameNode core whose files come from edits and whose block locations come from
