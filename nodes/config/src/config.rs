@@ -1,7 +1,7 @@
 //! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
-use crate::units::{BindHost, Duration, Network, Period, Size, Umask};
+use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
 use hadal_env::Address;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -168,6 +168,13 @@ section! {
         /// Opening a file updates its access time if the stored time is older than this. 0 disables
         /// the updates (`dfs.namenode.accesstime.precision`).
         pub access_time_precision: Duration = Duration(3_600_000),
+        /// How long `dfs -rm` keeps files in the trash (`fs.trash.interval`). 0 turns the trash
+        /// off. `auto` means 24 hours, or 0 in a cluster that began with format version 1 or 2.
+        pub trash_interval: AutoDuration = AutoDuration(None),
+        /// How often the active NameNode makes trash checkpoints and deletes expired ones
+        /// (`fs.trash.checkpoint.interval`). `trash_interval` is used instead if it is shorter or
+        /// if this is 0.
+        pub trash_checkpoint_interval: Duration = Duration(3_600_000),
         /// Default replication factor for new files.
         pub replication: u16 = 3,
         /// Minimum replication factor for a file. This is also the number of replicas that a block

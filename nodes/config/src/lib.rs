@@ -13,4 +13,4 @@ pub use config::Config;
 pub use hadal_env::Address;
 pub use load::{ConfigError, Loaded, Origin, load, nearest};
 pub use settings::{SectionInfo, Setting, SettingInfo};
-pub use units::{BindHost, Duration, Network, Period, Size, Umask};
+pub use units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};

@@ -152,6 +152,37 @@ impl FromStr for Umask {
     }
 }
 
+/// A duration, or `None` (written as `"auto"`) to let the node choose.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AutoDuration(pub Option<Duration>);
+
+impl Form for AutoDuration {
+    const FORM: &'static str = "a duration, or `auto`";
+}
+
+impl FromStr for AutoDuration {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.trim() {
+            "auto" => Ok(Self(None)),
+            text => match text.parse() {
+                Ok(duration) => Ok(Self(Some(duration))),
+                Err(reason) => Err(format!("{reason}, or \"auto\"")),
+            },
+        }
+    }
+}
+
+impl fmt::Display for AutoDuration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(duration) => write!(f, "{duration}"),
+            None => f.write_str("auto"),
+        }
+    }
+}
+
 /// The IP address that a node listens on, or `None` to derive it from the node's address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BindHost(pub Option<IpAddr>);
@@ -255,7 +286,15 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(BindHost, Duration, Size, Period, Umask, Network);
+as_text!(
+    AutoDuration,
+    BindHost,
+    Duration,
+    Size,
+    Period,
+    Umask,
+    Network
+);
 
 #[cfg(test)]
 mod tests {

@@ -128,6 +128,8 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         protect_subdirectories: section.protect_subdirectories,
         proxy_users: proxy_users.collect(),
         access_time_precision_ms: section.access_time_precision.0,
+        trash_interval_ms: section.trash_interval.0.map(|interval| interval.0),
+        trash_checkpoint_ms: section.trash_checkpoint_interval.0,
         listing_limit: section.listing_limit,
         alone: config.cluster.namenodes.len() == 1,
         superuser: config.cluster.superuser.clone(),

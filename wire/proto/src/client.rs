@@ -493,6 +493,16 @@ wire_struct! {
         pub pool: BlockPoolId,
         /// The lease soft limit, in milliseconds. Clients renew their leases after half this time.
         pub lease_soft_limit_ms: u64,
+        /// How long deleted paths stay in the trash, in milliseconds. 0 if the trash is off.
+        @since(3, 0) pub trash_interval_ms: u64,
+    }
+}
+
+impl ServerDefaults {
+    /// Returns the trash interval in Hadoop's unit. It is rounded up, because 0 means no trash.
+    #[must_use]
+    pub fn trash_interval_minutes(&self) -> u64 {
+        self.trash_interval_ms.div_ceil(60_000)
     }
 }
 

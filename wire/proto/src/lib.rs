@@ -32,6 +32,7 @@ pub mod quota;
 pub mod snapshot;
 pub mod storage;
 pub mod transfer;
+pub mod trash;
 pub mod upgrade;
 pub mod xattr;
 

@@ -106,6 +106,8 @@ faults! {
     StaleStandbyReads,
     /// The simulated NameNodes skip permission checks.
     SkipPermissions,
+    /// The trash emptier believes a wall clock that has jumped forward.
+    TrustClockJumps,
     /// DataNode messages that arrive on other shards are not forwarded to the first shard, which
     /// owns the block map.
     LoseArrivals,

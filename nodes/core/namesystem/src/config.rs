@@ -54,6 +54,12 @@ pub struct NamesystemConfig {
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
     /// file updates its access time only if the stored time is older than this. 0 disables updates.
     pub access_time_precision_ms: u64,
+    /// How long trash checkpoints are kept, in milliseconds (`fs.trash.interval`). 0 turns the
+    /// trash off. `None` means a day, or 0 if the namespace was formatted before version 3.
+    pub trash_interval_ms: Option<u64>,
+    /// Interval between trash checkpoints, in milliseconds (`fs.trash.checkpoint.interval`). The
+    /// trash interval is used instead if it is shorter or if this is 0.
+    pub trash_checkpoint_ms: u64,
     /// Lease soft limit in milliseconds. If a lease is not renewed within this time, another client
     /// may take over the file.
     pub lease_soft_limit_ms: u64,
@@ -125,6 +131,8 @@ impl Default for NamesystemConfig {
             protect_subdirectories: false,
             proxy_users: Vec::new(),
             access_time_precision_ms: 3_600_000,
+            trash_interval_ms: None,
+            trash_checkpoint_ms: 3_600_000,
             lease_soft_limit_ms: 60_000,
             lease_hard_limit_ms: 3_600_000,
             lease_check_ms: 2_000,

@@ -411,6 +411,9 @@ impl ImagePiece {
         }
         records::put_history(out, history);
         records::put_upgrade(out, format.upgrade);
+        if format.version.0 >= 3 {
+            records::put(out, u64::from(format.predates_trash));
+        }
         #[cfg(debug_assertions)]
         if format.version >= FormatVersion::NEXT {
             records::put_text(out, &format.note);

@@ -13,7 +13,7 @@ use crate::holders::Holders;
 use crate::image::Loaded;
 use crate::lease::Leases;
 use crate::lease_monitor::LeaseMonitor;
-use crate::ops::HeldRecoveries;
+use crate::ops::{HeldRecoveries, TrashEmptier};
 use crate::output::{Event, Output};
 use crate::path::Resolved;
 use crate::policy_walk::PolicyWalk;
@@ -43,6 +43,7 @@ pub struct Namesystem {
     pub(crate) epoch: Epoch,
     pub(crate) lease_monitor: LeaseMonitor,
     pub(crate) held_recoveries: HeldRecoveries,
+    pub(crate) trash: TrashEmptier,
     pub(crate) upgrade: UpgradeProgress,
     /// Used only on a standby or observer.
     pub(crate) standby_reads: StandbyReads,
@@ -129,6 +130,7 @@ impl Namesystem {
             epoch: Epoch(0),
             lease_monitor: LeaseMonitor::new(),
             held_recoveries: HeldRecoveries::default(),
+            trash: TrashEmptier::default(),
             upgrade,
             standby_reads: StandbyReads::default(),
             effects: Vec::new(),
@@ -340,7 +342,7 @@ impl Namesystem {
         let awaited_txid = self.reclaimed.max(self.upgrade.last_edit);
         self.barrier.has_waiting_responses()
             || self.needs_higher_epoch()
-            || self.committed() < awaited_txid
+            || self.committed() < awaited_txid.max(self.trash.last_edit)
     }
 
     /// Returns whether startup or manual safe mode is on.
@@ -420,6 +422,7 @@ impl Namesystem {
         }
         self.continue_policy_walk(now);
         self.finish_walks(now, wall_ms);
+        self.empty_trash(now, wall_ms);
         self.reclaim(now, wall_ms);
         if self.lease_monitor.next_check <= now {
             let pause_ms = self.check_leases(now, wall_ms);
@@ -439,6 +442,7 @@ impl Namesystem {
             self.blocks.poll_timeout(),
             self.standby_reads.poll_timeout(self.applied()),
             self.policy_walk.poll_timeout(),
+            self.trash_timeout(),
             self.walks.poll_timeout(),
             self.reclaim_timeout(),
         ]

@@ -21,11 +21,13 @@ mod rename;
 mod snapshots;
 mod storage_policy;
 mod synchronization;
+mod trash;
 mod truncate;
 mod write;
 mod xattr;
 
 pub(crate) use held_recoveries::HeldRecoveries;
+pub(crate) use trash::TrashEmptier;
 
 use crate::acl::AclChange;
 use crate::caller::Caller;

@@ -69,6 +69,18 @@ pub enum Event {
         /// The file that was closed.
         inode: InodeId,
     },
+    /// The trash emptier deleted an expired checkpoint.
+    TrashDeleted {
+        /// The checkpoint's absolute path.
+        path: String,
+    },
+    /// The trash emptier could not make or delete a checkpoint. It tries again in its next pass.
+    TrashSkipped {
+        /// The absolute path of the checkpoint, or of `Current`.
+        path: String,
+        /// The error message of the rename or delete.
+        reason: String,
+    },
     /// A DataNode reported an error that the operator should see.
     DatanodeError {
         /// The name of the reporting DataNode.

@@ -41,6 +41,9 @@ pub(crate) struct Format {
     pub(crate) version: FormatVersion,
     /// The rolling upgrade in progress, if any.
     pub(crate) upgrade: Option<OpenUpgrade>,
+    /// Whether the namespace was formatted before version 3, which introduced the trash emptier.
+    /// Upgrades do not change this.
+    pub(crate) predates_trash: bool,
     /// See [`hadal_proto::edit::EditOp::Note`].
     #[cfg(debug_assertions)]
     pub(crate) note: String,
@@ -52,6 +55,7 @@ impl Format {
         Self {
             version,
             upgrade: None,
+            predates_trash: version < FormatVersion(3),
             #[cfg(debug_assertions)]
             note: String::new(),
         }

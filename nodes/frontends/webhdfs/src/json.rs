@@ -162,7 +162,7 @@ pub(crate) fn server_defaults(defaults: &ServerDefaults) -> Value {
         "fileBufferSize": FILE_BUFFER_BYTES,
         "keyProviderUri": "",
         "replication": defaults.replication,
-        "trashInterval": 0,
+        "trashInterval": defaults.trash_interval_minutes(),
         "writePacketSize": defaults.packet_size,
     }})
 }
@@ -444,6 +444,7 @@ mod tests {
             replication: 3,
             pool: BlockPoolId::default(),
             lease_soft_limit_ms: 60_000,
+            trash_interval_ms: 0,
         };
         let fields = [
             ("replication", "integer"),

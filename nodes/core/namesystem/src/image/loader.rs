@@ -574,6 +574,9 @@ fn read_header(input: &mut Reader<'_>, readable: FormatRange) -> Result<Header, 
         },
         detached: BTreeSet::new(),
     };
+    if version >= FormatVersion(3) {
+        header.format.predates_trash = input.number48()? != 0;
+    }
     #[cfg(debug_assertions)]
     if version >= FormatVersion::NEXT {
         header.format.note = input.text()?.into();

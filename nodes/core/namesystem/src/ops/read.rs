@@ -284,6 +284,7 @@ impl Namesystem {
                 replication: config.replication,
                 pool: config.info.block_pool_id.clone(),
                 lease_soft_limit_ms: config.lease_soft_limit_ms,
+                trash_interval_ms: self.trash_interval_ms(),
             },
         }
     }

@@ -26,6 +26,7 @@ mod rules;
 mod stale_metadata;
 mod standby_reads;
 mod support;
+mod trash;
 mod truncate;
 // These tests need the next format version, which exists only in debug builds.
 #[cfg(debug_assertions)]

@@ -145,6 +145,14 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
                 tracing::info!("lease recovery closed inode {inode}{suppressed}");
             }
         }
+        NamesystemEvent::TrashDeleted { path } => {
+            tracing::info!("deleted trash checkpoint {path:?}")
+        }
+        NamesystemEvent::TrashSkipped { path, reason } => {
+            if let Some(suppressed) = limit.admit(now) {
+                tracing::warn!("the trash emptier skipped {path:?}: {reason:?}{suppressed}");
+            }
+        }
         NamesystemEvent::Block(event) => log_block_event(event),
     }
 }
