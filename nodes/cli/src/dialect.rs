@@ -217,6 +217,9 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
             if takes_value {
                 out.extend(rest.next());
             }
+        } else if verb.name == "expunge" && word == "fs" {
+            out.push(convert_generic_option(arg));
+            out.extend(rest.next());
         } else if !is_option {
             operands.push(arg);
         } else if let Some(letters) = preserve_letters(verb, word) {
@@ -324,6 +327,7 @@ mod tests {
             ("dfs -usage -ls mv", "dfs -usage ls mv"),
             ("dfs -truncate -w 1 /a", "dfs -truncate -w 1 /a"),
             ("dfsadmin -metasave f", "dfsadmin metasave f"),
+            ("dfs -expunge -fs hdfs://b", "dfs -expunge --fs hdfs://b"),
             ("dfs -rm /a -r", "dfs -rm -- /a -r"),
             ("dfs -ls / --json", "dfs -ls --json /"),
             ("dfs -chmod -R -w /a", "dfs -chmod -R -- -w /a"),

@@ -300,8 +300,7 @@ fn recursive_commands_stay_inside_a_local_tree() {
 fn unsupported_features_are_reported_by_name() {
     let shell = Shell::new();
     for (args, name) in [
-        (&["dfs", "-expunge"][..], "dfs -expunge"),
-        (&["dfs", "-count", "-e", "/"], "dfs -count -e"),
+        (&["dfs", "-count", "-e", "/"][..], "dfs -count -e"),
         (&["dfsadmin", "-help", "upgrade"], "dfsadmin -upgrade"),
         (&["dfsadmin", "-upgrade", "query"], "dfsadmin -upgrade"),
         (&["dfsadmin", "-refresh", "h:1", "key"], "dfsadmin -refresh"),

@@ -40,7 +40,7 @@ class HadalClient:
         self._dfs("-mv", path, new_path)
 
     def delete(self, path: str) -> None:
-        self._dfs("-rm", path)
+        self._dfs("-rm", "-skipTrash", path)
 
     def stat(self, path: str) -> None:
         self._dfs("-stat", path)

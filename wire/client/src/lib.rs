@@ -66,6 +66,7 @@ mod snapshot;
 mod standby_reads;
 mod storage_policy;
 mod tokio_runtime;
+mod trash;
 mod writers;
 mod written_file;
 mod xattr;
@@ -94,6 +95,7 @@ pub use options::{
 pub use output::DfsOutputStream;
 pub use snapshot::{is_snapshot_path, pinned_path};
 pub use tokio_runtime::{TokioRuntime, connect, connect_on};
+pub use trash::{Restored, Trash};
 pub use written_file::WrittenFile;
 pub use xattr::{XAttrEncoding, XAttrMode};
 

@@ -145,7 +145,7 @@ fn stuck_decommission_lists_the_blocking_files() {
     client.block_on(held.close()).expect("close the file");
     assert_eq!(writer.command("close"), Ok(1_000));
     for path in ["/held", "/writing"] {
-        cluster.dfs(&["-rm", path]).ok();
+        cluster.dfs(&["-rm", "-skipTrash", path]).ok();
     }
     cluster.dfs(&["-setrep", "2", "/three"]).ok();
     status("Decommissioned");

@@ -70,7 +70,7 @@ fn write(cluster: &TestCluster, home: &str, acknowledged: &Acknowledged, stop: &
         record(&moved, Some(&content));
         if n % 3 == 0 {
             forget(&moved);
-            if done(&["-rm", &moved]) {
+            if done(&["-rm", "-skipTrash", &moved]) {
                 record(&moved, None);
             }
         }

@@ -185,7 +185,7 @@ fn rollback_restores_deleted_and_truncated_files() {
     }
     cluster.await_healthy("/", WAIT_LIMIT);
     prepare(&cluster);
-    cluster.dfs(&["-rm", "/small", "/large"]).ok();
+    cluster.dfs(&["-rm", "-skipTrash", "/small", "/large"]).ok();
     cluster.dfs(&["-truncate", "-w", "1000", "/cut"]).ok();
     cluster.dfs(&["-appendToFile", "small", "/longer"]).ok();
     cluster.dfs(&["-put", "small", "/new"]).ok();

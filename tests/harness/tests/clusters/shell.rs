@@ -77,7 +77,7 @@ fn basic_file_commands_work() {
         (&["-touchz", "/a/empty"], ""),
         (&["-chmod", "600", "/a/empty"], ""),
         (&["-stat", "%a %b", "/a/empty"], "600 0\n"),
-        (&["-rm", "/a/empty"], "Deleted /a/empty\n"),
+        (&["-rm", "-skipTrash", "/a/empty"], "Deleted /a/empty\n"),
         (&["-rm", "-f", "/a/empty"], ""),
         (&["-mkdir", "/x/../e"], ""),
         (&["-stat", "%F", "/e"], "directory\n"),
@@ -116,7 +116,7 @@ fn basic_file_commands_work() {
     cluster.dfs(&["-put", "-f", "hello", "/a/same"]).ok();
     assert_eq!(cluster.dfs(&["-cat", "/a/same"]).ok().stdout, "hello\n");
     assert_eq!(
-        cluster.dfs(&["-rm", "-r", "/a"]).ok().stdout,
+        cluster.dfs(&["-rm", "-skipTrash", "-r", "/a"]).ok().stdout,
         "Deleted /a\n"
     );
     assert_eq!(
@@ -233,7 +233,7 @@ fn error_messages_match_fsshell() {
         &["-mv", "/a", "/a/b"][..],
         &["-mkdir", "/a/f/x"],
         &["-put", "hello", "/a/f/x"],
-        &["-rm", "-r", "/"],
+        &["-rm", "-skipTrash", "-r", "/"],
     ] {
         let output = cluster.dfs(args);
         assert_eq!(output.code, 1, "{args:?}");
@@ -320,7 +320,7 @@ fn valid_names_are_accepted_and_invalid_ones_are_reported() {
     let output = cluster.dfs(&["-put", "tree", "/d"]);
     output.fails(1, &["put: `tree/bad\u{fffd}': the name is not valid UTF-8"]);
     assert_eq!(cluster.dfs(&["-cat", "/d/tree/good"]).ok().stdout, "x");
-    cluster.dfs(&["-rm", "-r", "/d"]).ok();
+    cluster.dfs(&["-rm", "-skipTrash", "-r", "/d"]).ok();
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     assert_eq!(names, format!("{longest}\n{longest}/f\n"));
 }

@@ -168,7 +168,7 @@ fn escaped_globs_match_one_file_in_every_command(cluster: &TestCluster) {
         (&["-touchz", STARRED], ""),
         (&["-stat", "%b %r %a", "/w/axb"], "4 3 644\n"),
         (&["-ls", "-C", "/w"], "/w/a*b\n/w/axb\n/w/into\n"),
-        (&["-rm", STARRED], "Deleted /w/a*b\n"),
+        (&["-rm", "-skipTrash", STARRED], "Deleted /w/a*b\n"),
         // A glob that matches exactly one file resolves to that file, even as a destination.
         (&["-appendToFile", "one", "/w/a?b"], ""),
         (&["-ls", "-C", "/w"], "/w/axb\n/w/into\n"),
@@ -317,8 +317,8 @@ fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {
     }
     cluster.dfs(&["-put", "many", "/many"]).ok();
     // If the prompt gets no input, the answer is no.
-    let prompted = cluster.dfs(&["-rm", "-r", "-safely", "/many"]);
+    let prompted = cluster.dfs(&["-rm", "-skipTrash", "-r", "-safely", "/many"]);
     assert!(prompted.stderr.contains("101 files"), "{}", prompted.stderr);
     cluster.dfs(&["-test", "-d", "/many"]).ok();
-    cluster.dfs(&["-rm", "-r", "/many"]).ok();
+    cluster.dfs(&["-rm", "-skipTrash", "-r", "/many"]).ok();
 }

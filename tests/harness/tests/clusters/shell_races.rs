@@ -192,7 +192,9 @@ fn maximum_length_names_round_trip(cluster: &TestCluster) {
         cluster.dfs(&["-mv", &path, "/long/short"]).ok();
         cluster.dfs(&["-cp", "/long/short", &path]).ok();
         assert_eq!(cluster.dfs(&["-cat", &path]).ok().stdout, "long");
-        cluster.dfs(&["-rm", &path, "/long/short"]).ok();
+        cluster
+            .dfs(&["-rm", "-skipTrash", &path, "/long/short"])
+            .ok();
     }
 }
 

@@ -187,7 +187,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
         for change in [
             &["-appendToFile", "more"][..],
             &["-truncate", "-w", "1000"],
-            &["-rm"],
+            &["-rm", "-skipTrash"],
         ] {
             slot += 1;
             let (name, content) = (format!("f{slot}"), random.bytes(length));
@@ -200,7 +200,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
                 let is_invalid = content_of(&slots)[at as usize..][..8] == [0; 8];
                 is_invalid.then_some(()).ok_or(format!("{change:?}"))
             });
-            if change == ["-rm"] {
+            if change == ["-rm", "-skipTrash"] {
                 put(&cluster, &format!("next{slot}"), &random.bytes(length));
                 assert!(content_of(&data) == content);
             } else {

@@ -45,6 +45,7 @@ pub(crate) async fn journalnode(env: SimEnv, index: usize, lease_ttl_ms: u32) {
 pub(crate) struct Setup {
     pub(crate) namenodes: usize,
     pub(crate) automatic: bool,
+    pub(crate) trash_interval_ms: Option<u64>,
     pub(crate) checkpoint: CheckpointConfig,
     /// The rate limit for image uploads, or 0 for no limit.
     pub(crate) image_bytes_per_second: u64,
@@ -75,6 +76,7 @@ pub(crate) fn namenode_config(index: usize, setup: &Setup) -> NamenodeConfig {
         (config.images_retained, config.extra_edits_retained) = (1, 0);
     }
     config.namesystem.alone = false;
+    config.namesystem.trash_interval_ms = setup.trash_interval_ms;
     config.blocks = Default::default();
     config.checkpoint = setup.checkpoint.clone();
     config.image_bytes_per_second = setup.image_bytes_per_second;
@@ -361,6 +363,7 @@ pub(crate) fn manual() -> Setup {
     Setup {
         namenodes: 2,
         automatic: false,
+        trash_interval_ms: None,
         checkpoint: CheckpointConfig::default(),
         image_bytes_per_second: 0,
         not_become_active_in_safe_mode: false,

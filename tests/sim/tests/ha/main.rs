@@ -9,6 +9,7 @@ mod promotion;
 mod roles;
 mod sickness;
 mod storage_policies;
+mod trash;
 // Release builds have no newer version to upgrade to.
 #[cfg(debug_assertions)]
 mod versions;

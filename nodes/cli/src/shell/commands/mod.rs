@@ -14,4 +14,5 @@ pub(crate) mod read;
 pub(crate) mod snapshot;
 pub(crate) mod space;
 pub(crate) mod stat;
+pub(crate) mod trash;
 pub(crate) mod xattr;

@@ -65,6 +65,9 @@ async fn remove(shell: &Shell, path: &PathData) -> Result<(), Failure> {
     if path.require()?.is_dir && !recursive {
         return Err(Failure::is_directory(&path.display_path));
     }
+    if !shell.args.has("skipTrash") && super::trash::move_to_trash(shell, path).await? {
+        return Ok(());
+    }
     if shell.args.has("safely") && !confirm_delete(shell, path).await? {
         shell.console.error("Delete aborted at user request.");
         return Ok(());

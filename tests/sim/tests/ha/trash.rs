@@ -1,0 +1,89 @@
+//! Tests of the trash with the real client and NameNodes.
+
+use crate::cluster::{Cluster, Dfs, Setup, automatic};
+use hadal_client::FaultClass;
+use hadal_types::{HaState, InodeId};
+use sim::Crash;
+use std::time::Duration;
+
+fn start(trash_interval_ms: Option<u64>) -> Cluster {
+    let cluster = Cluster::start(
+        71,
+        &Setup {
+            trash_interval_ms,
+            ..automatic()
+        },
+    );
+    cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
+    cluster
+}
+
+fn copies(cluster: &Cluster, path: &'static str) -> Vec<String> {
+    let trash = cluster.dfs.trash("hdfs");
+    cluster.world.block_on(
+        cluster.admin,
+        async move { trash.list(path).await.unwrap() },
+    )
+}
+
+async fn create_and_trash(dfs: &Dfs, created: &str, trashed: &str) -> InodeId {
+    dfs.mkdirs(created, 0o750, true).await.unwrap();
+    let inode = dfs.file_status(created).await.unwrap().inode;
+    assert!(dfs.trash("hdfs").put(trashed).await.unwrap().is_some());
+    inode
+}
+
+#[test]
+fn checkpoint_survives_a_failover_and_is_deleted_by_the_new_active() {
+    let cluster = start(Some(30_000));
+    let dfs = cluster.dfs.clone();
+    cluster.world.block_on(cluster.admin, async move {
+        create_and_trash(&dfs, "/old", "/old").await
+    });
+    cluster.until("the trash has a checkpoint", |cluster| {
+        !cluster.exists("/user/hdfs/.Trash/Current")
+    });
+    let checkpointed = copies(&cluster, "/old").remove(0);
+
+    let active = cluster.active().unwrap();
+    cluster
+        .world
+        .crash(cluster.namenodes[active], Crash::Process);
+    cluster.world.run_for(Duration::from_secs(15));
+    assert_eq!(cluster.state(1 - active), Some(HaState::Active));
+    assert!(cluster.exists(&checkpointed));
+    cluster.until("the checkpoint is deleted", |cluster| {
+        !cluster.exists(&checkpointed)
+    });
+}
+
+#[test]
+fn restore_takes_the_newest_copy_and_never_overwrites() {
+    let cluster = start(None);
+    let dfs = cluster.dfs.clone();
+    cluster.world.block_on(cluster.admin, async move {
+        let trash = dfs.trash("hdfs");
+        create_and_trash(&dfs, "/a/b", "/a/b").await;
+        trash.expunge().await.unwrap();
+        create_and_trash(&dfs, "/a/b", "/a/b").await;
+        let third = create_and_trash(&dfs, "/a/b", "/a/b").await;
+        let fourth = create_and_trash(&dfs, "/a/b", "/a").await;
+        let copies = trash.list("/a/b").await.unwrap();
+        assert_eq!(copies.len(), 4);
+
+        trash.restore("/a/b").await.unwrap();
+        assert_eq!(dfs.file_status("/a/b").await.unwrap().inode, fourth);
+        assert_eq!(dfs.file_status("/a").await.unwrap().permission, 0o750);
+        let error = trash.restore(&copies[1]).await.unwrap_err();
+        assert_eq!(error.class(), Some(FaultClass::AlreadyExists));
+        dfs.delete("/a", true).await.unwrap();
+        trash.restore(&copies[1]).await.unwrap();
+        assert_eq!(dfs.file_status("/a/b").await.unwrap().inode, third);
+
+        assert_eq!(dfs.file_status("/user").await.unwrap().permission, 0o755);
+        assert!(trash.put("/user").await.is_err());
+        assert_eq!(trash.put(&copies[3]).await.unwrap(), None);
+        trash.expunge_immediately().await.unwrap();
+        assert!(trash.restore("/a/b").await.unwrap_err().is_not_found());
+    });
+}

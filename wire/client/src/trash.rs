@@ -1,0 +1,327 @@
+//! Moves paths into and out of the trash. [`hadal_proto::trash`] describes its layout.
+
+use crate::dfs::DistributedFileSystem;
+use crate::error::ClientError;
+use hadal_env::Runtime;
+use hadal_proto::client::{FileStatus, Request};
+use hadal_proto::trash::{self, CURRENT, CheckpointTime, HOMES};
+use hadal_proto::{Fault, FaultClass, check_new_path};
+
+/// How often to try a move, which can race with a checkpoint or with another client.
+const MOVE_ATTEMPTS: u64 = 5;
+/// If a name is taken in the trash, the time in milliseconds is appended to it, as in Hadoop.
+const SUFFIX_DIGITS: usize = 13;
+/// The maximum length of a name, in bytes.
+const NAME_BYTES_MAX: usize = 255;
+
+/// One user's trash, as returned by [`DistributedFileSystem::trash`].
+pub struct Trash<R: Runtime> {
+    dfs: DistributedFileSystem<R>,
+    root: String,
+}
+
+/// The result of [`Trash::restore`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Restored {
+    /// The path that the file or directory had in the trash.
+    pub from: String,
+    /// The path that it has now.
+    pub to: String,
+}
+
+impl<R: Runtime> DistributedFileSystem<R> {
+    /// Returns the trash of `user`, who is normally the user that this client acts as.
+    #[must_use]
+    pub fn trash(&self, user: &str) -> Trash<R> {
+        Trash {
+            dfs: self.clone(),
+            root: trash::root_of(user),
+        }
+    }
+}
+
+impl<R: Runtime> Trash<R> {
+    /// Moves a file or directory to the trash and returns its path there. Does nothing and returns
+    /// `None` if the cluster's trash is off or the path is already in this trash.
+    ///
+    /// # Errors
+    /// Fails if the path contains the trash, if the user may not delete it, or if the user cannot
+    /// write to their home directory.
+    pub async fn put(&self, path: &str) -> Result<Option<String>, ClientError> {
+        if self.dfs.server_defaults().await?.trash_interval_ms == 0 {
+            return Ok(None);
+        }
+        let trimmed = checked(path)?;
+        if contains(&self.root, trimmed) {
+            return Ok(None);
+        }
+        if contains(trimmed, &self.root) {
+            let message = format!("Cannot move \"{path}\" to the trash, as it contains the trash");
+            return Err(Fault::new(FaultClass::InvalidArgument, message).into());
+        }
+        self.dfs.file_status(path).await?;
+        // Created along with the superuser's trash, this directory would lock all other users out.
+        self.dfs.mkdirs(HOMES, 0o755, true).await?;
+        let mut target = format!("{}/{CURRENT}{trimmed}", self.root);
+        let mut attempt = 1;
+        while let Err(error) = self.move_to(path, &target).await {
+            let is_conflict = matches!(
+                error.class(),
+                Some(
+                    FaultClass::AlreadyExists
+                        | FaultClass::ParentNotDirectory
+                        | FaultClass::NotFound
+                )
+            );
+            // A rename between a file and a directory fails with a less specific error.
+            if attempt == MOVE_ATTEMPTS || (!is_conflict && self.status(&target).await?.is_none()) {
+                return Err(error);
+            }
+            target = self.free_path(trimmed, self.wall_ms() + attempt).await?;
+            attempt += 1;
+        }
+        Ok(Some(target))
+    }
+
+    async fn move_to(&self, path: &str, target: &str) -> Result<(), ClientError> {
+        self.dfs.mkdirs(parent_of(target), 0o700, true).await?;
+        let request = Request::Rename {
+            from: path.into(),
+            to: target.into(),
+            overwrite: false,
+            to_trash: true,
+        };
+        self.dfs.call(request).await.map(drop)
+    }
+
+    /// Returns the place for `path` in `Current`, with `suffix` appended to a name that is taken.
+    async fn free_path(&self, path: &str, suffix: u64) -> Result<String, ClientError> {
+        let mut target = format!("{}/{CURRENT}", self.root);
+        let names = names_of(path);
+        for (index, name) in names.iter().enumerate() {
+            let status = self.status(&format!("{target}/{name}")).await?;
+            target = if status.is_some_and(|status| !status.is_dir || index + 1 == names.len()) {
+                let stem = &name[..name.floor_char_boundary(NAME_BYTES_MAX - SUFFIX_DIGITS)];
+                format!("{target}/{stem}{suffix}")
+            } else {
+                format!("{target}/{name}")
+            };
+        }
+        Ok(target)
+    }
+
+    /// Returns the paths in this trash of everything that was deleted from `path`, newest first.
+    /// For `/`, these are `Current` and the checkpoints.
+    pub async fn list(&self, path: &str) -> Result<Vec<String>, ClientError> {
+        let names = names_of(checked(path)?);
+        let mut tops = Vec::new();
+        let current = format!("{}/{CURRENT}", self.root);
+        if self.status(&current).await?.is_some() {
+            tops.push(current);
+        }
+        let checkpoints = self.checkpoints().await?;
+        tops.extend(checkpoints.into_iter().rev().map(|(_, path)| path));
+        let mut all = Vec::new();
+        for top in tops {
+            // Each candidate carries the latest suffix along its path.
+            let mut candidates = vec![(0, top)];
+            for name in &names {
+                for (latest, directory) in std::mem::take(&mut candidates) {
+                    for (suffix, copy) in self.copies_in(&directory, name).await? {
+                        candidates.push((suffix.max(latest), copy));
+                    }
+                }
+            }
+            candidates.sort();
+            all.extend(candidates.into_iter().rev().map(|(_, path)| path));
+        }
+        Ok(all)
+    }
+
+    /// Returns the suffix (or 0) and path of each entry in `directory` that was once called `name`.
+    async fn copies_in(
+        &self,
+        directory: &str,
+        name: &str,
+    ) -> Result<Vec<(u64, String)>, ClientError> {
+        let plain = format!("{directory}/{name}");
+        if self.status(&plain).await?.is_none() {
+            return Ok(Vec::new());
+        }
+        let mut copies = vec![(0, plain)];
+        let mut after = name.to_owned();
+        loop {
+            let (page, remaining) = self.dfs.list_page(directory, &after).await?;
+            let is_last = remaining == 0 || page.is_empty();
+            for entry in page {
+                if let Some((stem, suffix)) = split_suffix(&entry.name)
+                    && stem == name
+                {
+                    copies.push((suffix, format!("{directory}/{}", entry.name)));
+                }
+                after = entry.name;
+            }
+            if is_last || !after.starts_with(name) {
+                return Ok(copies);
+            }
+        }
+    }
+
+    /// Moves a file or directory back to where it was deleted from, and recreates missing parent
+    /// directories. `path` is either a path in any user's trash, or an original path, which selects
+    /// the newest copy in this trash.
+    ///
+    /// # Errors
+    /// Fails with [`FaultClass::NotFound`] if the trash has no such path, and with
+    /// [`FaultClass::AlreadyExists`] if the original path is in use.
+    pub async fn restore(&self, path: &str) -> Result<Restored, ClientError> {
+        let (from, to) = match trash::split(checked(path)?) {
+            Some((top, rest)) => {
+                self.dfs.file_status(path).await?;
+                (format!("{top}{rest}"), self.original_path(top, rest).await?)
+            }
+            None => {
+                let newest = self.list(path).await?.into_iter().next();
+                let missing = || {
+                    Fault::new(
+                        FaultClass::NotFound,
+                        format!("`{path}': Not found in {}", self.root),
+                    )
+                };
+                (
+                    newest.ok_or_else(missing)?,
+                    format!("/{}", path.trim_matches('/')),
+                )
+            }
+        };
+        if self.status(&to).await?.is_some() {
+            let message = format!("`{to}': File exists; move it away to restore {from}");
+            return Err(Fault::new(FaultClass::AlreadyExists, message).into());
+        }
+        self.recreate_parents(&from, &to).await?;
+        self.dfs.rename(&from, &to, false).await?;
+        Ok(Restored { from, to })
+    }
+
+    /// Removes the suffixes from `rest`, a path in the checkpoint `top`.
+    async fn original_path(&self, top: &str, rest: &str) -> Result<String, ClientError> {
+        let (mut directory, mut original) = (top.to_owned(), String::new());
+        for name in names_of(rest) {
+            original.push('/');
+            // Real names can end in a timestamp too. It is a suffix only if there was a conflict.
+            if let Some((stem, _)) = split_suffix(name)
+                && self.status(&format!("{directory}/{stem}")).await?.is_some()
+            {
+                original.push_str(stem);
+            } else {
+                original.push_str(name);
+            }
+            directory = format!("{directory}/{name}");
+        }
+        Ok(original)
+    }
+
+    /// Creates the missing ancestors of `to` with the modes that they have in the trash, so that a
+    /// file from a private directory does not become public.
+    async fn recreate_parents(&self, from: &str, to: &str) -> Result<(), ClientError> {
+        let (mut from, mut to) = (parent_of(from), parent_of(to));
+        let mut missing = Vec::new();
+        while !to.is_empty() && self.status(to).await?.is_none() {
+            missing.push((to, self.dfs.file_status(from).await?.permission));
+            (from, to) = (parent_of(from), parent_of(to));
+        }
+        while let Some((directory, permission)) = missing.pop() {
+            self.dfs
+                .mkdirs(directory, permission | 0o300, false)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the expired checkpoints and turns `Current` into a new one. The active NameNode does
+    /// the same periodically.
+    pub async fn expunge(&self) -> Result<(), ClientError> {
+        let interval_ms = self.dfs.server_defaults().await?.trash_interval_ms;
+        for (time, path) in self.checkpoints().await? {
+            if time.has_expired(self.wall_ms(), interval_ms) {
+                self.dfs.delete(&path, true).await?;
+            }
+        }
+        let (current, wall_ms) = (format!("{}/{CURRENT}", self.root), self.wall_ms());
+        let mut outcome = Ok(());
+        for name in trash::checkpoint_names(wall_ms) {
+            if self.status(&current).await?.is_none() {
+                return Ok(());
+            }
+            let checkpoint = format!("{}/{name}", self.root);
+            outcome = self.dfs.rename(&current, &checkpoint, false).await;
+            match outcome.as_ref().map_err(ClientError::class) {
+                // Mark the name as UTC.
+                Ok(_) => return self.dfs.set_times(&checkpoint, None, Some(wall_ms)).await,
+                Err(Some(FaultClass::AlreadyExists | FaultClass::NotFound)) => {}
+                Err(_) => break,
+            }
+        }
+        outcome
+    }
+
+    /// Permanently deletes `Current` and all checkpoints.
+    pub async fn expunge_immediately(&self) -> Result<(), ClientError> {
+        for path in self.list("/").await? {
+            self.dfs.delete(&path, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the time and path of each checkpoint, oldest first.
+    async fn checkpoints(&self) -> Result<Vec<(CheckpointTime, String)>, ClientError> {
+        let entries = match self.dfs.list(&self.root).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            entries => entries?,
+        };
+        let mut checkpoints = Vec::new();
+        for entry in entries.iter().filter(|entry| entry.is_dir) {
+            let time = CheckpointTime::of(&entry.name, entry.modified_ms, entry.accessed_ms);
+            checkpoints.extend(time.map(|time| (time, format!("{}/{}", self.root, entry.name))));
+        }
+        checkpoints.sort();
+        Ok(checkpoints)
+    }
+
+    /// Looks up a path that may lead through a file.
+    async fn status(&self, path: &str) -> Result<Option<FileStatus>, ClientError> {
+        match self.dfs.try_file_status(path).await {
+            Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => Ok(None),
+            status => status,
+        }
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.dfs.shared.runtime.wall_ms()
+    }
+}
+
+/// Validates a path and removes trailing slashes. The functions below take paths in this form, in
+/// which the root is the empty string.
+fn checked(path: &str) -> Result<&str, Fault> {
+    check_new_path(path)?;
+    Ok(path.trim_end_matches('/'))
+}
+
+fn contains(directory: &str, path: &str) -> bool {
+    let rest = path.strip_prefix(directory);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn parent_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+fn names_of(path: &str) -> Vec<&str> {
+    path.split('/').skip(1).collect()
+}
+
+fn split_suffix(name: &str) -> Option<(&str, u64)> {
+    let (stem, digits) = name.split_at_checked(name.len().checked_sub(SUFFIX_DIGITS)?)?;
+    (!stem.is_empty()).then_some((stem, digits.parse().ok()?))
+}
