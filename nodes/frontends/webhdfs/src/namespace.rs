@@ -13,6 +13,7 @@ use hadal_client::{Dfs, FaultClass, FileStatus};
 use hadal_hadoop::exception::not_a_link;
 use hadal_proto::acl::access_bits;
 use hadal_proto::client::{self, Listing, Request};
+use hadal_proto::trash;
 use serde_json::Value;
 
 /// The default permission for new directories and for SETPERMISSION, as in HDFS.
@@ -65,7 +66,12 @@ impl PathRequest<'_> {
             Operation::GetTrashRoots => self.trash_roots().await?,
             Operation::Feature(operation) => return self.feature(operation).await,
             Operation::GetHomeDirectory => json::path(&format!("/user/{user}")),
-            Operation::GetTrashRoot => json::path(&trash_root(user)),
+            Operation::GetTrashRoot => json::path(&trash::root_of(user)),
+            Operation::MoveToTrash => {
+                let moved = dfs.trash(user).put(path).await?;
+                serde_json::json!({"Path": moved})
+            }
+            Operation::RestoreFromTrash => json::path(&dfs.trash(user).restore(path).await?.to),
             Operation::GetServerDefaults => json::server_defaults(&dfs.server_defaults().await?),
             Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
             Operation::CheckAccess => return self.check_access().await,
@@ -214,7 +220,7 @@ impl PathRequest<'_> {
         }
         let mut roots = Vec::new();
         for user in users {
-            let path = trash_root(&user);
+            let path = trash::root_of(&user);
             match self.dfs.try_file_status(&path).await {
                 Ok(status) => roots.extend(status.map(|it| json::trash_root(&it, &path))),
                 Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => {}
@@ -223,10 +229,6 @@ impl PathRequest<'_> {
         }
         Ok(serde_json::json!({"Paths": (!roots.is_empty()).then_some(roots)}))
     }
-}
-
-fn trash_root(user: &str) -> String {
-    format!("/user/{user}/.Trash")
 }
 
 /// Returns an empty success response.

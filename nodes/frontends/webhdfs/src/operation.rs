@@ -17,6 +17,8 @@ pub(crate) enum Operation {
     GetFileChecksum,
     GetHomeDirectory,
     GetTrashRoot,
+    MoveToTrash,
+    RestoreFromTrash,
     GetServerDefaults,
     GetFileBlockLocations,
     GetBlockLocations,
@@ -96,6 +98,9 @@ impl Operation {
             ("PUT", "CREATE") => Self::Create,
             ("PUT", "MKDIRS") => Self::Mkdirs,
             ("PUT", "RENAME") => Self::Rename,
+            // HDFS does not have these two. The web UI uses them.
+            ("PUT", "MOVETOTRASH") => Self::MoveToTrash,
+            ("PUT", "RESTOREFROMTRASH") => Self::RestoreFromTrash,
             ("PUT", "SETREPLICATION") => Self::SetReplication,
             ("PUT", "SETOWNER") => Self::SetOwner,
             ("PUT", "SETPERMISSION") => Self::SetPermission,

@@ -338,8 +338,7 @@ pub fn bytes_per_checksum(defaults: &ServerDefaults) -> u32 {
 }
 
 impl FsServerDefaultsProto {
-    /// Converts the server defaults. Features that Hadal has no setting for (trash and encryption)
-    /// are reported as disabled.
+    /// Converts the server defaults. Encryption is reported as disabled.
     #[must_use]
     pub fn new(defaults: &ServerDefaults) -> Self {
         Self {
@@ -349,7 +348,7 @@ impl FsServerDefaultsProto {
             replication: defaults.replication.into(),
             file_buffer_size: FILE_BUFFER_SIZE,
             encrypt_data_transfer: Some(false),
-            trash_interval: Some(0),
+            trash_interval: Some(defaults.trash_interval_minutes()),
             checksum_type: Some(ChecksumTypeProto::ChecksumCrc32c.into()),
             key_provider_uri: Some(String::new()),
             policy_id: Some(HOT_POLICY_ID),
