@@ -1,5 +1,6 @@
 // The file browser. It uses WebHDFS on the server that served this page, so the same rules apply as for any other client.
 
+import { attributes, snapshots } from './attributes.js';
 import { el, onClick, show } from './dom.js';
 import { bytes, count, date, plural } from './format.js';
 import { userField } from './user.js';
@@ -11,6 +12,8 @@ const IMAGES = { png: 'image/png', jpg: 'image/jpeg', jpeg: 'image/jpeg', gif: '
 const encodePath = (path) => path.split('/').map(encodeURIComponent).join('/');
 const join = (directory, name) => `${directory === '/' ? '' : directory}/${name}`;
 const link = (path) => `#/files${path === '/' ? '' : encodePath(path)}`;
+const isInTrash = (path) => /^\/user\/[^/]+\/\.Trash\/(Current|\d{12}(-\d+)?)\/./.test(path);
+const isInSnapshot = (path) => path.split('/').includes('.snapshot');
 
 function mode(permission, isDirectory) {
   const bits = parseInt(permission, 8);
@@ -29,6 +32,8 @@ export function files(root, app, initialPath) {
   let path = '/';
   let entries = [];
   let hasMore = false;
+  /** The status of the directory at `path`, or `null` if it is unknown. */
+  let current = null;
   let latestId = 0;
   const user = userField(() => load());
   const url = (file, op, params) => `/webhdfs/v1${encodePath(file === '/' ? '' : file)}?${new URLSearchParams({ op, data: 'true', ...user.query(), ...params })}`;
@@ -42,10 +47,11 @@ export function files(root, app, initialPath) {
   const dialog = el('dialog', { 'aria-labelledby': 'file-name' });
   root.append(
     el('div', { class: 'toolbar' }, el('h1', null, 'Files'), user.element,
-      el('button', { 'data-action': 'upload' }, 'Upload'), el('button', { 'data-action': 'mkdir' }, 'New directory'), picker),
+      el('button', { 'data-action': 'upload' }, 'Upload'), el('button', { 'data-action': 'mkdir' }, 'New directory'),
+      el('button', { 'data-action': 'trash' }, 'Trash'), el('button', { 'data-action': 'snapshots' }, 'Snapshots'), picker),
     crumbs, message, uploads,
     el('table', { class: 'stack files' },
-      el('thead', null, el('tr', null, el('th', null, 'Name'), el('th', { class: 'number' }, 'Size'), el('th', null, 'Last modified'), el('th', null, 'Owner'), el('th', null, 'Permission'), el('th', { class: 'number' }, 'Replication'))),
+      el('thead', null, el('tr', null, el('th', null, 'Name'), el('th', { class: 'number' }, 'Size'), el('th', null, 'Last modified'), el('th', null, 'Owner'), el('th', null, 'Permission'), el('th', { class: 'number' }, 'Replication'), el('th', { class: 'actions' }, 'Actions'))),
       body),
     footer, dialog);
 
@@ -57,22 +63,29 @@ export function files(root, app, initialPath) {
     return response;
   }
 
+  const get = async (file, op, params) => (await send(url(file, op, params))).json();
+  const put = async (file, op) => (await send(url(file, op), { method: 'PUT' })).json();
+  const action = (name, file, label) => el('button', { class: 'link', 'data-action': name, 'data-path': file, 'aria-label': `${label}: ${file}` }, label);
+  const snapshotLink = (directory) => el('a', { href: link(join(directory, '.snapshot')) }, '.snapshot');
   const fail = (error) => show(message, el('p', { class: 'problem' }, error.message));
 
   function draw() {
     const names = path.split('/').filter(Boolean);
-    show(crumbs, el('a', { href: link('/') }, 'Root'), names.map((name, index) => [' / ', el('a', { href: link(`/${names.slice(0, index + 1).join('/')}`) }, name)]));
+    show(crumbs, el('a', { href: link('/') }, 'Root'), names.map((name, index) => [' / ', el('a', { href: link(`/${names.slice(0, index + 1).join('/')}`) }, name)]),
+      current && [action('details', path, 'Details'), current.snapshotEnabled && snapshotLink(path)].filter(Boolean).map((extra) => el('small', { class: 'extra' }, extra)));
     show(body, entries.map((entry) => {
       const isDirectory = entry.type === 'DIRECTORY';
       const name = entry.pathSuffix;
+      const file = join(path, name);
       return el('tr', { 'data-key': name, class: isDirectory && 'directory' },
-        el('th', { scope: 'row' }, isDirectory ? el('a', { href: link(join(path, name)) }, name)
-          : el('button', { class: 'link', 'data-action': 'file', 'data-name': name }, name)),
+        el('th', { scope: 'row' }, isDirectory ? el('a', { href: link(file) }, name)
+          : el('button', { class: 'link', 'data-action': 'details', 'data-path': file }, name)),
         el('td', { class: 'number', 'data-name': 'Size' }, isDirectory ? plural(entry.childrenNum, 'entry', 'entries') : bytes(entry.length)),
         el('td', { class: 'number left', 'data-name': 'Last modified' }, date(entry.modificationTime)),
         el('td', { 'data-name': 'Owner' }, `${entry.owner}:${entry.group}`),
-        el('td', { 'data-name': 'Permission' }, el('code', null, mode(entry.permission, isDirectory))),
-        el('td', { class: 'number', 'data-name': 'Replication' }, isDirectory ? '–' : count(entry.replication)));
+        el('td', { 'data-name': 'Permission' }, el('code', null, mode(entry.permission, isDirectory), entry.aclBit && '+')),
+        el('td', { class: 'number', 'data-name': 'Replication' }, isDirectory ? '–' : count(entry.replication)),
+        el('td', { class: 'actions' }, entry.snapshotEnabled && snapshotLink(file), isInTrash(file) && !isInSnapshot(file) && action('restore', file, 'Restore'), action('details', file, 'Details')));
     }));
     show(footer, entries.length === 0 ? 'This directory is empty.' : `${hasMore ? 'First ' : ''}${plural(entries.length, 'entry', 'entries')}`,
       hasMore && el('button', { 'data-action': 'more' }, 'Show more'));
@@ -82,9 +95,12 @@ export function files(root, app, initialPath) {
     latestId += 1;
     const id = latestId;
     try {
-      const response = await send(url(path, 'LISTSTATUS_BATCH', after ? { startAfter: after } : {}));
-      const { DirectoryListing: listing } = await response.json();
+      const [{ DirectoryListing: listing }, status] = await Promise.all([
+        get(path, 'LISTSTATUS_BATCH', after ? { startAfter: after } : {}),
+        path.endsWith('/.snapshot') ? null : get(path, 'GETFILESTATUS'),
+      ]);
       if (id !== latestId) return;
+      current = status?.FileStatus ?? null;
       const found = listing.partialListing.FileStatuses.FileStatus;
       entries = after ? [...entries, ...found] : found;
       hasMore = listing.remainingEntries > 0;
@@ -149,36 +165,68 @@ export function files(root, app, initialPath) {
     return show(container, entry.length > PREVIEW_BYTES && el('p', { class: 'note' }, `Showing the first ${bytes(PREVIEW_BYTES)}:`), el('pre', { tabindex: 0 }, text));
   }
 
-  function openFile(entry) {
-    const file = join(path, entry.pathSuffix);
+  /** Returns an element that `fill` populates asynchronously. */
+  function pending(fill) {
     const container = el('div', { class: 'preview' }, 'Loading…');
-    dialog.replaceChildren(
-      el('h2', { id: 'file-name' }, entry.pathSuffix),
-      el('p', { class: 'note' }, `${bytes(entry.length)} (${count(entry.length)} bytes), ${plural(entry.replication, 'replica')}, block size ${bytes(entry.blockSize)}, last modified ${date(entry.modificationTime)}`),
-      container,
-      el('div', { class: 'tools' },
-        el('a', { class: 'button', href: url(file, 'OPEN'), download: entry.pathSuffix }, 'Download'),
-        el('button', { 'data-action': 'delete', 'data-name': entry.pathSuffix }, 'Delete'),
-        el('button', { 'data-action': 'close' }, 'Close')));
+    fill(container).catch((error) => show(container, el('p', { class: 'problem' }, error.message)));
+    return container;
+  }
+
+  function openDialog(title, content, tools) {
+    dialog.replaceChildren(el('h2', { id: 'file-name' }, title), el('div', null, content),
+      el('div', { class: 'tools' }, tools, el('button', { 'data-action': 'close' }, 'Close')));
     dialog.showModal();
-    preview(file, entry, container).catch((error) => show(container, el('p', { class: 'problem' }, error.message)));
+  }
+
+  function openDetails(file) {
+    const entry = file === path ? current : entries.find(({ pathSuffix }) => join(path, pathSuffix) === file);
+    const isFile = entry.type === 'FILE';
+    openDialog(entry.pathSuffix || file, [
+      isFile && el('p', { class: 'note' }, `${bytes(entry.length)} (${count(entry.length)} bytes), ${plural(entry.replication, 'replica')}, block size ${bytes(entry.blockSize)}, last modified ${date(entry.modificationTime)}`),
+      pending(async (container) => show(container, await attributes(get, file, entry))),
+      isFile && pending((container) => preview(file, entry, container)),
+    ], [
+      isFile && el('a', { class: 'button', href: url(file, 'OPEN'), download: entry.pathSuffix }, 'Download'),
+      file !== path && !isInSnapshot(file) && el('button', { 'data-action': 'delete', 'data-path': file }, 'Delete'),
+    ]);
+  }
+
+  /** Moves a path to the trash. If that is not possible, offers to delete it permanently. */
+  async function remove(file) {
+    dialog.close();
+    const { Path: trashed, error } = isInTrash(file) ? {} : await put(file, 'MOVETOTRASH').catch((cause) => ({ error: cause }));
+    if (!trashed) {
+      const reason = error ? `Moving to the trash failed: ${error.message}\n\n` : '';
+      if (!confirm(`${reason}Permanently delete ${file} and everything in it? This cannot be undone.`)) return;
+      await send(url(file, 'DELETE', { recursive: 'true' }), { method: 'DELETE' });
+    }
+    await load();
+    if (trashed) show(message, el('p', { class: 'pager' }, `Moved ${file} to the trash.`, action('restore', trashed, 'Restore')));
+  }
+
+  async function restore(file) {
+    const { Path: restored } = await put(file, 'RESTOREFROMTRASH');
+    await load();
+    show(message, el('p', { class: 'pager' }, `Restored ${restored}.`));
   }
 
   onClick(root, {
     upload: () => picker.click(),
     more: () => load(entries.at(-1).pathSuffix),
-    file: ({ name }) => openFile(entries.find((entry) => entry.pathSuffix === name)),
+    details: (data) => openDetails(data.path),
+    trash: () => get('/', 'GETTRASHROOTS').then(({ Paths: roots }) => {
+      if (roots) location.hash = link(roots[0].path);
+      else show(message, el('p', { class: 'pager' }, 'The trash is empty.'));
+    }, fail),
+    snapshots: () => openDialog('Snapshottable directories', pending(async (container) => show(container, await snapshots(get, link)))),
     close: () => dialog.close(),
     async mkdir() {
       const name = prompt(`New directory in ${path}`)?.trim();
       if (!name) return;
       await send(url(join(path, name), 'MKDIRS'), { method: 'PUT' }).then(() => load(), fail);
     },
-    async delete({ name }) {
-      if (!confirm(`Delete ${join(path, name)}? This cannot be undone.`)) return;
-      dialog.close();
-      await send(url(join(path, name), 'DELETE'), { method: 'DELETE' }).then(() => load(), fail);
-    },
+    delete: (data) => remove(data.path).catch(fail),
+    restore: (data) => restore(data.path).catch(fail),
   });
   picker.addEventListener('change', () => {
     for (const file of picker.files) upload(file, path);
@@ -193,6 +241,8 @@ export function files(root, app, initialPath) {
   function navigate(subpath) {
     path = `/${subpath}`;
     entries = [];
+    current = null;
+    dialog.close();
     load();
   }
   if (app.state && !app.state.hasWebhdfs) {

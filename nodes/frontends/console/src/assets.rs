@@ -17,6 +17,7 @@ macro_rules! assets {
 /// The name, content type, and content of each file.
 const ASSETS: &[(&str, &str, &str)] = assets! {
     "activity.js": SCRIPT,
+    "attributes.js": SCRIPT,
     "charts.js": SCRIPT,
     "datanode.js": SCRIPT,
     "datanodes.js": SCRIPT,
