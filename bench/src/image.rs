@@ -144,6 +144,7 @@ pub(crate) fn build_with(files: usize, files_per_dir: usize) -> Namesystem {
         Namesystem::format(NamesystemConfig::default(), BlockConfig::default(), 42);
     let apply = |namesystem: &mut Namesystem, op: EditOp| {
         let edit = Edit {
+            subject: None,
             time_ms: WALL_MS,
             client: ClientId(0),
             call: CallId(0),

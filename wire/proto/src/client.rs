@@ -7,6 +7,7 @@ pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 pub use crate::block_token::BlockToken;
+use crate::feed::EventPage;
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, ProxiedClient, ProxiedUser};
 use crate::quota::{SnapshotUsage, TypeUsage};
@@ -128,6 +129,10 @@ wire_enum! {
             /// The inode to resume after, or `None` if this is the last page.
             next: Option<InodeId>,
         },
+        /// Response to `GetCurrentTxid`.
+        @since(3) 30 => CurrentTxid { txid: TxId },
+        /// Response to `GetEvents`.
+        @since(3) 31 => Events { page: EventPage },
         /// Response to `ListCorruptFileBlocks`.
         12 => CorruptFiles { paths: Vec<String>, cookie: u64 },
         /// Response to `Append`.

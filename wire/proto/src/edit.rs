@@ -7,6 +7,7 @@
 //! so replay needs no clock, randomness or permission checks.
 
 use crate::client::{AclEntry, XAttr};
+use crate::feed::Subject;
 use crate::quota::Quota;
 use crate::storage::StoragePolicy;
 use crate::{wire_enum, wire_struct};
@@ -29,6 +30,8 @@ wire_struct! {
         pub call: CallId,
         /// The change to apply.
         pub op: EditOp,
+        /// The paths for the change feed, or `None` if the edit has no events.
+        @since(3, None) pub subject: Option<Subject>,
     }
 }
 

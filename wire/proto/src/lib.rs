@@ -20,6 +20,7 @@ pub mod datanode;
 pub mod edit;
 pub mod election;
 pub mod fault;
+pub mod feed;
 pub mod frame;
 pub mod ha;
 pub mod image;

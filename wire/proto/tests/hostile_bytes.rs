@@ -234,6 +234,7 @@ fn large_count_in_short_message_is_rejected() {
 #[test]
 fn edit_encoding_is_stable() {
     let edit = edit::Edit {
+        subject: None,
         time_ms: 1_700_000_000_000,
         client: hadal_types::ClientId(0x0102_0304),
         call: hadal_types::CallId(9),

@@ -64,6 +64,7 @@ fn version_1_encoding_is_stable() {
     };
     assert_stored_as(
         &Edit {
+            subject: None,
             time_ms: 1_700_000_000_000,
             client: ClientId(0xab),
             call: CallId(4),
@@ -75,6 +76,7 @@ fn version_1_encoding_is_stable() {
     );
     assert_stored_as(
         &Edit {
+            subject: None,
             time_ms: 5,
             client: ClientId(0),
             call: CallId(0),

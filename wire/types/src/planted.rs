@@ -111,6 +111,8 @@ faults! {
     /// DataNode messages that arrive on other shards are not forwarded to the first shard, which
     /// owns the block map.
     LoseArrivals,
+    /// The change feed skips the edit that follows each page.
+    SkipFeedEdit,
     /// A network shard's mailbox drops client calls.
     LoseCalls,
 

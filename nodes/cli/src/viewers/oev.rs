@@ -255,6 +255,13 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         fields.push(("RPC_CLIENTID", edit.client.render()));
         fields.push(("RPC_CALLID", json!(edit.call.0)));
     }
+    if let Some(subject) = &edit.subject {
+        let path = json!(subject.path);
+        match edit.op {
+            EditOp::Rename { .. } => fields.extend([("SRC", path), ("DST", json!(subject.others))]),
+            _ => fields.push(("PATH", path)),
+        }
+    }
     let (opcode, op_fields): (&'static str, Fields) = opcode_and_fields! { &edit.op;
         StartSegment "OP_START_LOG_SEGMENT" { epoch "WRITER_EPOCH" }
         EndSegment "OP_END_LOG_SEGMENT" {}
@@ -325,6 +332,7 @@ mod tests {
             payload: Bytes::new(),
         };
         let edit = Edit {
+            subject: None,
             time_ms: 5,
             client: ClientId(0xab),
             call: CallId(4),

@@ -454,6 +454,7 @@ mod tests {
         ];
         for (txid, op) in (1..).zip(ops.into_iter().chain(later)) {
             let edit = Edit {
+                subject: None,
                 time_ms: 86_400_000,
                 client: ClientId(0),
                 call: CallId(0),

@@ -7,10 +7,10 @@
 use crate::snapshot::Snapshot;
 use crate::tree::Tree;
 use alloc::string::String;
-use alloc::vec::Vec;
 use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::inode_path;
 use hadal_types::InodeId;
+use smallvec::SmallVec;
 
 /// The number of parent lookups that cost as much as visiting one inode. These lookups are cheap
 /// because many inodes share the same ancestors, which stay in the CPU cache.
@@ -104,26 +104,42 @@ impl Tree {
     }
 
     fn path_up_to(&self, id: InodeId, depth_max: usize, len_max: usize) -> Option<String> {
-        let (mut names, mut len) = (Vec::new(), 0);
-        for at in self
-            .self_and_ancestors(id)
-            .take_while(|at| *at != InodeId::ROOT)
-        {
-            let name = self.get(at).map_or("(deleted)", |entry| entry.name());
+        let mut path = String::new();
+        self.push_path(id, depth_max, len_max, &mut path)
+            .then_some(path)
+    }
+
+    /// Appends an inode's absolute path to `path`. If it exceeds a limit, appends nothing and
+    /// returns `false`. This runs for most edits, so it looks up each ancestor only once.
+    pub(crate) fn push_path(
+        &self,
+        id: InodeId,
+        depth_max: usize,
+        len_max: usize,
+        path: &mut String,
+    ) -> bool {
+        let mut names = SmallVec::<[&str; 32]>::new();
+        let (mut at, mut len) = (id, 0);
+        while at != InodeId::ROOT {
+            let (name, parent) = match self.get(at) {
+                Some(entry) => (entry.name(), InodeId(entry.inode.parent())),
+                None => ("(deleted)", InodeId::ROOT),
+            };
             len += 1 + name.len();
             if names.len() == depth_max || len > len_max {
-                return None;
+                return false;
             }
             names.push(name);
+            at = parent;
         }
         if names.is_empty() {
-            return Some(String::from("/"));
+            path.push('/');
         }
-        let mut path = String::with_capacity(len);
-        for name in names.into_iter().rev() {
+        path.reserve(len);
+        for name in names.iter().rev() {
             path.push('/');
             path.push_str(name);
         }
-        Some(path)
+        true
     }
 }

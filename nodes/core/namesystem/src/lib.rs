@@ -21,6 +21,7 @@
 //!    namespace and reload it from the image and the journal.
 //! 6. To write a checkpoint, take a [`Namesystem::view`] and run [`ImageSource`] on any thread.
 //!    Then run [`LocationSource`] one chunk at a time.
+//! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.
 //!
 //! Every mutation is a single [`hadal_proto::edit::Edit`]. The active, the standby and startup
 //! replay all apply edits with the same function, and nothing else modifies the tree.
@@ -45,6 +46,7 @@ mod context;
 mod digest;
 mod effect;
 mod extras;
+mod feed;
 mod history;
 mod holders;
 mod image;

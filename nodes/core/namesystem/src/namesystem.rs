@@ -29,6 +29,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_blocks::{BlockConfig, BlockEvent, BlockManager, Helpers, HostLists, Sorted, Sorting};
 use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::feed::Subject;
 use hadal_types::{BlockId, CallId, ClientId, Epoch, HaState, InodeId, Planted, Tick, TxId};
 
 /// A NameNode's namespace: the tree, leases, retry cache, edits and commit barrier, layered on the
@@ -49,6 +50,9 @@ pub struct Namesystem {
     pub(crate) standby_reads: StandbyReads,
     /// Effects of the edit being applied. The buffer is emptied after each edit and reused.
     effects: Vec<Effect>,
+    /// Reusable buffers for the next edit's subject. An operation that has an `option` sets it here
+    /// just before it writes its edit.
+    pub(crate) subject: Subject,
     has_caught_up: bool,
     pub(crate) active_hint: String,
     pub(crate) last_checkpoint: TxId,
@@ -134,6 +138,7 @@ impl Namesystem {
             upgrade,
             standby_reads: StandbyReads::default(),
             effects: Vec::new(),
+            subject: Subject::default(),
             has_caught_up: false,
             active_hint: String::new(),
             last_checkpoint: TxId(0),
@@ -277,7 +282,7 @@ fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
             if Planted::ForgetAttributesOnReplay.is_on() =>
         {
             let op = EditOp::Outcome;
-            Cow::Owned(Edit { op, ..*edit })
+            Cow::Owned(Edit { op, ..edit.clone() })
         }
         _ => Cow::Borrowed(edit),
     }
@@ -470,6 +475,7 @@ impl Namesystem {
     /// outcome in the retry cache.
     pub(crate) fn edit(&mut self, context: Context<'_>, op: EditOp) -> TxId {
         self.apply_edit(Edit {
+            subject: None,
             time_ms: context.wall_ms,
             client: context.client(),
             call: context.call,
@@ -480,6 +486,7 @@ impl Namesystem {
     /// Applies an edit initiated by the NameNode and queues it for the journal.
     pub(crate) fn internal_edit(&mut self, wall_ms: u64, op: EditOp) -> TxId {
         self.apply_edit(Edit {
+            subject: None,
             time_ms: wall_ms,
             client: ClientId::default(),
             call: CallId(0),
@@ -487,7 +494,7 @@ impl Namesystem {
         })
     }
 
-    fn apply_edit(&mut self, edit: Edit) -> TxId {
+    fn apply_edit(&mut self, mut edit: Edit) -> TxId {
         assert!(
             self.ha == HaState::Active,
             "only the active NameNode may write edits"
@@ -496,8 +503,15 @@ impl Namesystem {
         // itself stored in the old version.
         let version = self.state.format.version;
         self.policy_walk.before_edit(&self.state.tree, &edit.op);
+        edit.subject = self.take_subject(&edit.op);
         let txid = self.state.apply(&edit, &mut self.effects);
         self.barrier.push_edit(txid, &edit, version);
+        if let Some(subject) = edit.subject.take() {
+            self.subject = Subject {
+                option: false,
+                ..subject
+            };
+        }
         self.walks.edited(&edit.op);
         forward(&mut self.effects, txid, &mut self.blocks, |inode| {
             self.lease_monitor.add(inode)

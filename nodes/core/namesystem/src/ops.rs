@@ -324,6 +324,8 @@ impl Namesystem {
             // The client only needs the reply's txid, and the barrier holds the reply until that
             // txid is committed.
             Request::Msync => Ok(Response::Done),
+            Request::GetCurrentTxid => self.current_txid(caller),
+            Request::GetEvents { from } => self.begin_events(caller, from),
             Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
             Request::GetContentSummary { .. }
             | Request::GetQuotaUsage { .. }

@@ -392,6 +392,7 @@ mod tests {
 
     fn edit(call: u64, time_ms: u64) -> Edit {
         Edit {
+            subject: None,
             time_ms,
             client: ClientId(1),
             call: CallId(call),

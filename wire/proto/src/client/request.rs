@@ -11,7 +11,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
-use hadal_types::{Block, DatanodeUuid, InodeId};
+use hadal_types::{Block, DatanodeUuid, InodeId, TxId};
 
 const fn mutation(refusal: &'static str, retry: Retry) -> Kind {
     Kind::Mutation { refusal, retry }
@@ -511,6 +511,17 @@ calls! {
     /// that was acknowledged to any client before this call.
     30 => Msync
     where kind = ActiveOnly, paths = [], audit = Audit::denials("msync"), cost = Small;
+
+    /// Returns the txid of the last committed edit. Requires superuser privileges.
+    @since(3) 95 => GetCurrentTxid
+    where kind = ActiveOnly, paths = [], audit = Audit::denials("getCurrentEditLogTxid"),
+        cost = Small;
+
+    /// Returns one page of the change feed, starting at the edit `from`. Requires superuser
+    /// privileges.
+    @since(3) 96 => GetEvents { from: TxId }
+    where kind = ActiveOnly, paths = [], audit = Audit::denials("getEditsFromTxid"),
+        cost = LongResponse;
 
     /// Reports replicas that the caller found to be corrupt.
     21 => ReportBadBlocks { blocks: Vec<BadReplica> }

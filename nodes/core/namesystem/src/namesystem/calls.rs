@@ -126,7 +126,8 @@ impl Namesystem {
         caller: &Caller,
         call: &ClientCall,
     ) -> Option<Result<Reply, Fault>> {
-        if call.request.is_mutation() || self.ha != HaState::Active {
+        let reads_journal = matches!(call.request, Request::GetEvents { .. });
+        if call.request.is_mutation() || reads_journal || self.ha != HaState::Active {
             return None;
         }
         let txid = self.committed();

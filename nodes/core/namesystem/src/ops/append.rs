@@ -52,6 +52,7 @@ impl Namesystem {
         if let Some(block) = reopened {
             replicas.extend(self.blocks.unreported_replicas(block.id));
         }
+        self.subject.option = new_block;
         self.edit(
             context,
             EditOp::Append {

@@ -4,6 +4,7 @@
 use super::snapshots::snapshot_fault;
 use super::{illegal, invalid, refused};
 use crate::context::Context;
+use crate::feed::concat_fits;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, has_reserved_prefix, names};
 use crate::permission::{Access, Intent, READ, WRITE};
@@ -56,6 +57,13 @@ impl Namesystem {
                  (dfs.namenode.fs-limits.max-blocks-per-file): {}",
                 sources.len(),
                 self.config.max_blocks_per_file
+            )));
+        }
+        if !concat_fits(sources) {
+            return Err(illegal(format!(
+                "concat: the paths of the {} sources are too long for one edit; concatenate fewer \
+                 files at a time",
+                sources.len()
             )));
         }
         let checker = self.checker(context.caller);

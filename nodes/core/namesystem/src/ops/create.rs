@@ -89,6 +89,7 @@ impl Namesystem {
             storage_policy: new.storage_policy,
         };
         let edit = Edit {
+            subject: None,
             time_ms: context.wall_ms,
             client: context.client(),
             call: context.call,
@@ -99,6 +100,7 @@ impl Namesystem {
         let Some(Outcome::Created(file)) = outcome_of(&edit) else {
             unreachable!("a client's create edit always has a Created outcome");
         };
+        self.subject.option = new.overwrite;
         self.edit(context, edit.op);
         let block = if new.first_block {
             self.add_first_block(context, path, file.inode, new.writer_host)

@@ -85,6 +85,7 @@ fn large_namespace() -> (Namesystem, KnownLocations) {
     let mut ns = Namesystem::format(config(), BlockConfig::default(), 1);
     let mut apply = |op| {
         let edit = Edit {
+            subject: None,
             time_ms: 7,
             client: ClientId(0),
             call: CallId(0),

@@ -7,6 +7,7 @@ mod barrier;
 mod bounds;
 mod concat;
 mod datanode;
+mod feed;
 mod files;
 mod first_block;
 mod frozen;

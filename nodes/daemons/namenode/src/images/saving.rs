@@ -117,6 +117,7 @@ mod tests {
                 acl: Vec::new(),
             };
             let edit = Edit {
+                subject: None,
                 time_ms: 1,
                 client: ClientId(0),
                 call: CallId(0),

@@ -577,6 +577,7 @@ fn corruption_in_any_section_is_reported() {
         acl: Vec::new(),
     };
     let edit = Edit {
+        subject: None,
         time_ms: 1,
         client: ClientId(0),
         call: CallId(0),
