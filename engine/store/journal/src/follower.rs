@@ -78,6 +78,12 @@ impl<D: Disk> Follower<D> {
         }
     }
 
+    /// Returns whether the last read ended just before `txid`, so that reading on needs no scan.
+    #[must_use]
+    pub fn is_at(&self, txid: TxId) -> bool {
+        self.position.is_some_and(|(_, entry)| entry.txid == txid)
+    }
+
     /// Reads records from a single segment, starting at `from` and going no further than `up_to`.
     /// Returns `None` if the records are not visible yet. The files do not record what is
     /// committed, so the caller must ensure that the log is committed up to `up_to`.

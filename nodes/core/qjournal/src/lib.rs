@@ -7,6 +7,7 @@
 //!   and purges it.
 //! * [`reader`]: chooses which records to read from which JournalNode.
 //! * [`tail`]: lets a standby follow committed edits.
+//! * [`purged`]: decides whether edits that no node serves were purged.
 //! * [`recovery`]: decides which content of an in-progress segment survives.
 //!
 //! The state machines all follow the same pattern. The `handle_*` methods deliver inputs,
@@ -17,6 +18,7 @@
 extern crate alloc;
 
 pub mod acceptor;
+pub mod purged;
 pub mod reader;
 pub mod recovery;
 pub mod tail;

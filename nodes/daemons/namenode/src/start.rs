@@ -11,7 +11,7 @@ use crate::frontends::quic::{self, Arrival};
 use crate::identity::{self, Identity};
 use crate::images::rollback::require_finished;
 use crate::journal::keeper::JournalKeeper;
-use crate::node::{Node, election, health};
+use crate::node::{Node, election, feed, health};
 use crate::role::{links, run_roles};
 use futures_util::future::{Either, select};
 use hadal_env::{Conn, Env, Net};
@@ -80,6 +80,7 @@ pub async fn run_with<E: Env>(
     env.spawn("namenode checkpoints", checkpointer::run(Rc::clone(&node)));
     env.spawn("namenode upgrade", upgrade::run(Rc::clone(&node)));
     env.spawn("namenode health", election::probe(Rc::clone(&node)));
+    env.spawn("namenode feed", feed::run(Rc::clone(&node)));
     env.spawn("namenode refetch", refetch::run(Rc::clone(&node)));
     env.spawn(
         "namenode directory",

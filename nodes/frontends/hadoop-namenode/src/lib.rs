@@ -12,6 +12,7 @@ mod cluster;
 mod connection;
 mod default_state;
 mod front_end;
+mod inotify;
 mod methods;
 mod namespace;
 mod options;

@@ -231,48 +231,10 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
     })?;
     let txid = view.txid();
     let losses = node.edit_log.losses();
-    until_committed(node, txid, losses).await?;
+    node.until_committed(txid, losses).await?;
     match write(node, view, digest, 0, &|| false).await? {
         Saved::Published(txid) => Ok(txid),
         Saved::Cancelled => unreachable!("`stop` is always false"),
-    }
-}
-
-/// Waits until all edits up to `txid` are committed, so that an image can include them. `losses` is
-/// the number of times the in-memory namespace had been discarded when `txid` was applied. If that
-/// count has changed, those edits may have been discarded.
-pub(crate) async fn until_committed<E: Env>(
-    node: &Rc<Node<E>>,
-    txid: TxId,
-    losses: u64,
-) -> Result<(), Fault> {
-    let _watch = node.watch_commits();
-    // An image may only contain committed edits. If the in-memory namespace was discarded while
-    // waiting, the edits up to `txid` may have been lost and their txids reused. Reaching `txid`
-    // would then no longer prove that those edits are committed.
-    loop {
-        let mark = node.edit_log.committed.mark();
-        if node.edit_log.losses() != losses {
-            return Err(Fault::new(
-                FaultClass::Retry,
-                "the image's edits were discarded when the NameNode lost the active role; try again",
-            ));
-        }
-        let reached = node
-            .namesystem
-            .borrow()
-            .as_ref()
-            .map(|namesystem| namesystem.committed() >= txid);
-        match reached {
-            Some(true) => return Ok(()),
-            Some(false) => node.edit_log.committed.changed(mark).await,
-            None => {
-                return Err(Fault::new(
-                    FaultClass::Retry,
-                    "the NameNode lost the active role; try again",
-                ));
-            }
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Each NameNode writes its own rollback image from the namespace as it was at the start of the
 //! upgrade, so a rollback does not depend on any particular NameNode.
 
-use super::{Saved, fill, until_committed};
+use super::{Saved, fill};
 use crate::identity;
 use crate::images::fetch::{Description, describe};
 use crate::images::images_dir;
@@ -57,7 +57,7 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
     } = snapshot;
     let txid = view.txid();
     if node.upgrade.committed.get() != Some((txid, losses)) {
-        if let Err(fault) = until_committed(node, txid, losses).await {
+        if let Err(fault) = node.until_committed(txid, losses).await {
             tracing::warn!("cannot use the namespace at txid {txid} as a rollback image: {fault}");
             return drop_snapshot(node, txid, losses);
         }

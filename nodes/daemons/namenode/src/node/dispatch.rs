@@ -128,8 +128,13 @@ impl<E: Env> Node<E> {
         self.kick();
     }
 
-    /// Responds to a call that was never given a ticket.
-    fn respond_immediately(&self, shard: u16, open: Box<OpenCall>, outcome: Result<Reply, Fault>) {
+    /// Responds to a call that has no ticket and does not wait for a commit.
+    pub(super) fn respond_immediately(
+        &self,
+        shard: u16,
+        open: Box<OpenCall>,
+        outcome: Result<Reply, Fault>,
+    ) {
         let answered = CompletedCall::Client(open, outcome);
         self.calls.send(&self.env, shard, TxId(0), answered);
         self.kick();
@@ -268,6 +273,12 @@ impl<E: Env> Node<E> {
         };
         let answered = match (waiting, answer) {
             (Waiting::Client(open), Answer::Client(outcome)) => {
+                if let Ok(reply) = &outcome
+                    && let client::Response::Events { page } = &reply.response
+                    && page.first <= page.committed
+                {
+                    return self.queue_feed_call(shard, open, page);
+                }
                 CompletedCall::Client(open, outcome)
             }
             (Waiting::Datanode(responder), Answer::Datanode(outcome)) => {

@@ -4,6 +4,7 @@
 
 pub(crate) mod dispatch;
 pub(crate) mod election;
+pub(crate) mod feed;
 pub(crate) mod health;
 pub(crate) mod segments;
 pub(crate) mod turn;
@@ -43,6 +44,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) edit_log: EditLog<E>,
     pub(crate) images: Rc<Images<E>>,
     pub(crate) calls: Calls,
+    feed: feed::Feed,
     pub(crate) upgrade: Upgrade,
     /// Why `namenode.dir` is not writable, if its last check failed.
     pub(crate) directory_problem: RefCell<Option<String>>,
@@ -69,6 +71,7 @@ impl<E: Env> Node<E> {
             edit_log: EditLog::new(&env, &config, writer),
             images: Rc::new(Images::new(env.clone(), &config)),
             calls: Calls::new(&env, &config),
+            feed: feed::Feed::default(),
             upgrade: Upgrade::default(),
             directory_problem: RefCell::default(),
             descriptor_failures: Cell::new(0),
@@ -190,6 +193,37 @@ impl<E: Env> Node<E> {
         let watch = self.edit_log.watch();
         self.kick();
         watch
+    }
+
+    /// Waits until all edits up to `txid` are committed. `losses` is the number of times the
+    /// in-memory namespace had been discarded when `txid` was applied. If that count has changed,
+    /// those edits may have been lost and their txids reused, so reaching `txid` proves nothing.
+    pub(crate) async fn until_committed(&self, txid: TxId, losses: u64) -> Result<(), Fault> {
+        let _watch = self.watch_commits();
+        loop {
+            let mark = self.edit_log.committed.mark();
+            if self.edit_log.losses() != losses {
+                return Err(Fault::new(
+                    FaultClass::Retry,
+                    "uncommitted edits were discarded when the NameNode lost the active role; try again",
+                ));
+            }
+            let reached = self
+                .namesystem
+                .borrow()
+                .as_ref()
+                .map(|namesystem| namesystem.committed() >= txid);
+            match reached {
+                Some(true) => return Ok(()),
+                Some(false) => self.edit_log.committed.changed(mark).await,
+                None => {
+                    return Err(Fault::new(
+                        FaultClass::Retry,
+                        "the NameNode lost the active role; try again",
+                    ));
+                }
+            }
+        }
     }
 
     /// Processes the commits since the last call, and returns `true` if there were any. A commit

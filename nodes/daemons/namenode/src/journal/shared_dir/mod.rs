@@ -43,6 +43,8 @@ use writing::DirectoryWriter;
 const POLL_MS: u64 = 20;
 /// How long a write may remain in flight after the directory is closed before it counts as stuck.
 const IDLE_TIMEOUT_MS: u64 = 3_000;
+/// The number of change feed consumers whose file positions are remembered.
+const FEED_FOLLOWERS_MAX: usize = 256;
 
 /// A NameNode's view of the directory.
 pub(crate) struct SharedDirectory<E: Env> {
@@ -57,6 +59,9 @@ pub(crate) struct SharedDirectory<E: Env> {
     /// Held during each write, so that writes do not overlap.
     write_lock: Mutex<()>,
     follower: RefCell<Option<Follower<E::Disk>>>,
+    /// Where recent reads for the change feed ended, oldest first. Segments have no index, so
+    /// without these, every page would scan its segment from the start.
+    feed_followers: RefCell<Vec<Follower<E::Disk>>>,
     /// The error from the last read, if it failed.
     trouble: RefCell<Option<String>>,
 }
@@ -83,6 +88,7 @@ impl<E: Env> SharedDirectory<E> {
             writing: RefCell::new(None),
             write_lock: Mutex::new(()),
             follower: RefCell::new(None),
+            feed_followers: RefCell::default(),
             trouble: RefCell::new(None),
         }
     }
@@ -224,13 +230,7 @@ impl<E: Env> SharedDirectory<E> {
             return Ok((None, committed));
         }
         let follower = self.follower.borrow_mut().take();
-        let mut follower = follower.unwrap_or_else(|| {
-            Follower::new(
-                self.env.disk().clone(),
-                edits_dir(&self.dir),
-                self.namespace_id,
-            )
-        });
+        let mut follower = follower.unwrap_or_else(|| self.new_follower());
         let batch = follower
             .read(after.next(), committed.txid)
             .await
@@ -238,6 +238,35 @@ impl<E: Env> SharedDirectory<E> {
         *self.follower.borrow_mut() = Some(follower);
         let edits = batch.map(|batch| edits(&batch, committed));
         Ok((edits, committed))
+    }
+
+    fn new_follower(&self) -> Follower<E::Disk> {
+        let disk = self.env.disk().clone();
+        Follower::new(disk, edits_dir(&self.dir), self.namespace_id)
+    }
+
+    /// Reads some of the edits `first..=last`, which the caller knows to be committed. Returns
+    /// `None` if they are not visible yet. This does not block the writer.
+    pub(crate) async fn read_for_feed(
+        &self,
+        first: TxId,
+        last: TxId,
+    ) -> Result<Option<Edits>, Fault> {
+        let mut follower = {
+            let mut followers = self.feed_followers.borrow_mut();
+            match followers.iter().position(|it| it.is_at(first)) {
+                Some(index) => followers.remove(index),
+                None => self.new_follower(),
+            }
+        };
+        let batch = follower.read(first, last).await;
+        let batch = batch.map_err(|error| fault(&error))?;
+        let mut followers = self.feed_followers.borrow_mut();
+        if followers.len() == FEED_FOLLOWERS_MAX {
+            followers.remove(0);
+        }
+        followers.push(follower);
+        Ok(batch.map(|batch| edits(&batch, CommitMark::default())))
     }
 }
 

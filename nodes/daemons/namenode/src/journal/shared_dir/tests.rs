@@ -171,6 +171,23 @@ impl<E: Env> Namenode<E> {
     }
 }
 
+#[test]
+fn feed_consumers_read_independently_while_the_directory_is_written() {
+    Fixture::new().run(|env| async move {
+        let mut active = Namenode::new(&env, "nn1");
+        active.claim().await.expect("claim the journal");
+        active.begin().await;
+        active.write(6).await;
+        active.writer.roll(env.now()).expect("roll the segment");
+        for (first, last, count) in [(1, 2, 2), (5, 8, 2), (3, 4, 2), (7, 10, 4), (11, 11, 1)] {
+            active.write(1).await;
+            let read = active.shared.read_for_feed(TxId(first), TxId(last)).await;
+            let edits = read.expect("read the edits").expect("they are visible");
+            assert_eq!((edits.first, edits.count), (TxId(first), count));
+        }
+    });
+}
+
 /// A standby reads committed edits from an in-progress segment and across a segment boundary.
 #[test]
 fn standby_reads_committed_edits_from_in_progress_segment() {
