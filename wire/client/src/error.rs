@@ -4,7 +4,7 @@ use hadal_datastream::PipelineError;
 use hadal_env::NetError;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallError;
-use hadal_types::Block;
+use hadal_types::{Block, TxId};
 use std::io::{self, ErrorKind};
 use thiserror::Error;
 
@@ -81,6 +81,16 @@ pub enum ClientError {
     StreamClosed {
         /// The path of the stream's file.
         path: String,
+    },
+    /// The change feed has a gap. Equivalent to `MissingEventsException` in HDFS.
+    #[error(
+        "the events of txids {first} to {last} are missing, because the edits were purged or predate the change feed; scan for changes, and then continue after txid {last}"
+    )]
+    MissingEvents {
+        /// The first txid in the gap.
+        first: TxId,
+        /// The last txid in the gap.
+        last: TxId,
     },
     /// A peer sent a message that violates the protocol.
     #[error("protocol error: {0}")]

@@ -47,6 +47,7 @@ mod background;
 mod checksum;
 mod dfs;
 mod error;
+mod feed;
 mod file_changes;
 mod file_checksum;
 mod file_handle;
@@ -83,11 +84,13 @@ pub use hadal_proto::client::{
     AclEntry, AclKind, ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile,
     ProxiedUser, ServerDefaults, XAttr,
 };
+pub use hadal_proto::feed::{Change, Event, EventBatch};
 pub use hadal_proto::quota::{SnapshotUsage, TypeUsage};
 pub use hadal_proto::snapshot::{DiffChange, DiffEntry, SnapshotStatus, SnapshottableDirectory};
 pub use hadal_proto::storage::{StoragePolicy, StorageType};
 pub use hadal_proto::{Fault, FaultClass, inode_path};
 pub use hadal_quic::Identity;
+pub use hadal_types::TxId;
 pub use input::DfsInputStream;
 pub use options::{
     AppendOptions, ClientOptions, CreateOptions, KeepStamp, NamenodeAddress, SyncOptions,

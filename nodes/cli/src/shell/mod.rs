@@ -151,6 +151,7 @@ async fn run_verb(shell: &Arc<Shell>) -> i32 {
         "touch" => commands::namespace::touch(shell).await,
         "touchz" => commands::namespace::touchz(shell).await,
         "truncate" => commands::length::truncate(shell).await,
+        "watch" => commands::watch::run(shell).await,
         name => Err(Failure::unsupported(&format!("dfs -{name}"))),
     };
     shell.report_error(outcome);

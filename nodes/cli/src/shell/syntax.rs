@@ -134,6 +134,7 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("touchz", [], [], 1, UNLIMITED, "<path> ...", "Create empty files"),
     verb!("truncate", ["w"], [], 2, UNLIMITED, "[-w] <length> <path> ...", "Truncate files to the given length. With -w, wait for block recovery to finish"),
     verb!("usage", [], [], 0, UNLIMITED, "[cmd ...]", "Show the syntax of the given commands, or of all commands"),
+    verb!("watch", ["once"], ["after"], 1, 1, "[-after <txid> [-once]] <path>", "Print changes at or under a path as they happen. Use -after to start after an earlier transaction ID, and -once to exit after catching up. Requires superuser privileges"),
 ];
 
 /// Looks up a command by its name, without the leading dash.

@@ -69,6 +69,7 @@ impl From<ClientError> for RemoteException {
             ClientError::Pipeline(_)
             | ClientError::NotClosed { .. }
             | ClientError::StreamClosed { .. }
+            | ClientError::MissingEvents { .. }
             | ClientError::Protocol(_)
             | ClientError::Setup(_) => IO,
         };

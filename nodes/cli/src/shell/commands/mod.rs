@@ -15,4 +15,5 @@ pub(crate) mod snapshot;
 pub(crate) mod space;
 pub(crate) mod stat;
 pub(crate) mod trash;
+pub(crate) mod watch;
 pub(crate) mod xattr;
