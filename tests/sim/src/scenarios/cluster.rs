@@ -15,6 +15,7 @@ mod blackout;
 mod check;
 mod duel;
 mod durability;
+mod feed;
 pub(super) mod images;
 mod journals;
 mod liveness;
@@ -271,6 +272,7 @@ impl Scenario for WholeCluster {
             "power failures",
             "unsynced writes lost",
             "edits compared",
+            "feed batches checked",
             "acknowledged edits found on a majority",
             "finalized edits compared",
             "writer epochs during faults",
@@ -330,6 +332,7 @@ impl Scenario for WholeCluster {
             world.rng(Stream::Faults, 5),
             end,
         );
+        let consumer = feed::Consumer::start(&world, &cluster);
         world.spawn("audit", watch);
         world.spawn("nemesis", nemesis.run(end));
         world.run_for(run.duration + Duration::from_secs(1));
@@ -338,6 +341,9 @@ impl Scenario for WholeCluster {
         }
         if world.violation().is_none() {
             audit.borrow_mut().check_all();
+        }
+        if world.violation().is_none() {
+            consumer.check(&audit);
         }
         run.finish(&world)
     }

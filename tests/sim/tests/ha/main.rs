@@ -5,6 +5,7 @@ mod calls;
 mod checkpoints;
 mod cluster;
 mod election;
+mod feed;
 mod promotion;
 mod roles;
 mod sickness;

@@ -12,8 +12,8 @@
 //! bound by its earlier promises. Edits may be purged once a NameNode's image covers them and they
 //! are outside the retention window.
 
-use super::images;
 use super::nodes::NAMENODE_DIR;
+use super::{feed, images};
 use crate::disk::SimDisk;
 use crate::node::NodeId;
 use crate::report::Invariant;
@@ -46,6 +46,7 @@ const SLOT_HEADER_LEN: usize = 40;
 struct Edit {
     epoch: u64,
     hash: u64,
+    has_events: bool,
 }
 
 /// The readable part of a segment file.
@@ -136,6 +137,9 @@ pub(in crate::scenarios) struct Audit {
     /// The hash of every record seen so far, keyed by epoch and txid.
     known_hashes: BTreeMap<(u64, u64), u64>,
     acknowledged: BTreeMap<u64, Edit>,
+    /// Acknowledged txids that were partly purged before they were checked. The remaining record
+    /// may be from an older writer's uncommitted tail.
+    uncertain: BTreeSet<u64>,
     finalized: BTreeMap<u64, (usize, Edit)>,
     /// Maps the first txid of each finalized segment to a pair: the JournalNode where the segment
     /// was first seen, and the segment's last txid.
@@ -178,6 +182,7 @@ fn record(bytes: &[u8]) -> Option<(u64, Edit, usize)> {
     let edit = Edit {
         epoch: u64_at(head, 8),
         hash: hash.finish(),
+        has_events: feed::has_events(&record[RECORD_HEADER_LEN..]),
     };
     Some((txid, edit, record.len()))
 }
@@ -227,6 +232,7 @@ impl Audit {
             journals: nodes.iter().map(|_| Journal::default()).collect(),
             known_hashes: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
+            uncertain: BTreeSet::new(),
             finalized: BTreeMap::new(),
             segment_ends: BTreeMap::new(),
             writers: BTreeSet::new(),
@@ -239,6 +245,19 @@ impl Audit {
     /// `extra` edits before the image must be retained.
     pub(super) fn allow_purges(&mut self, namenodes: &[NodeId], extra: u64) {
         self.purgers = (namenodes.to_vec(), extra);
+    }
+
+    /// Returns the txid of each acknowledged edit, and whether the edit has change feed events.
+    pub(super) fn acknowledged_events(&self) -> Vec<(u64, bool)> {
+        let edits = self.acknowledged.iter();
+        let edits = edits.filter(|(txid, _)| !self.uncertain.contains(*txid));
+        edits.map(|(txid, edit)| (*txid, edit.has_events)).collect()
+    }
+
+    /// Returns the first txid that must not be purged.
+    pub(super) fn purgeable_below(&mut self) -> u64 {
+        self.refresh_purgeable();
+        self.purgeable
     }
 
     fn refresh_purgeable(&mut self) {
@@ -529,6 +548,9 @@ impl Audit {
                     holders(&edit)
                 );
                 return self.violate(Invariant::P2, detail);
+            }
+            if holders(&edit) < self.majority() && txid < self.purgeable {
+                self.uncertain.insert(txid);
             }
             self.handle
                 .count("acknowledged edits found on a majority", 1);

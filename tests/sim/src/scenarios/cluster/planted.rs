@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must detect, each within 300 seeds.
-pub(super) const NAMES: [&str; 29] = [
+pub(super) const NAMES: [&str; 30] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -26,6 +26,7 @@ pub(super) const NAMES: [&str; 29] = [
     "lose-notices",
     "lose-arrivals",
     "lose-calls",
+    "skip-feed-edit",
     "ignore-register",
     "skip-sync",
     "skip-hsync",
