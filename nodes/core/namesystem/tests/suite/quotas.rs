@@ -1,0 +1,129 @@
+//! Examples of HDFS's rules and messages for quotas.
+
+use crate::datanode::{
+    BLOCK, add, append, assert_replays, cluster, open_replicated, truncate, written,
+};
+use crate::snapshots::{delete_snapshot, take_snapshot, throws};
+use crate::support::{World, create, delete, mkdirs, rename};
+use hadal_proto::JavaException::{NameQuota, PathIsNotDirectory, SpaceQuota, TypeQuota};
+use hadal_proto::client::QuotaChange::{Keep, Set};
+use hadal_proto::client::{ContentSummary, Request, Response};
+use hadal_proto::storage::StorageType;
+
+fn name_quota(path: &str, limit: u64) -> Request {
+    Request::SetQuota {
+        path: path.into(),
+        names: Set { limit },
+        space: Keep,
+    }
+}
+
+fn space_quota(path: &str, limit: u64) -> Request {
+    Request::SetQuota {
+        path: path.into(),
+        names: Keep,
+        space: Set { limit },
+    }
+}
+
+fn set_replication(path: &str, replication: u16) -> Request {
+    Request::SetReplication {
+        path: path.into(),
+        replication,
+    }
+}
+
+fn summary(world: &mut World, path: &str) -> ContentSummary {
+    match world.ok(Request::GetContentSummary { path: path.into() }) {
+        Response::ContentSummary { summary } => summary,
+        other => panic!("expected a content summary, got {other:?}"),
+    }
+}
+
+#[test]
+fn name_quota_counts_the_directory_itself() {
+    let mut world = World::new();
+    world.touch("/d/f");
+    world.touch("/outside");
+    throws(&mut world, name_quota("/d/f", 2), PathIsNotDirectory);
+    world.ok(name_quota("/d", 2));
+    let expected = "The NameSpace quota (directories and files) of directory /d is exceeded: quota=2 file count=3";
+    for request in [
+        mkdirs("/d/g"),
+        create("/d/g"),
+        rename("/outside", "/d/g", false),
+    ] {
+        assert_eq!(throws(&mut world, request, NameQuota), expected);
+    }
+    // Calls that add no name succeed even if the quota is already exceeded.
+    world.ok(name_quota("/d", 1));
+    world.ok(rename("/d/f", "/d/g", false));
+    world.ok(rename("/outside", "/d/g", true));
+    assert_replays(&world);
+}
+
+#[test]
+fn open_block_counts_at_full_size() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/d/f", &[BLOCK / 2]);
+    let inode = open_replicated(&mut world, "/d/g");
+    world.ok(space_quota("/d", 2 * BLOCK));
+    assert_eq!(
+        throws(&mut world, append("/d/f", false), SpaceQuota),
+        "The DiskSpace quota of /d is exceeded: quota = 2048 B = 2 KB but diskspace consumed = 3072 B = 3 KB"
+    );
+    throws(&mut world, add("/d/g", inode, None), SpaceQuota);
+    throws(&mut world, set_replication("/d/f", 5), SpaceQuota);
+    world.ok(set_replication("/d/f", 4));
+    world.ok(space_quota("/d", 5 * BLOCK));
+    world.ok(add("/d/g", inode, None));
+    throws(&mut world, set_replication("/d/f", 5), SpaceQuota);
+}
+
+#[test]
+fn snapshot_holds_quota_until_it_is_deleted() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/d/f", &[BLOCK]);
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(name_quota("/d", 2));
+    world.ok(space_quota("/d", 3 * BLOCK));
+    // The truncate would have to copy the block.
+    throws(&mut world, truncate("/d/f", 1), SpaceQuota);
+    world.ok(delete("/d/f", false));
+    let retained = summary(&mut world, "/d").in_snapshots;
+    assert_eq!((retained.files, retained.space_consumed), (1, 3 * BLOCK));
+    throws(&mut world, create("/d/g"), NameQuota);
+    world.ok(delete_snapshot("/d", "s"));
+    world.advance(1_000);
+    written(&mut world, &mut nodes, "/d/g", &[BLOCK]);
+}
+
+#[test]
+fn renamed_file_counts_toward_the_types_of_its_new_policy() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/f", &[BLOCK]);
+    written(&mut world, &mut nodes, "/g", &[BLOCK]);
+    world.mkdirs("/d");
+    world.ok(Request::SetStoragePolicy {
+        path: "/d".into(),
+        policy: "ONE_SSD".into(),
+    });
+    world.ok(Request::SetTypeQuota {
+        path: "/d".into(),
+        storage_type: StorageType::Ssd,
+        space: Set { limit: BLOCK },
+    });
+    world.ok(rename("/f", "/d/f", false));
+    let types = summary(&mut world, "/d")
+        .types
+        .into_iter()
+        .filter(|it| it.consumed > 0);
+    assert_eq!(
+        Vec::from_iter(types.map(|it| (it.storage_type, it.consumed))),
+        [(StorageType::Ssd, BLOCK), (StorageType::Disk, 2 * BLOCK)]
+    );
+    assert_eq!(
+        throws(&mut world, rename("/g", "/d/g", false), TypeQuota),
+        "Quota by storage type : SSD on path : /d is exceeded. quota = 1 KB but space consumed = 2 KB"
+    );
+}

@@ -1,0 +1,222 @@
+//! Examples of HDFS's rules and messages for snapshots. See `snapshot_model` for random histories.
+
+use crate::datanode::{
+    BLOCK, add, assert_replays, cluster, expect_block, locate, open_replicated, truncate, written,
+};
+use crate::support::{World, create, delete, mkdirs, rename, root};
+use hadal_namesystem::Caller;
+use hadal_proto::client::{Request, Response};
+use hadal_proto::{FaultClass, JavaException};
+
+fn allow(path: &str) -> Request {
+    Request::AllowSnapshot { path: path.into() }
+}
+
+fn create_snapshot(path: &str, name: &str) -> Request {
+    Request::CreateSnapshot {
+        path: path.into(),
+        name: name.into(),
+    }
+}
+
+pub(crate) fn delete_snapshot(path: &str, name: &str) -> Request {
+    Request::DeleteSnapshot {
+        path: path.into(),
+        name: name.into(),
+    }
+}
+
+fn rename_snapshot(path: &str, from: &str, to: &str) -> Request {
+    Request::RenameSnapshot {
+        path: path.into(),
+        from: from.into(),
+        to: to.into(),
+    }
+}
+
+pub(crate) fn take_snapshot(world: &mut World, path: &str, name: &str) {
+    world.ok(allow(path));
+    world.ok(create_snapshot(path, name));
+}
+
+/// Checks that a call throws `exception` and writes no edit. Returns the message.
+#[track_caller]
+pub(crate) fn throws(world: &mut World, request: Request, exception: JavaException) -> String {
+    let (before, description) = (world.ns.applied(), format!("{request:?}"));
+    let fault = world.call(request).expect_err(&description);
+    assert_eq!(fault.exception, Some(exception), "{description}: {fault}");
+    assert_eq!(world.ns.applied(), before, "{description}");
+    fault.message
+}
+
+#[test]
+fn invalid_snapshot_calls_get_hdfs_messages() {
+    let mut world = World::new();
+    world.mkdirs("/p/d/sub");
+    world.mkdirs("/other");
+    world.ok(allow("/other"));
+    take_snapshot(&mut world, "/p/d", "s0");
+    take_snapshot(&mut world, "/p/d", "s1");
+    let has_snapshots = "The directory /p/d cannot be deleted since /p/d is snapshottable and already has snapshots";
+    for (request, expected) in [
+        (
+            create_snapshot("/p", "s"),
+            "Directory is not a snapshottable directory: /p",
+        ),
+        (
+            create_snapshot("/p/d", "s0"),
+            "there is already a snapshot with the same name \"s0\".",
+        ),
+        (
+            delete_snapshot("/p/d", "x"),
+            "Cannot delete snapshot x from path /p/d: the snapshot does not exist.",
+        ),
+        (
+            rename_snapshot("/p/d", "x", "y"),
+            "The snapshot x does not exist for directory /p/d",
+        ),
+        (
+            rename_snapshot("/p/d", "s0", "s1"),
+            "The snapshot s1 already exists for directory /p/d",
+        ),
+        (
+            Request::DisallowSnapshot {
+                path: "/p/d".into(),
+            },
+            "The directory /p/d has snapshot(s).",
+        ),
+        (
+            allow("/p"),
+            "path=/p, the subdirectory /p/d is already a snapshottable directory.",
+        ),
+        (
+            allow("/p/d/sub"),
+            "path=/p/d/sub, the ancestor /p/d is already a snapshottable directory.",
+        ),
+        (
+            rename("/other", "/p/d/other", false),
+            "Unable to rename because /other has snapshottable descendant directories",
+        ),
+        (delete("/p", true), has_snapshots),
+        (rename("/p", "/q", false), has_snapshots),
+    ] {
+        let message = throws(&mut world, request, JavaException::Snapshot);
+        assert!(message.contains(expected), "{message}");
+    }
+    let request = rename_snapshot("/p/d", "s0", "a/b");
+    throws(&mut world, request, JavaException::HadoopIllegalArgument);
+}
+
+#[test]
+fn snapshots_are_read_only() {
+    let mut world = World::new();
+    world.touch("/d/f");
+    take_snapshot(&mut world, "/d", "s");
+    let (old, new) = ("/d/.snapshot/s/f", "/d/.snapshot/s/g");
+    for request in [
+        mkdirs(new),
+        create(new),
+        delete(old, false),
+        truncate(old, 0),
+        rename(old, "/g", false),
+        rename("/d/f", new, false),
+    ] {
+        throws(&mut world, request, JavaException::SnapshotAccessControl);
+    }
+}
+
+#[test]
+fn superuser_allows_snapshots_and_owner_takes_them() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    world.ok(Request::SetOwner {
+        path: "/d".into(),
+        owner: "alice".into(),
+        group: String::new(),
+    });
+    world.ok(allow("/d"));
+    let denied = Some(FaultClass::AccessDenied);
+    for (user, request, expected) in [
+        ("alice", allow("/d"), denied),
+        ("bob", create_snapshot("/d", "s"), denied),
+        ("alice", create_snapshot("/d", "s"), None),
+        ("bob", rename_snapshot("/d", "s", "t"), denied),
+        ("bob", delete_snapshot("/d", "s"), denied),
+        ("alice", delete_snapshot("/d", "s"), None),
+    ] {
+        let outcome = world.call_as(&Caller::user(user, &[]), 2, request.clone());
+        assert_eq!(
+            outcome.err().map(|it| it.class),
+            expected,
+            "{user}: {request:?}"
+        );
+    }
+}
+
+#[test]
+fn retry_after_failover_returns_the_same_generated_name() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    world.ok(allow("/d"));
+    for epoch in [2, 3] {
+        let mut next = World::standby(world.replayed());
+        next.journal = world.journal;
+        world = next;
+        world.activate(epoch);
+        world.wall_ms += epoch * 1_000;
+        let ticket = world.send(&root(), 7, 1, create_snapshot("/d", ""));
+        let path = "/d/.snapshot/s20231114-221322.001".to_owned();
+        assert_eq!(
+            world.answer(ticket).unwrap().unwrap().response,
+            Response::SnapshotCreated { path }
+        );
+    }
+    assert_eq!(world.names("/d/.snapshot").len(), 1);
+}
+
+#[test]
+fn replicas_are_deleted_with_the_last_snapshot_that_needs_them() {
+    let (mut world, mut nodes) = cluster();
+    let (_, blocks) = written(&mut world, &mut nodes, "/a/f", &[BLOCK, 5]);
+    world.mkdirs("/b");
+    take_snapshot(&mut world, "/a", "s");
+    world.ok(rename("/a/f", "/b/g", false));
+    take_snapshot(&mut world, "/b", "s");
+    for (request, deleted) in [
+        (delete("/b/g", false), 0),
+        (delete_snapshot("/b", "s"), 0),
+        (delete_snapshot("/a", "s"), 2),
+    ] {
+        let located = locate(&mut world, "/a/.snapshot/s/f", 0, u64::MAX).blocks;
+        assert_eq!(Vec::from_iter(located.iter().map(|it| it.block)), blocks);
+        world.ok(request);
+        world.advance(10_000);
+        for node in &nodes {
+            node.send_heartbeat(&mut world);
+            assert_eq!(node.deleted.borrow().len(), deleted);
+        }
+        assert_replays(&world);
+    }
+}
+
+#[test]
+fn open_file_is_captured_at_the_length_that_the_namenode_knows() {
+    let (mut world, _nodes) = cluster();
+    let inode = open_replicated(&mut world, "/d/f");
+    expect_block(world.ok(add("/d/f", inode, None)));
+    for (name, length) in [("empty", 10), ("synced", 20)] {
+        take_snapshot(&mut world, "/d", name);
+        world.ok(Request::Fsync {
+            path: "/d/f".into(),
+            inode,
+            last_block_length: Some(length),
+        });
+    }
+    for (name, length, blocks) in [("empty", 0, 0), ("synced", 10, 1)] {
+        let file = locate(&mut world, &format!("/d/.snapshot/{name}/f"), 0, u64::MAX);
+        assert_eq!(
+            (file.file_length, file.blocks.len(), file.under_construction),
+            (length, blocks, false)
+        );
+    }
+}
