@@ -29,6 +29,8 @@ pub enum Invariant {
     P10,
     /// While a healthy majority exists, calls succeed in bounded time.
     P11,
+    /// Snapshots never change and leak nothing, and quotas are counted correctly and enforced.
+    P12,
 }
 
 impl fmt::Display for Invariant {

@@ -1,7 +1,7 @@
 //! Runs an entire cluster under random faults: JournalNodes, one or two NameNodes, DataNodes and
 //! clients, using the real daemons and the real client library.
 //!
-//! The checks are in [`model`], [`workload`], [`check`] and [`audit`]:
+//! The checks are in [`model`], [`workload`], [`check`], [`audit`] and [`archivist`]:
 //!
 //! * Acknowledged namespace operations take effect exactly once (P1, P2).
 //! * JournalNodes agree on which edits are committed (P2, P3).
@@ -9,7 +9,9 @@
 //! * Deleted files stay deleted (P6).
 //! * Once faults stop, the cluster is healthy again within two minutes (P7).
 //! * No node returns an `Internal` error (P10).
+//! * Snapshots and quotas match an independent model (P12).
 
+mod archivist;
 pub(super) mod audit;
 mod blackout;
 mod check;
@@ -131,6 +133,10 @@ pub(crate) struct Ctx {
     /// receive a success response in each race.
     winners: Rc<RefCell<BTreeMap<String, usize>>>,
     trees: Rc<RefCell<Vec<model::Tree>>>,
+    /// Set while the archivist's workload is running.
+    is_archiving: Rc<Cell<bool>>,
+    /// The archivist, between the end of its workload and its final checks.
+    archivist: Rc<Cell<Option<archivist::Archivist>>>,
     /// Every DataNode that has ever been part of the cluster.
     datanodes: Rc<RefCell<Vec<NodeId>>>,
 }
@@ -147,6 +153,8 @@ impl Ctx {
             history: Rc::default(),
             winners: Rc::default(),
             trees: Rc::default(),
+            is_archiving: Rc::default(),
+            archivist: Rc::default(),
         }
     }
 
@@ -281,6 +289,14 @@ impl Scenario for WholeCluster {
             "JournalNode rolled back",
             "JournalNode corrupted",
             "digests compared",
+            "snapshots created",
+            "snapshots deleted",
+            "snapshot diffs checked",
+            "snapshot files read back",
+            "open files in snapshots",
+            "usage recounts",
+            "calls rejected by a quota",
+            "writes rejected by a quota",
         ]
     }
 
@@ -304,7 +320,8 @@ impl Scenario for WholeCluster {
         let Some(clients) = start_clients(&world, &ctx, &cluster, run.duration, &mut rng) else {
             return run.finish(&world);
         };
-        let bystanders = [vec![cluster.admin], clients].concat();
+        let archivist = archivist::start(&world, &ctx, &cluster, run.duration);
+        let bystanders = [vec![cluster.admin, archivist], clients].concat();
         let nemesis = Nemesis::swarm(&world, &cluster.daemons(), &bystanders, &FAULTS);
         let end = world.now() + run.duration;
         blackout::start(&world, &cluster, world.rng(Stream::Faults, 1), end);

@@ -5,7 +5,7 @@ use super::journals::audit_journals;
 use super::model::{Expected, File, Listings, content};
 use super::nodes::{BLOCK_BYTES, Cluster, Dfs, namenode_address, namenode_name, wait_ms};
 use super::workload::{RACE_INTERVAL, SHARED, VAULT, check_bytes};
-use super::{Ctx, START_LIMIT};
+use super::{Ctx, START_LIMIT, archivist};
 use crate::Crash;
 use crate::env::SimEnv;
 use crate::nemesis::repair_all;
@@ -87,7 +87,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     let verify = verify(
         ctx.clone(),
         dfs,
-        up,
+        up.clone(),
         world.env_of(cluster.admin),
         fault,
         Rc::clone(&finished),
@@ -108,6 +108,9 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
             audited.get()
         );
         world.violate(Invariant::P7, detail);
+    }
+    if world.violation().is_none() {
+        archivist::finish(world, ctx, up, fault);
     }
 }
 
@@ -154,8 +157,9 @@ pub(super) fn wait_until_healthy(
     if !done() {
         let (ended, clients) = (ctx.ended.get(), ctx.trees.borrow().len());
         let detail = format!(
-            "the cluster is still unhealthy {HEAL_LIMIT:?} after the last fault: {}; {ended} of {clients} clients finished; {}",
+            "the cluster is still unhealthy {HEAL_LIMIT:?} after the last fault: {}; {ended} of {clients} clients finished; archivist running: {}; {}",
             progress.borrow(),
+            ctx.is_archiving.get(),
             cluster.statuses(world)
         );
         world.violate(Invariant::P7, detail);
@@ -177,7 +181,7 @@ async fn stats_of(dfs: &Dfs, index: usize) -> Result<NamenodeStats, ClientError>
 
 /// Returns the active NameNode and its statistics, provided that all other NameNodes are standbys
 /// that have applied every committed edit.
-async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String> {
+pub(super) async fn stats(dfs: &Dfs, up: &[usize]) -> Result<(usize, NamenodeStats), String> {
     let mut active = None;
     let mut applied = Vec::new();
     for index in up {
@@ -218,7 +222,7 @@ async fn poll_until_healthy(
         // Check that the clients have finished before fetching the statistics. In the opposite
         // order, a client could close one more file in between, and that file might not be fully
         // replicated yet.
-        let clients_ended = ctx.ended.get() == ctx.trees.borrow().len();
+        let clients_ended = ctx.ended.get() == ctx.trees.borrow().len() && !ctx.is_archiving.get();
         let mkdir_result = dfs.mkdirs(&format!("/healed{attempt}"), 0o755, true).await;
         if up.len() > 1 {
             wait_ms(&env, TAIL_WAIT_MS).await;

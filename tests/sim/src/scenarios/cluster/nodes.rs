@@ -32,7 +32,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The block size, kept small so that files span several blocks.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;
-/// The groups that every user belongs to.
+/// The only member of the supergroup.
+pub(super) const ARCHIVIST: &str = "archivist";
+/// The groups that every other user belongs to.
 pub(super) const GROUPS: [&str; 3] = ["dev", "ops", "staff"];
 /// The maximum number of shards per DataNode.
 const DATANODE_SHARDS: u16 = 3;
@@ -110,7 +112,11 @@ fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> Namen
         report_slot_ms: 10_000,
         ..tempo.blocks(config.blocks)
     };
-    config.groups = Arc::new(|_| GROUPS.map(String::from).into());
+    let supergroup = config.namesystem.supergroup.clone();
+    config.groups = Arc::new(move |user: &str| match user {
+        ARCHIVIST => vec![supergroup.clone()],
+        _ => GROUPS.map(String::from).into(),
+    });
     config.ha = tempo.ha(config.ha);
     config.token_life_ms = Some(tempo.token_life_ms());
     config.namesystem.lease_hard_limit_ms = tempo.lease_hard_limit_ms();

@@ -9,7 +9,7 @@ pub(super) fn needs_two(name: &str) -> bool {
 }
 
 /// The faults that this scenario must detect, each within 300 seeds.
-pub(super) const NAMES: [&str; 30] = [
+pub(super) const NAMES: [&str; 34] = [
     "forget-promise",
     "ack-before-persist",
     "commit-on-one",
@@ -40,6 +40,10 @@ pub(super) const NAMES: [&str; 30] = [
     "trust-any-digest",
     "skip-verify",
     "skip-permissions",
+    "skip-snapshot-copy",
+    "free-snapshot-blocks",
+    "leak-snapshot-blocks",
+    "forget-usage-on-rename",
 ];
 
 /// Faults that this scenario cannot detect, because other safeguards prevent the damage. See the

@@ -66,7 +66,7 @@ impl Pace {
     }
 
     /// Returns the delay before the next operation, in milliseconds.
-    fn wait_ms(&mut self, now: Duration) -> u64 {
+    pub(super) fn wait_ms(&mut self, now: Duration) -> u64 {
         if now >= self.until {
             self.busy = !self.busy || self.idle_percent == 0;
             let period_ms = self.rng.range(2_000, 20_000);

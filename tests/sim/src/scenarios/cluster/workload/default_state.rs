@@ -1,6 +1,6 @@
 //! Mutations that set an entry to the default state: no ACLs, quotas or snapshots, and the default
-//! storage and erasure coding policies. Hadal supports no other state, so these calls must have no
-//! visible effect.
+//! storage and erasure coding policies. Only the archivist's files are ever in another state, so
+//! these calls must not change anything that the model tracks.
 
 use super::Client;
 use hadal_proto::client::{QuotaChange, REPLICATION_POLICY, Request};
