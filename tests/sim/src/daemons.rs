@@ -327,3 +327,14 @@ pub async fn await_datanodes<E: Env>(env: &E, dfs: &DistributedFileSystem<E>, co
         drop(dfs.delete(path, false).await);
     }
 }
+
+/// Runs a DataNode with all of its shards. The node needs one endpoint per shard.
+pub async fn run_sharded_datanode(env: crate::SimEnv, config: DatanodeConfig) {
+    let (first, others) = hadal_datanode::shards(config);
+    for other in others {
+        let env = env.shard(other.index().into());
+        env.clone().spawn("datanode shard", other.run(env));
+    }
+    let result = first.run(env.clone(), None, None).await;
+    env.stop(1, &format!("{result:?}"));
+}

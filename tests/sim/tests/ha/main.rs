@@ -9,6 +9,7 @@ mod feed;
 mod promotion;
 mod roles;
 mod sickness;
+mod snapshot_data;
 mod storage_policies;
 mod trash;
 // Release builds have no newer version to upgrade to.

@@ -3,10 +3,10 @@
 
 use super::*;
 use futures_util::FutureExt;
-use hadal_env::{Env, Expect};
+use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
 use hadal_types::shard_of;
-use sim::daemons::datanode_config;
+use sim::daemons::{datanode_config, run_sharded_datanode};
 use std::cell::Cell;
 use std::pin::pin;
 
@@ -427,13 +427,7 @@ async fn sharded_datanode(env: SimEnv, index: usize, shards: u16) {
     let mut config = datanode_config(index, 1);
     config.store.small_bytes = 16 << 10;
     config.shards = shards;
-    let (first, others) = hadal_datanode::shards(config);
-    for other in others {
-        let env = env.shard(other.index().into());
-        env.clone().spawn("datanode shard", other.run(env));
-    }
-    let result = first.run(env.clone(), None, None).await;
-    env.stop(1, &format!("{result:?}"));
+    run_sharded_datanode(env, config).await;
 }
 
 /// Puts the writer on dn1's host, so that dn1 comes first in new pipelines and the writer waits for
