@@ -4,43 +4,73 @@ import java.lang.reflect.Field;
 import java.util.ArrayList;
 import java.util.List;
 import org.apache.hadoop.cli.CLITestHelper;
+import org.apache.hadoop.cli.TestAclCLI;
+import org.apache.hadoop.cli.TestAclCLIWithPosixAclInheritance;
 import org.apache.hadoop.cli.TestHDFSCLI;
+import org.apache.hadoop.cli.TestXAttrCLI;
 import org.apache.hadoop.cli.util.CLICommand;
 import org.apache.hadoop.cli.util.CLICommandDFSAdmin;
 import org.apache.hadoop.cli.util.CLITestData;
 import org.apache.hadoop.cli.util.CommandExecutor;
 import org.apache.hadoop.cli.util.ComparatorData;
+import org.apache.hadoop.conf.Configuration;
 import suites.Result.Outcome;
 
 /** Runs one of Hadoop's XML command-line suites with Hadoop's driver. Cases are numbered from 1. */
 final class CliSuite {
-  /** The cases of TestHDFSCLI, run through {@code hadal dfs} and {@code hadal dfsadmin}. */
-  private static final class HadalShell extends TestHDFSCLI {
-    @Override
-    protected CommandExecutor.Result execute(CLICommand command) throws Exception {
-      String tool = command.getType() instanceof CLICommandDFSAdmin ? "dfsadmin" : "dfs";
-      return new CommandExecutor() {
+  private CliSuite() {}
+
+  private static CLITestHelper driver(String name) throws ReflectiveOperationException {
+    return switch (name) {
+      case "hadal-shell" -> new TestHDFSCLI() {
         @Override
-        protected int execute(String line) throws Exception {
-          Commands.Output output = HadalCluster.latest().runTool(tool, getCommandAsArgs(line, "NAMENODE", namenode));
-          System.out.print(output.text());
-          output.text().lines()
-              .filter(message -> message.matches("(?i).*(not supported|unsupported).*"))
-              .forEach(Hints::unsupported);
-          // Convert exit status 255 to -1, which is what the test cases expect.
-          return (byte) output.status();
+        protected CommandExecutor.Result execute(CLICommand command) throws Exception {
+          return executeWithHadal(command, conf);
         }
-      }.executeCommand(command.getCmd());
-    }
+      };
+      case "hadal-shell-acl" -> new TestAclCLI() {
+        @Override
+        protected CommandExecutor.Result execute(CLICommand command) throws Exception {
+          return executeWithHadal(command, conf);
+        }
+      };
+      case "hadal-shell-posix-acl" -> new TestAclCLIWithPosixAclInheritance() {
+        @Override
+        protected CommandExecutor.Result execute(CLICommand command) throws Exception {
+          return executeWithHadal(command, conf);
+        }
+      };
+      case "hadal-shell-xattr" -> new TestXAttrCLI() {
+        @Override
+        protected CommandExecutor.Result execute(CLICommand command) throws Exception {
+          return executeWithHadal(command, conf);
+        }
+      };
+      default -> (CLITestHelper) Class.forName(Selection.PACKAGE + name).getConstructor().newInstance();
+    };
   }
 
-  private CliSuite() {}
+  /** Runs a command through {@code hadal dfs} or {@code hadal dfsadmin}. */
+  private static CommandExecutor.Result executeWithHadal(CLICommand command, Configuration conf) throws Exception {
+    String namenode = conf.get("fs.defaultFS");
+    String tool = command.getType() instanceof CLICommandDFSAdmin ? "dfsadmin" : "dfs";
+    return new CommandExecutor() {
+      @Override
+      protected int execute(String line) throws Exception {
+        Commands.Output output = HadalCluster.latest().runTool(tool, getCommandAsArgs(line, "NAMENODE", namenode));
+        System.out.print(output.text());
+        output.text().lines()
+            .filter(message -> message.matches("(?i).*(not supported|unsupported).*"))
+            .forEach(Hints::unsupported);
+        // Convert exit status 255 to -1, which is what the test cases expect.
+        return (byte) output.status();
+      }
+    }.executeCommand(command.getCmd());
+  }
 
   @SuppressWarnings("unchecked")
   static void run(Worker worker) throws Exception {
-    CLITestHelper driver = worker.className().equals("hadal-shell")
-        ? new HadalShell()
-        : (CLITestHelper) Class.forName(Selection.PACKAGE + worker.className()).getConstructor().newInstance();
+    CLITestHelper driver = driver(worker.className());
     Field driverCases = CLITestHelper.class.getDeclaredField("testsFromConfigFile");
     driverCases.setAccessible(true);
     Throwable setupError = null;

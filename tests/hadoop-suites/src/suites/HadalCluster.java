@@ -38,6 +38,7 @@ public final class HadalCluster {
   private final Path dir = SCRATCH.resolve(name);
   private final Map<String, Addresses> addresses = new ConcurrentHashMap<>();
   private final Map<String, String> racks = new ConcurrentHashMap<>();
+  private final Map<String, List<String>> storageTypes = new ConcurrentHashMap<>();
   private final Map<String, Process> processes = new ConcurrentHashMap<>();
   private Map<String, String> settings;
 
@@ -112,6 +113,11 @@ public final class HadalCluster {
 
   public void setRack(String node, String rack) {
     racks.put(node, rack);
+  }
+
+  /** Gives a DataNode one volume for each of {@code types}. */
+  public void setStorageTypes(String node, List<String> types) {
+    storageTypes.put(node, types);
   }
 
   public int port(String node) {
@@ -223,9 +229,13 @@ public final class HadalCluster {
     return Files.write(dir.resolve(node + ".toml"), lines);
   }
 
-  /** Each DataNode has two volumes, as in Hadoop's MiniDFSCluster. */
-  private List<Path> volumes(String node) {
-    return List.of(dir.resolve(node + "-1"), dir.resolve(node + "-2"));
+  /** By default, each DataNode has two volumes, as in Hadoop's MiniDFSCluster. */
+  private List<String> volumes(String node) {
+    List<String> volumes = new ArrayList<>();
+    for (String type : storageTypes.getOrDefault(node, List.of("DISK", "DISK"))) {
+      volumes.add("[" + type + "]" + dir.resolve(node + "-" + (volumes.size() + 1)));
+    }
+    return volumes;
   }
 
   private String member(String node) {

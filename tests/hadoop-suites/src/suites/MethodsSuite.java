@@ -49,7 +49,7 @@ final class MethodsSuite {
   private static final Set<String> NEED_OPEN_FILE = Set.of("addBlock", "abandonBlock", "complete", "fsync",
       "getAdditionalDatanode", "updateBlockForPipeline", "updatePipeline", "getReplicaVisibleLength");
   private static final Set<String> OPTIONAL_FIELDS_TO_SET =
-      Set.of("previous", "last", "username", "path", "src", "filename");
+      Set.of("previous", "last", "username", "path", "src", "filename", "xAttr");
 
   private final Worker worker;
   private final Configuration conf = new HdfsConfiguration();
@@ -91,6 +91,15 @@ final class MethodsSuite {
     }
     block = fs.getClient().getLocatedBlocks(dir + "/f", 0).get(0);
     block.getBlock().setNumBytes(FILE_LENGTH);
+    if (call.matches("(?i).*snapshot.*")) {
+      fs.allowSnapshot(new Path(dir));
+    }
+    if (call.matches("(?i)(delete|rename|get)snapshot.*")) {
+      fs.createSnapshot(new Path(dir), "x");
+    }
+    if (call.matches("(?i)(get|list|remove)xattrs?")) {
+      fs.setXAttr(new Path(dir, "f"), "user.x", new byte[1]);
+    }
   }
 
   private void callAll(String node, Class<?> protocol, Class<?> service, int port) throws Exception {
@@ -139,7 +148,7 @@ final class MethodsSuite {
         if (element != null) {
           message.addRepeatedField(field, element);
         }
-      } else if (field.isRequired() || OPTIONAL_FIELDS_TO_SET.contains(field.getName())) {
+      } else if (field.isRequired() || OPTIONAL_FIELDS_TO_SET.contains(field.getName()) || call.equals("setXAttr")) {
         message.setField(field, value(message, field, call));
       }
     }
@@ -166,6 +175,7 @@ final class MethodsSuite {
       case INT -> name.equals("perm") ? 0755 : 1;
       case LONG -> switch (name) {
         case "blockSize" -> 1L << 20;
+        case "txid" -> fs.getClient().getNamenode().getCurrentEditLogTxid();
         case "lastBlockLength" -> (long) FILE_LENGTH;
         default -> name.matches("length|bandwidth|.*Quota") ? 1L << 24 : 0L;
       };
@@ -191,6 +201,8 @@ final class MethodsSuite {
       case "dst", "link" -> dir + "/new";
       case "path", "snapshotRoot" -> dir;
       case "clientName", "holder", "client" -> fs.getClient().getClientName();
+      case "snapshotNewName" -> "y";
+      case "toSnapshot" -> "";
       case "policyName" -> "HOT";
       default -> "x";
     };
@@ -238,7 +250,12 @@ final class MethodsSuite {
       case "SETREPLICATION" -> "&replication=1";
       case "CHECKACCESS" -> "&fsaction=r--";
       case "SETSTORAGEPOLICY" -> "&storagepolicy=HOT";
-      case "SETXATTR", "REMOVEXATTR" -> "&xattr.name=user.a&flag=CREATE";
+      case "SETXATTR", "REMOVEXATTR" -> "&xattr.name=user.x&flag=CREATE";
+      case "DELETESNAPSHOT" -> "&snapshotname=x";
+      case "RENAMESNAPSHOT" -> "&oldsnapshotname=x&snapshotname=y";
+      case "GETSNAPSHOTDIFF", "GETSNAPSHOTDIFFLISTING" -> "&oldsnapshotname=x&snapshotname=.";
+      case "SETQUOTA" -> "&namespacequota=100";
+      case "SETQUOTABYSTORAGETYPE" -> "&storagetype=SSD&storagespacequota=100";
       case "SETACL", "MODIFYACLENTRIES" -> "&aclspec=user::rwx,group::r--,other::r--";
       case "REMOVEACLENTRIES" -> "&aclspec=user:x:";
       default -> op.endsWith("ECPOLICY") ? "&ecpolicy=RS-6-3-1024k" : "";

@@ -110,7 +110,7 @@ public final class Runner {
       select(selector);
     }
     if (hdfs) {
-      selections.remove("hadal-shell");
+      selections.values().removeIf(selection -> selection.suite().equals("hadal-shell"));
     } else if (!Files.isRegularFile(HADAL)) {
       throw new IllegalArgumentException("no hadal binary: run `cargo build --release`, or set HADAL_BIN");
     }
@@ -138,7 +138,7 @@ public final class Runner {
       for (String line : readLines(Path.of(selector.substring(1)))) {
         select(line.strip());
       }
-    } else if (selector.equals("cli") || selector.equals("junit")) {
+    } else if (Set.of("cli", "hadal-shell", "junit").contains(selector)) {
       classes.keySet().stream()
           .map(name -> new Selection(name, Set.of()))
           .filter(selection -> selection.suite().equals(selector))

@@ -16,6 +16,9 @@ record Selection(String className, Set<String> tests) {
     if (className.startsWith("cli.")) {
       return "cli";
     }
+    if (className.startsWith("hadal-shell")) {
+      return "hadal-shell";
+    }
     return className.contains(".") ? "junit" : className;
   }
 

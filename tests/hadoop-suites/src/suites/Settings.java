@@ -88,6 +88,12 @@ public final class Settings {
         key -> list(conf.getTrimmedStringCollection(key)));
     map("dfs.protected.subdirectories.enable", "namenode.protect_subdirectories", conf::getTrimmed);
     map("dfs.namenode.accesstime.precision", "namenode.access_time_precision", this::millis);
+    map("dfs.namenode.posix.acl.inheritance.enabled", "namenode.posix_acl_inheritance", conf::getTrimmed);
+    map("dfs.namenode.fs-limits.max-xattrs-per-inode", "namenode.max_xattrs_per_inode", conf::getTrimmed);
+    map("dfs.namenode.fs-limits.max-xattr-size", "namenode.max_xattr_size", this::size);
+    // Always set, because the trash is on by default in Hadal and off in HDFS.
+    settings.put("namenode.trash_interval", minutes("fs.trash.interval"));
+    map("fs.trash.checkpoint.interval", "namenode.trash_checkpoint_interval", this::minutes);
     map("fs.permissions.umask-mode", "client.umask",
         key -> quote("%03o".formatted(FsPermission.getUMask(conf).toShort())));
   }
@@ -158,6 +164,10 @@ public final class Settings {
 
   private String seconds(String key) {
     return duration(conf.getTimeDuration(key, 0, SECONDS, MILLISECONDS));
+  }
+
+  private String minutes(String key) {
+    return duration(Math.round(conf.getDouble(key, 0) * 60_000));
   }
 
   static String list(Collection<?> values) {

@@ -24,6 +24,8 @@ import java.util.concurrent.TimeUnit;
 import javax.net.SocketFactory;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
+import org.apache.hadoop.fs.QuotaUsage;
+import org.apache.hadoop.fs.StorageType;
 import org.apache.hadoop.hdfs.client.impl.LeaseRenewer;
 import org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
@@ -63,6 +65,8 @@ public class MiniDFSCluster implements AutoCloseable {
     private boolean keepPorts;
     private boolean useConfiguredTopologyMapping;
     private String[] racks;
+    /** The volumes of each DataNode. A single row applies to all DataNodes. */
+    private StorageType[][] storageTypes;
 
     public Builder(Configuration conf) {
       this.conf = conf;
@@ -84,6 +88,15 @@ public class MiniDFSCluster implements AutoCloseable {
 
     public Builder racks(String[] racks) {
       this.racks = racks;
+      return this;
+    }
+
+    public Builder storageTypes(StorageType[] types) {
+      return storageTypes(new StorageType[][] {types});
+    }
+
+    public Builder storageTypes(StorageType[][] types) {
+      storageTypes = types;
       return this;
     }
 
@@ -183,7 +196,8 @@ public class MiniDFSCluster implements AutoCloseable {
       conf.set("net.topology.node.switch.mapping.impl", StaticMapping.class.getName());
     }
     Map<String, String> settings = settings();
-    request = List.of(settings, builder.numDataNodes, Arrays.toString(builder.racks));
+    request = List.of(settings, builder.numDataNodes, Arrays.toString(builder.racks),
+        Arrays.deepToString(builder.storageTypes));
     if (OPEN.size() >= MAX_OPEN) {
       // Shut down the second-oldest cluster, because the whole test class may share the oldest.
       OPEN.get(1).shutdown();
@@ -197,6 +211,10 @@ public class MiniDFSCluster implements AutoCloseable {
     admin = connect(superuser);
     OPEN.add(this);
     Hints.setOpenClusters(OPEN.size());
+    for (int i = 0; builder.storageTypes != null && i < builder.numDataNodes; i++) {
+      StorageType[] types = builder.storageTypes[i % builder.storageTypes.length];
+      hadal.setStorageTypes("dn" + (i + 1), Arrays.stream(types).map(StorageType::name).toList());
+    }
     addDataNodes(builder.numDataNodes, builder.racks);
     waitClusterUp();
     if (builder.keepPorts) {
@@ -237,7 +255,15 @@ public class MiniDFSCluster implements AutoCloseable {
         admin.delete("/" + entry.getLocalName(), true);
       }
       HdfsFileStatus root = admin.getFileInfo("/");
+      QuotaUsage quota = admin.getQuotaUsage("/");
       return root.getChildrenNum() == 0
+          && !root.hasAcl()
+          && !root.isSnapshotEnabled()
+          && root.getStoragePolicy() == 0
+          && admin.listXAttrs("/").isEmpty()
+          && quota.getQuota() == Long.MAX_VALUE
+          && quota.getSpaceQuota() < 0
+          && !quota.isTypeQuotaSet()
           && root.getPermission().toShort() == 0755
           && root.getOwner().equals(superuser.getUserName())
           && root.getGroup().equals("supergroup")
@@ -495,6 +521,12 @@ public class MiniDFSCluster implements AutoCloseable {
   public boolean restartDataNodes(boolean keepPort) throws IOException { return restartDataNodes(); }
 
   // The NameNode
+
+  public void transitionToActive(int nameNode) {
+    if (nameNode > 0) {
+      throw new ServerInternals("several NameNodes");
+    }
+  }
 
   public void shutdownNameNode(int nameNode) { stopNode(NAMENODE); }
   public void shutdownNameNodes() { stopNode(NAMENODE); }

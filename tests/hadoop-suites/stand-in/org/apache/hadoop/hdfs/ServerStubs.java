@@ -11,6 +11,7 @@ import java.lang.reflect.Proxy;
 import java.net.InetSocketAddress;
 import java.net.URL;
 import java.util.Arrays;
+import java.util.EnumSet;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
@@ -25,11 +26,14 @@ import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.DatanodeReportType;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.SafeModeAction;
+import org.apache.hadoop.hdfs.protocol.OpenFilesIterator.OpenFilesType;
 import org.apache.hadoop.hdfs.server.blockmanagement.BlockManager;
+import org.apache.hadoop.hdfs.server.blockmanagement.BlockStoragePolicySuite;
 import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
 import org.apache.hadoop.hdfs.server.namenode.FSNamesystem;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
+import org.apache.hadoop.hdfs.server.namenode.snapshot.SnapshotManager;
 import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
 import org.apache.hadoop.ipc.Client;
 import org.apache.hadoop.ipc.RPC;
@@ -105,14 +109,27 @@ final class ServerStubs {
         .on("getHttpAddress", args -> new InetSocketAddress("localhost", cluster.httpPort()))
         .on("getConf", args -> cluster.getConfiguration(0))
         .on("isInSafeMode", args -> cluster.isInSafeMode())
+        .on("isActiveState", args -> cluster.isClusterUp())
         .of(NameNode.class);
   }
 
   FSNamesystem namesystem() {
     // Tests wait for HDFS's queue of deleted blocks to drain. Hadal has no such queue.
-    Stub blockManager = new Stub().on("getMarkedDeleteQueue", args -> new ConcurrentLinkedQueue<>());
+    Stub blockManager = new Stub()
+        .on("getMarkedDeleteQueue", args -> new ConcurrentLinkedQueue<>())
+        .on("getStoragePolicySuite", args -> BlockStoragePolicySuite.createDefaultSuite());
+    Stub directory = new Stub()
+        .on("getINode getINode4Write", args -> new InodeStubs(cluster.admin).at((String) args[0]))
+        .on("getRoot", args -> new InodeStubs(cluster.admin).at("/"))
+        .on("getBlockStoragePolicySuite", args -> BlockStoragePolicySuite.createDefaultSuite());
+    // Only tests can allow nested snapshots in HDFS. Some do so without nesting any.
+    Stub snapshotManager = new Stub().on("setAllowNestedSnapshots", args -> null);
     return new Stub()
-        .on("getFSDirectory", args -> new Stub().of(FSDirectory.class))
+        .on("getFSDirectory", args -> directory.of(FSDirectory.class))
+        .on("getSnapshotManager", args -> snapshotManager.of(SnapshotManager.class))
+        .on("getSnapshottableDirListing", args -> rpcServer().getSnapshottableDirListing())
+        .on("getNumFilesUnderConstruction",
+            args -> (long) cluster.admin.listOpenFiles(0, EnumSet.of(OpenFilesType.ALL_OPEN_FILES), "/").size())
         .on("getBlockManager", args -> blockManager.of(BlockManager.class))
         .on("isInSafeMode", args -> cluster.isInSafeMode())
         .on("enterSafeMode", args -> {
@@ -163,12 +180,12 @@ final class ServerStubs {
     }
   }
 
-  private interface Answer {
+  interface Answer {
     Object to(Object[] args) throws Throwable;
   }
 
   /** Creates stubs without Mockito, which takes several seconds to mock classes of this size. */
-  private static final class Stub {
+  static final class Stub {
     private static final Map<Class<?>, Class<?>> SUBCLASSES = new ConcurrentHashMap<>();
 
     private final Map<String, Answer> answers = new HashMap<>();
