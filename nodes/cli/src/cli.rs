@@ -434,7 +434,6 @@ impl Cli {
     /// Hadoop.
     pub(crate) fn is_supported(&self) -> bool {
         match &self.command {
-            Command::Dfs(args) => args.0.as_ref().is_none_or(|args| args.verb.supported),
             Command::Dfsadmin(Dfsadmin::Other(_))
             | Command::Haadmin(Haadmin::Other(_))
             | Command::Ec(_)

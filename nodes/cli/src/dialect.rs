@@ -194,10 +194,6 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
         out.extend(rest.map(bare));
         return Ok(());
     }
-    if !verb.supported {
-        out.extend(rest);
-        return Ok(());
-    }
     let mut operands = Vec::new();
     while let Some(arg) = rest.next() {
         let word = arg.strip_prefix('-').unwrap_or_default();

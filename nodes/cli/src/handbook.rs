@@ -271,7 +271,7 @@ fn list_arguments(page: &mut String, indent: &str, command: &Command) {
 }
 
 fn list_verbs(page: &mut String) {
-    for verb in VERBS.iter().filter(|verb| verb.supported) {
+    for verb in VERBS {
         let words = format!("-{} {}", verb.name, verb.usage);
         writeln!(page, "- `{}`: {}", words.trim_end(), verb.about)
             .expect("writing to a String cannot fail");

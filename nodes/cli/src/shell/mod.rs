@@ -37,11 +37,6 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: DfsArgs) -> Resu
         "usage" => return Ok(commands::help::usage(&console, &args.args)),
         _ => {}
     }
-    if !verb.supported {
-        let failure = Failure::unsupported(&format!("dfs -{}", verb.name));
-        console.error(format!("{}: {}", verb.name, failure.message()));
-        return Ok(1);
-    }
     if let Some(problem) = check_argument_count(&args) {
         console.error(verb.usage_error(&problem));
         return Ok(USAGE);
@@ -173,12 +168,9 @@ fn supports_json(verb: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn every_supported_command_has_a_handler() {
+    fn every_command_has_a_handler() {
         let source = include_str!("mod.rs");
-        for verb in crate::shell::syntax::VERBS
-            .iter()
-            .filter(|verb| verb.supported)
-        {
+        for verb in crate::shell::syntax::VERBS {
             let name = format!("\"{}\"", verb.name);
             let mut arms = source.lines().filter_map(|line| line.split_once(" => "));
             assert!(

@@ -23,8 +23,6 @@ pub(crate) struct Verb {
     pub(crate) usage: &'static str,
     /// The help text.
     pub(crate) about: &'static str,
-    /// Whether this version supports the command.
-    pub(crate) supported: bool,
 }
 
 const UNLIMITED: usize = usize::MAX;
@@ -40,23 +38,6 @@ macro_rules! verb {
             max: $max,
             usage: $usage,
             about: $about,
-            supported: true,
-        }
-    };
-}
-
-macro_rules! unsupported {
-    ($name:literal, $usage:literal, $about:literal) => {
-        Verb {
-            name: $name,
-            dashed: concat!("-", $name),
-            flags: &[],
-            values: &[],
-            min: 0,
-            max: UNLIMITED,
-            usage: $usage,
-            about: $about,
-            supported: false,
         }
     };
 }
@@ -200,14 +181,7 @@ impl Verb {
                     .value_name("VALUE"),
             );
         }
-        let rest = Arg::new("args").value_name("ARGS").num_args(0..);
-        // An unsupported command accepts any arguments, so that the user sees the "not supported"
-        // message instead of a usage error.
-        command.arg(if self.supported {
-            rest
-        } else {
-            rest.trailing_var_arg(true).allow_hyphen_values(true)
-        })
+        command.arg(Arg::new("args").value_name("ARGS").num_args(0..))
     }
 }
 
