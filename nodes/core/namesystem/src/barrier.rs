@@ -24,6 +24,10 @@ pub(crate) struct Barrier {
     first: TxId,
     buffer: Vec<u8>,
     ends: Vec<usize>,
+    /// The last txid and the size in bytes of each closed batch that is not fully committed.
+    batches: VecDeque<(TxId, usize)>,
+    /// The sum of the sizes in `batches`.
+    batch_bytes: usize,
     /// Responses that are waiting for a commit. Each entry holds the last txid that the call could
     /// have observed, the call's ticket, and the response. The txids never decrease.
     awaiting_commit: VecDeque<(TxId, u64, Answer)>,
@@ -50,6 +54,11 @@ impl Barrier {
         self.awaiting_commit.len() + self.held_count
     }
 
+    /// Returns the size of the batches that are not fully committed, including the open one.
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        self.batch_bytes + self.buffer.len()
+    }
+
     /// Returns whether any responses are waiting here.
     pub(crate) fn has_waiting_responses(&self) -> bool {
         !self.awaiting_commit.is_empty()
@@ -69,6 +78,9 @@ impl Barrier {
         if self.ends.is_empty() {
             return None;
         }
+        let last = TxId(self.first.0 + self.ends.len() as u64 - 1);
+        self.batches.push_back((last, self.buffer.len()));
+        self.batch_bytes += self.buffer.len();
         // The batch takes ownership of the buffer. The new buffer starts with room for a few edits.
         let buffer = core::mem::replace(&mut self.buffer, Vec::with_capacity(1024));
         let buffer = Bytes::from(buffer);
@@ -145,6 +157,12 @@ impl Barrier {
     /// waiting for them.
     pub(crate) fn commit(&mut self, txid: TxId) {
         self.committed = self.committed.max(txid);
+        while let Some((last, bytes)) = self.batches.front()
+            && *last <= self.committed
+        {
+            self.batch_bytes -= bytes;
+            self.batches.pop_front();
+        }
         while let Some((observed_txid, ..)) = self.awaiting_commit.front()
             && *observed_txid <= self.committed
         {
@@ -171,6 +189,8 @@ impl Barrier {
         self.journal.clear();
         self.buffer.clear();
         self.ends.clear();
+        self.batches.clear();
+        self.batch_bytes = 0;
         core::mem::take(&mut self.awaiting_commit)
             .into_iter()
             .map(|(_, ticket, answer)| (ticket, answer))

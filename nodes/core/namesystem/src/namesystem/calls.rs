@@ -16,6 +16,12 @@ use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
 use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
 
+/// Client mutations are rejected while more bytes than this are waiting for the journal. A limit on
+/// calls is not enough, because one call can write megabytes.
+const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
+/// How long a caller should wait when the journal is behind.
+const BUSY_RETRY_MS: u64 = 100;
+
 impl Namesystem {
     /// Handles a client call. Once every edit that the call could have observed is committed,
     /// [`Self::poll_output`] yields the reply, tagged with `ticket`.
@@ -59,7 +65,7 @@ impl Namesystem {
         if let Err(fault) = self.require_active() {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        if let Some(fault) = self.overloaded() {
+        if let Some(fault) = self.overloaded().or_else(|| self.backlogged(&call.request)) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         self.state.leases.set_now(now);
@@ -173,7 +179,16 @@ impl Namesystem {
                     self.barrier.awaiting_commit()
                 ),
             )
-            .with_value(100)
+            .with_value(BUSY_RETRY_MS)
+        })
+    }
+
+    fn backlogged(&self, request: &Request) -> Option<Fault> {
+        let bytes = self.barrier.uncommitted_bytes();
+        (bytes > UNCOMMITTED_BYTES_MAX && request.is_mutation()).then(|| {
+            let message =
+                format!("too many bytes ({bytes}) are waiting for the journal; try again");
+            Fault::new(FaultClass::Busy, message).with_value(BUSY_RETRY_MS)
         })
     }
 

@@ -120,3 +120,18 @@ fn file_can_be_made_unreadable_by_superusers() {
     }
     assert!(world.call_as(&bob(), 2, locations("/f")).is_ok());
 }
+
+#[test]
+fn large_uncommitted_edits_hold_off_further_changes() {
+    let mut world = World::new();
+    world.auto_commit = false;
+    let request = set("/", "user.a", &"x".repeat(16_000));
+    let rejected = (1..1_100).find_map(|call| {
+        let ticket = world.send(&root(), 7, call, request.clone());
+        world.answer(ticket)
+    });
+    assert_eq!(rejected.unwrap().unwrap_err().class, FaultClass::Busy);
+    world.ns.handle_committed(world.ns.applied());
+    world.auto_commit = true;
+    world.ok(request);
+}
