@@ -239,11 +239,11 @@ impl<R: Runtime> Trash<R> {
     }
 
     /// Deletes the expired checkpoints and turns `Current` into a new one. The active NameNode does
-    /// the same periodically.
+    /// the same periodically. Checkpoints do not expire while the cluster's trash is off.
     pub async fn expunge(&self) -> Result<(), ClientError> {
         let interval_ms = self.dfs.server_defaults().await?.trash_interval_ms;
         for (time, path) in self.checkpoints().await? {
-            if time.has_expired(self.wall_ms(), interval_ms) {
+            if interval_ms > 0 && time.has_expired(self.wall_ms(), interval_ms) {
                 self.dfs.delete(&path, true).await?;
             }
         }

@@ -87,3 +87,16 @@ fn restore_takes_the_newest_copy_and_never_overwrites() {
         assert!(trash.restore("/a/b").await.unwrap_err().is_not_found());
     });
 }
+
+#[test]
+fn expunge_keeps_checkpoints_while_the_trash_is_off() {
+    let cluster = start(Some(0));
+    let dfs = cluster.dfs.clone();
+    let checkpoint = "/user/hdfs/.Trash/010101000000";
+    cluster.world.block_on(cluster.admin, async move {
+        dfs.mkdirs(checkpoint, 0o700, true).await.unwrap();
+        dfs.set_times(checkpoint, Some(1), None).await.unwrap();
+        dfs.trash("hdfs").expunge().await.unwrap();
+    });
+    assert!(cluster.exists(checkpoint));
+}
