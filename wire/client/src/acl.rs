@@ -27,9 +27,13 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Returns the ACL of a file or directory.
     pub async fn acl_status(&self, path: &str) -> Result<AclStatus, ClientError> {
         let request = Request::GetAclStatus { path: path.into() };
-        call!(self, request, Response::Acl { status, entries } => {
-            AclStatus { status: *status, entries }
-        })
+        let (status, entries) = match self.call(request).await? {
+            Response::Acl { status, entries } => (*status, entries),
+            // The response before format version 3.
+            Response::FileInfo { status: Some(it) } => (it, Vec::new()),
+            other => return Err(unexpected(&other)),
+        };
+        Ok(AclStatus { status, entries })
     }
 
     /// Replaces the access ACL, the default ACL or both, depending on which of them `entries`

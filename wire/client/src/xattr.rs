@@ -30,14 +30,23 @@ impl<R: Runtime> DistributedFileSystem<R> {
             path: path.into(),
             names: names.iter().copied().map(String::from).collect(),
         };
-        call!(self, request, Response::XAttrs { xattrs } => xattrs)
+        self.fetch_xattrs(request).await
     }
 
     /// Returns the names of the extended attributes that this client's user may see.
     pub async fn list_xattrs(&self, path: &str) -> Result<Vec<String>, ClientError> {
         let request = Request::ListXAttrs { path: path.into() };
-        let xattrs = call!(self, request, Response::XAttrs { xattrs } => xattrs)?;
+        let xattrs = self.fetch_xattrs(request).await?;
         Ok(xattrs.into_iter().map(|xattr| xattr.name).collect())
+    }
+
+    async fn fetch_xattrs(&self, request: Request) -> Result<Vec<XAttr>, ClientError> {
+        match self.call(request).await? {
+            Response::XAttrs { xattrs } => Ok(xattrs),
+            // The response before format version 3.
+            Response::Done => Ok(Vec::new()),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Sets an extended attribute. The name includes the namespace, as in `user.color`.

@@ -255,7 +255,9 @@ impl Namesystem {
             Request::Truncate { path, length } => self.truncate(context, &path, length),
             Request::Concat { target, sources } => self.concat(context, &target, &sources),
             Request::Discard { path, inode, last } => self.discard(context, &path, inode, last),
-            Request::GetAclStatus { path } => self.get_acl_status(caller, &path),
+            Request::GetAclStatus { path } => self
+                .get_acl_status(caller, &path)
+                .map(|it| self.compatible_response(it)),
             Request::SetAcl { path, entries } => {
                 self.change_acl(context, &path, AclChange::Replace(&entries))
             }
@@ -278,8 +280,12 @@ impl Namesystem {
                 replace,
             } => self.set_xattr(context, &path, xattr, create, replace),
             Request::RemoveXAttr { path, name } => self.remove_xattr(context, &path, &name),
-            Request::GetXAttrs { path, names } => self.get_xattrs(caller, &path, &names),
-            Request::ListXAttrs { path } => self.list_xattrs(caller, &path),
+            Request::GetXAttrs { path, names } => self
+                .get_xattrs(caller, &path, &names)
+                .map(|it| self.compatible_response(it)),
+            Request::ListXAttrs { path } => self
+                .list_xattrs(caller, &path)
+                .map(|it| self.compatible_response(it)),
             Request::SetQuota { path, names, space } => {
                 self.set_quota(context, &path, names, space)
             }

@@ -5,10 +5,10 @@
 use crate::namesystem::Namesystem;
 use crate::state::View;
 use alloc::format;
-use hadal_proto::Fault;
 use hadal_proto::admin::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
+use hadal_proto::{Fault, client};
 use hadal_types::{FormatVersion, Tick, TxId};
 
 /// This NameNode's in-memory state for a rolling upgrade. Unlike the state in the namespace, it is
@@ -159,6 +159,21 @@ impl Namesystem {
         }
         self.internal_edit(wall_ms, EditOp::Note { text });
         Ok(Response::Done)
+    }
+
+    /// Converts a response to the form that older software can decode if the namespace's format is
+    /// older than version 3. Such a namespace has no ACLs or attributes, so nothing is lost.
+    pub(crate) fn compatible_response(&self, response: client::Response) -> client::Response {
+        if self.state.format.version >= FormatVersion(3) {
+            return response;
+        }
+        match response {
+            client::Response::Acl { status, .. } => client::Response::FileInfo {
+                status: Some(*status),
+            },
+            client::Response::XAttrs { .. } => client::Response::Done,
+            other => other,
+        }
     }
 
     /// Rejects the use of a feature that format version 3 introduced if the namespace is older.

@@ -200,5 +200,9 @@ fn older_format_accepts_only_minimal_acls() {
     world.ok(Request::RemoveAcl { path: "/".into() });
     let (class, _) = world.fails(modify("/", "user:bob:rwx"));
     assert_eq!(class, FaultClass::Unsupported);
-    assert_eq!(acl_of(&mut world, "/"), minimal);
+    // Older software must be able to decode the responses.
+    let acl = world.ok(Request::GetAclStatus { path: "/".into() });
+    assert!(matches!(acl, Response::FileInfo { status: Some(it) } if it.permission == 0o710));
+    let xattrs = world.ok(Request::ListXAttrs { path: "/".into() });
+    assert_eq!(xattrs, Response::Done);
 }
