@@ -1,5 +1,6 @@
 //! Moves paths into and out of the trash. [`hadal_proto::trash`] describes its layout.
 
+use crate::acl::AclStatus;
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use hadal_env::Runtime;
@@ -221,21 +222,42 @@ impl<R: Runtime> Trash<R> {
         Ok(original)
     }
 
-    /// Creates the missing ancestors of `to` with the modes that they have in the trash, so that a
-    /// file from a private directory does not become public.
+    /// Creates the missing ancestors of `to` with the groups and ACLs that they have in the trash,
+    /// so that a file from a private directory does not become public.
     async fn recreate_parents(&self, from: &str, to: &str) -> Result<(), ClientError> {
         let (mut from, mut to) = (parent_of(from), parent_of(to));
         let mut missing = Vec::new();
         while !to.is_empty() && self.status(to).await?.is_none() {
-            missing.push((to, self.dfs.file_status(from).await?.permission));
+            missing.push((to, self.dfs.acl_status(from).await?));
             (from, to) = (parent_of(from), parent_of(to));
         }
-        while let Some((directory, permission)) = missing.pop() {
-            self.dfs
-                .mkdirs(directory, permission | 0o300, false)
-                .await?;
+        while let Some((directory, acl)) = missing.pop() {
+            self.dfs.mkdirs(directory, 0o700, false).await?;
+            match self.copy_access(directory, acl).await {
+                // The user is not in the group, so the directory stays private.
+                Err(error) if error.class() == Some(FaultClass::AccessDenied) => {}
+                outcome => outcome?,
+            }
         }
         Ok(())
+    }
+
+    /// Opens up a private directory. The group comes first, because the ACL grants access to it.
+    async fn copy_access(&self, directory: &str, mut acl: AclStatus) -> Result<(), ClientError> {
+        acl.status.permission |= 0o300;
+        let group = acl.status.group.as_str();
+        let created = self.dfs.file_status(directory).await?;
+        if created.group != group {
+            self.dfs.set_owner(directory, None, Some(group)).await?;
+        }
+        if created.has_acl {
+            self.dfs.remove_default_acl(directory).await?;
+        }
+        self.dfs.set_acl(directory, &acl.full_acl()).await?;
+        // An ACL does not include the sticky bit.
+        self.dfs
+            .set_permission(directory, acl.status.permission)
+            .await
     }
 
     /// Deletes the expired checkpoints and turns `Current` into a new one. The active NameNode does

@@ -67,6 +67,7 @@ fn restore_takes_the_newest_copy_and_never_overwrites() {
         trash.expunge().await.unwrap();
         create_and_trash(&dfs, "/a/b", "/a/b").await;
         let third = create_and_trash(&dfs, "/a/b", "/a/b").await;
+        dfs.set_owner("/a", None, Some("audit")).await.unwrap();
         let fourth = create_and_trash(&dfs, "/a/b", "/a").await;
         let copies = trash.list("/a/b").await.unwrap();
         assert_eq!(copies.len(), 4);
@@ -74,6 +75,7 @@ fn restore_takes_the_newest_copy_and_never_overwrites() {
         trash.restore("/a/b").await.unwrap();
         assert_eq!(dfs.file_status("/a/b").await.unwrap().inode, fourth);
         assert_eq!(dfs.file_status("/a").await.unwrap().permission, 0o750);
+        assert_eq!(dfs.file_status("/a").await.unwrap().group, "audit");
         let error = trash.restore(&copies[1]).await.unwrap_err();
         assert_eq!(error.class(), Some(FaultClass::AlreadyExists));
         dfs.delete("/a", true).await.unwrap();
