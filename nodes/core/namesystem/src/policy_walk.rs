@@ -42,6 +42,8 @@ pub(crate) struct PolicyWalk {
     sweep: Option<u64>,
     /// Whether to start a sweep once the current one ends.
     needs_sweep: bool,
+    /// Whether some blocks have had no policy set since the image was loaded.
+    pub(crate) has_unknown_policies: bool,
     next_step: Tick,
 }
 
@@ -49,6 +51,7 @@ impl PolicyWalk {
     pub(crate) fn new(tree: &Tree) -> Self {
         Self {
             needs_sweep: tree.has_storage_policies(),
+            has_unknown_policies: tree.has_storage_policies(),
             ..Self::default()
         }
     }
@@ -102,17 +105,21 @@ impl PolicyWalk {
         if let Some(visit) = self.stack.pop() {
             return self.visit(tree, blocks, visit);
         }
-        if let Some(top) = self.waiting.pop_first() {
-            self.push(top);
-        } else if let Some(next) = self.sweep.take() {
+        // Sweeps come first, or a steady stream of renames could keep them from finishing.
+        if let Some(next) = self.sweep.take() {
             if let Some((base, page)) = tree.next_page(next) {
                 self.sweep = base.checked_add(PAGE_IDS);
                 for (slot, _) in page.inodes().filter(|(_, inode)| !inode.is_dir()) {
                     self.push(InodeId(base + u64::from(slot)));
                 }
             }
+            self.has_unknown_policies &= self.sweep.is_some();
         } else if core::mem::take(&mut self.needs_sweep) {
+            // The sweep covers the waiting subtrees.
+            self.waiting.clear();
             self.sweep = Some(0);
+        } else if let Some(top) = self.waiting.pop_first() {
+            self.push(top);
         }
         1
     }
@@ -186,7 +193,7 @@ impl Namesystem {
         while cost < STEP && !walk.is_idle() {
             cost += walk.advance(&self.state.tree, &mut self.blocks);
         }
-        if walk.is_idle() {
+        if !walk.has_unknown_policies {
             self.blocks.pause_moves(false);
         }
     }

@@ -31,7 +31,8 @@ impl Namesystem {
         let recovering = self.state.leases.recovering();
         let first_check = now.after_ms(self.config.lease_check_ms);
         self.lease_monitor.start(now, first_check, recovering);
-        self.blocks.pause_moves(!self.policy_walk.is_idle());
+        self.blocks
+            .pause_moves(self.policy_walk.has_unknown_policies);
         self.start_trash_emptier(now, wall_ms);
         self.blocks.become_active(now, epoch);
         self.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
