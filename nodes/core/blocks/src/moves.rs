@@ -81,8 +81,8 @@ impl BlockManager {
         });
     }
 
-    /// Pauses or resumes the search for replicas to move. Pause it until every block's policy has
-    /// been set, or replicas would move to satisfy the default policy.
+    /// Pauses or resumes the search for replicas to move or trim. Pause it until every block's
+    /// policy has been set, or replicas would move to satisfy the default policy.
     pub fn pause_moves(&mut self, is_paused: bool) {
         if core::mem::replace(&mut self.moves_paused, is_paused) && !is_paused {
             self.populate();

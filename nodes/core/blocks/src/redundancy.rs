@@ -149,7 +149,9 @@ impl Partition {
                 block,
             }));
         }
-        if live > replication_factor && !self.is_moving_locally(key) {
+        // The choice depends on the block's policy, which may be unknown while moves are paused.
+        // Resuming them starts a scan that finds the block again.
+        if live > replication_factor && !view.moves_paused && !self.is_moving_locally(key) {
             self.choose_excess(key, replication_factor, view, out);
         }
         if has_corrupt {

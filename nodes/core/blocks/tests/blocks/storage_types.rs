@@ -147,3 +147,14 @@ fn planted_forget_excess_on_move_loses_the_block() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::ForgetExcessOnMove]);
     assert!(loses_the_block_in_a_late_move());
 }
+
+#[test]
+fn excess_replicas_are_kept_until_policies_are_known() {
+    let mut w = World::active(config(), &["/a"; 3]);
+    let block = w.stored_on(3, &[0, 1, 2]);
+    w.m.pause_moves(true);
+    w.set_replication(block.id, 1);
+    assert_eq!(settle(&mut w, block), [Disk; 3]);
+    w.m.pause_moves(false);
+    assert_eq!(settle(&mut w, block), [Disk]);
+}
