@@ -32,6 +32,8 @@ pub(crate) enum Effect {
     Replication { block: BlockId, replication: u16 },
     /// An open file was deleted, but a snapshot retains it, so lease recovery must close it.
     LeaseRevoked { inode: InodeId },
+    /// A deleted inode that a snapshot retains now inherits from one of its former parents.
+    Reparented { inode: InodeId },
     /// Blocks were moved to another file.
     Moved {
         blocks: Vec<BlockId>,
@@ -95,6 +97,8 @@ pub(crate) fn forward(
             Effect::Pipeline { block, pipeline } => blocks.set_pipeline(block, pipeline),
             Effect::Reopened { block } => blocks.reopened(txid, block),
             Effect::LeaseRevoked { inode } => revoked(inode),
+            // The policy walk updates the blocks later.
+            Effect::Reparented { .. } => {}
             Effect::Removed { block } => removed.push(block),
             Effect::Replication { block, replication } => {
                 blocks.replication_changed(txid, &[block], replication);

@@ -216,6 +216,7 @@ impl Namesystem {
         self.policy_walk.before_edit(&self.state.tree, &edit.op);
         self.state.apply(edit, &mut self.effects);
         self.apply_planted_faults(edit);
+        self.policy_walk.after_edit(&self.state.tree, &self.effects);
         forward(&mut self.effects, txid, &mut self.blocks, |_| {});
         self.update_block_counters();
         self.update_block_history_after(&edit.op);
@@ -513,6 +514,7 @@ impl Namesystem {
             };
         }
         self.walks.edited(&edit.op);
+        self.policy_walk.after_edit(&self.state.tree, &self.effects);
         forward(&mut self.effects, txid, &mut self.blocks, |inode| {
             self.lease_monitor.add(inode)
         });

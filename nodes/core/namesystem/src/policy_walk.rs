@@ -5,6 +5,7 @@
 //! tree. Nothing is journaled. Every NameNode derives the work from the edits that it applies, and
 //! visits all files after loading an image that has policies.
 
+use crate::effect::Effect;
 use crate::namesystem::Namesystem;
 use crate::radix::PAGE_IDS;
 use crate::tree::Tree;
@@ -85,6 +86,22 @@ impl PolicyWalk {
             }
             _ => return,
         };
+        self.queue(top);
+    }
+
+    /// Queues the retained subtrees that an edit has assigned to a directory.
+    pub(crate) fn after_edit(&mut self, tree: &Tree, effects: &[Effect]) {
+        if self.is_idle() && !tree.has_storage_policies() {
+            return;
+        }
+        for effect in effects {
+            if let Effect::Reparented { inode } = effect {
+                self.queue(*inode);
+            }
+        }
+    }
+
+    fn queue(&mut self, top: InodeId) {
         self.waiting.insert(top);
         if self.waiting.len() > WAITING_MAX {
             self.waiting.clear();

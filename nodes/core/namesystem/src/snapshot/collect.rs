@@ -38,7 +38,7 @@ impl Tree {
         self.snapshots.set_arrived_after(id, None);
         self.set_parent(id, NO_PARENT);
         self.snapshots.set_retained(id, NO_PARENT, true);
-        self.assign_to_former_parent(id);
+        self.assign_to_former_parent(id, cleanup.effects);
         if self.expect_inode(id).is_dir() {
             let sweep = Sweep {
                 directory: id,
@@ -63,7 +63,7 @@ impl Tree {
 
     /// Charges a retained subtree to the directory that contains it in its newest snapshot. Returns
     /// `false` if that directory has since been moved into the subtree and not yet swept out.
-    fn assign_to_former_parent(&mut self, id: InodeId) -> bool {
+    fn assign_to_former_parent(&mut self, id: InodeId, effects: &mut Vec<Effect>) -> bool {
         let FormerEntry { parent, charge, .. } = *self.newest_entry(id);
         let parent_of = |at: &InodeId| Some(InodeId(self.inode(at.0)?.parent()));
         if core::iter::successors(Some(parent), parent_of).any(|at| at == id) {
@@ -73,6 +73,7 @@ impl Tree {
         self.snapshots.set_retained(id, NO_PARENT, false);
         self.snapshots.set_retained(id, parent, true);
         self.set_parent(id, parent);
+        effects.push(Effect::Reparented { inode: id });
         // The subtree's actual usage replaces the fixed charge.
         self.snapshots.update(id, |past| {
             past.entries.last_mut().expect("read above").charge = Amount::default();
@@ -121,7 +122,7 @@ impl Tree {
             } else if let Some((&top, sweep)) = self.snapshots.sweeps.first() {
                 self.sweep(top, sweep.clone(), cleanup)
             } else if let Some(id) = self.first_unassigned() {
-                let is_assigned = self.assign_to_former_parent(id);
+                let is_assigned = self.assign_to_former_parent(id, cleanup.effects);
                 assert!(
                     is_assigned,
                     "retained inode {id} still contains its former parent"
