@@ -249,7 +249,12 @@ impl FileRange {
                     if has_locations {
                         locations.next_block(&mut storage_indices)?;
                     }
-                    let is_open = file.is_open && current + 1 == file.blocks.len();
+                    // An append may leave the last block complete. Loading it as open would let this
+                    // NameNode recover it under a new stamp, which other NameNodes would ignore.
+                    let is_open = file.is_open
+                        && current + 1 == file.blocks.len()
+                        && (block.length == 0
+                            || !self.tree.counters.is_between_blocks(InodeId(id)));
                     staged.push(block, InodeId(id), replication, is_open, &storage_indices);
                 }
                 if has_locations {

@@ -532,11 +532,6 @@ fn enabling_an_unsupported_feature_fails() {
             path: path(),
             policy: "LAZY_PERSIST".into(),
         },
-        Request::SetQuota {
-            path: path(),
-            names: QuotaChange::Keep,
-            space: QuotaChange::Set { limit: 1 },
-        },
     ] {
         assert_eq!(world.fails(request).0, FaultClass::Unsupported);
     }

@@ -284,11 +284,8 @@ fn parallel_load_reports_the_same_corruption_errors() {
             .filter(|at| chunks[*at].0 == section && !chunks[*at].1.is_empty())
             .collect();
         let Some(&at) = of.get(of.len() / 2) else {
-            assert_eq!(
-                section,
-                Section::RetryCache,
-                "only the retry cache may be empty, since the replayed edits have no caller"
-            );
+            // The replayed edits have no caller and use no optional features.
+            assert!(matches!(section, Section::RetryCache | Section::Features));
             continue;
         };
         let chunk = &chunks[at].1;

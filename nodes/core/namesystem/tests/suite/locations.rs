@@ -120,7 +120,7 @@ fn image_without_locations_loads() {
     chunks.retain(|(section, _)| !section.is_side());
     load(&chunks).unwrap();
     let mut header = chunks[0].1.to_vec();
-    for (version, is_supported) in [(0, false), (1, true), (99, false)] {
+    for (version, is_supported) in [(0, false), (header[0], true), (99, false)] {
         header[0] = version;
         chunks[0].1 = header.clone().into();
         assert_eq!(load(&chunks).is_ok(), is_supported, "version {version}");

@@ -10,7 +10,7 @@ use hadal_proto::client::QuotaChange::{Keep, Set};
 use hadal_proto::client::{ContentSummary, Request, Response};
 use hadal_proto::storage::StorageType;
 
-fn name_quota(path: &str, limit: u64) -> Request {
+pub(crate) fn name_quota(path: &str, limit: u64) -> Request {
     Request::SetQuota {
         path: path.into(),
         names: Set { limit },
@@ -126,4 +126,49 @@ fn renamed_file_counts_toward_the_types_of_its_new_policy() {
         throws(&mut world, rename("/g", "/d/g", false), TypeQuota),
         "Quota by storage type : SSD on path : /d is exceeded. quota = 1 KB but space consumed = 2 KB"
     );
+}
+
+#[test]
+fn moving_a_directory_does_not_release_what_its_snapshot_retains() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/q/d/f", &[BLOCK]);
+    take_snapshot(&mut world, "/q", "s");
+    world.ok(delete("/q/d/f", false));
+    world.ok(rename("/q/d", "/d", false));
+    assert_eq!(summary(&mut world, "/q").space_consumed, 3 * BLOCK);
+}
+
+#[test]
+fn large_directories_are_counted_without_a_walk_as_they_grow_move_and_shrink() {
+    let mut world = World::new();
+    let path = |top: &str, index: u64| format!("{top}/{}/{index}", index % 3);
+    for index in 0..2_000 {
+        world.touch(&path("/a/big", index));
+    }
+    world.mkdirs("/b");
+    take_snapshot(&mut world, "/a", "s");
+    world.ok(rename("/a/big", "/b/big", false));
+    // From here on, a call that needs a walk gets no answer.
+    world.walks = Some(Vec::new());
+    let alice = hadal_namesystem::Caller::user("alice", &[]);
+    let count = Request::GetContentSummary { path: "/b".into() };
+    world.call_as(&alice, 2, count.clone()).unwrap();
+    world.ok(Request::SetPermission {
+        path: "/b/big/2".into(),
+        permission: 0o700,
+    });
+    let denied = world.call_as(&alice, 2, count).unwrap_err();
+    assert!(denied.message.contains("inode=\"/b/big/2\""), "{denied}");
+    for index in 0..2_000 {
+        if index % 250 == 0 {
+            assert_eq!(summary(&mut world, "/b").files, 2_000 - index);
+            world.ns.view().verify().unwrap();
+            crate::support::reload(&world.ns).view().verify().unwrap();
+        }
+        world.ok(delete(&path("/b/big", index), false));
+    }
+    world.ok(delete_snapshot("/a", "s"));
+    world.advance(60_000);
+    assert_eq!(summary(&mut world, "/").files, 0);
+    world.ns.view().verify().unwrap();
 }

@@ -220,3 +220,73 @@ fn open_file_is_captured_at_the_length_that_the_namenode_knows() {
         );
     }
 }
+
+#[test]
+fn listing_skips_long_runs_of_names_that_the_snapshot_lacks() {
+    let mut world = World::new();
+    world.touch("/d/a");
+    world.touch("/d/z");
+    take_snapshot(&mut world, "/d", "s");
+    for index in 0..300 {
+        world.touch(&format!("/d/m{index}"));
+    }
+    for (after, name, remaining) in [("", "a", 1), ("a", "z", 0)] {
+        let page = world.listing(crate::support::list("/d/.snapshot/s", after, 0));
+        assert_eq!((&*page.entries[0].name, page.remaining), (name, remaining));
+    }
+}
+
+#[test]
+fn diff_does_not_reveal_a_directory_that_was_private_in_the_snapshot() {
+    let mut world = World::new();
+    world.touch("/d/private/x/secret");
+    world.ok(Request::SetPermission {
+        path: "/d/private".into(),
+        permission: 0o700,
+    });
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(delete("/d/private/x/secret", false));
+    world.ok(rename("/d/private/x", "/d/x", false));
+    let diff = Request::GetSnapshotDiff {
+        path: "/d/x".into(),
+        from: "s".into(),
+        to: String::new(),
+        start_after: String::new(),
+    };
+    let fault = world
+        .call_as(&Caller::user("alice", &[]), 2, diff)
+        .unwrap_err();
+    assert_eq!(fault.class, FaultClass::AccessDenied);
+}
+
+#[test]
+fn complete_last_block_of_an_open_file_stays_complete_in_an_image() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/f", &[BLOCK / 2]);
+    world.ok(crate::datanode::append("/f", true));
+    let block = world.ns.view().blocks().next().unwrap();
+    assert!(
+        crate::support::reload(&world.ns)
+            .blocks()
+            .is_complete(block.id)
+    );
+}
+
+#[test]
+fn damaged_snapshot_records_never_panic_the_image_loader() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/d/a/f", &[BLOCK, BLOCK]);
+    world.ok(crate::quotas::name_quota("/d/a", 100));
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(truncate("/d/a/f", 1));
+    world.ok(rename("/d/a/f", "/d/g", false));
+    world.ok(delete("/d/a", true));
+    let mut chunks: Vec<_> = hadal_namesystem::ImageSource::new(world.ns.view()).collect();
+    let (section, intact) = chunks.pop().unwrap();
+    assert_eq!(section, hadal_namesystem::Section::Features);
+    for bit in 0..intact.len() * 8 {
+        let mut damaged = intact.to_vec();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        crate::locations::load(&[&chunks[..], &[(section, damaged.into())]].concat()).ok();
+    }
+}

@@ -140,3 +140,12 @@ fn planted_trust_in_clock_jumps_is_detected() {
     let _planted = hadal_types::plant(&[hadal_types::Planted::TrustClockJumps]);
     assert!(after_clock_jump().names(TRASH).is_empty());
 }
+
+#[test]
+fn trash_is_emptied_although_a_snapshot_fills_the_quota() {
+    let mut world = with_trashed_file(config());
+    crate::snapshots::take_snapshot(&mut world, "/user/ann", "s");
+    world.ok(crate::quotas::name_quota("/user/ann", 1));
+    pass_hours(&mut world, 26);
+    assert!(world.names(TRASH).is_empty());
+}
