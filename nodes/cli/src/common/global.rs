@@ -21,7 +21,7 @@ pub(crate) struct Global {
     pub(crate) config: Option<PathBuf>,
     /// Override a setting for this command, for example -D client.replication=2
     #[arg(short = 'D', global = true, value_name = "KEY=VALUE")]
-    pub(crate) set: Vec<String>,
+    pub(crate) overrides: Vec<String>,
     /// URI of the default file system, which must be a nameservice or NameNode in the configured
     /// cluster. `hadal dfs` also accepts file:///
     #[arg(long, global = true, value_name = "URI")]
@@ -40,7 +40,7 @@ pub(crate) struct Global {
 impl Global {
     /// Parses the settings given on the command line.
     pub(crate) fn settings(&self) -> Result<Settings> {
-        Settings::read(&self.set, self.fs.as_deref())
+        Settings::read(&self.overrides, self.fs.as_deref())
     }
 
     /// Loads the configuration for a client command, including the settings given on the command
@@ -79,7 +79,7 @@ impl Global {
         Ok(NodeArgs {
             config,
             id,
-            set: settings.overrides,
+            overrides: settings.overrides,
         })
     }
 }
