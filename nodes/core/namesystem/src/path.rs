@@ -235,13 +235,17 @@ impl<'a> Resolved<'a> {
 
     /// Continues resolving from a `.snapshot` component.
     fn descend_into_snapshot(&mut self) {
-        let (tree, directory) = (self.tree, self.last());
+        let (tree, mut directory) = (self.tree, self.last());
         let name = self.components.get(self.entries.len());
         let Some(snapshot) = name.and_then(|name| tree.snapshots.named(directory.id, name)) else {
             return;
         };
         self.snapshot = Some(snapshot);
-        self.entries.extend([directory, tree.top_of(snapshot)]);
+        // As in HDFS, the permissions that the directory had at the time decide who may enter.
+        let top = tree.top_of(snapshot);
+        directory.inode = top.inode;
+        self.entries.pop();
+        self.entries.extend([directory, directory, top]);
         while let Some(name) = self.components.get(self.entries.len() - 1)
             && let Some(next) = tree.child_in(self.last().id, name, self.snapshot)
         {
@@ -315,10 +319,14 @@ impl<'a> Resolved<'a> {
         }
     }
 
-    /// Returns the storage policy of the deepest inode on the path that has one.
+    /// Returns the storage policy of the deepest inode on the path that has one. In a snapshot,
+    /// returns the inode's current policy.
     pub(crate) fn storage_policy(&self) -> Option<StoragePolicy> {
-        if !self.tree.has_storage_policies() && self.snapshot.is_none() {
+        if !self.tree.has_storage_policies() {
             return None;
+        }
+        if self.snapshot.is_some() {
+            return self.tree.storage_policy(self.last().id);
         }
         self.entries
             .iter()

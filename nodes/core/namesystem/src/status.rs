@@ -52,7 +52,11 @@ pub(crate) fn status_in(
         is_snapshottable: snapshot.is_none()
             && inode.is_dir()
             && tree.snapshots.has_snapshot_dir(entry.id),
-        storage_policy: extras.storage_policy.or(inherited),
+        storage_policy: match snapshot {
+            // Snapshots share their blocks, so only the current policy says where the data is.
+            Some(_) => tree.storage_policy(entry.id),
+            None => extras.storage_policy.or(inherited),
+        },
         locations: None,
     }
 }

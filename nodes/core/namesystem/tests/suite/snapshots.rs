@@ -3,9 +3,10 @@
 use crate::datanode::{
     BLOCK, add, assert_replays, cluster, expect_block, locate, open_replicated, truncate, written,
 };
-use crate::support::{World, create, delete, mkdirs, rename, root};
+use crate::support::{World, create, delete, info, mkdirs, rename, root};
 use hadal_namesystem::Caller;
 use hadal_proto::client::{Request, Response};
+use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{FaultClass, JavaException};
 
 fn allow(path: &str) -> Request {
@@ -289,4 +290,24 @@ fn damaged_snapshot_records_never_panic_the_image_loader() {
         damaged[bit / 8] ^= 1 << (bit % 8);
         crate::locations::load(&[&chunks[..], &[(section, damaged.into())]].concat()).ok();
     }
+}
+
+#[test]
+fn snapshot_shows_old_permissions_and_current_storage_policy() {
+    let mut world = World::new();
+    world.mkdirs("/d/sub");
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(Request::SetPermission {
+        path: "/d".into(),
+        permission: 0o700,
+    });
+    world.ok(Request::SetStoragePolicy {
+        path: "/d/sub".into(),
+        policy: "COLD".into(),
+    });
+    let (bob, path) = (Caller::user("bob", &[]), "/d/.snapshot/s/sub");
+    world.call_as(&bob, 2, info("/d/sub")).unwrap_err();
+    world.call_as(&bob, 2, info(path)).unwrap();
+    let policy = world.stat(path).unwrap().storage_policy;
+    assert_eq!(policy, Some(StoragePolicy::Cold));
 }
