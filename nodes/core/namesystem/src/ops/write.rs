@@ -490,8 +490,11 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let open = match self.check_lease(context, path, inode) {
             Ok(open) => open,
-            Err(fault) if self.was_completed(context, path, inode, last) => {
-                debug_assert!(fault.class == FaultClass::LeaseExpired);
+            // A deleted file that is still in a snapshot may be closed too, but is `NotFound`.
+            Err(fault)
+                if fault.class == FaultClass::LeaseExpired
+                    && self.was_completed(context, path, inode, last) =>
+            {
                 return Ok(Response::Flag { value: true });
             }
             Err(fault) => return Err(fault),

@@ -1,7 +1,8 @@
 //! Examples of HDFS's rules and messages for snapshots. See `snapshot_model` for random histories.
 
 use crate::datanode::{
-    BLOCK, add, assert_replays, cluster, expect_block, locate, open_replicated, truncate, written,
+    BLOCK, add, assert_replays, cluster, complete, expect_block, locate, open_replicated, truncate,
+    written,
 };
 use crate::support::{World, create, delete, info, mkdirs, rename, root};
 use hadal_namesystem::Caller;
@@ -310,4 +311,15 @@ fn snapshot_shows_old_permissions_and_current_storage_policy() {
     world.call_as(&bob, 2, info(path)).unwrap();
     let policy = world.stat(path).unwrap().storage_policy;
     assert_eq!(policy, Some(StoragePolicy::Cold));
+}
+
+#[test]
+fn deleted_file_cannot_be_completed_while_a_snapshot_has_it() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    let inode = world.touch("/d/f");
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(delete("/d/f", false));
+    let (class, _) = world.fails(complete("/d/f", inode, None));
+    assert_eq!(class, FaultClass::NotFound);
 }
