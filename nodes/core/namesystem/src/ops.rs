@@ -284,7 +284,7 @@ impl Namesystem {
                 .get_xattrs(caller, &path, &names)
                 .map(|it| self.compatible_response(it)),
             Request::ListXAttrs { path } => self
-                .list_xattrs(caller, &path)
+                .get_xattrs(caller, &path, &[])
                 .map(|it| self.compatible_response(it)),
             Request::SetQuota { path, names, space } => {
                 self.set_quota(context, &path, names, space)

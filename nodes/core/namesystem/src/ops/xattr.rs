@@ -48,16 +48,6 @@ impl Namesystem {
         Ok(Response::XAttrs { xattrs })
     }
 
-    pub(super) fn list_xattrs(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let without_value = |xattr: &XAttr| XAttr {
-            name: xattr.name.clone(),
-            value: Vec::new(),
-        };
-        let visible = self.visible_xattrs(caller, path)?;
-        let xattrs = visible.into_iter().map(without_value).collect();
-        Ok(Response::XAttrs { xattrs })
-    }
-
     pub(super) fn set_xattr(
         &mut self,
         context: Context<'_>,
