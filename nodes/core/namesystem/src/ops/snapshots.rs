@@ -171,8 +171,8 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Resolves a snapshottable directory that the caller owns. HDFS reports an invalid snapshot name
-    /// after a permission error but before any other error, so `name_check` is passed in.
+    /// Resolves a snapshottable directory that the caller owns. HDFS checks the snapshot name after
+    /// existence and ownership but before anything else, so `name_check` is passed in.
     fn resolve_own_snapshots(
         &self,
         context: Context<'_>,
@@ -182,6 +182,7 @@ impl Namesystem {
         let resolved =
             self.checker(context.caller)
                 .resolve_for(path, Intent::Write, Access::OWNER)?;
+        resolved.require_or("Directory/File does not exist ")?;
         name_check?;
         require_snapshot_dir(&resolved)
     }
