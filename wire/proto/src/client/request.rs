@@ -358,7 +358,7 @@ calls! {
     48 => GetXAttrs { path: String, names: Vec<String> }
     where kind = Read, paths = [path], audit = Audit::always("getXAttrs"), cost = LongResponse;
 
-    /// Returns a path's extended attributes with their values left empty.
+    /// Returns a path's extended attributes. As in HDFS, the values are included.
     49 => ListXAttrs { path: String }
     where kind = Read, paths = [path], audit = Audit::always("listXAttrs"), cost = LongResponse;
 
