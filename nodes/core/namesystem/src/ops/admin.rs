@@ -130,8 +130,9 @@ impl Namesystem {
             let message = format!("block {block} does not belong to any file");
             Fault::new(FaultClass::NotFound, message)
         })?;
+        let tree = &self.state.tree;
         Ok(Response::BlockOf {
-            path: self.state.tree.path_of(stored.inode),
+            path: tree.path_in(stored.inode, tree.snapshot_with_block(stored.inode, block)),
         })
     }
 

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
-use hadal_types::{Block, InodeId};
+use hadal_types::{Block, BlockId, InodeId};
 use smallvec::SmallVec;
 
 impl FormerEntry {
@@ -277,6 +277,18 @@ impl Tree {
     pub(crate) fn retained_blocks(&self, id: InodeId) -> impl Iterator<Item = Block> {
         let blocks = self.snapshots.past(id).map_or(&[][..], |past| &past.blocks);
         blocks.iter().map(|it| it.block)
+    }
+
+    /// Returns a snapshot that still has a block that was truncated from a file.
+    pub(crate) fn snapshot_with_block(&self, id: InodeId, block: BlockId) -> Option<&Snapshot> {
+        let past = self.snapshots.past(id)?;
+        let index = past.blocks.iter().find(|it| it.block.id == block)?.index as usize;
+        past.versions.iter().rev().find_map(|version| {
+            let listed = version.inode.get().file()?.blocks.get(index)?;
+            self.snapshots
+                .get(version.holder)
+                .filter(|_| listed.id == block)
+        })
     }
 
     /// Returns the number of replicas that a file's blocks need. As in HDFS, this is the highest
