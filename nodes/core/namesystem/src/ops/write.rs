@@ -155,6 +155,11 @@ impl Namesystem {
                 let client = context.client();
                 fault.message =
                     format!("Lease mismatch: {block} is accessed by a non lease holder {client}");
+            } else if fault.class == FaultClass::NotFound && path.is_empty() {
+                fault.message = format!(
+                    "The file {block} belonged to does not exist or it is not under construction."
+                );
+                return fault.thrown_as(JavaException::Io);
             }
             fault
         })
