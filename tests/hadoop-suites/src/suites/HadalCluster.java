@@ -194,6 +194,16 @@ public final class HadalCluster {
     return Commands.capture(command);
   }
 
+  /** Returns whether a file or a snapshot owns the block. */
+  public boolean hasBlock(String name) throws IOException {
+    String report = runTool("fsck", new String[] {"-blockId", name}).text();
+    boolean found = report.contains("Block belongs to");
+    if (!found && !report.contains("Block " + name + " does not exist")) {
+      throw new IOException(report);
+    }
+    return found;
+  }
+
   private void releasePorts() {
     for (Addresses node : addresses.values()) {
       Ports.release(node.rpc());

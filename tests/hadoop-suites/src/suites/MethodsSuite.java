@@ -251,9 +251,10 @@ final class MethodsSuite {
       case "CHECKACCESS" -> "&fsaction=r--";
       case "SETSTORAGEPOLICY" -> "&storagepolicy=HOT";
       case "SETXATTR", "REMOVEXATTR" -> "&xattr.name=user.x&flag=CREATE";
+      case "GETXATTRS" -> "&encoding=TEXT";
       case "DELETESNAPSHOT" -> "&snapshotname=x";
       case "RENAMESNAPSHOT" -> "&oldsnapshotname=x&snapshotname=y";
-      case "GETSNAPSHOTDIFF", "GETSNAPSHOTDIFFLISTING" -> "&oldsnapshotname=x&snapshotname=.";
+      case "GETSNAPSHOTDIFF", "GETSNAPSHOTDIFFLISTING" -> "&oldsnapshotname=x&snapshotname=";
       case "SETQUOTA" -> "&namespacequota=100";
       case "SETQUOTABYSTORAGETYPE" -> "&storagetype=SSD&storagespacequota=100";
       case "SETACL", "MODIFYACLENTRIES" -> "&aclspec=user::rwx,group::r--,other::r--";

@@ -43,6 +43,7 @@ final class InodeStubs {
         .on("getAclFeature", args -> acl(path))
         .on("getQuotaCounts", args -> limits(path))
         .on("getStoragePolicyID", args -> nameNode.getFileInfo(path).getStoragePolicy())
+        .on("isUnderConstruction", args -> !nameNode.isFileClosed(path))
         .on("isSymlink", args -> false)
         .on("computeQuotaUsage", args -> usage(path))
         .on("getFeature", args -> feature(path, (Class<?>) args[0]))

@@ -13,6 +13,7 @@ import java.net.URL;
 import java.util.Arrays;
 import java.util.EnumSet;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
@@ -22,16 +23,21 @@ import net.bytebuddy.dynamic.loading.ClassLoadingStrategy;
 import net.bytebuddy.dynamic.scaffold.subclass.ConstructorStrategy;
 import net.bytebuddy.implementation.InvocationHandlerAdapter;
 import org.apache.hadoop.crypto.CryptoProtocolVersion;
+import org.apache.hadoop.hdfs.protocol.Block;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
+import org.apache.hadoop.hdfs.protocol.HdfsConstants;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.DatanodeReportType;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.SafeModeAction;
 import org.apache.hadoop.hdfs.protocol.OpenFilesIterator.OpenFilesType;
+import org.apache.hadoop.hdfs.server.blockmanagement.BlockInfo;
 import org.apache.hadoop.hdfs.server.blockmanagement.BlockManager;
 import org.apache.hadoop.hdfs.server.blockmanagement.BlockStoragePolicySuite;
 import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
 import org.apache.hadoop.hdfs.server.namenode.FSNamesystem;
+import org.apache.hadoop.hdfs.server.namenode.INodeFile;
+import org.apache.hadoop.hdfs.server.namenode.LeaseManager;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.hdfs.server.namenode.snapshot.SnapshotManager;
 import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
@@ -52,6 +58,7 @@ import suites.Hints.ServerInternals;
 final class ServerStubs {
   /** The base for simulated call IDs. It is higher than any ID that the real client uses during a test. */
   private static final int SIMULATED_CALL_IDS = 1 << 30;
+  private static final String POSIX_ACLS = DFSConfigKeys.DFS_NAMENODE_POSIX_ACL_INHERITANCE_ENABLED_KEY;
 
   private final MiniDFSCluster cluster;
 
@@ -72,6 +79,13 @@ final class ServerStubs {
       // A direct call may omit the crypto protocol versions, but the RPC translator requires them.
       if (method.getName().equals("create") && args[7] == null) {
         args[7] = CryptoProtocolVersion.supported();
+      }
+      // The same goes for storage IDs and a snapshot name.
+      if (method.getName().equals("updatePipeline") && args[4] == null) {
+        args[4] = new String[0];
+      }
+      if (method.getName().equals("deleteSnapshot") && args[1] == null) {
+        args[1] = "";
       }
       ClientProtocol remote = cluster.connect(UserGroupInformation.getCurrentUser());
       // Tests of the retry cache simulate a retry by setting the server's current call ID.
@@ -120,16 +134,41 @@ final class ServerStubs {
         .on("getStoragePolicySuite", args -> BlockStoragePolicySuite.createDefaultSuite());
     Stub directory = new Stub()
         .on("getINode getINode4Write", args -> new InodeStubs(cluster.admin).at((String) args[0]))
+        .on("isPosixAclInheritanceEnabled", args -> cluster.getConfiguration(0).getBoolean(POSIX_ACLS, true))
+        .on("setPosixAclInheritanceEnabled", args -> {
+          cluster.getConfiguration(0).setBoolean(POSIX_ACLS, (Boolean) args[0]);
+          cluster.restartNameNode(true);
+          return null;
+        })
+        // TestQuota fails here just before it would clear this quota, which would break its other tests.
+        .on("getYieldCount", args -> {
+          cluster.admin.setQuota("/", HdfsConstants.QUOTA_DONT_SET, HdfsConstants.QUOTA_RESET, null);
+          throw new ServerInternals("FSDirectory.getYieldCount");
+        })
+        .on("getInodeMapSize", args -> bean("FSNamesystem").getInt("FilesTotal"))
         .on("getRoot", args -> new InodeStubs(cluster.admin).at("/"))
         .on("getBlockStoragePolicySuite", args -> BlockStoragePolicySuite.createDefaultSuite());
     // Only tests can allow nested snapshots in HDFS. Some do so without nesting any.
-    Stub snapshotManager = new Stub().on("setAllowNestedSnapshots", args -> null);
+    Stub snapshotManager = new Stub()
+        .on("setAllowNestedSnapshots", args -> null)
+        .on("getNumSnapshottableDirs", args -> snapshottableDirs().size())
+        .on("getSnapshottableDirs", args -> snapshottableDirs());
+    Stub leaseManager = new Stub().on("getLease", args -> {
+      if (args[0] instanceof INodeFile file && !file.isUnderConstruction()) {
+        return null;
+      }
+      throw new ServerInternals("LeaseManager.getLease");
+    });
     return new Stub()
         .on("getFSDirectory", args -> directory.of(FSDirectory.class))
         .on("getSnapshotManager", args -> snapshotManager.of(SnapshotManager.class))
         .on("getSnapshottableDirListing", args -> rpcServer().getSnapshottableDirListing())
         .on("getNumFilesUnderConstruction",
             args -> (long) cluster.admin.listOpenFiles(0, EnumSet.of(OpenFilesType.ALL_OPEN_FILES), "/").size())
+        .on("getLeaseManager", args -> leaseManager.of(LeaseManager.class))
+        .on("getAclStatus", args -> rpcServer().getAclStatus((String) args[0]))
+        .on("getStoredBlock",
+            args -> cluster.hadal.hasBlock(((Block) args[0]).getBlockName()) ? new Stub().of(BlockInfo.class) : null)
         .on("getBlockManager", args -> blockManager.of(BlockManager.class))
         .on("isInSafeMode", args -> cluster.isInSafeMode())
         .on("enterSafeMode", args -> {
@@ -148,6 +187,12 @@ final class ServerStubs {
         .of(FSNamesystem.class);
   }
 
+  /** Tests only count these, so the type of the elements does not matter. */
+  private List<?> snapshottableDirs() throws IOException {
+    Object[] directories = cluster.admin.getSnapshottableDirListing();
+    return directories == null ? List.of() : List.of(directories);
+  }
+
   DataNode dataNode(String node) {
     int port = cluster.hadal.port(node);
     return new Stub()
@@ -159,6 +204,11 @@ final class ServerStubs {
         .on("getXferAddress", args -> new InetSocketAddress("127.0.0.1", port))
         .on("getDisplayName", args -> "127.0.0.1:" + port)
         .on("isDatanodeUp", args -> cluster.hadal.isRunning(node))
+        // Tests iterate over these to trigger a heartbeat or a report, so wait for the next one.
+        .on("getAllBpOs", args -> {
+          cluster.triggerHeartbeats();
+          return List.of();
+        })
         .on("shutdown", args -> {
           cluster.stopNode(node);
           return null;
