@@ -79,7 +79,7 @@ impl Global {
         Ok(NodeArgs {
             config,
             id,
-            overrides: settings.overrides,
+            set: settings.overrides,
         })
     }
 }

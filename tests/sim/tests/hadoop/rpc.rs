@@ -177,7 +177,7 @@ fn unauthorized_clients_are_rejected_before_reaching_namespace() {
 fn unsupported_and_unknown_methods_throw_distinct_exceptions() {
     run(0, async |scene| {
         for (method, class) in [
-            ("createSnapshot", exception::UNSUPPORTED),
+            ("createSymlink", exception::UNSUPPORTED),
             ("makeCoffee", exception::NO_SUCH_METHOD),
         ] {
             assert_eq!(

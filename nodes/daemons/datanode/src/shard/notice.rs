@@ -1,13 +1,23 @@
 //! Notices that shards send to the [`BlockPoolService`](crate::service::BlockPoolService), which
 //! runs on the first thread.
 
-use crate::transfer::truncate_copy::PartSender;
 use async_channel::{Receiver, Sender};
+use bytes::Bytes;
 use hadal_env::Env;
 use hadal_proto::datanode::{ChangeKind, Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
+use store_replica::ReplicaInfo;
+
+/// Verified bytes on their way from a replica's shard to the shard that is copying the replica.
+pub(crate) struct SourcePart {
+    pub(crate) source: ReplicaInfo,
+    pub(crate) data: Bytes,
+    pub(crate) checksums: Vec<u8>,
+}
+
+pub(crate) type PartSender = Sender<Result<SourcePart, Fault>>;
 
 /// The number of queued notices at which senders start waiting.
 const WAITING_MAX: usize = 4_096;

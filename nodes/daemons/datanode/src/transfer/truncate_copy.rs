@@ -10,8 +10,8 @@ use super::read::step;
 use super::recovery::freeze_replica;
 use crate::error::fault_of;
 use crate::shard::Shard;
-use crate::shard::notice::Notice;
-use async_channel::{Receiver, Sender};
+use crate::shard::notice::{Notice, PartSender, SourcePart};
+use async_channel::Receiver;
 use bytes::Bytes;
 use hadal_env::{Disk, DiskHealth, Env};
 use hadal_proto::datanode::ChangeKind;
@@ -19,16 +19,8 @@ use hadal_proto::{Fault, FaultClass, transfer};
 use hadal_types::{Block, GenerationStamp, ReplicaState};
 use std::rc::Rc;
 use store_record::checksum::crc32c;
-use store_replica::{CreateSpec, ReadPart, ReplicaInfo, ReplicaWriter, StoreError};
+use store_replica::{CreateSpec, ReadPart, ReplicaWriter, StoreError};
 
-/// Verified bytes on their way from the source's shard to the new block's shard.
-pub(crate) struct SourcePart {
-    source: ReplicaInfo,
-    data: Bytes,
-    checksums: Vec<u8>,
-}
-
-pub(crate) type PartSender = Sender<Result<SourcePart, Fault>>;
 type PartReceiver = Receiver<Result<SourcePart, Fault>>;
 
 /// Creates the replica of `block` from `source` unless it exists, and puts it under recovery. Never
