@@ -323,6 +323,11 @@ impl<'a> InodeRef<'a> {
         }
     }
 
+    /// Returns whether two references point to the same version of the same inode.
+    pub(crate) fn is_same_version(self, other: Self) -> bool {
+        core::ptr::eq(self.record, other.record)
+    }
+
     /// Returns the weight of a directory that has no usage counter. See [`crate::usage`].
     pub(crate) fn weight(self) -> u64 {
         self.record.length()

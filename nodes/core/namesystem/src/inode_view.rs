@@ -174,8 +174,8 @@ impl View {
             let (parent, entry) = todo.pop()?;
             let siblings = todo.len();
             todo.extend(
-                tree.children_in(entry.id, "", snapshot)
-                    .map(|child| (entry.id, child)),
+                tree.names_in(entry.id, "", snapshot)
+                    .filter_map(|(_, child)| Some((entry.id, child?))),
             );
             todo[siblings..].reverse();
             let mut view = InodeView {

@@ -61,6 +61,12 @@ impl Namesystem {
         check_datanode_lists(&request)?;
         let caller = context.caller;
         let progress = match &request {
+            Request::GetListing {
+                path,
+                start_after,
+                limit,
+                locations,
+            } => self.get_listing(caller, path, start_after, *limit, *locations),
             Request::GetContentSummary { path } => {
                 self.summarize(caller, path, "File does not exist: ")
             }
@@ -100,12 +106,6 @@ impl Namesystem {
                 for_reading,
                 reader_host,
             } => self.get_located_file_info(caller, &path, for_reading, reader_host),
-            Request::GetListing {
-                path,
-                start_after,
-                limit,
-                locations,
-            } => self.get_listing(caller, &path, &start_after, limit, locations),
             Request::GetBatchedListing {
                 paths,
                 from,
@@ -334,6 +334,7 @@ impl Namesystem {
             Request::GetEvents { from } => self.begin_events(caller, from),
             Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
             Request::GetContentSummary { .. }
+            | Request::GetListing { .. }
             | Request::GetQuotaUsage { .. }
             | Request::Delete { .. }
             | Request::Rename { .. } => {

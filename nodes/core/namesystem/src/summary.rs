@@ -78,21 +78,24 @@ impl SummaryWalk {
             if budget == 0 {
                 return Ok(None);
             }
-            for child in checker
+            for (name, child) in checker
                 .tree
-                .children_in(cursor.directory, &cursor.after, snapshot)
+                .names_in(cursor.directory, &cursor.after, snapshot)
             {
-                let blocks = child.inode.file().map_or(0, |file| file.blocks.len());
-                budget = budget.saturating_sub(1 + blocks as u64);
-                let below = visit(
-                    checker,
-                    snapshot,
-                    child,
-                    cursor.policy,
-                    &mut self.usage.live,
-                )?;
+                let file = child.and_then(|child| child.inode.file());
+                budget = budget.saturating_sub(1 + file.map_or(0, |it| it.blocks.len() as u64));
+                let below = match child {
+                    Some(child) => visit(
+                        checker,
+                        snapshot,
+                        child,
+                        cursor.policy,
+                        &mut self.usage.live,
+                    )?,
+                    None => None,
+                };
                 if below.is_some() || budget == 0 {
-                    cursor.after = child.name().into();
+                    cursor.after = name.into();
                     self.stack.extend(below);
                     continue 'directories;
                 }

@@ -12,12 +12,12 @@ use crate::path_hints::PathHints;
 use crate::radix::{Radix, slot};
 use crate::snapshot::Snapshots;
 use crate::usage::{Usage, UsageCounters};
-use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{InodeId, Planted};
+use rpds::RedBlackTreeSetSync;
 
 /// The parent of the root and of detached directories.
 pub(crate) const NO_PARENT: InodeId = InodeId(0);
@@ -64,7 +64,7 @@ pub(crate) struct Tree {
     owners: Arc<Owners>,
     /// Deleted directories whose contents have not been reclaimed yet. They are unreachable by
     /// path, and their parent is 0.
-    detached: BTreeSet<u64>,
+    detached: RedBlackTreeSetSync<u64>,
     /// Totals for the whole tree, including detached directories and what snapshots retain.
     pub(crate) counts: Counts,
     pub(crate) features: FeatureCounts,
@@ -432,7 +432,7 @@ impl Tree {
         let usage = self.usage(id);
         let parent = InodeId(self.expect_inode(id).parent());
         self.preserve(parent);
-        self.record_departure(id, usage.live);
+        self.record_departure(id, usage.total());
         self.charge(parent, -usage);
         (self.unlink(id), usage)
     }

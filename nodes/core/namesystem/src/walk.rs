@@ -6,9 +6,11 @@ use crate::caller::Caller;
 use crate::children::Position;
 use crate::inode::STICKY;
 use crate::permission::{ALL, Checker};
+use crate::snapshot::Snapshot;
 use crate::summary::SummaryWalk;
 use crate::tree::{Entry, Tree};
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
@@ -169,10 +171,33 @@ impl Walker {
     }
 }
 
+/// A position in a long run of names that a directory does not have in a snapshot.
+pub(crate) struct Gap {
+    pub(crate) directory: InodeId,
+    pub(crate) snapshot: Snapshot,
+    pub(crate) after: String,
+}
+
+impl Gap {
+    /// Skips up to `budget` names, and returns whether there were none left to skip.
+    fn skip(&mut self, tree: &Tree, budget: u64) -> bool {
+        let names = tree.names_in(self.directory, &self.after, Some(&self.snapshot));
+        let absent = names
+            .take(budget as usize)
+            .take_while(|(_, entry)| entry.is_none());
+        let Some((last, _)) = absent.last() else {
+            return true;
+        };
+        self.after = last.into();
+        false
+    }
+}
+
 /// A walk that is too long to finish on the namespace's thread.
 pub(crate) enum Task {
     Delete(Walker),
     Summary(Box<SummaryWalk>),
+    Skip(Gap),
 }
 
 /// The result of a [`Task`].
@@ -182,6 +207,10 @@ pub(crate) enum TaskResult {
         top: InodeId,
     },
     Summary(ContentSummary),
+    /// The listing can resume after this name.
+    Skipped {
+        after: String,
+    },
 }
 
 /// Number of inodes and blocks visited in one step of a [`TreeWalk`]. Steps are short because other
@@ -209,6 +238,9 @@ impl TreeWalk {
                 let is_done = walker.run(&checker, &mut { STEP });
                 is_done.map(|is_done| is_done.then_some(TaskResult::Deletable { top: walker.top }))
             }
+            Task::Skip(gap) => Ok(gap.skip(&self.tree, STEP).then(|| TaskResult::Skipped {
+                after: gap.after.clone(),
+            })),
             Task::Summary(walk) => walk
                 .run(&checker, STEP)
                 .map(|it| it.map(TaskResult::Summary)),

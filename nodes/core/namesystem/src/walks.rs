@@ -323,6 +323,17 @@ impl Namesystem {
                         };
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
+                    Ok(TaskResult::Skipped { after }) => {
+                        let PendingCall {
+                            ticket,
+                            caller,
+                            mut call,
+                        } = *pending;
+                        if let Request::GetListing { start_after, .. } = &mut call.request {
+                            *start_after = after;
+                        }
+                        self.handle_client(now, wall_ms, &caller, ticket, call);
+                    }
                     Ok(TaskResult::Summary(summary)) => {
                         let response = Response::ContentSummary { summary };
                         self.reply_as_of(

@@ -4,6 +4,7 @@ use super::{InodeMut, InodePage, InodeRef, Kind, PageBuilder};
 use crate::extras::Extras;
 use crate::inode::{BlockList, Body, FileBody, FileRef, Inode};
 use alloc::sync::Arc;
+use hadal_types::Block;
 
 /// An inode's attributes and blocks, without its name, parent or entries. It is stored as a page
 /// with one inode, so that the same code reads current and saved inodes.
@@ -52,6 +53,21 @@ impl SavedInode {
             inode.child_count() as u64,
             inode.shared_extras().cloned(),
         )
+    }
+
+    /// Replaces the last block with `block` if that is a shorter version of the same block.
+    pub(crate) fn shorten_to(&mut self, block: Block) {
+        let last = self.get().file().and_then(|file| file.blocks.last());
+        if last.is_some_and(|last| last.id == block.id && last.length > block.length) {
+            let inode = InodeMut {
+                page: Arc::make_mut(&mut self.0),
+                at: 0,
+            };
+            inode
+                .file()
+                .expect("the inode has a block")
+                .set_last_block(block);
+        }
     }
 
     pub(crate) fn get(&self) -> InodeRef<'_> {

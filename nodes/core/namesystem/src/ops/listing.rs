@@ -8,6 +8,8 @@ use crate::path::{INODES, RAW, Resolved, has_reserved_prefix};
 use crate::permission::{Access, EXECUTE, Intent, READ};
 use crate::status::{reserved_status, status_in};
 use crate::tree::Entry;
+use crate::walk::{Gap, Task};
+use crate::walks::Progress;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,17 +27,24 @@ const PAGE_BLOCKS_FACTOR: usize = 25;
 /// The highest number of remaining entries that a listing in a snapshot reports.
 const SNAPSHOT_REMAINING_MAX: usize = 1_000;
 
-/// The remaining budget for a page. The page ends as soon as any of the three limits is reached.
+/// The number of names that one page may skip, as a multiple of `inodes_per_step`.
+const SKIPS_FACTOR: u64 = 16;
+
+/// The remaining budget for a page. The page ends as soon as any limit is reached.
 struct PageBudget {
     entries: usize,
     blocks: usize,
     /// `None` for a listing without locations.
     replicas: Option<usize>,
+    /// How many more names may be skipped because they are not in the snapshot being listed.
+    skips: u64,
+    /// Where the page ran out of `skips`.
+    gap: Option<Gap>,
 }
 
 impl PageBudget {
     fn is_exhausted(&self) -> bool {
-        self.entries == 0 || self.blocks == 0 || self.replicas == Some(0)
+        self.entries == 0 || self.blocks == 0 || self.replicas == Some(0) || self.gap.is_some()
     }
 }
 
@@ -47,14 +56,15 @@ impl Namesystem {
         start_after: &str,
         limit: u32,
         locations: bool,
-    ) -> Result<Response, Fault> {
-        let listing = self.list(
-            caller,
-            path,
-            start_after,
-            &mut self.budget(limit, locations),
-        )?;
-        Ok(Response::Listing { listing })
+    ) -> Result<Progress, Fault> {
+        let mut budget = self.budget(limit, locations);
+        let listing = self.list(caller, path, start_after, &mut budget)?;
+        // Clients resume after the last entry, so only the final page may be empty.
+        let is_empty = listing.as_ref().is_some_and(|it| it.entries.is_empty());
+        Ok(match budget.gap {
+            Some(gap) if is_empty => Progress::Unfinished(Task::Skip(gap)),
+            _ => Progress::Done(Response::Listing { listing }),
+        })
     }
 
     pub(super) fn get_batched_listing(
@@ -84,10 +94,11 @@ impl Namesystem {
                 listing.ok_or_else(|| Fault::new(FaultClass::NotFound, message()))
             });
             let unfinished = listed.as_ref().ok().filter(|it| it.remaining > 0);
-            cursor = match unfinished.and_then(|listing| listing.entries.last()) {
+            let last = unfinished.and_then(|listing| Some(&listing.entries.last()?.name));
+            cursor = match last.or(budget.gap.as_ref().map(|gap| &gap.after)) {
                 Some(last) => ListingCursor {
                     path: cursor.path,
-                    start_after: last.name.clone(),
+                    start_after: last.clone(),
                 },
                 None => ListingCursor {
                     path: cursor.path + 1,
@@ -117,6 +128,8 @@ impl Namesystem {
             blocks: blocks.saturating_mul(PAGE_BLOCKS_FACTOR),
             // HDFS applies the entry limit to replicas as well.
             replicas: locations.then_some(max_count as usize),
+            skips: self.config.inodes_per_step.saturating_mul(SKIPS_FACTOR),
+            gap: None,
         }
     }
 
@@ -170,12 +183,28 @@ impl Namesystem {
         }
         checker.check(&resolved, Access::target(READ | EXECUTE))?;
         let (entries, remaining);
-        if resolved.snapshot().is_some() {
-            let mut children = tree.children_in(entry.id, start_after, resolved.snapshot());
+        if let Some(snapshot) = resolved.snapshot() {
+            let (mut skips, mut stopped_at) = (budget.skips, None);
+            let names = tree.names_in(entry.id, start_after, Some(snapshot));
+            let names = names.take_while(|(name, child)| {
+                skips = skips.saturating_sub(child.is_none().into());
+                stopped_at = (skips == 0).then_some(*name);
+                skips > 0
+            });
+            let mut children = names.filter_map(|(_, child)| child);
             entries =
                 self.list_entries(&resolved, &mut children, entry.inode.child_count(), budget);
             // An exact count would visit the whole directory for every page.
-            remaining = children.take(SNAPSHOT_REMAINING_MAX).count();
+            remaining = children
+                .take(SNAPSHOT_REMAINING_MAX)
+                .count()
+                .max(stopped_at.is_some().into());
+            budget.skips = skips;
+            budget.gap = stopped_at.map(|name| Gap {
+                directory: entry.id,
+                snapshot: snapshot.clone(),
+                after: name.into(),
+            });
         } else {
             let (available, children) = tree.children_after(entry.inode, start_after);
             entries = self.list_entries(&resolved, children, available, budget);

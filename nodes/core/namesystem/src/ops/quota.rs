@@ -166,7 +166,7 @@ impl Namesystem {
         let Some(tree) = self.tree_with_quotas() else {
             return Ok(());
         };
-        let (usage, released) = (tree.usage(moved), released_by(tree, replaced));
+        let growth = tree.usage(moved).total() - released_by(tree, replaced);
         let route = |id| {
             tree.self_and_ancestors(id)
                 .collect::<Vec<_>>()
@@ -177,12 +177,13 @@ impl Namesystem {
             .zip(route(to_parent))
             .take_while(|(a, b)| a == b);
         let common = shared.last().map_or(InodeId::ROOT, |(id, _)| id);
-        check_growth(tree, to_parent, common, usage.total() - released)?;
-        if tree.holder_of_location(moved).is_none() {
+        check_growth(tree, to_parent, common, growth)?;
+        if tree.holder_of_location(moved).is_none() || tree.newest_containing(common).is_none() {
             return Ok(());
         }
-        // The old location stays charged for the snapshot, so common ancestors pay twice.
-        let growth = (usage.live - released).under(tree.storage_policy(to_parent));
+        // The old location stays charged for the snapshot, so common ancestors pay twice. HDFS
+        // checks them only if the rename happens within a snapshottable directory.
+        let growth = growth.under(tree.storage_policy(to_parent));
         check_growth(tree, common, NO_PARENT, growth)
     }
 }

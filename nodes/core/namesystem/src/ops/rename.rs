@@ -14,7 +14,7 @@ use alloc::string::{String, ToString};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::InodeId;
+use hadal_types::{ClientId, InodeId};
 
 /// The options of [`Request::Rename`](hadal_proto::client::Request::Rename).
 #[derive(Clone, Copy)]
@@ -111,7 +111,10 @@ impl Namesystem {
             replaced,
         } = plan;
         self.check_snapshots_for_rename(inode, to_parent, replaced)?;
-        self.check_rename_quota(inode, to_parent, replaced)?;
+        // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
+        if context.raw_client_id != ClientId::default() {
+            self.check_rename_quota(inode, to_parent, replaced)?;
+        }
         self.edit_and_reclaim(
             context,
             EditOp::Rename {

@@ -6,7 +6,7 @@ use crate::children::name_order;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_component, invalid_path};
-use crate::permission::{Access, Intent, READ};
+use crate::permission::{Access, EXECUTE, Intent, READ};
 use crate::snapshot::diff::Diff;
 use crate::snapshot::{Snapshot, SnapshotId};
 use crate::status::{inode_status, status_in};
@@ -303,9 +303,16 @@ impl Namesystem {
                     tree.path_of(root)
                 )));
             };
-            if tree.route_in(root, top, Some(snapshot)).is_none() {
+            let Some(route) = tree.route_in(root, top, Some(snapshot)) else {
                 let message = format!("Directory does not exist in snapshot {name}: {resolved}");
                 return Err(Fault::new(FaultClass::NotFound, message));
+            };
+            // The directory may have been somewhere else, where the caller cannot reach it.
+            if !checker.is_exempt() {
+                let ancestors = [root].into_iter().chain(route.iter().map(|it| it.id));
+                for id in ancestors.take(route.len()) {
+                    checker.require_access_in(id, Some(snapshot), EXECUTE)?;
+                }
             }
             Ok(Some(snapshot))
         };

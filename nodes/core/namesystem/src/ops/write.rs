@@ -680,12 +680,17 @@ impl Namesystem {
                 last.length, open.block_size
             )));
         }
+        let mut pipeline = self.blocks.pipeline_members(nodes);
+        if pipeline.is_empty() {
+            // Without a pipeline, the block would stop counting toward quotas at its full size.
+            pipeline = self.state.leases.pipeline(open.inode).to_vec();
+        }
         self.edit(
             context,
             EditOp::UpdatePipeline {
                 inode: open.inode,
                 block: new,
-                pipeline: self.blocks.pipeline_members(nodes),
+                pipeline,
             },
         );
         Ok(Response::Done)

@@ -225,10 +225,8 @@ impl Tree {
     /// Returns the first entry of the next batch that may need work, or else the batch's last entry.
     fn next_to_sweep(&self, sweep: &Sweep, snapshot: &Snapshot) -> Option<Entry<'_>> {
         let mut last = None;
-        for child in self
-            .children_in(sweep.directory, &sweep.after, None)
-            .take(SWEEP_BATCH)
-        {
+        let ids = self.child_ids_after(self.expect_inode(sweep.directory), &sweep.after);
+        for child in ids.take(SWEEP_BATCH).map(|id| self.expect(id)) {
             last = Some(child);
             let is_closed_file = child.inode.file().is_some_and(|file| !file.is_open);
             if !is_closed_file
@@ -252,13 +250,24 @@ impl Tree {
         }
     }
 
-    /// Frees the blocks that a file needed only while it was open.
+    /// Updates the past of a file that has just been closed.
     pub(crate) fn prune_closed(&mut self, id: InodeId, effects: &mut Vec<Effect>) {
-        if self.snapshots.past(id).is_some() {
-            self.prune_after(id, effects, |tree| {
-                tree.snapshots.update(id, |past| past.copy_source = None)
-            });
+        if self.snapshots.past(id).is_none() {
+            return;
         }
+        let last = self.expect_file(id).blocks.last();
+        self.prune_after(id, effects, |tree| {
+            tree.snapshots.update(id, |past| {
+                past.copy_source = None;
+                // A snapshot can capture a length that was never synced, and a power failure can then
+                // lose those bytes. The snapshot must not show what a later append puts in their place.
+                if let Some(last) = last {
+                    past.versions
+                        .iter_mut()
+                        .for_each(|it| it.inode.shorten_to(last));
+                }
+            });
+        });
     }
 
     /// Runs `change`, and then frees the blocks and replicas that no version of the inode needs.

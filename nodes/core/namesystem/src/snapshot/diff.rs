@@ -5,7 +5,6 @@
 //! can continue a report.
 
 use super::Snapshot;
-use crate::children::name_order;
 use crate::inode::FileRef;
 use crate::inode_page::InodeRef;
 use crate::path::names;
@@ -13,7 +12,6 @@ use crate::permission::{Checker, READ};
 use crate::tree::Entry;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Ordering;
 use hadal_proto::Fault;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::snapshot::{DiffChange, DiffEntry};
@@ -21,6 +19,9 @@ use hadal_types::InodeId;
 
 /// Limit on the total path bytes in a page, so that the response fits in a frame.
 const PAGE_BYTES: usize = 1 << 20;
+
+/// Limit on the former entries that are checked to decide whether a directory was modified.
+const FORMER_ENTRIES_MAX: usize = 100_000;
 
 /// A comparison of two states of the directory `top`, which exists in both.
 pub(crate) struct Diff<'a> {
@@ -58,8 +59,8 @@ impl Page<'_> {
     }
 }
 
-/// The entries with one name in the earlier and the later state. At least one of them exists.
-type Pair<'a> = (Option<Entry<'a>>, Option<Entry<'a>>);
+/// A name, and its entries in the earlier and the later state.
+type Pair<'a> = (&'a str, Option<Entry<'a>>, Option<Entry<'a>>);
 
 impl<'a> Diff<'a> {
     /// Returns the differences that follow the relative path `start_after`, and the path at which
@@ -122,21 +123,14 @@ impl<'a> Diff<'a> {
         self.require_readable(directory, Some(self.earlier))?;
         self.require_readable(directory, self.later)?;
         let tree = self.checker.tree;
-        let mut old = tree
-            .children_in(directory, after, Some(self.earlier))
-            .peekable();
-        let mut new = tree.children_in(directory, after, self.later).peekable();
-        Ok(core::iter::from_fn(move || {
-            let order = match (old.peek(), new.peek()) {
-                (None, None) => return None,
-                (Some(old), Some(new)) => name_order(old.name().as_bytes(), new.name().as_bytes()),
-                _ => Ordering::Equal,
-            };
-            Some((
-                old.next_if(|_| order.is_le()),
-                new.next_if(|_| order.is_ge()),
-            ))
-        }))
+        // A snapshot's names include the current ones, so the later state has no additional names.
+        let mut later = tree.names_in(directory, after, self.later).peekable();
+        Ok(tree
+            .names_in(directory, after, Some(self.earlier))
+            .map(move |(name, old)| {
+                let new = later.next_if(|(other, _)| *other == name);
+                (name, old, new.and_then(|(_, entry)| entry))
+            }))
     }
 
     fn require_readable(&self, id: InodeId, snapshot: Option<&Snapshot>) -> Result<(), Fault> {
@@ -150,11 +144,11 @@ impl<'a> Diff<'a> {
     fn compare(
         &self,
         directory: InodeId,
-        (old, new): Pair<'a>,
+        (name, old, new): Pair<'a>,
         page: &mut Page<'a>,
     ) -> Result<Option<InodeId>, Fault> {
         let tree = self.checker.tree;
-        page.path.extend(old.or(new).map(Entry::name));
+        page.path.push(name);
         page.visits += 1;
         let has_stayed = old.map(|it| it.id) == new.map(|it| it.id);
         if let Some(new) = new.filter(|_| !has_stayed) {
@@ -207,6 +201,20 @@ impl<'a> Diff<'a> {
         tree.location_in(id, Some(self.earlier)) != tree.location_in(id, self.later)
     }
 
+    /// Checks a directory that has the same number of entries in both states, so that none was added
+    /// unless one was removed. A directory with too many former entries to check counts as modified.
+    fn may_have_lost_entry(&self, directory: InodeId) -> bool {
+        let mut former = self
+            .checker
+            .tree
+            .snapshots
+            .former_entries(directory, "")
+            .enumerate();
+        former.any(|(count, (id, entry))| {
+            count == FORMER_ENTRIES_MAX || entry.is_in(id, self.earlier) && self.has_moved(id)
+        })
+    }
+
     /// Compares an inode that exists in both states. As in HDFS, timestamps are ignored.
     fn is_modified(&self, id: InodeId, page: &mut Page<'_>) -> bool {
         let tree = self.checker.tree;
@@ -223,10 +231,7 @@ impl<'a> Diff<'a> {
             return true;
         }
         let Some((old, new)) = old.file().zip(new.file()) else {
-            // The number of entries is the same, so none was added unless one was removed.
-            return tree
-                .departed_since(id, "", self.earlier)
-                .any(|it| self.has_moved(it.id));
+            return !old.is_same_version(new) && self.may_have_lost_entry(id);
         };
         page.visits += old.blocks.len() as u64;
         // HDFS compares only the lengths, so it misses a truncate followed by an equally long append.

@@ -15,7 +15,7 @@ use hadal_types::{Block, BlockId, InodeId};
 use smallvec::SmallVec;
 
 impl FormerEntry {
-    fn is_in(&self, id: InodeId, snapshot: &Snapshot) -> bool {
+    pub(super) fn is_in(&self, id: InodeId, snapshot: &Snapshot) -> bool {
         id <= snapshot.last_inode && (self.from..=self.holder).contains(&snapshot.id)
     }
 }
@@ -152,48 +152,39 @@ impl Tree {
         Some(self.entry_in(id, &entry.name, snapshot))
     }
 
-    /// Iterates over the entries of a directory that `snapshot` contains, in name order, starting
-    /// after the name `after`.
-    pub(crate) fn children_in<'a>(
+    /// Iterates in name order over the names that a directory has or had, starting after `after`. Each
+    /// name comes with its entry in `snapshot`, if there is one. A directory can have millions of names
+    /// that a snapshot lacks, so callers must count those toward their budget too.
+    pub(crate) fn names_in<'a>(
         &'a self,
         directory: InodeId,
         after: &str,
         snapshot: Option<&'a Snapshot>,
-    ) -> impl Iterator<Item = Entry<'a>> + use<'a> {
+    ) -> impl Iterator<Item = (&'a str, Option<Entry<'a>>)> + use<'a> {
         let current = self.child_ids_after(self.expect_inode(directory), after);
-        let current = current.filter_map(move |id| match snapshot {
-            None => Some(self.expect(id)),
-            Some(snapshot) => self
-                .is_linked_in(id, snapshot)
-                .then(|| self.entry_in(id, self.expect(id).name(), snapshot)),
-        });
-        let former = snapshot.map(|snapshot| self.departed_since(directory, after, snapshot));
-        let (mut current, mut former) =
-            (current.peekable(), former.into_iter().flatten().peekable());
-        former.next_if(|entry| entry.is_named(after));
+        let mut current = current.map(|id| self.expect(id)).peekable();
+        let former = snapshot.map(|_| self.snapshots.former_entries(directory, after));
+        let mut former = former.into_iter().flatten().peekable();
+        while former.next_if(|(_, entry)| entry.name == after).is_some() {}
         core::iter::from_fn(move || {
-            let is_next = |it: &Entry<'_>| {
-                let other = current.peek();
-                other.is_none_or(|other| {
-                    name_order(it.name().as_bytes(), other.name().as_bytes()).is_lt()
-                })
+            let Some(snapshot) = snapshot else {
+                return current.next().map(|entry| (entry.name(), Some(entry)));
             };
-            former.next_if(is_next).or_else(|| current.next())
+            let heads = [
+                current.peek().map(|it| it.name()),
+                former.peek().map(|&(_, it)| &*it.name),
+            ];
+            let name = heads
+                .into_iter()
+                .flatten()
+                .min_by(|a, b| name_order(a.as_bytes(), b.as_bytes()))?;
+            let linked = current.next_if(|it| it.is_named(name)).map(|it| it.id);
+            let mut found = linked.filter(|id| self.is_linked_in(*id, snapshot));
+            while let Some((id, entry)) = former.next_if(|(_, it)| it.name == name) {
+                found = found.or(entry.is_in(id, snapshot).then_some(id));
+            }
+            Some((name, found.map(|id| self.entry_in(id, name, snapshot))))
         })
-    }
-
-    /// Iterates over the entries that a directory had in `snapshot` and that have since been moved
-    /// or deleted, starting at the name `from`.
-    pub(super) fn departed_since<'a>(
-        &'a self,
-        directory: InodeId,
-        from: &str,
-        snapshot: &'a Snapshot,
-    ) -> impl Iterator<Item = Entry<'a>> + use<'a> {
-        let former = self.snapshots.former_entries(directory, from);
-        former
-            .filter(|(id, entry)| entry.is_in(*id, snapshot))
-            .map(|(id, entry)| self.entry_in(id, &entry.name, snapshot))
     }
 
     /// Returns an inode's parent and name as of `snapshot`. The result is meaningful only if the

@@ -7,6 +7,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_types::{Block, InodeId};
+use rpds::RedBlackTreeSetSync;
 use smallvec::SmallVec;
 
 impl Tree {
@@ -15,7 +16,7 @@ impl Tree {
         let parent = self.detach(id, cleanup);
         // The records of a deleted snapshot can refer to directories that no snapshot contains
         // anymore. No directory is removed until those records are gone.
-        if !self.snapshots.has_stale_records() && self.detached.remove(&id.0) {
+        if !self.snapshots.has_stale_records() && self.detached.remove_mut(&id.0) {
             self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, cleanup);
         }
         parent
@@ -50,7 +51,7 @@ impl Tree {
             self.retain(id, cleanup);
         } else if self.expect_inode(id).is_dir() {
             self.set_parent(id, NO_PARENT);
-            self.detached.insert(id.0);
+            self.detached.insert_mut(id.0);
         } else {
             self.remove_leaf(id.0, &mut 0, cleanup);
         }
@@ -73,7 +74,7 @@ impl Tree {
             if !self.remove_subtree(top, &mut remaining, 2 * PATH_DEPTH_MAX, cleanup) {
                 return;
             }
-            self.detached.remove(&top);
+            self.detached.remove_mut(&top);
         }
     }
 
@@ -83,7 +84,7 @@ impl Tree {
     }
 
     /// Returns the deleted directories that are waiting for [`Self::reclaim`].
-    pub(crate) fn detached(&self) -> &BTreeSet<u64> {
+    pub(crate) fn detached(&self) -> &RedBlackTreeSetSync<u64> {
         &self.detached
     }
 
@@ -99,7 +100,7 @@ impl Tree {
         if let Some(invalid) = detached.iter().find(|id| !is_detached_root(id)) {
             return Err(InodeId(*invalid));
         }
-        self.detached = detached;
+        self.detached = detached.into_iter().collect();
         Ok(())
     }
 
