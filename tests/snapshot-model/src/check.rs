@@ -217,12 +217,10 @@ impl Model {
                     children(tree, &key).len() as u64,
                 )?,
             }
-            let policy = lineage(&key).find_map(|it| tree.get(it)?.attributes.policy);
-            // A snapshot does not capture a policy that it inherits from above its top.
-            if is_live || policy.is_some() {
-                compare(&path, "storage policy", status.storage_policy, policy)?;
-            }
             if is_live {
+                // As in HDFS, a snapshot does not capture storage policies.
+                let policy = lineage(&key).find_map(|it| tree.get(it)?.attributes.policy);
+                compare(&path, "storage policy", status.storage_policy, policy)?;
                 compare(
                     &path,
                     "is_snapshottable",

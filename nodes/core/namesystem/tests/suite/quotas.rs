@@ -161,7 +161,9 @@ fn large_directories_are_counted_without_a_walk_as_they_grow_move_and_shrink() {
     assert!(denied.message.contains("inode=\"/b/big/2\""), "{denied}");
     for index in 0..2_000 {
         if index % 250 == 0 {
-            assert_eq!(summary(&mut world, "/b").files, 2_000 - index);
+            // The snapshot retains the deleted files, so their directory is still charged for them.
+            let totals = summary(&mut world, "/b");
+            assert_eq!((totals.files, totals.in_snapshots.files), (2_000, index));
             world.ns.view().verify().unwrap();
             crate::support::reload(&world.ns).view().verify().unwrap();
         }
