@@ -202,13 +202,18 @@ fn rollback_restores_deleted_and_truncated_files() {
         },
     );
 
-    let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]).ok();
+    let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]);
     cluster.kill_node("nn2");
     eventually(
         "the re-bootstrapped NameNode has the rollback image",
         WAIT_LIMIT,
         || {
-            join("nn2");
+            let joined = join("nn2");
+            // The directory can still be locked just after the kill.
+            if joined.stderr.contains("in use by another process") {
+                return Err(joined.stderr);
+            }
+            joined.ok();
             let has_image = has_file(&cluster.data("nn2"), "fsimage_rollback_");
             has_image.then_some(()).ok_or_else(|| "not yet".into())
         },
@@ -226,7 +231,7 @@ fn rollback_restores_deleted_and_truncated_files() {
         "{second_rollback:?}"
     );
     cluster.start_node("nn2");
-    join("nn1");
+    join("nn1").ok();
     for id in ["nn1", "jn3", "dn1", "dn2"] {
         cluster.start_node(id);
     }
