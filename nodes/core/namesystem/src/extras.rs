@@ -25,6 +25,11 @@ wire_struct! {
 }
 
 impl Extras {
+    /// Returns a copy of the quotas, with no limits if the inode has none.
+    pub(crate) fn quota_or_unlimited(&self) -> Quota {
+        self.quota.as_deref().cloned().unwrap_or_default()
+    }
+
     /// Returns the approximate memory used, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         let acl = self.acl.iter().map(|it| size_of_val(it) + it.name.len());

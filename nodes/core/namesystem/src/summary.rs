@@ -37,13 +37,7 @@ impl SummaryWalk {
     /// Starts the summary of an existing path. The tree's usage counters must be up to date.
     pub(crate) fn new(checker: &Checker<'_>, path: &Resolved<'_>) -> Result<Self, Fault> {
         let (top, policy) = (path.last(), path.storage_policy());
-        let mut quota = top
-            .inode
-            .extras()
-            .quota
-            .as_deref()
-            .cloned()
-            .unwrap_or_default();
+        let mut quota = top.inode.extras().quota_or_unlimited();
         if path.is_root() {
             // HDFS gives the root an effectively unlimited quota, which `count -q` displays.
             quota.names.get_or_insert(i64::MAX as u64);

@@ -57,13 +57,7 @@ impl Namesystem {
         change: impl FnOnce(&mut Quota) -> Result<(), Fault>,
     ) -> Result<Response, Fault> {
         let directory = self.resolve_as_superuser(context.caller, path)?;
-        let old = directory
-            .inode
-            .extras()
-            .quota
-            .as_deref()
-            .cloned()
-            .unwrap_or_default();
+        let old = directory.inode.extras().quota_or_unlimited();
         let (inode, mut quota) = (directory.id, old.clone());
         change(&mut quota)?;
         if quota != old {
