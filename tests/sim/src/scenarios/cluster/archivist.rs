@@ -109,7 +109,7 @@ fn durable_files(prefix: &str, tree: &Tree) -> Vec<(String, Inode)> {
         .collect()
 }
 
-/// The workload.
+/// The calls that the archivist makes while faults are being injected.
 impl Archivist {
     async fn run(&mut self, ctx: &Ctx, mut pace: Pace) -> Checked {
         self.model.set_up(&mut self.link).await?;
