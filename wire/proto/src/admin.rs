@@ -3,6 +3,7 @@
 use crate::client::{Audit, FsStats, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::datanode::{HttpAddress, Impairment, StorageReport};
+use crate::erasure::GroupStats;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::upgrade::{OpenUpgrade, UpgradeAction, UpgradeStatus};
 use crate::{wire_enum, wire_struct};
@@ -271,6 +272,8 @@ wire_struct! {
         pub block: Block,
         /// Indices into the page's `holders`.
         pub holders: Vec<u32>,
+        /// If the block is a member of an erasure coding group, the holders of the other members.
+        @since(4, Vec::new()) pub siblings: Vec<u32>,
     }
 }
 
@@ -530,6 +533,8 @@ wire_struct! {
         @since(3, 0) pub misplaced_blocks: u64,
         /// Whether the NameNode is still looking for such blocks.
         @since(3, false) pub is_checking_policies: bool,
+        /// The counters for erasure coding.
+        @since(4, GroupStats::default()) pub groups: GroupStats,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

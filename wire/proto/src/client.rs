@@ -7,6 +7,9 @@ pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 pub use crate::block_token::BlockToken;
+use crate::erasure::{
+    AddedPolicy, ConversionPage, ConversionRule, EcPolicy, GroupStats, LocatedGroup, PolicyInfo,
+};
 use crate::feed::EventPage;
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, ProxiedClient, ProxiedUser};
@@ -109,6 +112,8 @@ wire_enum! {
             /// this permission because the Java client retries a failed pipeline setup with a new
             /// generation stamp.
             creates_on: Vec<ReplicaTarget>,
+            /// For a striped file, the open group and the DataNodes that are writing it.
+            @since(4, None) group: Option<Box<LocatedGroup>>,
         },
         /// Response to `GetBlockLocations`.
         7 => Locations { locations: LocatedBlocks },
@@ -186,6 +191,17 @@ wire_enum! {
         },
         /// Response to `GetXAttrs` and `ListXAttrs`.
         @since(3) 24 => XAttrs { xattrs: Vec<XAttr> },
+        /// Response to `GetErasureCodingPolicy` if the path has a policy or a conversion rule, either
+        /// of which may be inherited. Otherwise, the response is `Done`.
+        @since(4) 40 => ErasureCoding { policy: Option<EcPolicy>, conversion: Option<ConversionRule> },
+        /// Response to `ListErasureCodingPolicies`, sorted by name.
+        @since(4) 41 => ErasureCodingPolicies { policies: Vec<PolicyInfo> },
+        /// Response to `AddErasureCodingPolicies`, with one result per policy.
+        @since(4) 42 => PoliciesAdded { results: Vec<AddedPolicy> },
+        /// Response to `CheckErasureCodingTopology`.
+        @since(4) 43 => Topology { is_supported: bool, message: String },
+        /// Response to `Convert`.
+        @since(4) 44 => Conversion { page: ConversionPage },
     }
 }
 
@@ -340,6 +356,8 @@ wire_struct! {
         @since(3, false) pub is_snapshottable: bool,
         /// The storage policy of the inode, or else of its nearest ancestor that has one.
         @since(3, None) pub storage_policy: Option<StoragePolicy>,
+        /// The policy of a striped file, or the policy that new files in a directory get.
+        @since(4, None) pub ec_policy: Option<EcPolicy>,
     }
 }
 
@@ -362,6 +380,8 @@ wire_struct! {
         @since(3, Vec::new()) pub types: Vec<TypeUsage>,
         /// The part of the totals above that exists only in snapshots.
         @since(3, SnapshotUsage::default()) pub in_snapshots: SnapshotUsage,
+        /// The path's own [`FileStatus::ec_policy`].
+        @since(4, None) pub ec_policy: Option<EcPolicy>,
     }
 }
 
@@ -418,6 +438,10 @@ wire_struct! {
         pub corrupt_replicas: u16,
         /// Grants access to the block.
         pub token: BlockToken,
+        /// In a striped file, `block` stands for this group. `token` then covers all members, and
+        /// `locations` is only a hint for scheduling. For a converted block, the group is included
+        /// only if the file is not being opened, because any of `locations` can serve the block.
+        @since(4, None) pub group: Option<Box<LocatedGroup>>,
     }
 }
 
@@ -449,6 +473,8 @@ wire_struct! {
         pub blocks: Vec<LocatedBlock>,
         /// The file's last block, if it is not in `blocks`.
         pub tail: Option<LocatedBlock>,
+        /// The policy, if the file is striped.
+        @since(4, None) pub ec_policy: Option<EcPolicy>,
     }
 }
 
@@ -543,6 +569,8 @@ wire_struct! {
         pub tree_bytes: u64,
         /// Approximate memory that the responding NameNode uses for blocks and their locations.
         pub map_bytes: u64,
+        /// The counters for erasure coding.
+        @since(4, GroupStats::default()) pub groups: GroupStats,
     }
 }
 

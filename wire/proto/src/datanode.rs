@@ -4,10 +4,14 @@
 pub use crate::block_token::{BlockKey, KeySecret};
 use crate::client::{BadReplica, BlockToken, ReplicaTarget};
 use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
+use crate::erasure::{
+    GroupOutcome, GroupWork, LocatedGroup, LocatedMember, ReplicaFingerprint, Verification,
+};
 use crate::protocol::{Protocol, ProtocolId};
 use crate::storage::StorageType;
 pub use crate::upgrade::RolledBack;
 use crate::{wire_enum, wire_struct};
+use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -65,6 +69,8 @@ wire_enum! {
             nodes: Vec<ReplicaTarget>,
             /// Whether to drop the block because nothing could be recovered.
             delete: bool,
+            /// Replaces `nodes` for a striped group, whose `length` is its data bytes.
+            @since(4, Vec::new()) members: Vec<LocatedMember>,
         },
         /// Reports that a transfer requested by [`Action::Transfer`] failed and will not be
         /// retried. This lets the NameNode pick another source or other targets immediately instead
@@ -96,6 +102,20 @@ wire_enum! {
             /// The DataNodes that have the new generation stamp.
             pipeline: Vec<DatanodeUuid>,
         },
+        /// Reports the result of [`Action::ProcessGroup`].
+        @since(4) 12 => GroupProcessed {
+            uuid: DatanodeUuid,
+            group: BlockId,
+            attempt: u64,
+            outcome: GroupOutcome,
+            /// The sources that were proven wrong, by their checksums, their fingerprints, or a
+            /// comparison with verified data.
+            corrupt: Vec<BadReplica>,
+        },
+        /// Reports the fingerprints of internal blocks.
+        @since(4) 13 => ReportFingerprints { uuid: DatanodeUuid, replicas: Vec<ReplicaFingerprint> },
+        /// Looks up the group of a block that the DataNode was asked for but cannot read locally.
+        @since(4) 14 => LocateGroup { member: BlockId },
     }
 }
 
@@ -178,6 +198,9 @@ wire_enum! {
             /// a newer generation stamp.
             token: BlockToken,
         },
+        /// Response to `LocateGroup`. If the block is not in a complete group, the response is
+        /// `Done`.
+        @since(4) 7 => Group { located: Box<LocatedGroup>, verification: Verification },
     }
 }
 
@@ -570,6 +593,8 @@ wire_enum! {
         9 => SetAside { blocks: Vec<Block>, upgrade: TxId },
         /// Delete the replicas that were moved to the trash during this upgrade.
         10 => EmptyTrash { upgrade: TxId },
+        /// Rebuild members of an erasure coding group, or check its parity.
+        @since(4) 11 => ProcessGroup { work: Box<GroupWork> },
     }
 }
 
@@ -609,6 +634,8 @@ wire_struct! {
         /// For a copy-on-truncate, the block that `block` replaces. A location that has no replica
         /// of `block` first creates one from the first `block.length` bytes of this block.
         @since(3, None) pub source: Option<Block>,
+        /// Replaces `locations` if `block` stands for a striped group.
+        @since(4, None) pub group: Option<Box<LocatedGroup>>,
     }
 }
 

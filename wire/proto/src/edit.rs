@@ -7,6 +7,7 @@
 //! so replay needs no clock, randomness or permission checks.
 
 use crate::client::{AclEntry, XAttr};
+use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInfo, Verification};
 use crate::feed::Subject;
 use crate::quota::Quota;
 use crate::storage::StoragePolicy;
@@ -44,6 +45,8 @@ wire_struct! {
         pub storage: StorageUuid,
         /// The node ID, which lets an operator exclude a DataNode that never registers again.
         pub name: String,
+        /// For a striped group, the index of the internal block that the DataNode receives.
+        @since(4, 0) pub index: u8,
     }
 }
 
@@ -83,6 +86,8 @@ wire_enum! {
             @since(3, Vec::new()) acl: Vec<AclEntry>,
             /// The file's own storage policy, if the client chose one.
             @since(3, None) storage_policy: Option<StoragePolicy>,
+            /// The policy, if the file is striped. Each of its blocks then stands for a group.
+            @since(4, None) ec_policy: Option<EcPolicy>,
         },
         /// Allocates a block on `pipeline`, and commits `previous` with its final length.
         4 => AddBlock {
@@ -191,6 +196,25 @@ wire_enum! {
         @since(3) 57 => RenameSnapshot { inode: InodeId, from: String, to: String },
         /// Deletes a snapshot. Later [`Self::Reclaim`] edits free what only that snapshot retained.
         @since(3) 58 => DeleteSnapshot { inode: InodeId, name: String },
+        /// Adds an erasure coding policy or changes its state.
+        @since(4) 60 => PutPolicy { info: PolicyInfo },
+        /// Sets a directory's own erasure coding policy. `None` makes it inherit its parent's.
+        @since(4) 61 => SetFileLayout { inode: InodeId, layout: Option<FileLayout> },
+        /// Sets or removes a directory's conversion rule.
+        @since(4) 62 => SetConversionRule { inode: InodeId, rule: Option<ConversionRule> },
+        /// Replaces what is known about a group's contents. The record applies only while the group
+        /// has this generation stamp and length.
+        @since(4) 63 => RecordVerification { group: Block, verification: Verification },
+        /// Starts adding parity to some of a file's blocks. Allocates the group's ID and
+        /// generation stamp.
+        @since(4) 64 => BeginConversion { inode: InodeId, group: BlockGroup },
+        /// Reduces a converted group's data blocks to one replica each, now that its parity is
+        /// verified.
+        @since(4) 65 => FinishConversion { group: BlockId },
+        /// Starts restoring the replicas of a converted group's data blocks.
+        @since(4) 66 => BeginRestore { group: BlockId },
+        /// Removes a converted group and its parity. Its data blocks must be replicated.
+        @since(4) 67 => DissolveGroup { group: BlockId },
         /// Attaches a note to the namespace. This edit exists only in the next format version, for
         /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

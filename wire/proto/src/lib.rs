@@ -19,6 +19,7 @@ pub mod codec;
 pub mod datanode;
 pub mod edit;
 pub mod election;
+pub mod erasure;
 pub mod fault;
 pub mod feed;
 pub mod frame;

@@ -1,6 +1,6 @@
 //! Blocks, and the key that assigns each block to a partition and shard.
 
-use crate::{BlockId, GenerationStamp};
+use crate::{BlockId, GenerationStamp, U48};
 use core::fmt;
 
 /// A block or replica, as identified in block reports.
@@ -27,6 +27,61 @@ impl fmt::Display for Block {
 impl fmt::Debug for Block {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+/// The maximum number of data and parity blocks in an erasure coding group. Hadoop's clients take a
+/// block's index from the lowest four bits of its ID.
+pub const GROUP_WIDTH_MAX: u8 = 16;
+
+const INDEX_BITS: u32 = GROUP_WIDTH_MAX.ilog2();
+
+/// Where the IDs of groups begin, as in HDFS.
+const GROUP_BASE: u64 = 1 << 63;
+
+/// The IDs of erasure coding groups and their internal blocks. One counter numbers both groups and
+/// replicated blocks. A group's ID has the top bit set, followed by the counter's value and four
+/// zero bits. An internal block has its index in those four bits.
+impl BlockId {
+    /// Returns the ID of the group that is allocated when the counter has this value.
+    #[must_use]
+    pub const fn to_group(self) -> Self {
+        assert!(self.0 <= U48::MAX, "not a value of the block counter");
+        Self(GROUP_BASE | self.0 << INDEX_BITS)
+    }
+
+    /// Returns whether this is the ID of a group or of an internal block.
+    #[must_use]
+    pub const fn is_grouped(self) -> bool {
+        (self.0 ^ GROUP_BASE) >> INDEX_BITS <= U48::MAX
+    }
+
+    /// Returns the value that the counter had when this ID was allocated. Use this instead of the
+    /// ID to determine which of two blocks is newer.
+    #[must_use]
+    pub const fn serial(self) -> Self {
+        if self.is_grouped() {
+            Self((self.0 ^ GROUP_BASE) >> INDEX_BITS)
+        } else {
+            self
+        }
+    }
+
+    /// Splits the ID of an internal block into its group's ID and its index.
+    #[must_use]
+    pub const fn split(self) -> Option<(Self, u8)> {
+        let index = self.0 as u8 % GROUP_WIDTH_MAX;
+        if self.is_grouped() {
+            Some((Self(self.0 - index as u64), index))
+        } else {
+            None
+        }
+    }
+
+    /// Returns the ID of one of this group's internal blocks.
+    #[must_use]
+    pub const fn internal(self, index: u8) -> Self {
+        Self(self.0 | (index % GROUP_WIDTH_MAX) as u64)
     }
 }
 

@@ -3,14 +3,14 @@
 use core::fmt;
 
 macro_rules! id {
-    ($(#[$doc:meta])* $name:ident, $inner:ty, $prefix:literal) => {
+    ($(#[$doc:meta])* $name:ident, $inner:ty, $prefix:literal $(, $shown:ty)?) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name(pub $inner);
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!($prefix, "{}"), self.0)
+                write!(f, concat!($prefix, "{}"), self.0 $(as $shown)?)
             }
         }
 
@@ -44,8 +44,8 @@ macro_rules! uuid {
 
 id!(
     /// Identifies a block within its block pool. IDs come from a journaled counter on the NameNode
-    /// and are never reused.
-    BlockId, u64, "blk_"
+    /// and are never reused. As in HDFS, they are displayed as signed numbers.
+    BlockId, u64, "blk_", i64
 );
 id!(
     /// The version of a block. It increases on create, append, truncate, pipeline failure and block

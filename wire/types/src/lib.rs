@@ -22,7 +22,9 @@ mod state;
 mod tick;
 mod trace;
 
-pub use block::{Block, PARTITION_COUNT, chunk_salt, mix, partition_of, shard_of, unmix};
+pub use block::{
+    Block, GROUP_WIDTH_MAX, PARTITION_COUNT, chunk_salt, mix, partition_of, shard_of, unmix,
+};
 pub use crc_type::{CrcType, WriterCrc};
 pub use digest::{
     DIGEST_FAN_OUT, DIGEST_LEAF_BITS, DIGEST_LEAVES, Digest, DigestKey, DigestTree, digest_leaf,

@@ -133,6 +133,20 @@ faults! {
     /// An excess replica counts as live again after it moves to another volume of its DataNode.
     ForgetExcessOnMove,
 
+    // Erasure coding.
+    /// A group's excess replicas are chosen without regard to their indices.
+    DeleteLastOfIndex,
+    /// A striped file closes as soon as it can be decoded.
+    CloseWithoutRedundancy,
+    /// A DataNode stores a rebuilt block without verifying it.
+    TrustRebuiltBlocks,
+    /// A DataNode reports parity as verified without comparing it with the data.
+    SkipParityCheck,
+    /// A conversion drops replicas before the parity is verified.
+    DropReplicasEarly,
+    /// Undoing a conversion drops the parity before the replicas are restored.
+    DropParityEarly,
+
     // DataNodes.
     /// New replicas are not reported until the next full report.
     ForgetReceived,
@@ -193,7 +207,7 @@ mod switches {
     std::thread_local! {
         /// The faults planted on this thread, one bit each. A simulated cluster runs on a single
         /// thread.
-        static PLANTED: Cell<u64> = const { Cell::new(0) };
+        static PLANTED: Cell<u128> = const { Cell::new(0) };
     }
 
     impl Planted {
@@ -203,7 +217,7 @@ mod switches {
             PLANTED.get() & self.bit() != 0
         }
 
-        const fn bit(self) -> u64 {
+        const fn bit(self) -> u128 {
             1 << self as u32
         }
     }
@@ -212,7 +226,7 @@ mod switches {
     #[derive(Debug)]
     #[must_use]
     pub struct Planting {
-        previous: u64,
+        previous: u128,
     }
 
     /// Plants `faults` in all code that runs on the current thread, until the returned guard is

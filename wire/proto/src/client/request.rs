@@ -6,6 +6,7 @@ use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAttr};
 use crate::admin;
+use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
 use crate::storage::StorageType;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -201,6 +202,10 @@ calls! {
         @since(3, None) unmasked: Option<u16>,
         /// The name of the file's own storage policy, or `None` to inherit the directory's.
         @since(3, None) storage_policy: Option<String>,
+        /// The name of the file's erasure coding policy, or `None` to inherit the directory's.
+        /// [`REPLICATION_POLICY`](super::REPLICATION_POLICY) selects replication, which is all that
+        /// older clients can write.
+        @since(4, Some(super::REPLICATION_POLICY.into())) ec_policy: Option<String>,
     }
     where kind = mutation("Cannot create file", Retry::Created), paths = [path],
         audit = Audit::always("create").with_ownership(), cost = Small;
@@ -265,6 +270,8 @@ calls! {
         /// The same block ID, with the new generation stamp and the length acknowledged so far.
         new: Block,
         nodes: Vec<ReplicaTarget>,
+        /// Replaces `nodes` for a striped file: the members that are still being written.
+        @since(4, Vec::new()) members: Vec<LocatedMember>,
     }
     where kind = mutation("Pipeline not updated ", Retry::Done), paths = [path],
         audit = Audit::denials("updatePipeline"), cost = Small;
@@ -379,8 +386,7 @@ calls! {
     where kind = mutation("Cannot remove XAttr entry on ", Retry::Done), paths = [path],
         audit = Audit::always("removeXAttr").with_ownership(), cost = Small;
 
-    // HDFS features that Hadal supports only in their default state. A call that requests the
-    // default state succeeds if it passes HDFS's checks. Any other call fails with `Unsupported`.
+    // Storage policies.
 
     /// Returns a path's status, which includes its storage policy. Requires read access.
     51 => GetStoragePolicy { path: String }
@@ -402,21 +408,68 @@ calls! {
     where kind = mutation("Cannot satisfy storage policy for ", Retry::Execute), paths = [path],
         audit = Audit::always("satisfyStoragePolicy").with_ownership(), cost = Small;
 
-    /// Returns a path's erasure coding policy. Paths in Hadal never have one.
+    // Erasure coding.
+
+    /// Returns a path's erasure coding policy and conversion rule.
     54 => GetErasureCodingPolicy { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getErasureCodingPolicy"),
         cost = Small;
 
-    /// Sets a directory's erasure coding policy by name. Only
-    /// [`REPLICATION_POLICY`](super::REPLICATION_POLICY) is supported.
+    /// Sets a directory's erasure coding policy by name. An empty name selects the default policy.
     55 => SetErasureCodingPolicy { path: String, policy: String }
-    where kind = mutation("Cannot set erasure coding policy on ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot set erasure coding policy on ", Retry::Done), paths = [path],
         audit = Audit::always("setErasureCodingPolicy").with_ownership(), cost = Small;
 
     /// Makes a directory inherit its erasure coding policy.
     56 => UnsetErasureCodingPolicy { path: String }
-    where kind = mutation("Cannot unset erasure coding policy on ", Retry::Execute), paths = [path],
+    where kind = mutation("Cannot unset erasure coding policy on ", Retry::Done), paths = [path],
         audit = Audit::always("unsetErasureCodingPolicy").with_ownership(), cost = Small;
+
+    /// Lists the built-in and user-defined policies.
+    @since(4) 100 => ListErasureCodingPolicies
+    where kind = Read, paths = [], audit = Audit::always("getErasureCodingPolicies"), cost = Small;
+
+    /// Adds user-defined policies, which start out disabled.
+    @since(4) 101 => AddErasureCodingPolicies { policies: Vec<PolicySpec> }
+    where kind = mutation("Cannot add erasure coding policy", Retry::Execute), paths = [],
+        audit = Audit::always("addErasureCodingPolicies"), cost = Small;
+
+    /// Enables, disables or removes a policy.
+    @since(4) 102 => SetPolicyState { policy: String, state: PolicyState }
+    where kind = mutation("Cannot change erasure coding policy", Retry::Done), paths = [],
+        audit = Audit::always(match state {
+            PolicyState::Enabled => "enableErasureCodingPolicy",
+            PolicyState::Disabled => "disableErasureCodingPolicy",
+            PolicyState::Removed => "removeErasureCodingPolicy",
+        }),
+        cost = Small;
+
+    /// Checks whether there are enough DataNodes and racks for the named policies, or for all
+    /// enabled policies if none are named.
+    @since(4) 103 => CheckErasureCodingTopology { policies: Vec<String> }
+    where kind = ActiveOnly, paths = [], audit = Audit::always("getECTopologyResultForPolicies"),
+        cost = Small;
+
+    /// Makes the NameNode convert the files under a directory once they have been unmodified for
+    /// `after_ms`. `policy` is named as in `SetErasureCodingPolicy`. `None` removes the rule.
+    @since(4) 104 => SetConversionRule { path: String, policy: Option<String>, after_ms: u64 }
+    where kind = mutation("Cannot set conversion rule on ", Retry::Done), paths = [path],
+        audit = Audit::always("setConversionRule").with_ownership(), cost = Small;
+
+    /// Starts converting one page of the files under `path`, and returns their progress. The
+    /// caller repeats the pages until no bytes are pending.
+    @since(4) 105 => Convert {
+        path: String,
+        /// The name of the policy, or `None` to convert back to replicas. An empty name selects
+        /// the path's conversion rule, or else its policy, or else the default policy.
+        policy: Option<String>,
+        /// Empty for the first page, and the previous page's `next` after that.
+        start_after: String,
+    }
+    where kind = mutation("Cannot convert ", Retry::Execute), paths = [path],
+        audit = Audit::always("convert"), cost = Listing;
+
+    // Encryption zones.
 
     /// Returns the encryption zone that contains a path. Hadal has no encryption zones.
     57 => GetEncryptionZone { path: String }
