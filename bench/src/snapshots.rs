@@ -41,6 +41,8 @@ const PRODUCTION_TIMERS: &[(&str, &str)] = &[
     ("HADAL_NAMENODE__STALE_INTERVAL", "30s"),
     ("HADAL_NAMENODE__DEAD_INTERVAL", "630s"),
     ("HADAL_NAMENODE__REPLICATION_INTERVAL", "3s"),
+    // The fake DataNodes all report at once, without waiting for a slot.
+    ("HADAL_NAMENODE__REPORT_SLOTS", "16"),
 ];
 
 /// Runs the benchmark on a dedicated cluster.
