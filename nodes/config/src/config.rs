@@ -216,6 +216,9 @@ section! {
         /// A block transfer is rescheduled if the new replica is not reported within this time. The
         /// limit is ten times as long while the source is busy with transfers.
         pub pending_timeout: Duration = Duration(300_000),
+        /// How long after a striped block group is written a DataNode checks its parity. The delay
+        /// keeps the check from competing with the write, and spares short-lived files.
+        pub parity_check_delay: Duration = Duration(30_000),
         /// Fraction of blocks that must be reported before the NameNode leaves safe mode.
         pub safe_mode_threshold: f64 = 0.999,
         /// Number of live DataNodes required before the NameNode leaves safe mode.

@@ -91,6 +91,7 @@ fn block_config(config: &Config) -> BlockConfig {
         dead_interval_ms: section.dead_interval.0,
         replication_interval_ms: section.replication_interval.0,
         pending_timeout_ms: section.pending_timeout.0,
+        parity_check_delay_ms: section.parity_check_delay.0,
         max_transfers: section.max_transfers,
         max_transfers_hard: section.max_transfers.saturating_mul(2),
         report_slots: section.report_slots,

@@ -165,6 +165,7 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
             replication: Some(2),
             block_size: Some(self.operation_mix.block_bytes),
             first_block: self.chance(2),
+            ec_policy: None,
         }
     }
 

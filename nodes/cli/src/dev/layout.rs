@@ -351,6 +351,7 @@ impl Layout {
         common.namenode.stale_interval = Duration(2_000);
         common.namenode.dead_interval = Duration(5_000);
         common.namenode.replication_interval = Duration(500);
+        common.namenode.parity_check_delay = Duration(2_000);
         common.namenode.max_transfers = 8;
         common.namenode.safe_mode_extension = Duration(0);
         common.namenode.safe_mode_min_datanodes = 1;

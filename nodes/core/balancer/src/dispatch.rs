@@ -26,6 +26,8 @@ pub struct Candidate {
     pub block: Block,
     /// The DataNodes that have a replica, including the source.
     pub holders: Vec<DatanodeUuid>,
+    /// The DataNodes that hold the other members of the block's erasure coding group.
+    pub siblings: Vec<DatanodeUuid>,
 }
 
 /// One replica to move.
@@ -160,7 +162,9 @@ impl Dispatch {
         let Move { source, target, .. } = next;
         self.levels.shift(source, target, next.block.length);
         self.running.insert(next.block.id, next);
-        self.moved.insert(next.block.id);
+        // The internal blocks of a group share a serial number, so two of them cannot be sent to the
+        // same target at once.
+        self.moved.insert(next.block.id.serial());
         Some(next)
     }
 
@@ -181,9 +185,10 @@ impl Dispatch {
             let mut must_wait = false;
             let mut too_large = false;
             let mut chosen = None;
-            if candidate.holders.contains(&id) && !self.moved.contains(&block.id) {
+            let occupied = [&candidate.holders[..], &candidate.siblings].concat();
+            if candidate.holders.contains(&id) && !self.moved.contains(&block.id.serial()) {
                 for (index, task) in source.tasks.iter().enumerate() {
-                    if !self.may_move(&candidate.holders, task) {
+                    if !self.may_move(&occupied, task) {
                         continue;
                     }
                     let levels = &self.levels;
@@ -346,6 +351,7 @@ mod tests {
                 length,
             },
             holders: holders.iter().map(|node| id(*node)).collect(),
+            siblings: Vec::new(),
         }
     }
 
@@ -589,6 +595,7 @@ mod tests {
                                     length: *length,
                                 },
                                 holders: holders.iter().copied().collect(),
+                                siblings: Vec::new(),
                             })
                             .collect();
                         dispatch.handle_blocks(source, candidates, false);

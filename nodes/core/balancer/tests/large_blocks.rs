@@ -67,6 +67,7 @@ impl TestCluster {
                             length: 64 * MB,
                         },
                         holders: holders.iter().copied().collect(),
+                        siblings: Vec::new(),
                     });
                     dispatch.handle_blocks(source, candidates, false);
                 }

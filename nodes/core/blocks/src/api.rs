@@ -116,6 +116,11 @@ pub enum BlockEvent {
         /// The block with the corrupt replica.
         block: Block,
     },
+    /// A data block is lost, and the parity of its group turned out to be wrong.
+    Inconsistent {
+        /// The group, which can no longer be read in full.
+        group: Block,
+    },
     /// A DataNode registered.
     Registered {
         /// The DataNode's UUID.

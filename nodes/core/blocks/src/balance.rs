@@ -43,8 +43,7 @@ impl Partition {
                 && !view.nodes.storage(*storage).content_stale
                 && !view.nodes.owner(*storage).is_leaving()
         };
-        (replicas.len() == usize::from(entry.replication) && replicas.iter().all(is_stable))
-            .then_some(replicas)
+        (replicas.len() == entry.target() && replicas.iter().all(is_stable)).then_some(replicas)
     }
 }
 
@@ -83,16 +82,21 @@ impl BlockManager {
                 let Some(entry) = partition.table.get(key) else {
                     continue;
                 };
-                let holders = replicas.into_iter().map(|storage| {
+                let Some(siblings) = self.settled_siblings(entry.block().id) else {
+                    continue;
+                };
+                let mut index_of = |storage| {
                     *holder_indices.entry(storage).or_insert_with(|| {
                         page.holders.push(self.nodes.target(storage));
                         (page.holders.len() - 1) as u32
                     })
-                });
-                let holders = holders.collect();
+                };
+                let holders = replicas.into_iter().map(&mut index_of).collect();
+                let siblings = siblings.into_iter().map(index_of).collect();
                 page.blocks.push(BlockHolders {
                     block: entry.block(),
                     holders,
+                    siblings,
                 });
                 if page.blocks.len() >= limit {
                     page.next = Some(key);

@@ -66,7 +66,7 @@ impl Outbox {
         }
         let is_reissued = matches!(
             action,
-            Action::Transfer { .. } | Action::RecoverBlock { .. }
+            Action::Transfer { .. } | Action::RecoverBlock { .. } | Action::ProcessGroup { .. }
         );
         if !is_reissued {
             // This kind of command is never reissued, so always queue it. Only the newest one of
@@ -142,6 +142,8 @@ pub(crate) struct Deletion {
 #[derive(Debug, Default)]
 pub(crate) struct Deletions {
     pending: BTreeMap<u64, Deletion>,
+    /// How many of the pending deletions are for internal blocks of groups.
+    internal_blocks: u64,
     unsent: VecDeque<u64>,
     sent: VecDeque<(Tick, u64)>,
 }
@@ -149,6 +151,10 @@ pub(crate) struct Deletions {
 impl Deletions {
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
+    }
+
+    pub(crate) fn internal_blocks(&self) -> u64 {
+        self.internal_blocks
     }
 
     pub(crate) fn clear(&mut self) {
@@ -172,7 +178,8 @@ impl Deletions {
             sent: None,
             ever_sent: false,
         };
-        self.pending.insert(key, deletion);
+        let is_new = self.pending.insert(key, deletion).is_none();
+        self.internal_blocks += u64::from(is_new && block.id.is_grouped());
         self.unsent.push_back(key);
     }
 
@@ -184,20 +191,22 @@ impl Deletions {
     pub(crate) fn revoke(&mut self, key: u64) -> bool {
         let unsent = self.pending.get(&key).is_some_and(|it| !it.ever_sent);
         if unsent {
-            self.pending.remove(&key);
+            self.done(key);
         }
         unsent
     }
 
     /// Records that the replica has been deleted.
     pub(crate) fn done(&mut self, key: u64) {
-        self.pending.remove(&key);
+        let removed = self.pending.remove(&key);
+        self.internal_blocks -= u64::from(removed.is_some_and(|it| it.block.id.is_grouped()));
     }
 
     /// Drops the deletions listed for `storage`, whether or not they have been sent.
     pub(crate) fn forget_storage(&mut self, storage: u32) {
-        self.pending
-            .retain(|_, deletion| deletion.storage != storage);
+        for key in self.between((0, u64::MAX), storage) {
+            self.done(key);
+        }
     }
 
     /// Returns the keys in the given range that are listed for `storage`.

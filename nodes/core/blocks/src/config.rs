@@ -32,6 +32,8 @@ pub struct BlockConfig {
     /// A block recovery that has not finished within this time can be restarted with a different
     /// primary.
     pub recovery_timeout_ms: u64,
+    /// How long after a striped group is written its parity is checked.
+    pub parity_check_delay_ms: u64,
     /// The block size that counts as one full transfer against the transfer limits. A smaller block
     /// counts proportionally less, down to a minimum of one sixteenth, because it takes many
     /// small transfers at a time to keep a disk busy. HDFS counts every block as one transfer.
@@ -92,6 +94,7 @@ impl Default for BlockConfig {
             pending_timeout_ms: 300_000,
             deletion_timeout_ms: 60_000,
             recovery_timeout_ms: 30_000,
+            parity_check_delay_ms: 30_000,
             full_transfer_bytes: 64 << 20,
             max_transfers: 2,
             max_transfers_hard: 4,

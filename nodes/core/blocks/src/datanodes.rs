@@ -64,16 +64,36 @@ impl BlockManager {
             Request::IncrementalReport { report } => {
                 self.incremental_report(from, &report, committed)
             }
-            Request::ReportBadBlocks { blocks } => {
-                if !self.is_active() {
-                    return Err(Fault::new(
-                        FaultClass::Standby,
-                        format!(
-                            "bad blocks must be reported to the active NameNode, but this one is {}",
-                            self.role
-                        ),
-                    ));
+            Request::ReportBadBlocks { .. }
+            | Request::ReportFingerprints { .. }
+            | Request::LocateGroup { .. }
+                if !self.is_active() =>
+            {
+                let (name, role) = (request.name(), self.role);
+                Err(Fault::new(
+                    FaultClass::Standby,
+                    format!("{name} must be sent to the active NameNode, but this one is {role}"),
+                ))
+            }
+            Request::LocateGroup { member } => Ok(self.group_for_decoding(member)),
+            Request::ReportFingerprints { uuid, replicas } => {
+                self.caller(from, uuid)?;
+                for replica in &replicas {
+                    self.fingerprint_reported(uuid, replica);
                 }
+                Ok(Response::Done)
+            }
+            Request::GroupProcessed {
+                uuid,
+                group,
+                attempt,
+                outcome,
+                corrupt,
+            } => {
+                self.group_processed(self.caller(from, uuid)?, group, attempt, outcome, corrupt);
+                Ok(Response::Done)
+            }
+            Request::ReportBadBlocks { blocks } => {
                 let caller = self.nodes.find_name(from);
                 let caller = caller.map(|node| self.nodes.node(node).uuid);
                 let is_on_caller = |bad: &BadReplica| Some(bad.datanode) == caller;
@@ -127,10 +147,17 @@ impl BlockManager {
                 .get(key)
                 .is_some_and(|entry| entry.stamp() == bad.block.generation_stamp.0)
                 && replicas.any(|storage| self.nodes.node_of(storage) == node);
-            let suspects = &mut self.nodes.node_mut(node).suspects;
-            if has_replica && suspects.len() < SUSPECTS_MAX {
-                suspects.insert(key, bad.block);
+            if has_replica {
+                self.request_scan(node, bad.block);
             }
+        }
+    }
+
+    /// Tells a DataNode to verify its replica of a block, unless too many are waiting for that.
+    pub(crate) fn request_scan(&mut self, node: u32, block: Block) {
+        let suspects = &mut self.nodes.node_mut(node).suspects;
+        if suspects.len() < SUSPECTS_MAX {
+            suspects.insert(mix(block.id), block);
         }
     }
 
@@ -249,6 +276,7 @@ impl BlockManager {
 
     /// Removes a DataNode from the live list and returns its storages.
     pub(crate) fn mark_dead(&mut self, node: u32) -> Vec<u32> {
+        self.abandon_jobs(|job, _| job.involves(node));
         let entry = self.nodes.node_mut(node);
         entry.alive = false;
         entry.stale = false;

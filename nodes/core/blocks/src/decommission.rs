@@ -227,7 +227,7 @@ impl Partition {
     /// return. The result is at least `maintenance_min_replication` (HDFS:
     /// `getExpectedLiveRedundancyNum`).
     pub(crate) fn wanted(&self, entry: &Entry, view: &View<'_>) -> usize {
-        let wanted = usize::from(entry.replication);
+        let wanted = entry.target();
         if view.nodes.maintained == 0 {
             return wanted;
         }
@@ -256,12 +256,12 @@ impl Partition {
     /// many it needs.
     fn shortfall(&self, key: u64, maintenance: bool, view: &View<'_>) -> Option<(usize, usize)> {
         let entry = self.table.get(key)?;
-        let min = usize::from(view.config.min_replication);
+        let min = entry.minimum(view.config.min_replication);
         let (in_service, needed) = match entry.state() {
             BlockState::Complete => {
                 let minimum = usize::from(view.config.maintenance_min_replication);
                 let needed = if maintenance {
-                    minimum.min(usize::from(entry.replication))
+                    minimum.min(entry.target())
                 } else {
                     self.wanted(entry, view)
                 };
@@ -449,6 +449,11 @@ impl BlockManager {
         if self.nodes.leaving == 0 {
             return false;
         }
+        self.entries_of(block)
+            .any(|id| self.is_entry_blocking_decommission(id))
+    }
+
+    fn is_entry_blocking_decommission(&self, block: BlockId) -> bool {
         let (key, view) = (mix(block), self.view());
         let partition = &self.partitions[partition_of(block)];
         let open = partition.open.get(&key).into_iter();
@@ -507,16 +512,18 @@ impl BlockManager {
         if !entry.alive || entry.recount.is_some() || !has_reported {
             return false;
         }
-        let (next, blockers) = self.with_partition(partition_at(from), |partition, view, _| {
-            let (keys, next) =
-                partition.scan_storages_with_open(view.nodes, &storages, from, budget);
-            let under_replicated = keys.iter().filter_map(|key| {
-                let (in_service, needed) = partition.shortfall(*key, until.is_some(), view)?;
-                Some((id_of(*key), in_service, needed))
-            });
-            let blockers: Vec<_> = under_replicated.take(BLOCKERS_MAX).collect();
-            (next, blockers)
+        let (keys, next) = self.with_partition(partition_at(from), |partition, view, _| {
+            partition.scan_storages_with_open(view.nodes, &storages, from, budget)
         });
+        let under_replicated = keys.into_iter().filter_map(|key| {
+            let (in_service, needed) =
+                self.partitions[partition_at(key)].shortfall(key, until.is_some(), &self.view())?;
+            let is_decodable = until.is_some()
+                && self.entry(id_of(key))?.is_member()
+                && self.is_group_served(id_of(key));
+            (!is_decodable).then_some((id_of(key), in_service, needed))
+        });
+        let blockers: Vec<_> = under_replicated.take(BLOCKERS_MAX).collect();
         let is_blocked = !blockers.is_empty();
         let entry = self.nodes.node_mut(node);
         entry.blockers = blockers;

@@ -13,6 +13,8 @@ pub const REPLICAS_MAX: u8 = 250;
 /// Maximum number of storages. An entry stores each storage index in three bytes.
 pub(crate) const STORAGES_MAX: usize = NO_IMAGE_INDEX as usize;
 
+/// The replication factor of a block whose erasure coding group decides which replicas it needs.
+pub(crate) const MEMBER: u16 = 0;
 /// Marks an unused slot in the list stored by [`Entry::set_image_indices`].
 const NO_IMAGE_INDEX: u32 = 0xff_ffff;
 
@@ -115,6 +117,25 @@ impl Entry {
             BlockState::UnderConstruction => 3,
         };
         self.bits = (self.bits & !STATE) | state;
+    }
+
+    /// See [`MEMBER`].
+    pub(crate) fn is_member(&self) -> bool {
+        self.replication == MEMBER
+    }
+
+    /// The number of replicas that the block should have.
+    pub(crate) fn target(&self) -> usize {
+        self.replication.max(1).into()
+    }
+
+    /// The number of replicas that the block needs to count as safe.
+    pub(crate) fn minimum(&self, min_replication: u16) -> usize {
+        if self.is_member() {
+            1
+        } else {
+            min_replication.into()
+        }
     }
 
     pub(crate) fn is_complete(&self) -> bool {

@@ -34,7 +34,7 @@ impl FailedCopies {
         push_most_recent(&mut self.sources, node);
     }
 
-    fn note_target(&mut self, node: u32) {
+    pub(crate) fn note_target(&mut self, node: u32) {
         push_most_recent(&mut self.targets, node);
     }
 

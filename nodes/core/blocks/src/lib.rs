@@ -40,6 +40,7 @@ mod digest_reports;
 mod digests;
 mod entry;
 mod failed_copies;
+mod groups;
 mod helpers;
 mod impairments;
 mod loading;
@@ -76,6 +77,7 @@ pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlo
 pub use config::BlockConfig;
 pub use decommission::{BlockingBlock, HostLists};
 pub use entry::REPLICAS_MAX;
+pub use groups::ConversionPhase;
 pub use helpers::{Helpers, Piece};
 pub use loading::{Sorted, Sorting, Staged};
 pub use manager::BlockManager;

@@ -4,6 +4,8 @@
 use crate::backlog::Backlog;
 use crate::decommission::HostLists;
 use crate::departures::Departure;
+use crate::entry::Entry;
+use crate::groups::Groups;
 use crate::helpers::Helpers;
 use crate::partition::{Counters, Partition, PartitionCommand};
 use crate::refused_datanodes::Refusals;
@@ -38,8 +40,9 @@ pub struct BlockManager {
     pub(crate) partitions_out: usize,
     /// Threads that help with large reports.
     pub(crate) helpers: Option<Arc<dyn Helpers>>,
-    /// Counters summed over all partitions.
+    /// Counters summed over all partitions and groups.
     pub(crate) totals: Counters,
+    pub(crate) groups: Groups,
     pub(crate) nodes: Registry,
     /// The include, exclude and maintenance lists.
     pub(crate) hosts: HostLists,
@@ -110,6 +113,7 @@ impl BlockManager {
             partitions_out: 0,
             helpers: None,
             totals: Counters::default(),
+            groups: Groups::default(),
             nodes: Registry::default(),
             hosts: HostLists::default(),
             hosts_loaded_at: Tick(0),
@@ -232,6 +236,7 @@ impl BlockManager {
         self.epoch = epoch;
         self.scan = None;
         self.replication.round = None;
+        self.forget_group_decisions();
         for at in 0..self.partitions.len() {
             self.with_partition(at, |partition, view, out| {
                 partition.forget_decisions(view, out);
@@ -364,13 +369,21 @@ impl BlockManager {
         if let PartitionCommand::Allocate { block, .. } = &command {
             // The edit has already allocated this ID and generation stamp, even if `applied` is not
             // called until later.
-            self.next_block = self.next_block.max(BlockId(id.0.saturating_add(1)));
+            self.next_block = self
+                .next_block
+                .max(BlockId(id.serial().0.saturating_add(1)));
             self.stamp = self.stamp.max(block.generation_stamp);
         }
-        self.with(id, |partition, view, out| {
+        if !self.apply_to_group(command) {
+            self.apply_to_entry(command);
+        }
+        self.check_safe_mode();
+    }
+
+    pub(crate) fn apply_to_entry(&mut self, command: PartitionCommand) {
+        self.with(command.id(), |partition, view, out| {
             partition.apply(command, view, out);
         });
-        self.check_safe_mode();
     }
 }
 
@@ -387,6 +400,10 @@ impl BlockManager {
 
     pub(crate) fn advance(&mut self, now: Tick) {
         self.now = self.now.max(now);
+    }
+
+    pub(crate) fn entry(&self, block: BlockId) -> Option<&Entry> {
+        self.partitions[partition_of(block)].table.get(mix(block))
     }
 
     /// Modifies one block in its partition.
@@ -452,7 +469,7 @@ impl BlockManager {
         }
     }
 
-    fn apply_effect(&mut self, effect: Effect) {
+    pub(crate) fn apply_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Delete { storage, block } => self.delete(storage, block),
             Effect::Keep { storage, block } => {
@@ -485,7 +502,8 @@ impl BlockManager {
                 let node = self.nodes.node_mut(node);
                 node.receiving = node.receiving.saturating_sub(parts);
             }
-            Effect::Copied => self.replication.handle_copied(self.now),
+            Effect::MemberChanged { block, hint } => self.member_changed(block, hint),
+            Effect::Copied => self.replication.refill_soon(self.now),
             Effect::Queued { node } => {
                 self.queued += 1;
                 if self.queued > self.config.queued_reports_max as u64 {
@@ -570,6 +588,7 @@ impl BlockManager {
     pub(crate) fn populate(&mut self) {
         if self.is_populated() {
             self.scan = Some((0, 0));
+            self.review_all_groups();
             for node in &mut self.nodes.nodes {
                 node.report_requested = false;
             }

@@ -6,7 +6,7 @@
 //! Partitions therefore share no state and could run on separate shards.
 
 use crate::digests::PartitionDigests;
-use crate::entry::Entry;
+use crate::entry::{Entry, MEMBER};
 use crate::failed_copies::FailedCopies;
 use crate::merge::partition_keys;
 use crate::redundancy::{Levels, MISPLACED, Pending};
@@ -88,7 +88,7 @@ impl Counters {
         (in_service, needed): (usize, usize),
         min: u16,
     ) -> Self {
-        if !entry.is_complete() {
+        if !entry.is_complete() || entry.is_member() {
             return Self::default();
         }
         let wanted = usize::from(entry.replication);
@@ -270,6 +270,9 @@ impl Partition {
                 if let Some(entry) = self.table.get_mut(key) {
                     entry.replication = replication;
                 }
+                if replication == MEMBER {
+                    self.leave_queues(key);
+                }
                 self.block_changed(key, before, view, out);
             }
             PartitionCommand::Move { inode, .. } => {
@@ -324,8 +327,13 @@ impl Partition {
         view: &View<'_>,
         out: &mut Vec<Effect>,
     ) {
+        let entry = self.table.get(key);
+        if entry.is_some_and(Entry::is_member) {
+            self.counters.subtract(before);
+            return self.evaluate(key, view, out);
+        }
         let mut obsolete = ObsoleteReplicas::new();
-        if let Some(entry) = self.table.get(key)
+        if let Some(entry) = entry
             && entry.state() == BlockState::Committed
             && self.live(entry) >= usize::from(view.config.min_replication)
         {
@@ -415,13 +423,17 @@ impl Partition {
         }
     }
 
-    /// Removes a block. An active NameNode also schedules every known replica for deletion.
-    fn remove(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
-        let before = self.counters_of(key, view);
+    fn leave_queues(&mut self, key: u64) {
         self.leave_level(key);
         self.postponed.remove(&key);
         self.failed.remove(&key);
         self.levels.0[MISPLACED].remove(&key);
+    }
+
+    /// Removes a block. An active NameNode also schedules every known replica for deletion.
+    fn remove(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
+        let before = self.counters_of(key, view);
+        self.leave_queues(key);
         if let Some(pending) = self.pending.remove(&key) {
             out.extend(pending.release());
         }
@@ -568,7 +580,7 @@ impl Partition {
         }
         self.table
             .iter()
-            .filter(|entry| entry.is_complete() && self.live(entry) < usize::from(min))
+            .filter(|entry| entry.is_complete() && self.live(entry) < entry.minimum(min))
             .take(limit)
             .map(|entry| (id_of(entry.key), entry.inode()))
             .collect()

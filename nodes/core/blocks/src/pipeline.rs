@@ -38,6 +38,7 @@ impl Registry {
             datanode: node.uuid,
             storage: self.storage(storage).uuid,
             name: node.name.clone(),
+            index: 0,
         }
     }
 }
@@ -53,19 +54,30 @@ impl BlockManager {
             if members.iter().any(|it| it.datanode == target.datanode) {
                 continue;
             }
-            let node = self.nodes.find(target.datanode);
-            let name = node.map_or(&target.name, |node| &self.nodes.node(node).name);
-            members.push(PipelineMember {
-                datanode: target.datanode,
-                storage: target.storage,
-                name: String::from(&name[..name.floor_char_boundary(NAME_LEN_MAX)]),
-            });
+            members.push(self.pipeline_member(target));
         }
         members
     }
 
+    pub(crate) fn pipeline_member(&self, target: &ReplicaTarget) -> PipelineMember {
+        let node = self.nodes.find(target.datanode);
+        let name = node.map_or(&target.name, |node| &self.nodes.node(node).name);
+        PipelineMember {
+            datanode: target.datanode,
+            storage: target.storage,
+            name: String::from(&name[..name.floor_char_boundary(NAME_LEN_MAX)]),
+            index: 0,
+        }
+    }
+
     /// Sets the pipeline of an open block.
     pub fn set_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
+        if !self.set_group_pipeline(block, &pipeline) {
+            self.set_entry_pipeline(block, pipeline);
+        }
+    }
+
+    pub(crate) fn set_entry_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
         self.with(block, |partition, _, _| {
             let key = mix(block);
             let entry = partition.table.get(key);
@@ -90,10 +102,12 @@ impl BlockManager {
     /// replica.
     #[must_use]
     pub fn looks_unwritten(&self, block: BlockId) -> bool {
-        let open = self.partitions[partition_of(block)].open.get(&mix(block));
+        let mut open = self
+            .entries_of(block)
+            .filter_map(|id| self.partitions[partition_of(id)].open.get(&mix(id)));
         let stored = self.stored(block);
         stored.is_some_and(|it| it.state == BlockState::UnderConstruction && it.block.length == 0)
-            && open.is_none_or(|open| open.replicas(0).next().is_none())
+            && open.all(|open| open.replicas(0).next().is_none())
     }
 
     /// Returns the DataNodes that were in a complete block's last pipeline and are still expected

@@ -244,6 +244,63 @@ impl BlockManager {
         self.in_pipeline_order(writers, selection.storages)
     }
 
+    /// Picks a storage on a DataNode that has none of the `siblings` storages, on a rack that has as
+    /// few of them as possible.
+    pub(crate) fn place_apart(
+        &self,
+        demand: Demand,
+        siblings: &[u32],
+        excluded: &[u32],
+    ) -> Option<u32> {
+        let mut selection = Selection {
+            nodes: self.nodes_of(siblings),
+            storages: Vec::new(),
+            excluded,
+            bytes: demand.bytes,
+            types: Types::new(),
+        };
+        let load = |rack: u32| {
+            siblings
+                .iter()
+                .filter(|it| self.nodes.rack_of(**it) == rack)
+                .count()
+        };
+        let racks = (0..)
+            .zip(&self.nodes.rack_nodes)
+            .filter(|(_, nodes)| !nodes.is_empty());
+        let emptiest = racks.map(|(rack, _)| load(rack)).min()?;
+        let mut stale = None;
+        for types in demand
+            .choices(&self.nodes)
+            .into_iter()
+            .filter(|it| !it.is_empty())
+        {
+            selection.types = types;
+            for rack_max in emptiest + 1..=siblings.len() + 1 {
+                let pick = |healthy| {
+                    self.pick(
+                        Scope::Any,
+                        Constraints {
+                            healthy,
+                            connected: true,
+                            rack_max,
+                        },
+                        &selection,
+                    )
+                };
+                // A busy node is better than a crowded rack, but a stale one is probably down.
+                match pick(true).or_else(|| pick(false)) {
+                    Some((node, storage)) if self.nodes.node(node).stale => {
+                        stale = stale.or(Some(storage))
+                    }
+                    Some((_, storage)) => return Some(storage),
+                    None => {}
+                }
+            }
+        }
+        stale
+    }
+
     /// Picks a random acceptable node in `scope`, and the storage to use on it.
     fn pick(
         &self,
@@ -343,6 +400,17 @@ impl BlockManager {
     /// returned with `corrupt` set. The caller fills in `offset` and the token.
     #[must_use]
     pub fn locate(&self, block: BlockId, reader_host: Option<IpAddr>) -> Option<LocatedBlock> {
+        let mut located = self.locate_entry(block, reader_host)?;
+        self.add_group_locations(&mut located);
+        Some(located)
+    }
+
+    /// Like [`Self::locate`], but ignores the block's group.
+    pub(crate) fn locate_entry(
+        &self,
+        block: BlockId,
+        reader_host: Option<IpAddr>,
+    ) -> Option<LocatedBlock> {
         let key = mix(block);
         let partition = &self.partitions[hadal_types::partition_of(block)];
         let entry = partition.table.get(key)?;
@@ -417,6 +485,7 @@ impl BlockManager {
             lacks_members,
             corrupt_replicas,
             token: BlockToken::default(),
+            group: None,
         })
     }
 
@@ -441,6 +510,7 @@ impl BlockManager {
             lacks_members: false,
             corrupt_replicas: 0,
             token: BlockToken::default(),
+            group: None,
         })
     }
 
@@ -458,8 +528,8 @@ impl BlockManager {
     #[must_use]
     pub fn racks_of(&self, block: BlockId) -> BTreeMap<alloc::string::String, usize> {
         let mut racks = BTreeMap::new();
-        let partition = &self.partitions[hadal_types::partition_of(block)];
-        for storage in partition.live_replicas(mix(block)) {
+        let replicas = |id| self.partitions[hadal_types::partition_of(id)].live_replicas(mix(id));
+        for storage in self.entries_of(block).flat_map(replicas) {
             let rack = &self.nodes.racks[self.nodes.rack_of(storage) as usize];
             *racks.entry(rack.clone()).or_default() += 1;
         }

@@ -3,11 +3,13 @@
 
 use crate::under_construction::{OpenReported, Recovery};
 use crate::{BlockManager, RecoveryError};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{Action, RecoveryWork};
 use hadal_proto::edit::PipelineMember;
+use hadal_proto::erasure::LocatedGroup;
 use hadal_types::{
     Block, BlockId, BlockState, GenerationStamp, ReplicaState, Tick, TxId, mix, partition_of,
 };
@@ -17,16 +19,18 @@ use smallvec::SmallVec;
 const NAMED_MAX: usize = 8;
 
 /// The information needed to start a recovery.
-struct Plan {
-    known: Block,
+pub(crate) struct Plan {
+    pub(crate) known: Block,
     /// Storages that may have a replica.
-    candidates: Vec<u32>,
+    pub(crate) candidates: Vec<u32>,
     /// See [`RecoveryWork::has_missing_member`].
-    has_missing_member: bool,
+    pub(crate) has_missing_member: bool,
     /// See [`RecoveryWork::source`].
-    source: Option<Block>,
+    pub(crate) source: Option<Block>,
     /// DataNodes that have already been tried as the primary.
-    tried: SmallVec<[u32; 3]>,
+    pub(crate) tried: SmallVec<[u32; 3]>,
+    /// See [`RecoveryWork::group`].
+    pub(crate) group: Option<Box<LocatedGroup>>,
 }
 
 impl BlockManager {
@@ -82,8 +86,7 @@ impl BlockManager {
             open.flat_map(|open| open.replicas(known.generation_stamp.0))
         };
         let finalized = partition.live_replicas(key);
-        let mut candidates: Vec<u32> = reported().map(|replica| replica.storage).collect();
-        candidates.extend(&finalized);
+
         let tried = running.map_or_else(SmallVec::new, |recovery| recovery.tried.clone());
         if let Some(source) = source {
             let stored = self
@@ -91,28 +94,18 @@ impl BlockManager {
                 .ok_or(RecoveryError::UnknownBlock(source))?;
             return Ok(Plan {
                 known,
-                candidates: self.copy_candidates(source, candidates)?,
+                candidates: self.copy_candidates(source, self.reported_holders(block))?,
                 // Any one replica of the source has all the data.
                 has_missing_member: false,
                 source: Some(stored.block),
+                group: None,
                 tried,
             });
         }
-        // Add each DataNode only once, even if it has several candidate storages. The DataNode
-        // finds the right volume itself, and a second request to the same node would preempt the
-        // recovery.
-        for storage in open.into_iter().flat_map(|open| open.expected(&self.nodes)) {
-            let is_same_node = |it: &u32| self.nodes.node_of(*it) == self.nodes.node_of(storage);
-            let mut usable = candidates.iter().filter(|it| self.nodes.is_usable(**it));
-            if !usable.any(is_same_node) {
-                candidates.push(storage);
-            }
+        if let Some(plan) = self.plan_group_recovery(block, &tried)? {
+            return Ok(plan);
         }
-        candidates.sort_unstable();
-        candidates.dedup();
-        let (candidates, unavailable): (Vec<u32>, Vec<u32>) = candidates
-            .into_iter()
-            .partition(|storage| self.nodes.is_usable(*storage));
+        let (candidates, unavailable) = self.possible_holders(block);
         if candidates.is_empty() {
             return Err(self.no_candidate_error(block, pipeline, &unavailable));
         }
@@ -145,8 +138,43 @@ impl BlockManager {
             candidates,
             has_missing_member,
             source: None,
+            group: None,
             tried,
         })
+    }
+
+    /// Returns the storages that have reported a current replica of an open block.
+    fn reported_holders(&self, block: BlockId) -> Vec<u32> {
+        let partition = &self.partitions[partition_of(block)];
+        let open = partition.open.get(&mix(block)).zip(self.entry(block));
+        let reported = open
+            .into_iter()
+            .flat_map(|(open, entry)| open.replicas(entry.stamp()));
+        reported
+            .map(|replica| replica.storage)
+            .chain(partition.live_replicas(mix(block)))
+            .collect()
+    }
+
+    /// Returns the usable and the unavailable storages that may have a replica of an open block.
+    pub(crate) fn possible_holders(&self, block: BlockId) -> (Vec<u32>, Vec<u32>) {
+        let open = self.partitions[partition_of(block)].open.get(&mix(block));
+        let mut candidates = self.reported_holders(block);
+        // Add each DataNode only once, even if it has several candidate storages. The DataNode
+        // finds the right volume itself, and a second request to the same node would preempt the
+        // recovery.
+        for storage in open.into_iter().flat_map(|open| open.expected(&self.nodes)) {
+            let is_same_node = |it: &u32| self.nodes.node_of(*it) == self.nodes.node_of(storage);
+            let mut usable = candidates.iter().filter(|it| self.nodes.is_usable(**it));
+            if !usable.any(is_same_node) {
+                candidates.push(storage);
+            }
+        }
+        candidates.sort_unstable();
+        candidates.dedup();
+        candidates
+            .into_iter()
+            .partition(|storage| self.nodes.is_usable(*storage))
     }
 
     /// Returns one usable storage for each DataNode that has either `source` or one of the `copies`
@@ -173,14 +201,14 @@ impl BlockManager {
     /// DataNodes are given one dead interval to register. The interval restarts whenever a DataNode
     /// returns, because whatever delayed that node, such as a network partition, may be delaying
     /// others too.
-    fn expects_datanodes(&self) -> bool {
+    pub(crate) fn expects_datanodes(&self) -> bool {
         let since = self.active_since.max(self.nodes.last_joined_at);
         self.now.ms_since(since) < self.config.dead_interval_ms
     }
 
     /// Returns the error that explains why no DataNode can recover a block. `unavailable` lists the
     /// unavailable storages that may hold a replica.
-    fn no_candidate_error(
+    pub(crate) fn no_candidate_error(
         &self,
         block: BlockId,
         pipeline: &[PipelineMember],
@@ -267,6 +295,7 @@ impl BlockManager {
             candidates,
             has_missing_member,
             source,
+            group,
             mut tried,
         } = plan;
         let (block, key) = (known.id, mix(known.id));
@@ -297,9 +326,10 @@ impl BlockManager {
             upgrade: self
                 .upgrades
                 .open
-                .filter(|upgrade| block <= upgrade.last_block)
+                .filter(|upgrade| block.serial() <= upgrade.last_block)
                 .map(|upgrade| upgrade.txid),
             source,
+            group,
         };
         let (cause, started) = (self.txid, self.now);
         self.nodes.node_mut(primary).outbox.push(

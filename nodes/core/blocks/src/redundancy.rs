@@ -11,20 +11,22 @@ use hadal_types::Tick;
 use smallvec::SmallVec;
 
 /// The number of priority levels.
-pub(crate) const LEVELS: usize = 6;
+pub(crate) const LEVELS: usize = 7;
 /// Only one live replica remains.
 pub(crate) const HIGHEST: usize = 0;
 /// The block has fewer than a third of its target number of replicas.
-const VERY_LOW: usize = 1;
+pub(crate) const VERY_LOW: usize = 1;
 /// The block has fewer than its target number of replicas.
-const LOW: usize = 2;
+pub(crate) const LOW: usize = 2;
 /// The block has enough replicas, but they are all on one rack.
 pub(crate) const BADLY_DISTRIBUTED: usize = 3;
 /// A replica is on the wrong storage type. A block can be in this level in addition to another one,
 /// so its entry does not record this level.
 pub(crate) const MISPLACED: usize = 4;
+/// An erasure coding group is not at risk, but has a check, a conversion or a deletion to finish.
+pub(crate) const UPKEEP: usize = 5;
 /// The block has no live replica to copy from. It is queued only for statistics.
-const NO_LIVE: usize = 5;
+pub(crate) const NO_LIVE: usize = 6;
 
 /// The factor by which a transfer's timeout is extended while its source is busy. There has to be a
 /// limit, because a source may have dropped this transfer and still be busy with others.
@@ -61,10 +63,14 @@ impl Pending {
         source.into_iter().chain(targets)
     }
 
+    pub(crate) fn involves(&self, node: u32) -> bool {
+        self.source == Some(node) || self.targets.contains(&node)
+    }
+
     /// Returns whether the replicas are overdue. While the source reports transfers in progress,
     /// this transfer may be queued or throttled on the source. A second attempt would only add to
     /// the load.
-    fn has_timed_out(&self, view: &View<'_>) -> bool {
+    pub(crate) fn has_timed_out(&self, view: &View<'_>) -> bool {
         let source = self.source.map(|node| view.nodes.node(node));
         let factor = match source {
             // The source is probably down. Time out now, so that the targets have room for
@@ -93,6 +99,15 @@ impl Partition {
         let Some(entry) = self.table.get(key) else {
             return;
         };
+        if entry.is_member() {
+            self.keep_excess(entry, 1_usize.saturating_sub(self.live(entry)), out);
+            out.push(Effect::MemberChanged {
+                block: entry.block().id,
+                hint: self.hint,
+            });
+            self.postponed.remove(&key);
+            return;
+        }
         let (old, has_corrupt) = (entry.level(), entry.has_corrupt());
         // Replicas on DataNodes that are leaving service can still be sources, but they do not
         // count toward replication.
@@ -125,13 +140,7 @@ impl Partition {
             self.failed.remove(&key);
         }
         if level != old {
-            self.leave_level(key);
-            if let Some(level) = level {
-                self.levels.0[level].insert(key);
-                if let Some(entry) = self.table.get_mut(key) {
-                    entry.set_level(Some(level));
-                }
-            }
+            self.enter_level(key, level);
         }
         if !complete {
             return;
@@ -140,14 +149,9 @@ impl Partition {
             self.postponed.remove(&key);
         }
         if live < wanted
-            && let Some(excess) = self.excess.get(&key)
-            && let Some(block) = self.table.get(key).map(Entry::block)
+            && let Some(entry) = self.table.get(key)
         {
-            let keep = excess.iter().take(wanted - live);
-            out.extend(keep.map(|storage| Effect::Keep {
-                storage: *storage,
-                block,
-            }));
+            self.keep_excess(entry, wanted - live, out);
         }
         // The choice depends on the block's policy, which may be unknown while moves are paused.
         // Resuming them starts a scan that finds the block again.
@@ -174,6 +178,25 @@ impl Partition {
         racks.all(|rack| Some(rack) == first)
     }
 
+    /// Tries to cancel the deletion of `count` excess replicas.
+    fn keep_excess(&self, entry: &Entry, count: usize, out: &mut Vec<Effect>) {
+        let excess = self.excess.get(&entry.key).into_iter().flatten();
+        out.extend(excess.take(count).map(|&storage| Effect::Keep {
+            storage,
+            block: entry.block(),
+        }));
+    }
+
+    pub(crate) fn enter_level(&mut self, key: u64, level: Option<usize>) {
+        self.leave_level(key);
+        if let Some(level) = level
+            && let Some(entry) = self.table.get_mut(key)
+        {
+            entry.set_level(Some(level));
+            self.levels.0[level].insert(key);
+        }
+    }
+
     pub(crate) fn leave_level(&mut self, key: u64) {
         if let Some(entry) = self.table.get_mut(key)
             && let Some(level) = entry.level()
@@ -197,7 +220,7 @@ impl Partition {
             self.postponed.insert(key);
             return;
         }
-        let Some((block, policy)) = self.table.get(key).map(|it| (it.block(), it.policy)) else {
+        let Some(policy) = self.table.get(key).map(|it| it.policy) else {
             return;
         };
         // Count only the candidates. Replicas on a lost storage stay in the map for a while.
@@ -207,15 +230,30 @@ impl Partition {
                 return;
             };
             candidates.retain(|other| *other != storage);
-            let before = self.counters_of(key, view);
-            self.excess.entry(key).or_default().push(storage);
-            if let Some(entry) = self.table.get_mut(key) {
-                entry.set_excess(true);
-            }
-            let after = self.counters_of(key, view);
-            self.counters.replace(before, after);
-            out.push(Effect::Delete { storage, block });
+            self.delete_excess(key, storage, view, out);
         }
+    }
+
+    /// Marks a live replica as excess and schedules its deletion.
+    pub(crate) fn delete_excess(
+        &mut self,
+        key: u64,
+        storage: u32,
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) {
+        let before = self.counters_of(key, view);
+        let Some(entry) = self.table.get_mut(key) else {
+            return;
+        };
+        entry.set_excess(true);
+        out.push(Effect::Delete {
+            storage,
+            block: entry.block(),
+        });
+        self.excess.entry(key).or_default().push(storage);
+        let after = self.counters_of(key, view);
+        self.counters.replace(before, after);
     }
 
     /// Records that a pending replica has arrived on `node`.
@@ -247,8 +285,11 @@ impl Partition {
         if let Some(entry) = self.table.get_mut(key) {
             entry.set_pending(true);
             self.pending.insert(key, pending);
+            // A member may be queued on behalf of its whole group.
+            if !entry.is_member() {
+                self.leave_level(key);
+            }
         }
-        self.leave_level(key);
     }
 
     /// Abandons pending transfers and requeues their blocks. If `dead` is set, abandons the
@@ -263,7 +304,7 @@ impl Partition {
             .pending
             .iter()
             .filter(|(_, pending)| match dead {
-                Some(node) => pending.source == Some(node) || pending.targets.contains(&node),
+                Some(node) => pending.involves(node),
                 None => pending.has_timed_out(view),
             })
             .map(|(key, _)| *key)
@@ -289,6 +330,9 @@ impl Partition {
             self.excess.remove(&key);
             if let Some(entry) = self.table.get_mut(key) {
                 entry.set_excess(false);
+                if entry.is_member() {
+                    self.evaluate(key, view, out);
+                }
             }
             let after = self.counters_of(key, view);
             self.counters.replace(before, after);

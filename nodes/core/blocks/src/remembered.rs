@@ -75,7 +75,10 @@ impl Remembered {
 
     /// Records that a block was loaded from the image.
     pub(crate) fn note_loaded(&mut self, block: BlockId) {
-        self.newest = self.newest.max(block.0);
+        // Internal blocks have no remembered locations.
+        if !block.is_grouped() {
+            self.newest = self.newest.max(block.0);
+        }
     }
 
     /// Records that a block is about to change. `block` returns its current version, or `None` if

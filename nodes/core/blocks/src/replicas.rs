@@ -61,6 +61,16 @@ impl Partition {
                     self.add_replica(key, storage, view, out);
                 }
             }
+            // A striped writer gives up on a member without changing the generation stamp.
+            ReplicaState::Rbw
+                if view.active
+                    && entry.is_member()
+                    && entry.is_complete()
+                    && !entry.has_pending()
+                    && !self.table.contains(entry, storage) =>
+            {
+                self.mark_stale(key, report, view, out)
+            }
             // The block was closed while this report was in flight.
             ReplicaState::Rbw | ReplicaState::Rur if same_stamp => {}
             ReplicaState::Rwr if same_stamp && !entry.is_complete() => {}
@@ -253,14 +263,15 @@ impl Partition {
             return;
         }
         let live = self.in_service(entry, view);
-        let wanted = usize::from(entry.replication).max(usize::from(view.config.min_replication));
+        let minimum = entry.minimum(view.config.min_replication);
+        let wanted = entry.target().max(minimum);
         let stamp = entry.stamp();
         let readable = self.readable(key, view);
         if readable < live {
             // Check again when the hung disk recovers.
             self.postponed.insert(key);
         }
-        let has_min_replication = readable >= usize::from(view.config.min_replication);
+        let has_min_replication = readable >= minimum;
         if readable == 0 || (readable < wanted && !has_min_replication) {
             return;
         }

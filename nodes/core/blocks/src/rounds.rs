@@ -5,6 +5,7 @@
 //! starts the process and retries failures.
 
 use crate::BlockManager;
+use crate::entry::Entry;
 use crate::partition::Partition;
 use crate::redundancy::{HIGHEST, LEVELS, MISPLACED, Pending};
 use crate::steps::Budget;
@@ -12,7 +13,7 @@ use crate::storage_types::{Demand, Purpose};
 use alloc::vec::Vec;
 use core::ops::Bound;
 use hadal_proto::datanode::{Action, TransferWork};
-use hadal_types::{Block, PARTITION_COUNT, Planted, Tick, mix, partition_of};
+use hadal_types::{Block, PARTITION_COUNT, Planted, Tick, mix, partition_of, unmix};
 
 /// A periodic round moves on to the next priority level after this many consecutive blocks that
 /// cannot be replicated right now.
@@ -63,9 +64,9 @@ pub(crate) struct ReplicationCursor {
 }
 
 impl ReplicationCursor {
-    /// Records that a transfer has succeeded. Failures do not trigger a round, because a transfer
-    /// that fails immediately would be retried in a tight loop.
-    pub(crate) fn handle_copied(&mut self, now: Tick) {
+    /// Starts a round shortly, usually because a transfer has succeeded. Failures do not trigger a
+    /// round, because a transfer that fails immediately would be retried in a tight loop.
+    pub(crate) fn refill_soon(&mut self, now: Tick) {
         self.refill_at.get_or_insert(now.after_ms(REFILL_DELAY_MS));
     }
 
@@ -157,6 +158,7 @@ impl BlockManager {
                         });
                     }
                 }
+                self.abandon_jobs(Pending::has_timed_out);
                 if !Planted::SkipReplication.is_on() {
                     self.replication.begin(PERIODIC_MISSES_MAX);
                 }
@@ -215,8 +217,15 @@ impl BlockManager {
                     .take(budget)
                     .map(|entry| entry.key)
                     .collect();
+                // Groups have a scan of their own, which visits each group once.
                 for key in &keys {
-                    partition.evaluate(*key, view, out);
+                    if partition
+                        .table
+                        .get(*key)
+                        .is_some_and(|entry| !entry.is_member())
+                    {
+                        partition.evaluate(*key, view, out);
+                    }
                 }
                 keys.last().map(|last| (keys.len(), *last))
             });
@@ -291,6 +300,9 @@ impl BlockManager {
             };
             budget.spend(CANDIDATE_COST);
             let is_scheduled = match round.level {
+                level if self.entry(unmix(key)).is_some_and(Entry::is_member) => {
+                    self.schedule_group(level, unmix(key))
+                }
                 MISPLACED => self.schedule_move(partition, key),
                 level => self.schedule_transfer(level, partition, key),
             };
@@ -314,6 +326,7 @@ impl BlockManager {
 
     /// Abandons the transfers to and from a DataNode, and requeues their blocks.
     pub(crate) fn abandon_transfers(&mut self, node: u32) {
+        self.abandon_jobs(|job, _| job.involves(node));
         for at in 0..self.partitions.len() {
             self.with_partition(at, |partition, view, out| {
                 partition.expire_pending(Some(node), view, out);
@@ -424,8 +437,32 @@ impl BlockManager {
         source: u32,
         targets: &[u32],
     ) -> bool {
-        let (at, key) = (partition_of(block.id), mix(block.id));
-        let parts = self.parts(block.length);
+        let Some(pending) = self.reserve_windows(level, block.length, source, targets) else {
+            return false;
+        };
+        let work = alloc::vec![TransferWork {
+            block,
+            targets: self.nodes.targets(targets)
+        }];
+        self.nodes
+            .node_mut(source)
+            .outbox
+            .push(self.txid, Action::Transfer { work });
+        self.with_partition(partition_of(block.id), |partition, _, _| {
+            partition.add_pending(mix(block.id), pending)
+        });
+        true
+    }
+
+    /// Reserves room for sending `length` bytes to each target. Returns `None` if a target is busy.
+    pub(crate) fn reserve_windows(
+        &mut self,
+        level: usize,
+        length: u64,
+        source: u32,
+        targets: &[u32],
+    ) -> Option<Pending> {
+        let parts = self.parts(length);
         // Without this limit, all sources could converge on one target, such as the only node with
         // free space. If a target is busy, try again later. Excluding busy nodes instead would
         // violate the rack placement policy.
@@ -434,34 +471,20 @@ impl BlockManager {
             self.nodes.node(node).receiving / RECEIVE_WINDOW_FACTOR >= self.window(node, level)
         };
         if targets.iter().any(is_full) {
-            return false;
+            return None;
         }
         for storage in targets {
-            self.nodes.note_scheduled(*storage, block.length);
+            self.nodes.note_scheduled(*storage, length);
             let node = self.nodes.node_of(*storage);
             self.nodes.node_mut(node).receiving += parts;
         }
-        let pending = Pending {
+        self.nodes.node_mut(source).sending += parts;
+        Some(Pending {
             targets: self.nodes_of(targets),
             source: Some(source),
             parts,
             since: self.now,
-        };
-        let work = TransferWork {
-            block,
-            targets: self.nodes.targets(targets),
-        };
-        let cause = self.txid;
-        let entry = self.nodes.node_mut(source);
-        entry.sending += parts;
-        entry.outbox.push(
-            cause,
-            Action::Transfer {
-                work: alloc::vec![work],
-            },
-        );
-        self.with_partition(at, |partition, _, _| partition.add_pending(key, pending));
-        true
+        })
     }
 
     /// Returns the DataNode for each of the given storages.
@@ -483,8 +506,20 @@ impl BlockManager {
         existing: &[u32],
         mut excluded: Vec<u32>,
     ) -> Vec<u32> {
+        let (holders, avoided) = self.unsuitable_targets(at, key);
+        excluded.extend(holders);
+        let excluded_or_avoided = [&excluded[..], &avoided].concat();
+        let targets = self.place(count, demand, &[], existing, &excluded_or_avoided);
+        if targets.is_empty() && !avoided.is_empty() {
+            return self.place(count, demand, &[], existing, &excluded);
+        }
+        targets
+    }
+
+    /// Returns the DataNodes that cannot receive a block, and those that should not.
+    pub(crate) fn unsuitable_targets(&self, at: usize, key: u64) -> (Vec<u32>, Vec<u32>) {
         let partition = &self.partitions[at];
-        excluded.append(&mut self.nodes_of(&partition.table.replicas(key)));
+        let mut excluded: Vec<u32> = self.nodes_of(&partition.table.replicas(key));
         let corrupt = partition.corrupt.get(&key).into_iter().flatten();
         excluded.extend(corrupt.map(|replica| self.nodes.node_of(replica.storage)));
         let deleting = self.nodes.alive.iter().copied().filter(|node| {
@@ -498,11 +533,6 @@ impl BlockManager {
         // re-replication every node is busy.
         let alive = self.nodes.alive.iter();
         avoided.extend(alive.filter(|node| self.nodes.node(**node).stale));
-        let excluded_or_avoided = [&excluded[..], &avoided].concat();
-        let targets = self.place(count, demand, &[], existing, &excluded_or_avoided);
-        if targets.is_empty() && !avoided.is_empty() {
-            return self.place(count, demand, &[], existing, &excluded);
-        }
-        targets
+        (excluded, avoided)
     }
 }

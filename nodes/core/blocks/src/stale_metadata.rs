@@ -53,7 +53,7 @@ impl DiscardedMetadata {
     /// Returns whether a replica belongs to the discarded metadata.
     #[must_use]
     pub fn has(&self, block: &Block) -> bool {
-        (self.after_block < block.id && block.id <= self.last_block)
+        (self.after_block < block.id.serial() && block.id.serial() <= self.last_block)
             || (self.after_stamp < block.generation_stamp
                 && block.generation_stamp <= self.last_stamp)
     }
@@ -112,7 +112,7 @@ impl Newer {
     /// Records a reported replica that is newer than the namespace.
     pub(crate) fn note_replica(&mut self, storage: u32, block: &Block) {
         self.note(&Newest {
-            block: block.id,
+            block: block.id.serial(),
             generation_stamp: block.generation_stamp,
             ..Newest::default()
         });

@@ -3,6 +3,7 @@
 use crate::decommission::AdminState;
 use crate::entry::Entry;
 use crate::partition::Partition;
+use crate::redundancy::{MISPLACED, UPKEEP};
 use crate::{BlockManager, BlockStats, StoredBlock};
 use alloc::boxed::Box;
 use alloc::format;
@@ -20,7 +21,7 @@ impl BlockManager {
     /// Returns the block map's record of a block.
     #[must_use]
     pub fn stored(&self, block: BlockId) -> Option<StoredBlock> {
-        stored(&self.partitions[partition_of(block)], mix(block))
+        stored(&self.partitions[partition_of(block)], mix(block)).map(|it| self.as_stored_group(it))
     }
 
     /// Returns whether a block is COMPLETE.
@@ -45,7 +46,7 @@ fn stored(partition: &Partition, key: u64) -> Option<StoredBlock> {
     Some(StoredBlock {
         block: entry.block(),
         inode: entry.inode(),
-        replication: entry.replication,
+        replication: entry.target() as u16,
         state: entry.state(),
         live: u16::try_from(partition.live(entry)).unwrap_or(u16::MAX),
     })
@@ -135,7 +136,7 @@ impl BlockManager {
 impl BlockManager {
     /// Returns whether missing and under-replicated blocks can be counted. A standby does not
     /// evaluate them, and during startup safe mode most replicas have not been reported yet.
-    fn redundancy_is_known(&self) -> bool {
+    pub(crate) fn redundancy_is_known(&self) -> bool {
         self.is_active() && !self.safe_mode.is_startup()
     }
 
@@ -177,13 +178,13 @@ impl BlockManager {
         let if_known = |count: u64| if self.redundancy_is_known() { count } else { 0 };
         let live = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
         BlockStats {
-            blocks: sum(|p| p.table.len()),
+            blocks: sum(|p| p.table.len()).saturating_sub(self.groups.hidden_entries),
             complete: self.totals.complete,
             safe: self.totals.safe,
             under_replicated: if_known(self.totals.under),
             missing: if_known(self.totals.missing),
             corrupt: sum(|p| p.corrupt.len()),
-            pending_replication: sum(|p| p.pending.len()),
+            pending_replication: sum(|p| p.pending.len()) + self.groups.running_jobs(),
             postponed: sum(|p| p.postponed.len()),
             pending_deletion: live.clone().map(|node| node.deletions.len() as u64).sum(),
             queued_reports: self.queued,
@@ -244,6 +245,7 @@ impl BlockManager {
             future_replicas: counts.future,
             blocks: counts.blocks,
             map_bytes: self.map_bytes(),
+            groups: self.group_stats(),
             ..FsStats::default()
         };
         for storage in &self.nodes.storages {
@@ -263,6 +265,7 @@ impl BlockManager {
         stats.misplaced_blocks = self.misplaced_blocks();
         stats.is_checking_policies = self.scan.is_some() || !self.is_populated();
         stats.epoch = self.epoch;
+        stats.groups = self.group_stats();
         stats.safe_mode = self.in_safe_mode();
         stats.safe_blocks = counts.safe;
         stats.total_blocks = counts.complete;
@@ -346,7 +349,7 @@ impl BlockManager {
     #[must_use]
     pub fn under_replicated(&self, limit: usize) -> Vec<StoredBlock> {
         (0..crate::redundancy::LEVELS)
-            .filter(|level| *level != crate::redundancy::MISPLACED)
+            .filter(|level| ![MISPLACED, UPKEEP].contains(level))
             .flat_map(|level| {
                 self.partitions
                     .iter()
@@ -383,7 +386,7 @@ impl BlockManager {
             return (found, None);
         }
         for (at, partition) in self.partitions.iter().enumerate().skip(first) {
-            if partition.counters.missing == 0 {
+            if partition.counters.missing == 0 && !self.groups.has_missing() {
                 continue;
             }
             let table = &partition.table;
@@ -392,8 +395,12 @@ impl BlockManager {
                 _ => Box::new(table.iter()),
             };
             for entry in entries {
-                if entry.is_complete() && partition.live(entry) == 0 {
-                    found.extend(stored(partition, entry.key));
+                let is_missing = match entry.is_member() {
+                    true => self.is_missing_member(unmix(entry.key)),
+                    false => entry.is_complete() && partition.live(entry) == 0,
+                };
+                if is_missing {
+                    found.extend(self.stored(unmix(entry.key)));
                 }
                 scan_limit = scan_limit.saturating_sub(1);
                 if scan_limit == 0 || found.len() >= limit {
@@ -419,6 +426,6 @@ impl BlockManager {
         let bytes: usize = sample
             .map(|p| p.table.allocated() + p.digests.allocated() + p.remembered.allocated())
             .sum();
-        (bytes * PARTITION_COUNT / SAMPLE_SIZE) as u64
+        (bytes * PARTITION_COUNT / SAMPLE_SIZE + self.groups.allocated()) as u64
     }
 }

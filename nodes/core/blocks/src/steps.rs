@@ -122,6 +122,7 @@ impl BlockManager {
             || !self.checks.is_empty()
             || self.replication.round.is_some()
             || self.has_backlog()
+            || self.has_reviews()
     }
 
     /// Runs `begin`, then runs the first step of any work that `begin` started. If there are few
@@ -142,6 +143,7 @@ impl BlockManager {
         // between rounds.
         self.continue_replication(&mut budget);
         self.continue_backlog(&mut budget);
+        self.continue_reviews(&mut budget);
         self.continue_departures(&mut budget);
         self.continue_recounts(&mut budget);
         self.continue_checks(&mut budget);

@@ -41,6 +41,16 @@ impl Demand {
         }
     }
 
+    /// Returns the demand of a block that needs a single replica.
+    pub(crate) fn single(bytes: u64, policy: StoragePolicy, purpose: Purpose) -> Self {
+        Self {
+            bytes,
+            policy,
+            fit: PolicyFit::new(policy, 1, core::iter::empty()),
+            purpose,
+        }
+    }
+
     /// Returns the types on which the policy requires more replicas.
     pub(crate) fn lacking(&self) -> Types {
         let all = StorageType::ALL.into_iter();

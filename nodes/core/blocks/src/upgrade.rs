@@ -16,7 +16,8 @@ pub(crate) fn deletions(
     blocks: Vec<Block>,
     is_spare: impl Fn(&Block) -> bool,
 ) -> impl Iterator<Item = Action> {
-    let is_old = |block: &Block| upgrade.is_some_and(|upgrade| block.id <= upgrade.last_block);
+    let is_old =
+        |block: &Block| upgrade.is_some_and(|upgrade| block.id.serial() <= upgrade.last_block);
     let is_needed = |block: &Block| is_old(block) && !is_spare(block);
     let (needed, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_needed);
     let set_aside = upgrade.map(|upgrade| Action::SetAside {
@@ -122,6 +123,6 @@ impl BlockManager {
     #[must_use]
     pub fn is_needed_for_rollback(&self, block: BlockId) -> bool {
         let upgrade = self.upgrades.open.as_ref();
-        upgrade.is_some_and(|upgrade| block <= upgrade.last_block)
+        upgrade.is_some_and(|upgrade| block.serial() <= upgrade.last_block)
     }
 }

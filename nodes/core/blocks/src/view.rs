@@ -2,7 +2,7 @@
 
 use crate::registry::Registry;
 use crate::{BlockConfig, DiscardedMetadata};
-use hadal_types::{Block, InodeId, Tick};
+use hadal_types::{Block, BlockId, InodeId, Tick};
 
 /// A partition's read-only view of the block manager for the duration of one call.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +29,7 @@ impl View<'_> {
     /// Returns whether the block's ID or generation stamp has not yet been allocated by an applied
     /// edit.
     pub(crate) fn is_future(&self, block: &Block) -> bool {
-        block.id.0 >= self.next_block || block.generation_stamp.0 > self.stamp
+        block.id.serial().0 >= self.next_block || block.generation_stamp.0 > self.stamp
     }
 
     /// Returns whether the block belongs to discarded metadata whose replicas are still being kept.
@@ -58,6 +58,8 @@ pub(crate) enum Effect {
     ReleaseSource { node: u32, parts: u32 },
     /// Free `parts` of a DataNode's window for incoming transfers.
     ReleaseTarget { node: u32, parts: u32 },
+    /// The entry of a group's member has changed. `hint` is the partition's current hint.
+    MemberChanged { block: BlockId, hint: Option<u32> },
     /// A transfer has delivered a replica.
     Copied,
     /// A report was queued.

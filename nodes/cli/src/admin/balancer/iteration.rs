@@ -61,15 +61,19 @@ impl Nodes {
             .blocks
             .iter()
             .filter(move |entry| entry.holders.iter().any(is_movable));
-        blocks.map(|entry| Candidate {
-            block: entry.block,
-            holders: entry
-                .holders
+        let nodes = move |indices: &[u32]| {
+            let holders = indices
                 .iter()
-                .filter_map(|at| page.holders.get(*at as usize))
+                .filter_map(|at| page.holders.get(*at as usize));
+            holders
                 .map(|holder| holder.datanode)
                 .filter(|holder| self.holders.contains_key(holder))
-                .collect(),
+                .collect()
+        };
+        blocks.map(move |entry| Candidate {
+            block: entry.block,
+            holders: nodes(&entry.holders),
+            siblings: nodes(&entry.siblings),
         })
     }
 }

@@ -8,7 +8,7 @@ use hadal_proto::datanode::ChangeKind;
 const RACK: &str = "/default-rack";
 
 /// Puts each named DataNode into maintenance for the given number of milliseconds, or indefinitely.
-fn set_maintenance(w: &mut World, names: &[(&str, Option<u64>)]) {
+pub(crate) fn set_maintenance(w: &mut World, names: &[(&str, Option<u64>)]) {
     let lists = HostLists {
         maintenance: names
             .iter()
@@ -20,7 +20,7 @@ fn set_maintenance(w: &mut World, names: &[(&str, Option<u64>)]) {
 }
 
 /// Sends heartbeats from only the given DataNodes until all others are declared dead.
-fn kill_all_except(w: &mut World, alive: &[usize]) {
+pub(crate) fn kill_all_except(w: &mut World, alive: &[usize]) {
     for _ in 0..220 {
         w.advance(3_000);
         alive.iter().for_each(|dn| drop(w.heartbeat(*dn)));

@@ -167,6 +167,9 @@ fn log_block_event(event: &BlockEvent) {
         BlockEvent::Corrupt { name, block } => {
             tracing::warn!("the replica of {block} on DataNode {name} is corrupt");
         }
+        BlockEvent::Inconsistent { group } => tracing::error!(
+            "cannot rebuild a data block of {group}, because its parity is wrong; run fsck to find the file"
+        ),
         BlockEvent::StaleMetadata { message } => tracing::error!("{message}"),
         BlockEvent::Refused { name, reason } => {
             tracing::warn!("rejected DataNode {name}: {reason}")

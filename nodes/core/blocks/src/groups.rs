@@ -1,0 +1,316 @@
+//! Erasure coding groups.
+//!
+//! Every member of a group has an ordinary entry in its partition, so reports, digests and
+//! deletions need no special cases. A member's entry has no replication factor, though, and its
+//! partition makes no decisions about it. The partition only reports that the member has changed.
+//! [`review`] then looks at the whole group, and [`repair`] sends out the work that it needs.
+
+mod edits;
+mod locate;
+mod placement;
+mod recovery;
+mod repair;
+mod review;
+mod survey;
+mod verification;
+
+use crate::BlockManager;
+use crate::failed_copies::FailedCopies;
+use crate::partition::Counters;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use hadal_proto::erasure::{BlockGroup, Fingerprint, GroupHealth, GroupStats, Verification};
+use hadal_proto::wire_enum;
+use hadal_types::{Block, BlockId, Tick};
+
+wire_enum! {
+    /// What protects the data blocks of a converted group.
+    #[derive(Copy)]
+    pub enum ConversionPhase {
+        /// Their replicas do, while the parity is being built and verified.
+        0 => Encoding,
+        /// The parity does. Every member has one replica.
+        1 => Encoded,
+        /// The parity does, until the replicas have been restored.
+        2 => Restoring,
+    }
+}
+
+/// A set of member indices.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Indices(u16);
+
+impl Indices {
+    fn contains(self, index: u8) -> bool {
+        self.0 & 1 << index != 0
+    }
+
+    fn set(&mut self, index: u8, is_included: bool) {
+        self.0 = self.0 & !(1 << index) | u16::from(is_included) << index;
+    }
+
+    fn len(self) -> usize {
+        self.0.count_ones() as usize
+    }
+}
+
+impl FromIterator<u8> for Indices {
+    fn from_iter<I: IntoIterator<Item = u8>>(indices: I) -> Self {
+        Self(indices.into_iter().fold(0, |bits, index| bits | 1 << index))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Striped {
+        is_complete: bool,
+    },
+    Converted {
+        phase: ConversionPhase,
+        /// The replication factor that the data blocks have outside the group.
+        replication: u16,
+        /// The data blocks that are kept only because the parity depends on them.
+        orphans: Indices,
+    },
+}
+
+#[derive(Debug)]
+struct Group {
+    layout: BlockGroup,
+    kind: Kind,
+    /// The nonempty members that have a live replica. Data blocks that are replicated do not report
+    /// their changes, so this is accurate only if [`Self::relies_on_parity`].
+    live: Indices,
+    /// See [`GroupHealth::Inconsistent`].
+    is_inconsistent: bool,
+    has_corrupt: bool,
+    is_badly_distributed: bool,
+    /// The journaled fingerprints, and the version of the group that they describe.
+    recorded: Option<(Block, Arc<Verification>)>,
+}
+
+impl Group {
+    fn new(layout: BlockGroup, kind: Kind) -> Self {
+        Self {
+            layout,
+            kind,
+            live: Indices::default(),
+            is_inconsistent: false,
+            has_corrupt: false,
+            is_badly_distributed: false,
+            recorded: None,
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        !matches!(self.kind, Kind::Striped { is_complete: false })
+    }
+
+    fn phase(&self) -> Option<ConversionPhase> {
+        match self.kind {
+            Kind::Striped { .. } => None,
+            Kind::Converted { phase, .. } => Some(phase),
+        }
+    }
+
+    fn is_converting(&self) -> bool {
+        self.phase()
+            .is_some_and(|phase| phase != ConversionPhase::Encoded)
+    }
+
+    /// Returns whether the group counts as a block in place of its members.
+    fn relies_on_parity(&self) -> bool {
+        self.is_complete() && !self.is_converting() && self.layout.block.length > 0
+    }
+
+    /// Returns the member that stands for the group in the replication queues.
+    fn representative(&self) -> BlockId {
+        self.layout.block.id.internal(self.layout.policy.data())
+    }
+
+    /// Iterates over the internal blocks that have an entry. Empty members lose theirs when the
+    /// group becomes complete, unless the whole group is empty.
+    fn internal_blocks(&self) -> impl Iterator<Item = Block> {
+        let keeps_empty = !self.is_complete() || self.layout.block.length == 0;
+        let all = (0..self.layout.policy.width()).map(|index| self.layout.member(index));
+        all.skip(self.layout.converted.len())
+            .filter(move |it| keeps_empty || it.length > 0)
+    }
+
+    fn verification(&self) -> Option<&Verification> {
+        let (version, verification) = self.recorded.as_ref()?;
+        (*version == self.layout.block).then_some(verification)
+    }
+
+    fn fingerprint(&self, index: u8) -> Option<Fingerprint> {
+        self.verification()?.of(index)
+    }
+
+    fn is_verified(&self) -> bool {
+        self.verification()
+            .is_some_and(|it| it.covers(&self.layout))
+    }
+
+    /// Returns the group's condition if only the `available` members can be read.
+    fn health(&self, available: Indices) -> GroupHealth {
+        let needed = self.layout.needed();
+        let mut data = self.layout.members().take(needed);
+        let lacks_unknown_data =
+            data.any(|(index, _)| !available.contains(index) && self.fingerprint(index).is_none());
+        match available.len() {
+            _ if !self.is_complete() => GroupHealth::Unverified,
+            count if count < needed => GroupHealth::Lost,
+            _ if self.is_inconsistent => GroupHealth::Inconsistent,
+            count if count == needed && lacks_unknown_data => GroupHealth::Unverifiable,
+            _ if self.is_verified() => GroupHealth::Verified,
+            _ => GroupHealth::Unverified,
+        }
+    }
+
+    fn is_missing(&self) -> bool {
+        self.relies_on_parity() && (self.is_inconsistent || self.live.len() < self.layout.needed())
+    }
+}
+
+/// What the active NameNode remembers about a group until the group needs no more work.
+#[derive(Debug, Default)]
+struct Progress {
+    /// When to try again after a failure.
+    retry_at: Tick,
+    /// The earliest time for the parity check.
+    check_at: Tick,
+    failed: FailedCopies,
+    /// The DataNode that the balancer has copied a member away from.
+    hint: Option<u32>,
+    /// Fingerprints that have not been journaled yet, by index, with the replicas they describe.
+    learned: BTreeMap<u8, (Block, Fingerprint)>,
+}
+
+/// All groups. Each collection has at most one element per group or member.
+#[derive(Debug, Default)]
+pub(crate) struct Groups {
+    table: BTreeMap<BlockId, Group>,
+    /// The group of each converted data block.
+    of_converted: BTreeMap<BlockId, BlockId>,
+    stats: GroupStats,
+    /// The number of entries in the block map that are not blocks of a file.
+    pub(crate) hidden_entries: u64,
+    /// The groups to review.
+    changed: BTreeSet<BlockId>,
+    /// The next ID in a review of all groups.
+    scan: Option<BlockId>,
+    /// The groups that may need an edit.
+    to_journal: BTreeSet<BlockId>,
+    progress: BTreeMap<BlockId, Progress>,
+    jobs: BTreeMap<BlockId, repair::Job>,
+    attempts: u64,
+}
+
+impl Groups {
+    /// Returns the group that has this ID or a member with this ID.
+    fn containing(&self, block: BlockId) -> Option<&Group> {
+        let converted = self.of_converted.get(&block).copied();
+        self.table
+            .get(&converted.or_else(|| Some(block.split()?.0))?)
+    }
+
+    fn striped(&self, id: BlockId) -> Option<&Group> {
+        let group = id.is_grouped().then(|| self.table.get(&id))?;
+        group.filter(|group| group.layout.is_striped())
+    }
+
+    pub(crate) fn has_missing(&self) -> bool {
+        self.stats.missing > 0
+    }
+
+    pub(crate) fn running_jobs(&self) -> u64 {
+        self.jobs.len() as u64
+    }
+
+    /// Estimates the memory used, in bytes. The nodes of a B-tree are about two-thirds full.
+    pub(crate) fn allocated(&self) -> usize {
+        let converted = self.of_converted.len() * size_of::<(BlockId, BlockId, Block)>();
+        (self.table.len() * size_of::<(BlockId, Group)>() + converted) * 3 / 2
+    }
+
+    /// Adds a group to the counters if `sign` is 1, or takes it out of them if `sign` is -1.
+    fn count(&mut self, id: BlockId, sign: i64, totals: &mut Counters) {
+        let Some(group) = self.table.get(&id) else {
+            return;
+        };
+        let (layout, stats, counts) = (&group.layout, &mut self.stats, group.relies_on_parity());
+        let is_missing = group.is_missing();
+        let is_degraded = counts && group.live.len() < layout.members().count();
+        for (counter, applies) in [
+            (&mut totals.complete, counts),
+            (
+                &mut totals.safe,
+                counts && group.live.len() >= layout.needed(),
+            ),
+            (&mut totals.under, is_degraded),
+            (&mut totals.missing, is_missing),
+            (&mut stats.striped, layout.is_striped()),
+            (&mut stats.converted, !layout.is_striped()),
+            (&mut stats.converting, group.is_converting()),
+            (&mut stats.low_redundancy, is_degraded),
+            (
+                &mut stats.endangered,
+                counts && group.live.len() == layout.needed(),
+            ),
+            (&mut stats.missing, is_missing),
+            (&mut stats.corrupt, group.has_corrupt),
+            (&mut stats.badly_distributed, group.is_badly_distributed),
+            (&mut stats.unverified, counts && !group.is_verified()),
+        ] {
+            *counter = counter.strict_add_signed(sign * i64::from(applies));
+        }
+        let hidden = match group.kind {
+            Kind::Striped { .. } => group.internal_blocks().count() - 1,
+            Kind::Converted { orphans, .. } => group.internal_blocks().count() + orphans.len(),
+        };
+        self.hidden_entries = self.hidden_entries.strict_add_signed(sign * hidden as i64);
+    }
+}
+
+impl BlockManager {
+    /// Changes a group, if it exists, and keeps the counters correct.
+    fn update_group(&mut self, id: BlockId, change: impl FnOnce(&mut Group)) {
+        self.groups.count(id, -1, &mut self.totals);
+        if let Some(group) = self.groups.table.get_mut(&id) {
+            change(group);
+        }
+        self.groups.count(id, 1, &mut self.totals);
+    }
+
+    /// Returns the counters for erasure coding. As for blocks, damage is counted only on an active
+    /// NameNode that has left startup safe mode.
+    #[must_use]
+    pub fn group_stats(&self) -> GroupStats {
+        let all = self.groups.stats;
+        if !self.redundancy_is_known() {
+            let GroupStats {
+                striped,
+                converted,
+                converting,
+                unverified,
+                ..
+            } = all;
+            return GroupStats {
+                striped,
+                converted,
+                converting,
+                unverified,
+                ..GroupStats::default()
+            };
+        }
+        let deletions = self
+            .nodes
+            .nodes
+            .iter()
+            .map(|node| node.deletions.internal_blocks());
+        GroupStats {
+            pending_deletion: deletions.sum(),
+            ..all
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Chooses DataNodes for the members of a group: one each, on as many racks as possible.
+
+use super::review::CopyReason;
+use super::survey::{Member, Survey, group_policy};
+use crate::storage_types::{Demand, Purpose};
+use crate::{BlockManager, NotEnoughTargets, PlacementRequest};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use hadal_proto::edit::PipelineMember;
+use hadal_proto::erasure::{EcPolicy, LocatedMember};
+use hadal_types::{BlockId, Planted, mix, partition_of};
+
+impl BlockManager {
+    /// Chooses the DataNodes for a new striped group, in the order of their indices. Only the
+    /// block size, the storage policy and the excluded DataNodes of `request` are used.
+    ///
+    /// # Errors
+    /// Fails unless there are DataNodes for all data blocks and at least one parity block.
+    pub fn choose_group_targets(
+        &mut self,
+        policy: EcPolicy,
+        request: &PlacementRequest<'_>,
+    ) -> Result<Vec<LocatedMember>, NotEnoughTargets> {
+        let excluded: Vec<u32> = request
+            .exclude
+            .iter()
+            .filter_map(|it| self.nodes.find(*it))
+            .collect();
+        let demand = Demand::single(
+            request.block_size,
+            group_policy(request.policy),
+            Purpose::Create,
+        );
+        let mut storages = Vec::new();
+        while storages.len() < policy.width().into()
+            && let Some(storage) = self.place_apart(demand, &storages, &excluded)
+        {
+            storages.push(storage);
+        }
+        let needed =
+            usize::from(policy.data()) + usize::from(!Planted::CloseWithoutRedundancy.is_on());
+        if storages.len() < needed {
+            return Err(NotEnoughTargets {
+                needed,
+                ..self.refusal(request, &storages)
+            });
+        }
+        // Stale DataNodes are probably down. They get the parity, which is cheaper to do without.
+        storages.sort_by_key(|storage| self.nodes.owner(*storage).stale);
+        for storage in &storages {
+            self.nodes.note_scheduled(*storage, request.block_size);
+        }
+        Ok((0..)
+            .zip(storages)
+            .map(|(index, storage)| self.located_member(index, storage))
+            .collect())
+    }
+
+    /// Like [`Self::pipeline_members`], but for a striped group. Keeps one DataNode per index.
+    #[must_use]
+    pub fn group_pipeline(
+        &self,
+        policy: EcPolicy,
+        members: &[LocatedMember],
+    ) -> Vec<PipelineMember> {
+        let at = |index| {
+            let member = members.iter().find(|it| it.index == index)?;
+            Some(PipelineMember {
+                index,
+                ..self.pipeline_member(&member.target)
+            })
+        };
+        (0..policy.width()).filter_map(at).collect()
+    }
+
+    /// Returns the number of live DataNodes that are in service, and the number of their racks.
+    #[must_use]
+    pub fn topology(&self) -> (usize, usize) {
+        let nodes = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
+        let racks = nodes
+            .filter(|node| !node.is_leaving())
+            .map(|node| node.rack);
+        (racks.clone().count(), racks.collect::<BTreeSet<_>>().len())
+    }
+
+    /// Chooses a storage for a new replica of a member, apart from the `siblings` storages.
+    pub(super) fn member_target(
+        &self,
+        group: BlockId,
+        member: BlockId,
+        demand: Demand,
+        siblings: &[u32],
+    ) -> Option<u32> {
+        let (excluded, mut avoided) = self.unsuitable_targets(partition_of(member), mix(member));
+        avoided.extend(
+            self.groups
+                .progress
+                .get(&group)
+                .into_iter()
+                .flat_map(|it| it.failed.targets()),
+        );
+        avoided.extend(&excluded);
+        let found = self
+            .place_apart(demand, siblings, &avoided)
+            .or_else(|| self.place_apart(demand, siblings, &excluded));
+        found.filter(|storage| !self.nodes.owner(*storage).stale)
+    }
+
+    /// Chooses where to copy a member. The target must be one that the next survey prefers, or the
+    /// copy would be deleted as excess and made again.
+    pub(super) fn copy_target(
+        &self,
+        group: BlockId,
+        survey: &Survey,
+        member: &Member,
+        reason: CopyReason,
+    ) -> Option<u32> {
+        let purpose = if reason == CopyReason::StorageType {
+            Purpose::Move
+        } else {
+            Purpose::Repair
+        };
+        let demand = Demand::single(member.block.length, survey.policy, purpose);
+        let siblings: Vec<u32> = survey.siblings(member.index).collect();
+        let apart = self.member_target(group, member.block.id, demand, &siblings);
+        let crowding =
+            |storage| survey.crowding(member.index, self.nodes.rack_of(storage), &self.nodes);
+        match reason {
+            CopyReason::Node => apart,
+            CopyReason::Mirror => {
+                apart.or_else(|| self.member_target(group, member.block.id, demand, &[]))
+            }
+            CopyReason::Rack => (crowding(apart?) < crowding(member.keeper?)).then_some(apart?),
+            CopyReason::StorageType => {
+                let keeper = member.keeper?;
+                let rotation = usize::from(mix(member.block.id) as u16);
+                let local = self.storage_with_room(
+                    self.nodes.node_of(keeper),
+                    &demand.lacking(),
+                    demand.bytes,
+                    rotation,
+                );
+                local.or(apart.filter(|it| crowding(*it) <= crowding(keeper)))
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Decides which of a group's replicas to delete, and how urgently the group needs work.
+
+use super::survey::{Member, Survey};
+use super::{ConversionPhase, Group};
+use crate::BlockManager;
+use crate::decommission::Standing;
+use crate::entry::Entry;
+use crate::redundancy::{BADLY_DISTRIBUTED, HIGHEST, LOW, MISPLACED, NO_LIVE, UPKEEP, VERY_LOW};
+use crate::steps::Budget;
+use alloc::vec::Vec;
+use hadal_proto::datanode::Action;
+use hadal_proto::erasure::GroupHealth;
+use hadal_types::{BlockId, Planted, mix, partition_of};
+
+/// The cost of reviewing a group, expressed as an equivalent number of block updates.
+const REVIEW_COST: usize = 5;
+
+/// Why a member that has a replica needs another one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CopyReason {
+    /// The group cannot be rebuilt, so only replicas can protect what is left of it.
+    Mirror,
+    /// The member's DataNode is leaving service, or also holds another member.
+    Node,
+    /// The member's rack holds too much of the group.
+    Rack,
+    /// The member is on the wrong storage type.
+    StorageType,
+}
+
+impl BlockManager {
+    /// Handles any change to a member's entry. `hint` is the balancer's, as for replicated blocks.
+    pub(crate) fn member_changed(&mut self, block: BlockId, hint: Option<u32>) {
+        let Some(group) = self.groups.containing(block) else {
+            return;
+        };
+        let Some(index) = group.layout.index_of(block) else {
+            return;
+        };
+        let (id, member) = (group.layout.block.id, group.layout.member(index));
+        let is_live = member.length > 0
+            && self.entry(block).is_some_and(|entry| {
+                entry.matches(&member) && self.partitions[partition_of(block)].live(entry) > 0
+            });
+        if is_live != group.live.contains(index) {
+            self.update_group(id, |group| {
+                group.live.set(index, is_live);
+                // Another source may reveal which parity is right.
+                group.is_inconsistent &= !is_live;
+            });
+        }
+        let group = &self.groups.table[&id];
+        // Replicas are live only once the group has been committed.
+        if is_live && group.layout.is_striped() && group.live.len() >= group.layout.needed() {
+            self.complete_group(id);
+            let is_new = self
+                .groups
+                .progress
+                .get(&id)
+                .is_some_and(|it| it.check_at >= self.now);
+            if is_new && self.has_redundancy(id) {
+                self.announce_completion(id);
+            }
+        }
+        if self.is_populated() {
+            self.groups.changed.insert(id);
+            if hint.is_some() {
+                self.groups.progress.entry(id).or_default().hint = hint;
+            }
+        }
+    }
+
+    /// Reviews a group, and starts its next piece of work without waiting for the periodic round.
+    pub(super) fn continue_soon(&mut self, id: BlockId) {
+        if self.is_populated() {
+            self.groups.changed.insert(id);
+            self.replication.refill_soon(self.now);
+        }
+    }
+
+    pub(crate) fn review_all_groups(&mut self) {
+        self.groups.scan = self.groups.table.keys().next().copied();
+    }
+
+    /// Drops all decisions on a role change, since the next active makes its own.
+    pub(crate) fn forget_group_decisions(&mut self) {
+        self.abandon_jobs(|_, _| true);
+        self.groups.progress.clear();
+        self.groups.changed.clear();
+        self.groups.to_journal.clear();
+    }
+
+    pub(crate) fn has_reviews(&self) -> bool {
+        (!self.groups.changed.is_empty() || self.groups.scan.is_some()) && self.is_populated()
+    }
+
+    pub(crate) fn continue_reviews(&mut self, budget: &mut Budget) {
+        while !budget.is_spent() && self.has_reviews() {
+            let groups = &mut self.groups;
+            let next = groups.changed.pop_first().or_else(|| {
+                let (id, _) = groups.table.range(groups.scan.take()?..).next()?;
+                groups.scan = Some(id.internal(1));
+                Some(*id)
+            });
+            if let Some(id) = next {
+                self.review_group(id);
+            }
+            budget.spend(REVIEW_COST);
+        }
+    }
+
+    /// Deletes the replicas that a group can do without, and updates its place in the queues.
+    /// Returns the survey if the group is queued.
+    pub(super) fn review_group(&mut self, id: BlockId) -> Option<Survey> {
+        let survey = self.survey(self.groups.table.get(&id).filter(|it| it.is_complete())?);
+        let mut is_waiting = self.delete_excess_members(&survey);
+        let mut has_corrupt = false;
+        for member in survey.members.iter().filter(|it| it.is_managed) {
+            is_waiting |= self.awaits_report(member.block.id);
+            if self.entry(member.block.id).is_some_and(Entry::has_corrupt) {
+                has_corrupt = true;
+                self.delete_replaced(member);
+            }
+        }
+        let group = &self.groups.table[&id];
+        let has_news = self
+            .groups
+            .progress
+            .get(&id)
+            .is_some_and(|it| !it.learned.is_empty());
+        if has_news || group.is_converting() {
+            self.groups.to_journal.insert(id);
+            is_waiting = true;
+        }
+        is_waiting |= has_corrupt || (group.relies_on_parity() && !group.is_verified());
+        let level = self
+            .urgency(group, &survey)
+            .or(is_waiting.then_some(UPKEEP));
+        let representative = group.representative();
+        let flags = (has_corrupt, level == Some(BADLY_DISTRIBUTED));
+        if flags != (group.has_corrupt, group.is_badly_distributed) {
+            self.update_group(id, |it| (it.has_corrupt, it.is_badly_distributed) = flags);
+        }
+        self.partitions[partition_of(representative)].enter_level(mix(representative), level);
+        if level.is_none() {
+            self.groups.progress.remove(&id);
+        }
+        level.and(Some(survey))
+    }
+
+    /// Returns the priority level of the repairs that a group needs, if it needs any.
+    fn urgency(&self, group: &Group, survey: &Survey) -> Option<usize> {
+        if group.phase() == Some(ConversionPhase::Encoding) {
+            return None;
+        }
+        let live = survey.live();
+        let health = group.health(live);
+        let repair = (live.len() < survey.members.len()).then(|| {
+            match live.len().checked_sub(survey.needed) {
+                // The replicated data blocks of a group do not report their return, so keep looking.
+                None if group.is_converting() => UPKEEP,
+                None => NO_LIVE,
+                Some(0) => HIGHEST,
+                Some(1) => VERY_LOW,
+                Some(_) => LOW,
+            }
+        });
+        let copies = survey.members.iter().filter_map(|member| {
+            Some(match self.copy_reason(survey, health, member)? {
+                CopyReason::Mirror => HIGHEST,
+                CopyReason::Node => LOW,
+                CopyReason::Rack => BADLY_DISTRIBUTED,
+                CopyReason::StorageType => MISPLACED,
+            })
+        });
+        copies.chain(repair).min()
+    }
+
+    pub(super) fn copy_reason(
+        &self,
+        survey: &Survey,
+        health: GroupHealth,
+        member: &Member,
+    ) -> Option<CopyReason> {
+        let nodes = &self.nodes;
+        let serving = member
+            .replicas
+            .iter()
+            .filter(|it| nodes.is_serving(**it))
+            .count();
+        if member.replicas.is_empty() || !member.is_managed {
+            return None;
+        }
+        if matches!(
+            health,
+            GroupHealth::Unverifiable | GroupHealth::Inconsistent
+        ) {
+            return (serving < 2).then_some(CopyReason::Mirror);
+        }
+        let Some(keeper) = member.keeper else {
+            return Some(CopyReason::Node);
+        };
+        if serving == 0 {
+            // A member in maintenance may stay where it is, as long as the group remains readable.
+            let is_needed = survey.having(|it| nodes.is_serving(it)).len() < survey.needed;
+            let is_leaving_too = member
+                .replicas
+                .iter()
+                .any(|it| nodes.owner(*it).admin_state.standing() == Standing::Leaving);
+            return (is_needed || is_leaving_too).then_some(CopyReason::Node);
+        }
+        if survey.has_better_rack(member, nodes) {
+            return Some(CopyReason::Rack);
+        }
+        (!self.moves_paused && survey.is_on_wrong_type(keeper, nodes))
+            .then_some(CopyReason::StorageType)
+    }
+
+    /// Deletes the replicas other than the keepers. Returns whether any deletion has to wait.
+    fn delete_excess_members(&mut self, survey: &Survey) -> bool {
+        let nodes = &self.nodes;
+        let mut excess: Vec<(BlockId, u32)> = Vec::new();
+        for member in survey.members.iter().filter(|it| it.is_managed) {
+            let others = member
+                .replicas
+                .iter()
+                .filter(|it| Some(**it) != member.keeper && !nodes.owner(**it).is_leaving());
+            excess.extend(others.map(|storage| (member.block.id, *storage)));
+        }
+        // A spare replica of one member also protects the others, so it stays until all are safe.
+        let is_safe = |it: &Member| {
+            let is_moving =
+                self.partitions[partition_of(it.block.id)].is_moving_locally(mix(it.block.id));
+            !is_moving && it.keeper.is_some_and(|keeper| nodes.is_dependable(keeper))
+        };
+        if excess.is_empty() || self.moves_paused || !survey.members.iter().all(is_safe) {
+            return !excess.is_empty();
+        }
+        if Planted::DeleteLastOfIndex.is_on() {
+            excess.extend(
+                survey
+                    .members
+                    .last()
+                    .and_then(|it| Some((it.block.id, it.keeper?))),
+            );
+        }
+        // Parity that was found to be wrong looks like a duplicate after a failover. If that replica
+        // became the keeper, a scan reveals it.
+        for member in survey.members[survey.needed..]
+            .iter()
+            .filter(|it| it.replicas.len() > 1)
+        {
+            if let Some(keeper) = member.keeper {
+                self.request_scan(self.nodes.node_of(keeper), member.block);
+            }
+        }
+        for (block, storage) in excess {
+            self.with(block, |partition, view, out| {
+                partition.delete_excess(mix(block), storage, view, out)
+            });
+        }
+        false
+    }
+
+    /// Deletes a member's corrupt replicas if it has a good one. Until then, they may hold the only
+    /// copy of most of its bytes.
+    fn delete_replaced(&mut self, member: &Member) {
+        if member
+            .replicas
+            .iter()
+            .any(|it| self.nodes.is_dependable(*it))
+        {
+            let id = member.block.id;
+            self.with(id, |partition, view, out| {
+                partition.delete_corrupt(mix(id), view, out)
+            });
+        }
+    }
+
+    /// Returns whether a DataNode that has just written a member is still expected to report it.
+    fn awaits_report(&mut self, block: BlockId) -> bool {
+        let pending = self.partitions[partition_of(block)]
+            .pending
+            .get(&mix(block));
+        let Some(pending) = pending.filter(|it| it.source.is_none()) else {
+            return false;
+        };
+        if !self.unreported_storages(block).is_empty() {
+            return true;
+        }
+        // The write failed. A report reveals what it left behind, which must be deleted before the
+        // DataNode can store the member.
+        for node in pending.targets.clone() {
+            self.nodes
+                .node_mut(node)
+                .outbox
+                .push(self.txid, Action::ReportNow);
+        }
+        self.with(block, |partition, _, out| {
+            partition.drop_pending(mix(block), out)
+        });
+        false
+    }
+}

@@ -1,0 +1,204 @@
+//! Determines which replica of each member a group relies on.
+
+use super::{Group, Indices};
+use crate::BlockManager;
+use crate::decommission::Standing;
+use crate::registry::Registry;
+use alloc::vec::Vec;
+use hadal_proto::storage::StoragePolicy;
+use hadal_types::{Block, mix, partition_of};
+
+/// A nonempty member and its replicas.
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) index: u8,
+    pub(super) block: Block,
+    /// Whether the group decides how many replicas the block has.
+    pub(super) is_managed: bool,
+    /// The storages with a live replica, in order of arrival.
+    pub(super) replicas: Vec<u32>,
+    /// The replica to keep. No two members keep replicas on the same DataNode, and none keeps one
+    /// on a DataNode that is being decommissioned.
+    pub(super) keeper: Option<u32>,
+}
+
+/// The current placement of a group.
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub(super) members: Vec<Member>,
+    /// See [`hadal_proto::erasure::BlockGroup::needed`].
+    pub(super) needed: usize,
+    pub(super) policy: StoragePolicy,
+}
+
+impl Survey {
+    /// Returns the members that have a replica on a storage for which `counts` returns true.
+    pub(super) fn having(&self, counts: impl Fn(u32) -> bool) -> Indices {
+        let members = self
+            .members
+            .iter()
+            .filter(|it| it.replicas.iter().any(|it| counts(*it)));
+        members.map(|it| it.index).collect()
+    }
+
+    pub(super) fn live(&self) -> Indices {
+        self.having(|_| true)
+    }
+
+    /// Returns the storages of the replicas that the members other than `index` keep.
+    pub(super) fn siblings(&self, index: u8) -> impl Iterator<Item = u32> {
+        self.members
+            .iter()
+            .filter(move |it| it.index != index)
+            .filter_map(|it| it.keeper)
+    }
+
+    /// Returns by how many members `rack` would exceed what the group can afford to lose, if the
+    /// member at `index` were on it.
+    pub(super) fn crowding(&self, index: u8, rack: u32, nodes: &Registry) -> usize {
+        let others = self
+            .siblings(index)
+            .filter(|it| nodes.rack_of(*it) == rack)
+            .count();
+        (others + 1).saturating_sub(self.members.len() - self.needed)
+    }
+
+    /// Returns whether moving a member to another rack would make the group safer.
+    pub(super) fn has_better_rack(&self, member: &Member, nodes: &Registry) -> bool {
+        let crowding = |rack| self.crowding(member.index, rack, nodes);
+        let current = member.keeper.map_or(0, |it| crowding(nodes.rack_of(it)));
+        let is_free =
+            |node: &u32| !nodes.node(*node).is_leaving() && self.keeping_on(*node, nodes).is_none();
+        current > 0
+            && (0..)
+                .zip(&nodes.rack_nodes)
+                .any(|(rack, on_rack)| crowding(rack) < current && on_rack.iter().any(is_free))
+    }
+
+    pub(super) fn is_on_wrong_type(&self, storage: u32, nodes: &Registry) -> bool {
+        nodes.type_of(storage) != self.policy.types().0
+    }
+
+    /// Returns the position of the member that keeps a replica on `node`.
+    fn keeping_on(&self, node: u32, nodes: &Registry) -> Option<usize> {
+        self.members
+            .iter()
+            .position(|it| it.keeper.is_some_and(|it| nodes.node_of(it) == node))
+    }
+
+    fn candidates(&self, at: usize, nodes: &Registry) -> Vec<u32> {
+        let replicas = self.members[at].replicas.iter().copied();
+        replicas
+            .filter(|it| nodes.owner(*it).admin_state.standing() != Standing::Leaving)
+            .collect()
+    }
+
+    /// Finds a keeper for one member, if necessary by moving other members to their other replicas.
+    /// This is one augmenting path of a bipartite matching.
+    fn assign(&mut self, at: usize, nodes: &Registry, visited: &mut Vec<u32>) -> bool {
+        for storage in self.candidates(at, nodes) {
+            let node = nodes.node_of(storage);
+            if visited.contains(&node) {
+                continue;
+            }
+            visited.push(node);
+            if self
+                .keeping_on(node, nodes)
+                .is_none_or(|other| self.assign(other, nodes, visited))
+            {
+                self.members[at].keeper = Some(storage);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Switches a member to the best of its replicas that does not displace another member.
+    fn improve(&mut self, at: usize, nodes: &Registry, hint: Option<u32>) {
+        let mut free = self.candidates(at, nodes);
+        free.retain(|it| {
+            self.keeping_on(nodes.node_of(*it), nodes)
+                .is_none_or(|other| other == at)
+        });
+        // On a tie, the oldest replica wins. A replica that comes back after its member has been
+        // rebuilt may have missed the parity check.
+        self.members[at].keeper = free.into_iter().min_by_key(|&storage| {
+            (
+                !nodes.is_serving(storage),
+                self.crowding(self.members[at].index, nodes.rack_of(storage), nodes),
+                self.is_on_wrong_type(storage, nodes),
+                Some(nodes.node_of(storage)) == hint,
+            )
+        });
+    }
+}
+
+impl Registry {
+    /// Returns whether a storage is readable and in service.
+    pub(super) fn is_serving(&self, storage: u32) -> bool {
+        self.is_usable(storage) && !self.is_unreadable(storage) && !self.owner(storage).is_leaving()
+    }
+
+    /// Returns whether the replicas on a storage may justify deleting others.
+    pub(super) fn is_dependable(&self, storage: u32) -> bool {
+        self.is_serving(storage)
+            && !self.storage(storage).content_stale
+            && !self.owner(storage).stale
+    }
+}
+
+/// Returns the storage policy that applies to the members of a file's groups. As in HDFS, a policy
+/// that treats the first replica differently does not apply.
+pub(super) fn group_policy(policy: StoragePolicy) -> StoragePolicy {
+    let (first, others) = policy.types();
+    if first == others {
+        policy
+    } else {
+        StoragePolicy::default()
+    }
+}
+
+impl BlockManager {
+    pub(super) fn survey(&self, group: &Group) -> Survey {
+        let (layout, nodes) = (&group.layout, &self.nodes);
+        let members = layout.members().map(|(index, block)| {
+            let key = mix(block.id);
+            let mut replicas = self.partitions[partition_of(block.id)].live_replicas(key);
+            replicas.retain(|&storage| {
+                // A replica can be finalized after its deletion has been sent.
+                let deletion = nodes.owner(storage).deletions.get(key);
+                let is_doomed =
+                    deletion.is_some_and(|it| it.block.generation_stamp == block.generation_stamp);
+                !is_doomed && !nodes.storage(storage).lost
+            });
+            let is_managed = self.entry(block.id).is_some_and(|it| it.is_member());
+            Member {
+                index,
+                block,
+                is_managed,
+                replicas,
+                keeper: None,
+            }
+        });
+        let policy = self.entry(layout.member(0).id).map(|entry| entry.policy);
+        let mut survey = Survey {
+            members: members.collect(),
+            needed: layout.needed(),
+            policy: group_policy(policy.unwrap_or_default()),
+        };
+        for at in 0..survey.members.len() {
+            survey.assign(at, nodes, &mut Vec::new());
+        }
+        let hint = self
+            .groups
+            .progress
+            .get(&layout.block.id)
+            .and_then(|it| it.hint);
+        for at in 0..survey.members.len() {
+            if survey.members[at].replicas.len() > 1 {
+                survey.improve(at, nodes, hint);
+            }
+        }
+        survey
+    }
+}

@@ -1,0 +1,152 @@
+//! Collects the fingerprints of members, and proposes the edits that follow from a group's state.
+
+use super::{ConversionPhase, Kind};
+use crate::BlockManager;
+use alloc::sync::Arc;
+use hadal_proto::client::BadReplica;
+use hadal_proto::edit::EditOp;
+use hadal_proto::erasure::{Fingerprint, ReplicaFingerprint, Verification};
+use hadal_types::{Block, BlockId, DatanodeUuid, Planted};
+
+impl BlockManager {
+    /// Sets the journaled fingerprints of a group. They apply only while the group has the
+    /// generation stamp and length of `group`.
+    pub fn set_verification(&mut self, group: Block, verification: Arc<Verification>) {
+        self.update_group(group.id, |it| it.recorded = Some((group, verification)));
+        if self.is_populated() {
+            self.groups.changed.insert(group.id);
+        }
+    }
+
+    /// Handles the fingerprint of a replica that `datanode` has just written or scanned.
+    pub(crate) fn fingerprint_reported(
+        &mut self,
+        datanode: DatanodeUuid,
+        replica: &ReplicaFingerprint,
+    ) {
+        let ReplicaFingerprint {
+            storage,
+            block,
+            fingerprint,
+        } = *replica;
+        let Some((id, index)) = block.id.split() else {
+            return;
+        };
+        let Some(group) = self.groups.table.get(&id) else {
+            return;
+        };
+        match group.fingerprint(index) {
+            Some(recorded)
+                if recorded.crc != fingerprint.crc && group.layout.member(index) == block =>
+            {
+                self.report_bad_blocks(
+                    self.now,
+                    &[BadReplica {
+                        block,
+                        datanode,
+                        storage,
+                    }],
+                );
+            }
+            // A client computed the parity, so only a check can vouch for that.
+            None if index < group.layout.policy.data() => {
+                self.learn_fingerprint(id, index, block, fingerprint);
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes a fingerprint for the next edit. Returns whether it was unknown.
+    pub(super) fn learn_fingerprint(
+        &mut self,
+        id: BlockId,
+        index: u8,
+        replica: Block,
+        fingerprint: Fingerprint,
+    ) -> bool {
+        let is_new = self.groups.table[&id].fingerprint(index).is_none();
+        if is_new {
+            self.groups
+                .progress
+                .entry(id)
+                .or_default()
+                .learned
+                .insert(index, (replica, fingerprint));
+            self.groups.to_journal.insert(id);
+        }
+        is_new
+    }
+
+    /// Returns an edit that records fingerprints or advances a conversion. The caller must apply
+    /// it before passing any other input.
+    pub fn poll_group_edit(&mut self) -> Option<EditOp> {
+        // The backlog may hold the removal of a group that the namespace no longer has.
+        while !self.groups.to_journal.is_empty() && self.is_populated() && !self.has_backlog() {
+            let id = self.groups.to_journal.pop_first()?;
+            if let Some(op) = self
+                .fingerprints_edit(id)
+                .or_else(|| self.conversion_edit(id))
+            {
+                return Some(op);
+            }
+        }
+        None
+    }
+
+    fn fingerprints_edit(&mut self, id: BlockId) -> Option<EditOp> {
+        let group = self.groups.table.get(&id).filter(|it| it.is_complete())?;
+        let mut learned = core::mem::take(&mut self.groups.progress.get_mut(&id)?.learned);
+        learned.retain(|index, (replica, _)| {
+            replica.length > 0 && *replica == group.layout.member(*index)
+        });
+        let fingerprint = |index| {
+            group
+                .fingerprint(index)
+                .or_else(|| Some(learned.get(&index)?.1))
+        };
+        (!learned.is_empty()).then(|| EditOp::RecordVerification {
+            group: group.layout.block,
+            verification: Verification {
+                fingerprints: (0..group.layout.policy.width()).map(fingerprint).collect(),
+            },
+        })
+    }
+
+    fn conversion_edit(&self, id: BlockId) -> Option<EditOp> {
+        let group = self.groups.table.get(&id)?;
+        let Kind::Converted {
+            phase, replication, ..
+        } = group.kind
+        else {
+            return None;
+        };
+        let survey = self.survey(group);
+        match phase {
+            ConversionPhase::Encoding => {
+                let is_ready = group.is_verified() && survey.live().len() == survey.members.len();
+                (is_ready || Planted::DropReplicasEarly.is_on())
+                    .then_some(EditOp::FinishConversion { group: id })
+            }
+            ConversionPhase::Encoded => None,
+            ConversionPhase::Restoring => {
+                // The replication factor may exceed the size of the cluster. Even then, the replicas
+                // must tolerate as many failures as the parity did.
+                let reachable = self
+                    .topology()
+                    .0
+                    .max(usize::from(group.layout.policy.parity()) + 1);
+                let wanted = usize::from(replication).min(reachable);
+                let mut data = survey.members.iter().filter(|it| !it.is_managed);
+                let is_ready = data.all(|it| {
+                    it.replicas
+                        .iter()
+                        .filter(|it| self.nodes.is_dependable(**it))
+                        .count()
+                        >= wanted
+                });
+                (is_ready || Planted::DropParityEarly.is_on())
+                    .then_some(EditOp::DissolveGroup { group: id })
+            }
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Tests for erasure coding groups, with scripted DataNodes that carry out every command.
+
+use crate::maintenance::{kill_all_except, set_maintenance};
+use crate::world::{World, config};
+use hadal_blocks::{ConversionPhase, PlacementRequest};
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::datanode::{Action, ChangeKind, Request};
+use hadal_proto::edit::EditOp;
+use hadal_proto::erasure::{
+    BlockGroup, EcPolicy, Fingerprint, GroupHealth, GroupOutcome, GroupWork, ReplicaFingerprint,
+    Verification,
+};
+use hadal_types::{Block, BlockId, Epoch, GenerationStamp, HaState, InodeId};
+use std::collections::BTreeSet;
+
+const RS_3_2: EcPolicy = EcPolicy::SYSTEM[1];
+const RACK: &str = "/r";
+const INODE: InodeId = InodeId(7);
+
+fn number(target: &ReplicaTarget) -> usize {
+    target.name[2..].parse().unwrap()
+}
+
+fn fingerprint(crc: u32) -> Fingerprint {
+    Fingerprint {
+        crc,
+        bytes_per_checksum: 512,
+        writer_crc: None,
+    }
+}
+
+/// What the DataNodes were told to do.
+#[derive(Debug, Default, PartialEq)]
+struct Done {
+    rebuilt: usize,
+    copied: usize,
+    deleted: usize,
+}
+
+impl World {
+    fn next_group(&mut self, length: u64) -> Block {
+        self.next_block += 1;
+        Block {
+            id: BlockId(self.next_block - 1).to_group(),
+            generation_stamp: GenerationStamp(self.new_stamp()),
+            length,
+        }
+    }
+
+    /// Commits a striped group whose first members are on `dns`.
+    fn striped_on(&mut self, length: u64, dns: &[usize]) -> BlockGroup {
+        let (block, txid) = (self.next_group(length), self.next_txid());
+        self.m
+            .allocated_striped(txid, Block { length: 0, ..block }, RS_3_2, INODE);
+        let group = BlockGroup::striped(block, RS_3_2);
+        for ((_, member), dn) in group.members().zip(dns) {
+            self.received(*dn, member);
+        }
+        self.m.committed(txid, block);
+        group
+    }
+
+    fn verified_on(&mut self, dns: &[usize]) -> BlockGroup {
+        let group = self.striped_on(10 << 20, dns);
+        self.settle();
+        assert_eq!(self.health(&group), GroupHealth::Verified);
+        group
+    }
+
+    fn health(&self, group: &BlockGroup) -> GroupHealth {
+        self.m.locate_group(group.block.id).unwrap().health
+    }
+
+    /// Returns the DataNodes of all replicas, in the order of their indices.
+    fn holders(&self, group: &BlockGroup) -> Vec<usize> {
+        self.m
+            .locate_group(group.block.id)
+            .unwrap()
+            .members
+            .iter()
+            .map(|it| number(&it.target))
+            .collect()
+    }
+
+    fn process(&mut self, dn: usize, work: &GroupWork) {
+        let group = &work.sources.group;
+        let was_read = |index| work.sources.members.iter().any(|it| it.index == index);
+        let fingerprints = (0..5)
+            .map(|index| was_read(index).then_some(fingerprint(1)))
+            .collect();
+        let outcome = match work.targets.is_empty() {
+            true => GroupOutcome::Checked {
+                verification: Verification { fingerprints },
+            },
+            false => GroupOutcome::Rebuilt,
+        };
+        let request = Request::GroupProcessed {
+            uuid: self.dns[dn].uuid,
+            group: group.block.id,
+            attempt: work.attempt,
+            outcome,
+            corrupt: Vec::new(),
+        };
+        self.call(dn, request).unwrap();
+        for it in &work.targets {
+            self.received(number(&it.target), group.member(it.index));
+        }
+    }
+
+    /// Runs enough rounds for all work to finish.
+    fn settle(&mut self) -> Done {
+        let mut done = Done::default();
+        for _ in 0..30 {
+            self.round();
+            for dn in 0..self.dns.len() {
+                for action in self.execute(dn) {
+                    self.carry_out(dn, action, &mut done);
+                }
+            }
+            while let Some(op) = self.m.poll_group_edit() {
+                let txid = self.next_txid();
+                match op {
+                    EditOp::RecordVerification {
+                        group,
+                        verification,
+                    } => self.m.set_verification(group, verification.into()),
+                    EditOp::FinishConversion { group } => {
+                        self.m
+                            .set_conversion_phase(txid, group, ConversionPhase::Encoded)
+                    }
+                    EditOp::DissolveGroup { group } => self.m.dissolved(txid, group),
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+        done
+    }
+
+    fn carry_out(&mut self, dn: usize, action: Action, done: &mut Done) {
+        match action {
+            Action::ProcessGroup { work } => {
+                done.rebuilt += work.targets.len();
+                self.process(dn, &work);
+            }
+            Action::Transfer { work } => {
+                for item in work {
+                    done.copied += item.targets.len();
+                    item.targets
+                        .iter()
+                        .for_each(|it| self.received(number(it), item.block));
+                }
+            }
+            Action::Invalidate { blocks } => {
+                done.deleted += blocks.len();
+                blocks.into_iter().for_each(|it| self.deleted(dn, it));
+            }
+            _ => {}
+        }
+    }
+}
+
+fn done(rebuilt: usize, copied: usize, deleted: usize) -> Done {
+    Done {
+        rebuilt,
+        copied,
+        deleted,
+    }
+}
+
+#[test]
+fn writer_waits_for_one_more_member_than_decoding_needs() {
+    for (length, needed) in [(100, 1), (1 << 20, 1), ((1 << 20) + 1, 2), (10 << 20, 3)] {
+        let mut w = World::active(config(), &[RACK; 5]);
+        let group = w.striped_on(length, &[0, 1, 2][..needed]);
+        assert!(w.m.is_complete(group.block.id) && !w.m.has_redundancy(group.block.id));
+        assert_eq!(w.settle(), done(2, 0, 0));
+        assert!(w.m.has_redundancy(group.block.id));
+        assert_eq!((w.m.stats().blocks, w.safe()), (1, (1, 1)));
+
+        w.remove(&[group.block.id]);
+        assert_eq!(w.settle(), done(0, 0, needed + 2));
+        assert_eq!((w.m.stats().blocks, w.m.group_stats()), Default::default());
+    }
+}
+
+#[test]
+fn duplicates_do_not_hide_a_missing_index() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    w.deleted(4, group.member(4));
+    w.received(4, group.member(0));
+    w.received(5, group.member(0));
+    assert_eq!(w.m.group_stats().low_redundancy, 1);
+    assert_eq!(w.settle(), done(1, 0, 2));
+    assert_eq!(w.holders(&group)[..4], [0, 1, 2, 3]);
+}
+
+#[test]
+fn new_active_keeps_duplicates_until_the_storages_have_reported() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    w.m.become_standby(w.now, HaState::Standby);
+    w.received(5, group.member(0));
+    w.m.become_active(w.now, Epoch(9));
+    assert_eq!(w.settle(), Done::default());
+}
+
+#[test]
+fn groups_without_a_spare_member_are_rebuilt_first() {
+    let mut w = World::active(config(), &[RACK; 5]);
+    let groups: Vec<_> = (0..20).map(|_| w.verified_on(&[0, 1, 2, 3, 4])).collect();
+    groups
+        .iter()
+        .for_each(|group| w.deleted(4, group.member(4)));
+    w.deleted(3, groups[11].member(3));
+    w.run_due();
+    w.round();
+    let actions = [w.execute(3), w.execute(4)].concat();
+    assert!(actions.len() < groups.len());
+    assert!(
+        matches!(&actions[0], Action::ProcessGroup { work } if work.sources.group == groups[11])
+    );
+}
+
+#[test]
+fn lost_group_is_listed_and_its_members_are_kept() {
+    let mut w = World::active(config(), &[RACK; 8]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    kill_all_except(&mut w, &[0, 4, 5, 6, 7]);
+    assert_eq!(w.settle(), Done::default());
+    assert_eq!(
+        (w.health(&group), w.m.stats().missing),
+        (GroupHealth::Lost, 1)
+    );
+    let missing: Vec<_> =
+        w.m.missing(None, 10, 1_000)
+            .0
+            .iter()
+            .map(|it| it.block)
+            .collect();
+    assert_eq!(missing, [group.block]);
+}
+
+#[test]
+fn data_that_cannot_be_verified_is_not_rebuilt() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    let group = w.striped_on(10 << 20, &[0, 1, 2, 3]);
+    w.deleted(0, group.member(0));
+    assert_eq!(w.settle(), done(0, 3, 0));
+    assert_eq!(w.health(&group), GroupHealth::Unverifiable);
+
+    w.received(0, group.member(0));
+    w.settle();
+    assert_eq!(
+        (w.health(&group), w.holders(&group).len()),
+        (GroupHealth::Verified, 5)
+    );
+}
+
+#[test]
+fn member_with_the_wrong_fingerprint_is_replaced_without_a_spare_datanode() {
+    let mut w = World::active(config(), &[RACK; 5]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    let replicas = vec![ReplicaFingerprint {
+        storage: w.dns[3].storages[0],
+        block: group.member(3),
+        fingerprint: fingerprint(2),
+    }];
+    w.call(
+        3,
+        Request::ReportFingerprints {
+            uuid: w.dns[3].uuid,
+            replicas,
+        },
+    )
+    .unwrap();
+    assert_eq!(w.holders(&group), [0, 1, 2, 4]);
+    assert_eq!(w.settle(), done(1, 1, 2));
+    assert_eq!(BTreeSet::from_iter(w.holders(&group)).len(), 5);
+}
+
+#[test]
+fn no_rack_holds_more_than_the_group_can_lose() {
+    let mut w = World::active(config(), &["/a", "/a", "/a", "/a", "/a", "/b", "/b", "/c"]);
+    for _ in 0..20 {
+        let targets =
+            w.m.choose_group_targets(RS_3_2, &PlacementRequest::default())
+                .unwrap();
+        assert_eq!(
+            targets.iter().filter(|it| it.target.rack == "/a").count(),
+            2
+        );
+    }
+    let group = w.striped_on(10 << 20, &[0, 1, 2, 3, 4]);
+    assert_eq!(w.settle(), done(0, 3, 3));
+    assert_eq!(w.holders(&group).iter().filter(|dn| **dn < 5).count(), 2);
+}
+
+#[test]
+fn members_leave_for_decommissioning_but_stay_for_maintenance() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    w.verified_on(&[0, 1, 2, 3, 4]);
+    set_maintenance(&mut w, &[("dn0", None), ("dn1", None)]);
+    assert_eq!(w.settle(), Done::default());
+    assert_eq!(w.state(1), "in maintenance");
+    set_maintenance(&mut w, &[("dn0", None), ("dn1", None), ("dn2", None)]);
+    assert_eq!(w.settle(), done(0, 1, 0), "the group must stay readable");
+    assert_eq!(w.state(2), "in maintenance");
+    w.exclude(&[]);
+    assert_eq!(w.settle(), done(0, 0, 1));
+
+    w.exclude(&["dn4"]);
+    assert_eq!(w.settle(), done(0, 1, 0));
+    assert_eq!(w.state(4), "decommissioned");
+}
+
+#[test]
+fn balancer_cannot_put_two_members_on_one_datanode() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    let page = w.m.movable_blocks(w.dns[0].uuid, None, 0, 10).unwrap();
+    assert_eq!(page.blocks[0].siblings.len(), 4);
+    for (target, kept) in [(1, 0), (5, 5)] {
+        let mut change = w.change(target, ChangeKind::Received, group.member(0));
+        change.delete_hint = w.dns[0].uuid;
+        w.incremental(target, vec![change]);
+        w.settle();
+        assert_eq!(w.holders(&group), [kept, 1, 2, 3, 4]);
+    }
+}
+
+#[test]
+fn conversion_keeps_one_replica_per_datanode_and_can_be_undone() {
+    for (holders, moved) in [(&[0, 1, 2][..], 0), (&[0, 1], 1)] {
+        let mut w = World::active(config(), &[RACK; 5]);
+        let converted: Vec<_> = (0..3)
+            .map(|_| w.stored_on(holders.len() as u16, holders))
+            .collect();
+        let (group, txid) = (
+            BlockGroup {
+                block: w.next_group(300),
+                policy: RS_3_2,
+                converted,
+            },
+            w.next_txid(),
+        );
+        let dropped = 3 * (holders.len() - 1);
+        w.m.converted(txid, &group, INODE, ConversionPhase::Encoding);
+        assert_eq!(w.settle(), done(2, moved, dropped + moved));
+        assert_eq!(BTreeSet::from_iter(w.holders(&group)).len(), 5);
+        assert_eq!(
+            w.locations(group.member(0).id).len(),
+            3,
+            "a holder and two decoders"
+        );
+
+        w.m.set_conversion_phase(txid, group.block.id, ConversionPhase::Restoring);
+        assert_eq!(w.settle(), done(0, dropped, 2));
+        assert_eq!((w.safe(), w.m.group_stats()), ((3, 3), Default::default()));
+    }
+}
