@@ -44,7 +44,8 @@ impl TestCluster {
                 found.extend(all.iter().map(|replica| {
                     Replica {
                         block: replica["block"]
-                            .as_u64()
+                            .as_i64()
+                            .map(i64::cast_unsigned)
                             .expect("the replica has a block ID"),
                         stamp: replica["generation_stamp"]
                             .as_u64()

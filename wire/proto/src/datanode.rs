@@ -230,7 +230,7 @@ wire_struct! {
         pub txid: TxId,
         /// The epoch in which `txid` was reported.
         pub txid_epoch: Epoch,
-        /// The highest block ID among the DataNode's replicas.
+        /// The highest [`BlockId::serial`] among the DataNode's replicas.
         pub block: BlockId,
         /// The highest generation stamp among the DataNode's replicas.
         pub generation_stamp: GenerationStamp,

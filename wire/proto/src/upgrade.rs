@@ -13,7 +13,7 @@ wire_struct! {
         /// The txid of the edit that started the upgrade, which also serves as its ID.
         pub txid: TxId,
         /// The last block ID allocated before the upgrade started. A rollback needs only the blocks
-        /// up to this one.
+        /// whose [`BlockId::serial`] is at most this.
         pub last_block: BlockId,
     }
 }

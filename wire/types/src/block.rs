@@ -67,6 +67,18 @@ impl BlockId {
         }
     }
 
+    /// Returns the number that users see, which is negative for groups and internal blocks.
+    #[must_use]
+    pub const fn signed(self) -> i64 {
+        self.0.cast_signed()
+    }
+
+    /// The inverse of [`Self::signed`].
+    #[must_use]
+    pub const fn from_signed(number: i64) -> Self {
+        Self(number.cast_unsigned())
+    }
+
     /// Splits the ID of an internal block into its group's ID and its index.
     #[must_use]
     pub const fn split(self) -> Option<(Self, u8)> {

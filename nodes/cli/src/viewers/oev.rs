@@ -128,6 +128,12 @@ trait Render {
     fn render(&self) -> Value;
 }
 
+impl Render for BlockId {
+    fn render(&self) -> Value {
+        json!(self.signed())
+    }
+}
+
 macro_rules! render_as_numbers {
     ($($ty:ty: $number:expr),* $(,)?) => {
         $(impl Render for $ty {
@@ -143,7 +149,6 @@ render_as_numbers! {
     u16: |number| u64::from(*number),
     u64: |number| *number,
     InodeId: |inode| inode.0,
-    BlockId: |block| block.0,
     GenerationStamp: |stamp| stamp.0,
     Epoch: |epoch| epoch.0,
     TxId: |txid| txid.0,
@@ -166,7 +171,7 @@ impl Render for ClientId {
 impl Render for Block {
     fn render(&self) -> Value {
         json!({
-            "BLOCK_ID": self.id.0,
+            "BLOCK_ID": self.id.signed(),
             "NUM_BYTES": self.length,
             "GENSTAMP": self.generation_stamp.0,
         })

@@ -264,7 +264,7 @@ fn xml_inode(inode: &InodeView) -> String {
     let mut blocks = String::new();
     for block in &file.blocks {
         let fields = [
-            element("id", block.id.0),
+            element("id", block.id.signed()),
             element("genstamp", block.generation_stamp.0),
             element("numBytes", block.length),
         ];

@@ -231,7 +231,7 @@ fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode]) -> 
     let types: Vec<&str> = replicas.map(|it| it.storage_type.hdfs_name()).collect();
     json!({
         "block": {
-            "blockId": located.block.id.0,
+            "blockId": located.block.id.signed(),
             "blockPoolId": pool,
             "generationStamp": located.block.generation_stamp.0,
             "numBytes": located.block.length,

@@ -69,8 +69,10 @@ impl fmt::Display for ExtendedBlockProto {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{}:blk_{}_{}",
-            self.pool_id, self.block_id, self.generation_stamp
+            "{}:{}_{}",
+            self.pool_id,
+            BlockId(self.block_id),
+            self.generation_stamp
         )
     }
 }

@@ -169,7 +169,7 @@ async fn exists<D: Disk>(volume: &Rc<Volume<D>>, path: &Path) -> Result<bool, St
 }
 
 /// Parses the block ID from a file name.
-fn parse_block_id(name: &str) -> Option<BlockId> {
-    let id = name.strip_prefix("blk_")?.parse().ok()?;
-    (name == format!("blk_{id}")).then_some(BlockId(id))
+pub(super) fn parse_block_id(name: &str) -> Option<BlockId> {
+    let id = BlockId::from_signed(name.strip_prefix("blk_")?.parse().ok()?);
+    (name == id.to_string()).then_some(id)
 }

@@ -411,7 +411,7 @@ impl<D: Disk> ReplicaStore<D> {
             let volume = &replica.volume;
             let deleted_path = volume.replicas_dir().join(format!(
                 "del_{}_{}",
-                replica.id.0,
+                replica.id.signed(),
                 volume.next_sequence()
             ));
             names::rename(volume, &file.path, &deleted_path).await?;

@@ -210,7 +210,7 @@ impl<D: Disk> ReplicaStore<D> {
             match kept.location {
                 CandidateLocation::Slot(..) => remove(volume, kept.location).await?,
                 CandidateLocation::File(file) => {
-                    let name = format!("bad_{}_{}", id.0, volume.next_sequence());
+                    let name = format!("bad_{}_{}", id.signed(), volume.next_sequence());
                     let path = volume.replicas_dir().join(name);
                     names::rename(volume, &file.path, &path).await?;
                     corrupt.kept = Some(path);
@@ -336,10 +336,7 @@ async fn list_files<D: Disk>(
     let mut ids = Vec::new();
     let listing = names::repair_meta_names(volume).await?;
     for entry in &listing {
-        let id = entry
-            .name
-            .strip_prefix("blk_")
-            .and_then(|id| id.parse::<u64>().ok());
+        let id = super::directory::parse_block_id(&entry.name);
         let path = dir.join(&entry.name);
         if let Some(data) = entry.name.strip_suffix(META_SUFFIX) {
             if data.starts_with("del_") {
@@ -361,9 +358,7 @@ async fn list_files<D: Disk>(
             continue;
         }
         match id {
-            Some(id) if !entry.is_dir && entry.name == format!("blk_{id}") => {
-                ids.push((BlockId(id), path, entry.length))
-            }
+            Some(id) if !entry.is_dir => ids.push((id, path, entry.length)),
             _ if entry.name.starts_with("del_") && !entry.is_dir => {
                 report.removed += 1;
                 volume.check(volume.disk.remove_file(&path).await)?;

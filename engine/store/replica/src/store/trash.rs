@@ -377,7 +377,7 @@ async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), 
     let volume = &file.volume;
     let sequence = volume.next_sequence();
     // Use a `del_` name, so that the next startup removes the copy if it is incomplete.
-    let temp_path = format!("del_{}_{sequence}", file.id.0);
+    let temp_path = format!("del_{}_{sequence}", file.id.signed());
     let temp_path = volume.replicas_dir().join(temp_path);
     let copies = async {
         // Sync first, so that the data can be read with direct I/O.

@@ -197,7 +197,7 @@ impl<D: Disk> Volume<D> {
     }
 
     pub(crate) fn replica_path(&self, id: BlockId) -> PathBuf {
-        self.replicas_dir().join(format!("blk_{}", id.0))
+        self.replicas_dir().join(id.to_string())
     }
 
     /// Returns the cause of the failure, if the volume has failed.

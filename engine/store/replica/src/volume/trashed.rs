@@ -44,12 +44,10 @@ impl Trashed {
 
     /// Builds an entry from a data file's name, if the file is in the trash.
     pub(crate) fn in_file(name: &str, data_length: u64, meta_length: u64) -> Option<Self> {
-        let mut numbers = name
-            .strip_prefix("trash_")?
-            .split('_')
-            .map(str::parse::<u64>);
-        let mut next = || numbers.next()?.ok();
-        let (upgrade, id, sequence) = (TxId(next()?), BlockId(next()?), next()?);
+        let mut numbers = name.strip_prefix("trash_")?.split('_');
+        let upgrade = TxId(numbers.next()?.parse().ok()?);
+        let id = BlockId::from_signed(numbers.next()?.parse().ok()?);
+        let sequence = numbers.next()?.parse().ok()?;
         let trashed = Self::file(upgrade, id, sequence, data_length, meta_length);
         (file_name(upgrade, id, sequence) == name).then_some(trashed)
     }
@@ -74,5 +72,5 @@ impl Trashed {
 }
 
 pub(crate) fn file_name(upgrade: TxId, id: BlockId, sequence: u64) -> String {
-    format!("trash_{}_{}_{sequence}", upgrade.0, id.0)
+    format!("trash_{}_{}_{sequence}", upgrade.0, id.signed())
 }

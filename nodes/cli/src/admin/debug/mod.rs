@@ -235,7 +235,7 @@ async fn replicas(operator: &Operator, id: &str) -> Result<Value> {
 
 fn replica_json(replica: &ReplicaStatus) -> Value {
     json!({
-        "block": replica.block.id.0,
+        "block": replica.block.id.signed(),
         "generation_stamp": replica.block.generation_stamp.0,
         "length": replica.block.length,
         "state": replica.state.to_string(),

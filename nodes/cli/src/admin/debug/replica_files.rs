@@ -121,7 +121,7 @@ fn describe_corruption(replica: &StoredReplica) -> String {
 
 fn row(replica: &StoredReplica) -> serde_json::Value {
     json!({
-        "block": replica.block.map(|block| block.id.0),
+        "block": replica.block.map(|block| block.id.signed()),
         "generation_stamp": replica.block.map(|block| block.generation_stamp.0),
         "length": replica.block.map(|block| block.length),
         "offset": replica.offset,

@@ -97,7 +97,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) format: Cell<Option<FormatVersion>>,
     /// The last value of [`Self::registered_epoch`].
     pub(crate) last_served_in: Cell<Epoch>,
-    /// The highest block ID and generation stamp seen on any replica since startup.
+    /// The highest [`BlockId::serial`] and generation stamp seen on any replica since startup.
     newest_replica: Cell<(BlockId, GenerationStamp)>,
     /// Notified when an operation fails in a way that suggests a volume failure.
     pub(crate) volumes_suspected: Notify,
@@ -363,7 +363,7 @@ impl<E: Env> BlockPoolService<E> {
     /// Keeps [`Self::newest`] up to date.
     fn note_replica(&self, block: &Block) {
         let (id, stamp) = self.newest_replica.get();
-        let newest = (id.max(block.id), stamp.max(block.generation_stamp));
+        let newest = (id.max(block.id.serial()), stamp.max(block.generation_stamp));
         self.newest_replica.set(newest);
     }
 
