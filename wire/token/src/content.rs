@@ -65,18 +65,24 @@ impl<'a> Content<'a> {
         })
     }
 
-    /// Returns whether the token allows creating a replica on `datanode`.
-    pub(crate) fn may_create_on(&self, datanode: &str) -> bool {
+    /// Returns whether the token is for `block` or for its group.
+    pub(crate) fn covers(&self, block: BlockId) -> bool {
+        self.block == block || block.split().is_some_and(|(group, _)| group == self.block)
+    }
+
+    /// Returns whether the token allows creating a replica of `block` on `datanode`.
+    pub(crate) fn may_create_on(&self, block: BlockId, datanode: &str) -> bool {
         let mut rest = self.datanodes;
-        while let Some((length, after)) = rest.split_first()
-            && let Some((name, after)) = after.split_at_checked((*length).into())
-        {
-            if name == datanode.as_bytes() {
-                return true;
-            }
+        let mut names = core::iter::from_fn(move || {
+            let (length, after) = rest.split_first()?;
+            let (name, after) = after.split_at_checked((*length).into())?;
             rest = after;
+            Some(name)
+        });
+        match block.split() {
+            Some((_, index)) => names.nth(index.into()) == Some(datanode.as_bytes()),
+            None => names.any(|name| name == datanode.as_bytes()),
         }
-        false
     }
 }
 
@@ -85,12 +91,12 @@ pub(crate) struct Grant<'a> {
     pub(crate) user: &'a str,
     pub(crate) block: BlockId,
     pub(crate) access: Access,
-    /// Length-prefixed DataNode names.
+    /// Length-prefixed DataNode names. For a group, there is one per index, which may be empty.
     pub(crate) datanodes: Vec<u8>,
 }
 
-/// Encodes names for [`Grant::datanodes`], skipping any that do not fit. In practice they all fit,
-/// because certificates limit names to 64 bytes and a pipeline has only a few nodes.
+/// Encodes names for [`Grant::datanodes`], up to the first that does not fit. In practice they all
+/// fit, because certificates limit names to 64 bytes and a pipeline has only a few nodes.
 pub(crate) fn encode_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<u8> {
     let mut out = Vec::new();
     for name in names {
@@ -99,6 +105,8 @@ pub(crate) fn encode_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Vec<
         {
             out.push(length);
             out.extend_from_slice(name.as_bytes());
+        } else {
+            break;
         }
     }
     out

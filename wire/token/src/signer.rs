@@ -6,7 +6,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::{BlockKey, KeySecret};
-use hadal_types::{BlockId, GenerationStamp, Tick};
+use hadal_types::{BlockId, GROUP_WIDTH_MAX, GenerationStamp, Tick};
 use hmac::Mac;
 
 /// Signs tokens with rotating keys. Each key is used for signing for `life_ms`, and its tokens
@@ -111,6 +111,27 @@ impl Signer {
                 datanodes: encode_names(datanodes),
             },
         )
+    }
+
+    /// Signs a token that lets `user` write a striped group, and create each internal block on the
+    /// DataNode that was chosen for its index. `members` pairs indices with DataNode names.
+    #[must_use]
+    pub fn sign_new_group<'a>(
+        &self,
+        now: Tick,
+        user: &str,
+        group: (BlockId, GenerationStamp),
+        members: impl IntoIterator<Item = (u8, &'a str)>,
+    ) -> BlockToken {
+        let mut names = [""; GROUP_WIDTH_MAX as usize];
+        for (index, name) in members {
+            if let Some(slot) = names.get_mut(usize::from(index))
+                && slot.is_empty()
+            {
+                *slot = name;
+            }
+        }
+        self.sign_new(now, user, group, names)
     }
 
     fn sign_grant(&self, now: Tick, grant: &Grant<'_>) -> BlockToken {

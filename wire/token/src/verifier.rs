@@ -119,7 +119,7 @@ impl Verifier {
         if now >= key.end {
             return Err(Refusal::Expired);
         }
-        if content.block != block {
+        if !content.covers(block) {
             return Err(Refusal::OtherBlock(content.block));
         }
         if content.access < access {
@@ -145,19 +145,22 @@ impl Verifier {
         &mut self,
         now: Tick,
         token: &BlockToken,
+        block: BlockId,
         datanode: &str,
     ) -> Result<(), Refusal> {
         let content = Content::parse(token).ok_or(Refusal::Forged)?;
         let key = self.keys.get(&content.key).ok_or(Refusal::UnknownKey)?;
         let created = self.created.as_mut().ok_or(Refusal::UnknownKey)?;
-        if !content.may_create_on(datanode) {
+        if !content.may_create_on(block, datanode) {
             return Err(Refusal::WrongDatanode);
         }
         let age_ms = content.left_ms.saturating_sub(key.end.ms_since(now));
-        if created.is_too_old(now, age_ms) {
+        // A striped writer creates an internal block only once it has bytes for it, which may be
+        // hours later. A replica that is recreated with other bytes contradicts its fingerprint.
+        if !block.is_grouped() && created.is_too_old(now, age_ms) {
             return Err(Refusal::TooOld);
         }
-        if !created.insert(now, content.block) {
+        if !created.insert(now, block) {
             return Err(Refusal::Used);
         }
         Ok(())
@@ -265,20 +268,46 @@ mod tests {
         let [one, two, three] = &mut datanodes;
         assert_eq!(one.verify(at(2), &token, BLOCK, WRITE, Some("ann")), Ok(()));
         assert_eq!(
-            one.admit_new(at(2), &later, "dn1"),
+            one.admit_new(at(2), &later, BLOCK, "dn1"),
             Err(Refusal::WrongDatanode)
         );
-        assert_eq!(one.admit_new(at(2), &token, "dn1"), Ok(()));
-        assert_eq!(one.admit_new(at(3), &token, "dn1"), Err(Refusal::Used));
-        assert_eq!(two.admit_new(at(3), &token, "dn2"), Ok(()));
+        assert_eq!(one.admit_new(at(2), &token, BLOCK, "dn1"), Ok(()));
         assert_eq!(
-            three.admit_new(at(3), &token, "dn"),
+            one.admit_new(at(3), &token, BLOCK, "dn1"),
+            Err(Refusal::Used)
+        );
+        assert_eq!(two.admit_new(at(3), &token, BLOCK, "dn2"), Ok(()));
+        assert_eq!(
+            three.admit_new(at(3), &token, BLOCK, "dn"),
             Err(Refusal::WrongDatanode)
         );
         assert_eq!(
-            three.admit_new(at(3), &token, "dn3"),
+            three.admit_new(at(3), &token, BLOCK, "dn3"),
             Err(Refusal::WrongDatanode)
         );
+    }
+
+    #[test]
+    fn group_token_creates_each_index_only_on_its_datanode() {
+        let signer = Signer::new(at(0), 10 * CREATE_MS, random(1));
+        let mut verifier = Verifier::default();
+        verifier.learn(at(0), &signer.keys(at(0)));
+        let group = BLOCK.to_group();
+        let members = [(2, "dn1"), (0, "dn2")];
+        let token = signer.sign_new_group(at(1), "ann", (group, GenerationStamp(5)), members);
+        // The writer is slow.
+        let now = at(2 * CREATE_MS);
+        let verify = |block| verifier.verify(now, &token, block, WRITE, None);
+        assert_eq!(verify(group.internal(15)), Ok(()));
+        for other in [BLOCK, BlockId(8).to_group()] {
+            assert_eq!(verify(other), Err(Refusal::OtherBlock(group)));
+        }
+        let mut create = |index| verifier.admit_new(now, &token, group.internal(index), "dn1");
+        for index in [0, 1, 3] {
+            assert_eq!(create(index), Err(Refusal::WrongDatanode));
+        }
+        assert_eq!(create(2), Ok(()));
+        assert_eq!(create(2), Err(Refusal::Used));
     }
 
     /// A token's age does not depend on when the DataNode received the key. Tokens signed before
@@ -300,7 +329,11 @@ mod tests {
                 };
                 let now = at(signed + age);
                 assert_eq!(verifier.verify(now, &token, BLOCK, WRITE, None), Ok(()));
-                assert_eq!(verifier.admit_new(now, &token, "dn1"), verdict, "{age} ms");
+                assert_eq!(
+                    verifier.admit_new(now, &token, BLOCK, "dn1"),
+                    verdict,
+                    "{age} ms"
+                );
             }
         }
     }

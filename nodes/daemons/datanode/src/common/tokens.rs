@@ -7,7 +7,7 @@
 //! could sign any token.
 
 use hadal_env::Clock;
-use hadal_proto::client::BlockToken;
+use hadal_proto::client::{BlockToken, ReplicaTarget};
 use hadal_proto::datanode::BlockKey;
 use hadal_proto::{Fault, FaultClass};
 use hadal_token::{Access, Refusal, Verifier};
@@ -65,7 +65,7 @@ impl Keys {
             return Ok(());
         };
         let mut verifier = verifier.write().unwrap_or_else(PoisonError::into_inner);
-        let verdict = verifier.admit_new(now, token, name);
+        let verdict = verifier.admit_new(now, token, block, name);
         verdict.map_err(|refusal| fault(name, block, &refusal))
     }
 
@@ -102,6 +102,19 @@ fn fault(name: &str, block: BlockId, refusal: &Refusal) -> Fault {
         "no access to {block} on {name}: its block token {refusal}; request the block locations from the NameNode again"
     );
     Fault::new(FaultClass::InvalidToken, message)
+}
+
+/// Rejects a client's attempt to send an internal block to further DataNodes. A client that does
+/// not understand striping mistakes a group's DataNodes for a pipeline, and would otherwise leave
+/// an unreadable file.
+pub(crate) fn check_pipeline(block: BlockId, downstream: &[ReplicaTarget]) -> Result<(), Fault> {
+    if downstream.is_empty() || !block.is_grouped() {
+        return Ok(());
+    }
+    let message = format!(
+        "{block} belongs to an erasure-coded file and cannot be written through a pipeline: use a client that supports striping, or write to a replicated directory and run `hadal ec -convert`"
+    );
+    Err(Fault::new(FaultClass::Unsupported, message))
 }
 
 /// Rejects a caller that is not an operator.

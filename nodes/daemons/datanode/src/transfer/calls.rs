@@ -3,7 +3,7 @@
 
 use super::block_checksum::block_checksum;
 use super::{copy, recovery};
-use crate::common::tokens::{require_datanode, require_operator};
+use crate::common::tokens::{check_pipeline, require_datanode, require_operator};
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
@@ -154,6 +154,7 @@ pub(crate) async fn transfer<E: Env>(
             token,
         } => {
             check(shard, caller, &pool, block, &token, COPY).await?;
+            check_pipeline(block.id, &targets)?;
             let _count = shard.count_stream()?;
             let stamp = block.generation_stamp;
             copy::copy_block(shard, block.id, stamp, WriteStage::TransferRbw, &targets)

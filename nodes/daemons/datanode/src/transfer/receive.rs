@@ -14,7 +14,7 @@ use super::incoming::{
 use super::kept_stamp;
 use super::upstream::{AckSink, FrameSource};
 use crate::common::CounterGuard;
-use crate::common::tokens::require_datanode;
+use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, IDLE_MS};
 use crate::shard::{NetConn, Shard, VolumeDisk};
@@ -217,6 +217,7 @@ async fn admit<E: Env>(
         let (token, id) = (&header.token, header.block.id);
         let access = Access::Write(header.block.generation_stamp);
         shard.check_token(caller, token, id, access).await?;
+        check_pipeline(id, &header.targets)?;
         if header.stage == WriteStage::Create && earlier_attempt(shard, header.block).is_none() {
             shard.admit_new(token, id)?;
         }

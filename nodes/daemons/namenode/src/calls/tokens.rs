@@ -8,6 +8,7 @@ use crate::config::NamenodeConfig;
 use hadal_env::{Clock, Random};
 use hadal_proto::client::{BlockToken, FileStatus, LocatedBlock, ReplicaTarget, Reply, Response};
 use hadal_proto::datanode::{self, Action};
+use hadal_proto::erasure::{LocatedGroup, LocatedMember};
 use hadal_token::{Access, Signer};
 use hadal_types::{BlockId, GenerationStamp, Tick};
 use std::sync::{PoisonError, RwLock};
@@ -28,6 +29,21 @@ enum TokenGrant<'a> {
     Use(Access),
     /// Permission to create and write replicas on these DataNodes.
     Create(GenerationStamp, &'a [ReplicaTarget]),
+    /// Permission to create and write each internal block of a striped group on its own DataNode.
+    CreateGroup(GenerationStamp, &'a [LocatedMember]),
+}
+
+impl<'a> TokenGrant<'a> {
+    fn creation(
+        stamp: GenerationStamp,
+        targets: &'a [ReplicaTarget],
+        group: Option<&'a LocatedGroup>,
+    ) -> Self {
+        match group {
+            Some(group) => Self::CreateGroup(stamp, &group.members),
+            None => Self::Create(stamp, targets),
+        }
+    }
 }
 
 fn read_token(block: &mut LocatedBlock) -> PendingToken<'_> {
@@ -51,7 +67,11 @@ fn append_token(block: &mut LocatedBlock) -> PendingToken<'_> {
 fn create_token(block: &mut LocatedBlock) -> PendingToken<'_> {
     PendingToken {
         block: block.block.id,
-        right: TokenGrant::Create(block.block.generation_stamp, &block.locations),
+        right: TokenGrant::creation(
+            block.block.generation_stamp,
+            &block.locations,
+            block.group.as_deref(),
+        ),
         token: &mut block.token,
     }
 }
@@ -116,9 +136,10 @@ impl Tokens {
                 generation_stamp,
                 token,
                 creates_on,
+                group,
             } => vec![PendingToken {
                 block: requested_block,
-                right: TokenGrant::Create(*generation_stamp, creates_on),
+                right: TokenGrant::creation(*generation_stamp, creates_on, group.as_deref()),
                 token,
             }],
             _ => return,
@@ -130,6 +151,10 @@ impl Tokens {
                     TokenGrant::Create(stamp, targets) => {
                         let names = targets.iter().map(|target| &*target.name);
                         signer.sign_new(now, user, (pending.block, stamp), names)
+                    }
+                    TokenGrant::CreateGroup(stamp, members) => {
+                        let members = members.iter().map(|it| (it.index, &*it.target.name));
+                        signer.sign_new_group(now, user, (pending.block, stamp), members)
                     }
                 };
             }
