@@ -5,11 +5,14 @@
 //! ([`plan`]), updates the participants and combines the results ([`conclude`]). It then sends the
 //! outcome to the active NameNode.
 
+mod striped;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::RecoveryWork;
+use hadal_proto::erasure::{BlockGroup, LocatedMember};
 use hadal_proto::transfer::ReplicaInfo;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid};
 use thiserror::Error;
@@ -33,10 +36,12 @@ pub enum LocationResponse {
 /// A replica that participates in the recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Participant {
-    /// Index into the locations of the [`RecoveryWork`].
+    /// Index into [`locations`].
     pub location: usize,
     /// The replica's length before recovery, in bytes.
     pub old_length: u64,
+    /// The replica's length after recovery. In a striped group, this depends on the index.
+    pub new_length: u64,
 }
 
 /// The primary's decision on how to recover the block.
@@ -55,6 +60,8 @@ pub struct Synchronization {
     pub length: u64,
     /// Replicas that are now FINALIZED with the new length and the recovery's generation stamp.
     pub nodes: Vec<ReplicaTarget>,
+    /// Replaces `nodes` for a striped group.
+    pub members: Vec<LocatedMember>,
     /// Whether the NameNode should remove the block from the file because no replica has any data.
     pub delete: bool,
 }
@@ -101,6 +108,16 @@ pub enum RecoveryError {
         /// Why the other locations did not respond.
         reasons: String,
     },
+    /// The members that did not respond may allow more of a striped group to be recovered.
+    #[error(
+        "cannot recover {block} yet: its length depends on DataNodes that did not respond: {reasons}"
+    )]
+    Undecided {
+        /// The group being recovered.
+        block: Block,
+        /// Why the other locations did not respond.
+        reasons: String,
+    },
     /// FINALIZED replicas with the same generation stamp have different lengths. This should never
     /// happen.
     #[error("inconsistent size of finalized replicas of {block}: {one} and {other} bytes")]
@@ -120,7 +137,7 @@ pub enum RecoveryError {
         /// The requested length, in bytes.
         wanted: u64,
     },
-    /// No participant accepted the new length and generation stamp.
+    /// Too few participants accepted the new length and generation stamp.
     #[error("cannot recover {block}, the following datanodes failed: {reasons}")]
     UpdatesFailed {
         /// The block being recovered.
@@ -130,24 +147,37 @@ pub enum RecoveryError {
     },
 }
 
+/// Returns the DataNodes to query, each with the block that it may have.
+#[must_use]
+pub fn locations(work: &RecoveryWork) -> Vec<(&ReplicaTarget, Block)> {
+    let Some(located) = &work.group else {
+        return work.locations.iter().map(|it| (it, work.block)).collect();
+    };
+    let group = BlockGroup::striped(work.block, located.group.policy);
+    let members = located.members.iter();
+    members
+        .map(|it| (&it.target, group.member(it.index)))
+        .collect()
+}
+
 fn join_reasons<'a>(
     work: &RecoveryWork,
     reasons: impl Iterator<Item = (usize, &'a str)>,
 ) -> String {
+    let locations = locations(work);
     let mut text = String::new();
     for (index, reason) in reasons {
         let separator = if text.is_empty() { "" } else { "; " };
-        let name = work
-            .locations
+        let name = locations
             .get(index)
-            .map_or("?", |target| target.name.as_str());
+            .map_or("?", |(target, _)| target.name.as_str());
         write!(text, "{separator}{name}: {reason}").expect("writing to a String cannot fail");
     }
     text
 }
 
 /// Plans the recovery from the locations' responses, which must be in the same order as
-/// `work.locations`.
+/// [`locations`]. The `striped` module has the rules for striped groups.
 ///
 /// A replica is a candidate if its generation stamp is at least the block's, it is not empty, and
 /// it was FINALIZED, RBW or RWR before the recovery. The best state among the candidates determines
@@ -199,6 +229,12 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
         return Err(RecoveryError::AllFailed { block, reasons });
     }
     let replicas = usable_replicas(block, responses);
+    if let Some(located) = &work.group {
+        return striped::plan(work, located, responses, &replicas).ok_or_else(|| {
+            let reasons = reasons();
+            RecoveryError::Undecided { block, reasons }
+        });
+    }
     let non_empty = replicas.iter().filter(|it| it.1.block.length > 0);
     let Some(best) = non_empty.clone().map(|(_, info)| info.state).max() else {
         let is_known_empty = replicas.iter().any(|it| it.1.state != ReplicaState::Rwr);
@@ -240,7 +276,7 @@ pub fn plan(work: &RecoveryWork, responses: &[LocationResponse]) -> Result<Plan,
     });
     Ok(Plan {
         length: shortest,
-        participants: participants.map(participant).collect(),
+        participants: participants.map(|it| participant(it, shortest)).collect(),
     })
 }
 
@@ -270,7 +306,7 @@ fn plan_truncation(
     let long_enough = candidates
         .iter()
         .filter(|(_, info)| info.block.length >= wanted);
-    let participants: Vec<Participant> = long_enough.map(participant).collect();
+    let participants: Vec<Participant> = long_enough.map(|it| participant(it, wanted)).collect();
     if participants.is_empty() {
         return Err(RecoveryError::TooShort { block, wanted });
     }
@@ -280,10 +316,11 @@ fn plan_truncation(
     })
 }
 
-fn participant((location, info): &(usize, &ReplicaInfo)) -> Participant {
+fn participant((location, info): &(usize, &ReplicaInfo), new_length: u64) -> Participant {
     Participant {
         location: *location,
         old_length: info.block.length,
+        new_length,
     }
 }
 
@@ -301,16 +338,27 @@ pub fn conclude(
         "every participant has a result"
     );
     let pairs = || plan.participants.iter().zip(results);
-    let nodes: Vec<ReplicaTarget> = pairs()
-        .filter_map(|(participant, result)| {
-            let storage = *result.as_ref().ok()?;
-            Some(ReplicaTarget {
-                storage,
+    let (mut nodes, mut members) = (Vec::new(), Vec::new());
+    for (participant, result) in pairs() {
+        let Ok(storage) = result else { continue };
+        if let Some(located) = &work.group {
+            let mut member = located.members[participant.location].clone();
+            member.target.storage = *storage;
+            members.push(member);
+        } else {
+            nodes.push(ReplicaTarget {
+                storage: *storage,
                 ..work.locations[participant.location].clone()
-            })
-        })
-        .collect();
-    if nodes.is_empty() && !plan.participants.is_empty() {
+            });
+        }
+    }
+    let is_readable = match &work.group {
+        Some(located) => striped::is_decodable(located.group.policy, plan.length, |index, _| {
+            members.iter().any(|member| member.index == index)
+        }),
+        None => !nodes.is_empty(),
+    };
+    if !is_readable && !plan.participants.is_empty() {
         let failed = pairs().filter_map(|(participant, result)| {
             let reason = result.as_ref().err()?;
             Some((participant.location, reason.as_str()))
@@ -322,8 +370,9 @@ pub fn conclude(
     }
     Ok(Synchronization {
         length: plan.length,
-        delete: nodes.is_empty(),
+        delete: plan.participants.is_empty(),
         nodes,
+        members,
     })
 }
 
@@ -347,7 +396,7 @@ mod tests {
         }
     }
 
-    fn work(locations: usize, truncate_to: Option<u64>) -> RecoveryWork {
+    pub(super) fn work(locations: usize, truncate_to: Option<u64>) -> RecoveryWork {
         let target = |index: usize| ReplicaTarget {
             datanode: DatanodeUuid(index as u128),
             storage: StorageUuid(0),
@@ -365,6 +414,7 @@ mod tests {
             truncate_to,
             upgrade: None,
             source: None,
+            group: None,
         }
     }
 
@@ -385,7 +435,7 @@ mod tests {
         assert_eq!(running.map(|plan| plan.length), Ok(7));
     }
 
-    fn replica(state: ReplicaState, length: u64) -> LocationResponse {
+    pub(super) fn replica(state: ReplicaState, length: u64) -> LocationResponse {
         LocationResponse::Replica(ReplicaInfo {
             block: block(5, length),
             state,

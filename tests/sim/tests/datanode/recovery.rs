@@ -31,6 +31,7 @@ fn commits(namenode: &Namenode) -> Vec<Commit> {
                 length,
                 nodes,
                 delete,
+                ..
             } if *block == BlockId(ID) => Some(Commit {
                 recovery_id: *recovery_id,
                 length: *length,
@@ -58,6 +59,7 @@ fn recover(
         truncate_to,
         upgrade: None,
         source: None,
+        group: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[namenode].queue_command("dn1", 1, sequence, action);
@@ -170,6 +172,7 @@ fn preempted_recovery_commits_nothing() {
         truncate_to: Some(5_000),
         upgrade: None,
         source: None,
+        group: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn2", 1, 1, action);
@@ -275,6 +278,7 @@ fn recover_copy(scene: &Scene, sequence: u64, recovery_id: u64, length: u64) {
         truncate_to: Some(length),
         upgrade: None,
         source: Some(block(SOURCE, 1, 70_000)),
+        group: None,
     };
     let action = Action::RecoverBlock { work: vec![work] };
     scene.namenodes[0].queue_command("dn1", 1, sequence, action);

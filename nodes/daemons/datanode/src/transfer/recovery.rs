@@ -6,14 +6,18 @@ use super::truncate_copy::init_copy;
 use crate::error::fault_of;
 use crate::shard::Shard;
 use futures_util::future::join_all;
-use hadal_blockpool::recovery::{LocationResponse, Participant, RecoveryError, conclude, plan};
+use hadal_blockpool::recovery::{
+    LocationResponse, Participant, RecoveryError, conclude, locations, plan,
+};
 use hadal_env::{Env, Expect};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{self, ChangeKind, RecoveryWork};
 use hadal_proto::transfer::{ReplicaInfo, Request, Response, TransferProtocol};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallClient;
-use hadal_types::{Block, BlockId, BlockPoolId, GenerationStamp, Role, StorageUuid, TxId};
+use hadal_types::{
+    Block, BlockId, BlockPoolId, GenerationStamp, Role, StorageUuid, TxId, shard_of,
+};
 use std::rc::Rc;
 
 /// The maximum number of recoveries that this node coordinates at once. Additional commands are
@@ -56,20 +60,20 @@ async fn coordinate_recovery<E: Env>(
     shard: &Rc<Shard<E>>,
     work: &RecoveryWork,
 ) -> Result<(), Failure> {
-    let queries = work
-        .locations
+    let locations = locations(work);
+    let queries = locations
         .iter()
-        .map(|target| query_location(shard, target, work));
+        .map(|location| query_location(shard, work, *location));
     let responses = join_all(queries).await;
     let plan = plan(work, &responses).map_err(Failure::Recovery)?;
     let updates = plan
         .participants
         .iter()
-        .map(|participant| update_location(shard, work, *participant, plan.length));
+        .map(|it| update_location(shard, work, locations[it.location], *it));
     let results = join_all(updates).await;
     for (participant, result) in plan.participants.iter().zip(&results) {
         if let Err(reason) = result {
-            let name = &work.locations[participant.location].name;
+            let name = &locations[participant.location].0.name;
             tracing::warn!("recovery of {}: {name}: {reason}", work.block);
         }
     }
@@ -80,6 +84,7 @@ async fn coordinate_recovery<E: Env>(
         length: done.length,
         nodes: done.nodes,
         delete: done.delete,
+        members: done.members,
     };
     commit_to_active(shard, commit)
         .await
@@ -112,7 +117,7 @@ async fn with_timeout<E: Env, T>(shard: &Rc<Shard<E>>, call: impl Future<Output 
 }
 
 /// Makes a single call to another DataNode.
-async fn call<E: Env>(
+pub(super) async fn call<E: Env>(
     shard: &Rc<Shard<E>>,
     target: &ReplicaTarget,
     id: BlockId,
@@ -144,18 +149,21 @@ fn pool_of<E: Env>(shard: &Rc<Shard<E>>) -> BlockPoolId {
     shard.identity().map(|it| it.pool).unwrap_or_default()
 }
 
-fn is_local<E: Env>(shard: &Rc<Shard<E>>, target: &ReplicaTarget) -> bool {
+/// Returns whether the replica on `target` belongs to this shard. An internal block may belong to a
+/// different shard than its group, and that shard is called like any other DataNode.
+pub(super) fn is_local<E: Env>(shard: &Rc<Shard<E>>, target: &ReplicaTarget, id: BlockId) -> bool {
     let identity = shard.identity();
     identity.is_ok_and(|it| it.datanode == target.datanode)
+        && shard_of(id, shard.config.shards) == shard.index
 }
 
 async fn query_location<E: Env>(
     shard: &Rc<Shard<E>>,
-    target: &ReplicaTarget,
     work: &RecoveryWork,
+    (target, block): (&ReplicaTarget, Block),
 ) -> LocationResponse {
-    let (block, recovery_id, source) = (work.block, work.recovery_id, work.source);
-    let result = if is_local(shard, target) {
+    let (recovery_id, source) = (work.recovery_id, work.source);
+    let result = if is_local(shard, target, block.id) {
         // Stopping the local writer can hang on a bad disk, which must not delay recovery on the
         // other DataNodes.
         with_timeout(shard, init_replica(shard, block, recovery_id, source))
@@ -191,15 +199,15 @@ async fn query_location<E: Env>(
 async fn update_location<E: Env>(
     shard: &Rc<Shard<E>>,
     work: &RecoveryWork,
+    (target, block): (&ReplicaTarget, Block),
     participant: Participant,
-    new_length: u64,
 ) -> Result<StorageUuid, String> {
-    let target = &work.locations[participant.location];
+    let new_length = participant.new_length;
     let block = Block {
         length: participant.old_length,
-        ..work.block
+        ..block
     };
-    if is_local(shard, target) {
+    if is_local(shard, target, block.id) {
         return update_replica(shard, block, work.recovery_id, new_length, work.upgrade)
             .await
             .map_err(|fault| fault.message);
