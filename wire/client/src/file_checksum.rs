@@ -12,10 +12,6 @@ use hadal_types::{BlockPoolId, CrcType, Role};
 use md5::{Digest, Md5};
 use std::fmt;
 
-/// The initial size of the buffer in which HDFS collects the block MD5s. The buffer doubles as
-/// needed, and HDFS hashes all of it, including the unused trailing zeros.
-const BUFFER_MIN: usize = 32;
-
 /// The checksum of a file, equivalent to `MD5MD5CRC32FileChecksum` in HDFS.
 ///
 /// Each block has an MD5 that is computed over its chunk CRCs. The file checksum is the MD5 of
@@ -47,11 +43,7 @@ impl FileChecksum {
             [] | [_] => 0,
             [first, ..] => first.crcs_per_block,
         };
-        let mut block_md5s: Vec<u8> = blocks
-            .iter()
-            .flat_map(|block| block.value.clone())
-            .collect();
-        block_md5s.resize(block_md5s.len().next_power_of_two().max(BUFFER_MIN), 0);
+        let block_md5s = BlockChecksum::padded_md5s(blocks);
         let mut bytes = chunk.to_be_bytes().to_vec();
         bytes.extend_from_slice(&per_block.to_be_bytes());
         bytes.extend_from_slice(&Md5::digest(&block_md5s));

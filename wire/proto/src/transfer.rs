@@ -2,9 +2,11 @@
 
 use crate::client::{BlockToken, ReplicaTarget};
 use crate::datanode::{Impairment, StorageReport};
+use crate::erasure::LocatedGroup;
 use crate::frame::STREAM_HEADER_CAP;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -204,6 +206,17 @@ wire_enum! {
         /// Returns the state of the DataNode and its volumes (HDFS's getDatanodeInfo and
         /// getVolumeReport).
         7 => GetDatanodeInfo,
+        /// Returns HDFS's checksum of a striped group. Any DataNode serves this call, on the shard
+        /// that owns the group's ID.
+        @since(4) 8 => GetGroupChecksum {
+            pool: BlockPoolId,
+            /// If this lists no members, the DataNode asks the NameNode for them.
+            group: Box<LocatedGroup>,
+            /// The number of leading data bytes to include.
+            length: u64,
+            kind: BlockChecksumKind,
+            token: BlockToken,
+        },
     }
 }
 
@@ -216,6 +229,7 @@ impl Request {
             | Self::InitReplicaRecovery { pool, .. }
             | Self::UpdateReplica { pool, .. }
             | Self::GetBlockChecksum { pool, .. }
+            | Self::GetGroupChecksum { pool, .. }
             | Self::TransferReplica { pool, .. }
             | Self::ReplaceBlock { pool, .. }
             | Self::OpenLocal { pool, .. } => Some(pool),
@@ -233,7 +247,7 @@ wire_enum! {
         1 => ReplicaInfo { info: Option<ReplicaInfo> },
         /// Response to `UpdateReplica`.
         2 => Updated { storage: StorageUuid },
-        /// Response to `GetBlockChecksum`.
+        /// Response to `GetBlockChecksum` and `GetGroupChecksum`.
         3 => Checksum { checksum: BlockChecksum },
         /// Response to `TransferReplica` and `ReplaceBlock`.
         4 => Done,
@@ -252,13 +266,16 @@ wire_enum! {
         0 => Md5OfCrcs,
         /// The CRC of the whole block, which is independent of the chunk size.
         1 => CompositeCrc,
+        /// One CRC for every `cell_size` bytes (HDFS: `stripeLength`). The `CompositeCrc` of a
+        /// striped group is built from these.
+        @since(4) 2 => CellCrcs { cell_size: u64 },
     }
 }
 
 wire_struct! {
     /// HDFS's checksum of a block, along with the parameters used to compute it.
     pub struct BlockChecksum {
-        /// A 16-byte MD5 or a 4-byte big-endian CRC. The CRC is omitted for an empty block.
+        /// A 16-byte MD5, or 4-byte big-endian CRCs. An empty block has no CRC.
         pub value: Bytes,
         /// The CRC algorithm that the block's writer chose.
         pub crc_type: CrcType,
@@ -266,6 +283,18 @@ wire_struct! {
         pub bytes_per_crc: u32,
         /// The number of CRCs in the whole replica.
         pub crcs_per_block: u64,
+    }
+}
+
+impl BlockChecksum {
+    /// Returns the bytes that HDFS hashes to combine these MD5s into that of a file or group. HDFS
+    /// collects them in a buffer that starts at 32 bytes and doubles as needed. It then hashes the
+    /// whole buffer, including the unused trailing zeros.
+    #[must_use]
+    pub fn padded_md5s(blocks: &[Self]) -> Vec<u8> {
+        let mut md5s: Vec<u8> = blocks.iter().flat_map(|it| it.value.clone()).collect();
+        md5s.resize(md5s.len().next_power_of_two().max(32), 0);
+        md5s
     }
 }
 

@@ -8,6 +8,7 @@ extern crate alloc;
 mod ack_tracker;
 pub mod actor;
 pub mod background;
+pub mod cell_crcs;
 mod error_reports;
 pub mod isolation;
 pub mod offer_service;

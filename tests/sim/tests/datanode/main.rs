@@ -10,6 +10,7 @@ mod pipeline;
 mod recovery;
 mod scanner;
 mod scene;
+mod striped;
 mod tokens;
 mod trash;
 mod volumes;

@@ -4,9 +4,10 @@
 //! from the stored CRCs.
 
 use crate::error::fault_of;
+use crate::group::DecodedRead;
 use crate::shard::Shard;
 use bytes::Bytes;
-use hadal_env::Env;
+use hadal_env::{DiskHealth, Env};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, CrcType, WriterCrc};
@@ -22,59 +23,136 @@ const HDFS_DEFAULT: WriterCrc = WriterCrc {
     bytes_per_crc: 512,
 };
 
-/// Computes the checksum of the first `block.length` bytes.
+/// The maximum number of cell CRCs, chosen so that they fit in a response.
+const CELLS_MAX: u64 = 1 << 20;
+
+/// Computes the checksum of the first `block.length` bytes. A converted block need not be stored on
+/// this DataNode.
 pub(crate) async fn block_checksum<E: Env>(
     shard: &Rc<Shard<E>>,
     block: Block,
     kind: BlockChecksumKind,
 ) -> Result<BlockChecksum, Fault> {
-    let store = shard.store()?;
-    let info = store
-        .get(block.id)
-        .ok_or_else(|| fault_of(&StoreError::NotFound { id: block.id }))?;
-    let WriterCrc {
-        crc_type,
-        bytes_per_crc,
-    } = info.writer_crc.unwrap_or(HDFS_DEFAULT);
-    if bytes_per_crc == 0 || (crc_type, kind) == (CrcType::Null, BlockChecksumKind::CompositeCrc) {
-        let message = format!(
-            "{block} has no CRC: it was written with checksum type {crc_type} over {bytes_per_crc} bytes"
-        );
-        return Err(Fault::new(FaultClass::InvalidArgument, message));
+    // This reads the whole replica, so count it as a read stream.
+    let _count = shard.count_stream()?;
+    // A missing internal block is decoded by the DataNode that computes the group's checksum.
+    if shard.store()?.get(block.id).is_none() && !block.id.is_grouped() {
+        return Box::pin(decoded_checksum(shard, block, kind)).await;
     }
-    let mut digest = BlockDigest::new(kind, crc_type, bytes_per_crc);
+    shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;
+    let checksum = stored_checksum(shard, block, kind);
+    shard.unless_reads_hang(block.id, checksum).await?
+}
+
+async fn stored_checksum<E: Env>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    kind: BlockChecksumKind,
+) -> Result<BlockChecksum, Fault> {
+    let store = shard.store()?;
+    let info = store.get(block.id).ok_or_else(|| not_found(block))?;
+    let mut checksum = PrefixChecksum::new(block, kind, info.writer_crc)?;
     // Request the full length, so that a replica that is too short causes an error. Otherwise, the
     // checksum of a partial replica would be mistaken for the checksum of the whole block.
-    let mut remaining = block.length;
     let mut reader = store
-        .open_located(block, 0, remaining, CachePolicy::ShortReads)
+        .open_located(block, 0, block.length, CachePolicy::ShortReads)
         .await
         .map_err(|error| fault_of(&error))?;
     while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
-        if !matches_checksums(&part, info.bytes_per_checksum as usize) {
+        if let Err(fault) = checksum.update(&part, info.bytes_per_checksum) {
             shard.check_replica(block.id).await;
-            let message = format!("the replica of {block} does not match its checksums");
+            return Err(fault);
+        }
+    }
+    checksum.finish(reader.visible_length())
+}
+
+/// Like [`block_checksum`], but gets the data from the other DataNodes of the block's group.
+pub(super) async fn decoded_checksum<E: Env>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    kind: BlockChecksumKind,
+) -> Result<BlockChecksum, Fault> {
+    let reader = DecodedRead::open(shard, block, 0, block.length).await?;
+    let mut reader = reader.ok_or_else(|| not_found(block))?;
+    let mut checksum = PrefixChecksum::new(block, kind, reader.writer_crc())?;
+    while let Some(part) = reader.next().await? {
+        checksum.update(&part, reader.bytes_per_checksum())?;
+    }
+    checksum.finish(reader.block().length)
+}
+
+fn not_found(block: Block) -> Fault {
+    fault_of(&StoreError::NotFound { id: block.id })
+}
+
+/// Verifies the parts that a reader returns, and digests their first `block.length` bytes.
+struct PrefixChecksum {
+    block: Block,
+    bytes_per_crc: u32,
+    digest: BlockDigest,
+    remaining: u64,
+}
+
+impl PrefixChecksum {
+    fn new(
+        block: Block,
+        kind: BlockChecksumKind,
+        writer_crc: Option<WriterCrc>,
+    ) -> Result<Self, Fault> {
+        let WriterCrc {
+            crc_type,
+            bytes_per_crc,
+        } = writer_crc.unwrap_or(HDFS_DEFAULT);
+        if bytes_per_crc == 0 || (crc_type == CrcType::Null && kind != BlockChecksumKind::Md5OfCrcs)
+        {
+            let message = format!(
+                "{block} has no CRC: it was written with checksum type {crc_type} over {bytes_per_crc} bytes"
+            );
+            return Err(Fault::new(FaultClass::InvalidArgument, message));
+        }
+        if let BlockChecksumKind::CellCrcs { cell_size } = kind
+            && (cell_size == 0 || block.length.div_ceil(cell_size) > CELLS_MAX)
+        {
+            let message = format!("{block} has more than {CELLS_MAX} cells of {cell_size} bytes");
+            return Err(Fault::new(FaultClass::InvalidArgument, message));
+        }
+        Ok(Self {
+            block,
+            bytes_per_crc,
+            digest: BlockDigest::new(kind, crc_type, bytes_per_crc),
+            remaining: block.length,
+        })
+    }
+
+    fn update(&mut self, part: &ReadPart, bytes_per_checksum: u32) -> Result<(), Fault> {
+        if !matches_checksums(part, bytes_per_checksum as usize) {
+            let message = format!("the replica of {} does not match its checksums", self.block);
             return Err(Fault::new(FaultClass::Corrupt, message));
         }
         // The reader returns the whole last chunk, even if only part of it was requested.
-        let len_to_hash = usize::try_from(remaining)
-            .map_or(part.data.len(), |remaining| remaining.min(part.data.len()));
-        digest.update(&part.data[..len_to_hash]);
-        remaining -= len_to_hash as u64;
+        let length = self.remaining.min(part.data.len() as u64);
+        self.digest.update(&part.data[..length as usize]);
+        self.remaining -= length;
+        Ok(())
     }
-    if remaining > 0 {
-        let message = format!("{block} changed while it was being read");
-        return Err(Fault::new(FaultClass::Retry, message));
+
+    fn finish(self, replica_length: u64) -> Result<BlockChecksum, Fault> {
+        if self.remaining > 0 {
+            let message = format!("{} changed while it was being read", self.block);
+            return Err(Fault::new(FaultClass::Retry, message));
+        }
+        let (crc_type, bytes_per_crc) = (self.digest.crc_type, self.bytes_per_crc);
+        Ok(BlockChecksum {
+            value: self.digest.finish(),
+            crc_type,
+            bytes_per_crc,
+            crcs_per_block: match crc_type {
+                CrcType::Null => 0,
+                _ => replica_length.div_ceil(bytes_per_crc.into()),
+            },
+        })
     }
-    Ok(BlockChecksum {
-        value: digest.finish(),
-        crc_type,
-        bytes_per_crc,
-        crcs_per_block: match crc_type {
-            CrcType::Null => 0,
-            _ => reader.visible_length().div_ceil(bytes_per_crc.into()),
-        },
-    })
 }
 
 fn matches_checksums(part: &ReadPart, chunk: usize) -> bool {
@@ -87,6 +165,8 @@ struct BlockDigest {
     /// The MD5 of the chunk CRCs so far, or `None` for a composite CRC. HDFS builds a composite CRC
     /// from the chunk CRCs, which gives the same result as a single CRC over all the data.
     md5: Option<Md5>,
+    /// The finished CRCs, unless they go into `md5`.
+    crcs: Vec<u8>,
     crc_type: CrcType,
     /// The number of bytes covered by each CRC.
     span: u64,
@@ -100,9 +180,11 @@ impl BlockDigest {
         let (md5, span) = match kind {
             BlockChecksumKind::Md5OfCrcs => (Some(Md5::new()), bytes_per_crc.into()),
             BlockChecksumKind::CompositeCrc => (None, u64::MAX),
+            BlockChecksumKind::CellCrcs { cell_size } => (None, cell_size),
         };
         Self {
             md5,
+            crcs: Vec::new(),
             crc_type,
             span,
             crc: 0,
@@ -133,12 +215,13 @@ impl BlockDigest {
         }
     }
 
-    /// Feeds the current CRC into the MD5 and starts a new CRC.
+    /// Records the current CRC and starts a new one.
     fn end_span(&mut self) {
-        if let Some(md5) = &mut self.md5 {
-            md5.update(self.crc.to_be_bytes());
-            (self.crc, self.filled) = (0, 0);
+        match &mut self.md5 {
+            Some(md5) => md5.update(self.crc.to_be_bytes()),
+            None => self.crcs.extend(self.crc.to_be_bytes()),
         }
+        (self.crc, self.filled) = (0, 0);
     }
 
     fn finish(mut self) -> Bytes {
@@ -147,8 +230,7 @@ impl BlockDigest {
         }
         match self.md5 {
             Some(md5) => Bytes::copy_from_slice(&md5.finalize()),
-            None if self.filled == 0 => Bytes::new(),
-            None => Bytes::copy_from_slice(&self.crc.to_be_bytes()),
+            None => self.crcs.into(),
         }
     }
 }

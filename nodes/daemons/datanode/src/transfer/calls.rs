@@ -2,6 +2,7 @@
 //! and block recovery.
 
 use super::block_checksum::block_checksum;
+use super::group_checksum::group_checksum;
 use super::{copy, recovery};
 use crate::common::tokens::{check_pipeline, require_datanode, require_operator};
 use crate::error::fault_of;
@@ -97,11 +98,26 @@ pub(crate) async fn transfer<E: Env>(
             token,
         } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
-            // This reads the whole replica, so count it as a read stream.
-            let _count = shard.count_stream()?;
-            shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;
-            let checksum = block_checksum(shard, block, kind);
-            let checksum = shard.unless_reads_hang(block.id, checksum).await??;
+            let checksum = block_checksum(shard, block, kind).await?;
+            Ok(Response::Checksum { checksum })
+        }
+        Request::GetGroupChecksum {
+            pool,
+            group,
+            length,
+            kind,
+            token,
+        } => {
+            check(
+                shard,
+                caller,
+                &pool,
+                group.group.block,
+                &token,
+                Access::Read,
+            )
+            .await?;
+            let checksum = Box::pin(group_checksum(shard, *group, length, kind, &token)).await?;
             Ok(Response::Checksum { checksum })
         }
         Request::InitReplicaRecovery {
