@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::net::IpAddr;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::transfer::WriteStage;
-use hadal_types::{Block, DatanodeUuid, GenerationStamp, Tick};
+use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp, Tick};
 use phase::{End, Phase, Restart};
 use thiserror::Error;
 
@@ -55,6 +55,22 @@ pub enum PipelineError {
         /// The file's replication factor.
         replication: u16,
         /// Why no replacement was found.
+        reason: String,
+    },
+    /// Too many members of a striped group have failed.
+    #[error(
+        "cannot write {path}: only {left} internal blocks of group {group} are left, but redundancy requires {required} ({reason}); check the DataNodes, and write the file again"
+    )]
+    NoRedundancy {
+        /// The group that was being written.
+        group: BlockId,
+        /// The path of the group's file.
+        path: String,
+        /// The number of members that have not failed.
+        left: u8,
+        /// One more than the number of members needed to decode the group.
+        required: u8,
+        /// The most recent failure.
         reason: String,
     },
 }

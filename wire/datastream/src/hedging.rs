@@ -67,6 +67,11 @@ impl Hedging {
     /// Records that a hedged read finished before the original read from `slow_node`.
     pub fn handle_won(&mut self, now: Tick, slow_node: DatanodeUuid) {
         self.doublings = 0;
+        self.avoid(now, slow_node);
+    }
+
+    /// Makes readers try a node last for a while.
+    pub fn avoid(&mut self, now: Tick, slow_node: DatanodeUuid) {
         self.slow.retain(|(node, _)| *node != slow_node);
         if self.slow.len() == SLOW_NODES_MAX {
             self.slow.remove(0);

@@ -16,6 +16,8 @@ pub mod packet;
 pub mod read_ahead;
 pub mod replacement;
 pub mod replica_choice;
+pub mod striped_read;
+pub mod striped_write;
 pub mod suspects;
 mod unacked;
 
@@ -28,4 +30,6 @@ pub use packet::{Packet, Packetizer};
 pub use read_ahead::ReadAhead;
 pub use replacement::{REPLACEMENT_TRIES_MAX, ReplaceOptions, ReplacePolicy, SlowNodes};
 pub use replica_choice::ReplicaChoice;
+pub use striped_read::{MemberBuffer, StripeRead};
+pub use striped_write::Striper;
 pub use suspects::SuspectReplicas;
