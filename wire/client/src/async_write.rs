@@ -14,6 +14,9 @@ const WRITE_MAX: usize = 1 << 20;
 /// `flush` calls [`DfsOutputStream::hflush`], and `shutdown` calls [`DfsOutputStream::close`]. You
 /// must call `shutdown` to complete the file.
 ///
+/// For a striped file, `flush` only waits for the write in progress. The data is neither visible
+/// nor durable until `shutdown`.
+///
 /// A write may report success while it is still in progress. If it then fails, the next call
 /// returns the error.
 impl AsyncWrite for DfsOutputStream<TokioRuntime> {
@@ -78,7 +81,7 @@ impl DfsOutputStream<TokioRuntime> {
         self.polled.begin(async move {
             let outcome = match operation {
                 Operation::Write(bytes) => stream.write_bytes(bytes).await,
-                Operation::Flush => stream.hflush().await,
+                Operation::Flush => stream.flush_if_replicated().await,
                 Operation::Close => stream.close().await,
             };
             (stream, outcome)

@@ -31,7 +31,7 @@ pub enum ClientError {
     /// A block's write pipeline failed and could not be recovered.
     #[error("{0}")]
     Pipeline(#[from] PipelineError),
-    /// No replica of a block could be read.
+    /// No replica of a block could be read, or too few members of a striped group.
     #[error("could not obtain block {block} of {path}: {reason}")]
     BlockMissing {
         /// The block that could not be read.

@@ -136,14 +136,34 @@ impl<R: Runtime> DistributedFileSystem<R> {
         pool: &BlockPoolId,
         block: &LocatedBlock,
     ) -> Result<BlockChecksum, ClientError> {
-        let request = Request::GetBlockChecksum {
-            pool: pool.clone(),
-            block: block.block,
-            kind: BlockChecksumKind::Md5OfCrcs,
-            token: block.token.clone(),
+        let (pool, token) = (pool.clone(), block.token.clone());
+        let kind = BlockChecksumKind::Md5OfCrcs;
+        let (request, nodes): (_, Vec<_>) = match &block.group {
+            Some(located) if located.group.is_striped() => {
+                let request = Request::GetGroupChecksum {
+                    pool,
+                    group: located.clone(),
+                    length: block.block.length,
+                    kind,
+                    token,
+                };
+                (
+                    request,
+                    located.members.iter().map(|it| &it.target).collect(),
+                )
+            }
+            _ => {
+                let request = Request::GetBlockChecksum {
+                    pool,
+                    block: block.block,
+                    kind,
+                    token,
+                };
+                (request, block.locations.iter().collect())
+            }
         };
         let mut reason = "the block has no replicas".to_owned();
-        for node in &block.locations {
+        for node in nodes {
             let Some(address) = node.address_for(block.block.id) else {
                 continue;
             };

@@ -4,8 +4,11 @@ use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
 use hadal_env::Runtime;
 use hadal_proto::FaultClass;
-use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response, ServerDefaults};
-use hadal_types::{Block, BlockPoolId, DatanodeUuid, InodeId};
+use hadal_proto::client::{
+    BlockToken, FileStatus, LocatedBlock, Request, Response, ServerDefaults,
+};
+use hadal_proto::erasure::EcPolicy;
+use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
 
 /// If more than this many nodes have failed while writing a block, none of them is retried.
 const MAX_RETRYABLE_BAD_NODES: usize = 3;
@@ -19,6 +22,7 @@ pub(crate) struct FileHandle {
     pub(crate) block_size: u64,
     pub(crate) bytes_per_checksum: u32,
     pub(crate) replication: u16,
+    pub(crate) ec_policy: Option<EcPolicy>,
 }
 
 impl FileHandle {
@@ -30,6 +34,7 @@ impl FileHandle {
             block_size: status.block_size,
             bytes_per_checksum: defaults.bytes_per_checksum,
             replication: status.replication,
+            ec_policy: status.ec_policy,
         }
     }
 
@@ -88,6 +93,24 @@ impl FileHandle {
         let (path, inode) = (self.path.clone(), self.inode);
         let request = Request::AbandonBlock { path, inode, block };
         dfs.call(request).await.map(|_| ())
+    }
+
+    /// Obtains a generation stamp and a token with which to resume writing `block`.
+    pub(crate) async fn new_stamp<R: Runtime>(
+        &self,
+        dfs: &DistributedFileSystem<R>,
+        block: Block,
+    ) -> Result<(GenerationStamp, BlockToken), ClientError> {
+        let (path, inode) = (self.path.clone(), self.inode);
+        let request = Request::UpdateBlockForPipeline { path, inode, block };
+        match dfs.call(request).await? {
+            Response::NewStamp {
+                generation_stamp,
+                token,
+                ..
+            } => Ok((generation_stamp, token)),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Reports the length of the last block. If the length is `None`, only checks that this client

@@ -2,6 +2,7 @@
 
 mod fetch;
 mod source;
+mod striped;
 mod visible_length;
 
 pub(crate) use fetch::SharedHedging;
@@ -18,11 +19,12 @@ use hadal_datastream::{ReplicaChoice, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{InodeId, Planted};
+use hadal_types::{Block, InodeId, Planted};
 use source::{ReadFailure, Source, Verified};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
+use striped::GroupReader;
 
 /// The longest forward seek, in bytes, that reuses the current stream. Up to this distance, reading
 /// and discarding the skipped bytes is faster than opening a new stream.
@@ -51,6 +53,8 @@ pub struct DfsInputStream<R: Runtime> {
     ready: VecDeque<Bytes>,
     /// The replica stream that supplies the bytes after `ready`.
     source: Option<Source<R>>,
+    /// Replaces `source` if the file is striped.
+    group: Option<Box<GroupReader<R>>>,
     choice: ReplicaChoice,
     suspects: SuspectReplicas,
     /// The number of data bytes per checksum in the most recently opened replica.
@@ -73,7 +77,8 @@ impl<R: Runtime> DfsInputStream<R> {
         let located = dfs.locate(path, 0, span, host, true);
         let located = located.await?;
         let mut stream = Self::new(dfs, path, located);
-        if stream.located.under_construction {
+        // A striped file cannot be flushed, so nothing past its recorded length is visible.
+        if stream.located.under_construction && stream.located.ec_policy.is_none() {
             stream.find_visible_length().await?;
         }
         Ok(stream)
@@ -95,6 +100,7 @@ impl<R: Runtime> DfsInputStream<R> {
             is_readable: true,
             blocks: vec![block],
             tail: None,
+            ec_policy: None,
         };
         Self {
             position: end,
@@ -111,6 +117,7 @@ impl<R: Runtime> DfsInputStream<R> {
             position: 0,
             ready: VecDeque::new(),
             source: None,
+            group: None,
             choice: ReplicaChoice::default(),
             suspects: SuspectReplicas::default(),
             chunk: None,
@@ -192,6 +199,7 @@ impl<R: Runtime> DfsInputStream<R> {
             // Drop the current replica stream, because it extends past the new end.
             self.ready.clear();
             self.source = None;
+            self.group = None;
         }
     }
 
@@ -312,6 +320,10 @@ impl<R: Runtime> DfsInputStream<R> {
     /// Tries to buffer more bytes. This may return without buffering any, because a replica failure
     /// can cause the block locations to be refreshed. The caller must then call it again.
     pub(crate) async fn fill(&mut self) -> Result<(), ClientError> {
+        if self.located.ec_policy.is_some() {
+            // Boxed, so that it does not enlarge the future for replicated files.
+            return Box::pin(self.fill_striped()).await;
+        }
         let block = self.block_at_position().await?;
         if self.source.is_none() {
             let (shared, pool) = (&self.dfs.shared, &self.located.pool);
@@ -345,7 +357,7 @@ impl<R: Runtime> DfsInputStream<R> {
             };
             let Some(node) = node.cloned() else {
                 return self
-                    .retry_all_replicas(&block, "every replica failed")
+                    .retry_all_replicas(block.block, "every replica failed")
                     .await;
             };
             match fetch.run(&node, source).await {
@@ -413,6 +425,7 @@ impl<R: Runtime> DfsInputStream<R> {
             last.block.length = last.block.length.max(known.block.length);
         }
         self.located = located;
+        self.group = None;
         Ok(())
     }
 
@@ -483,14 +496,14 @@ impl<R: Runtime> DfsInputStream<R> {
             datanode: node.datanode,
             storage: node.storage,
         };
-        let (reason, is_bad) = match failure {
+        let reason = failure.to_string();
+        let is_bad = match failure {
             ReadFailure::Mismatch(at) => {
-                let locations = block.locations.len();
-                let is_bad = self.suspects.handle_mismatch(&bad, at, locations);
-                (format!("checksum mismatch at byte {at}"), is_bad)
+                self.suspects
+                    .handle_mismatch(&bad, at, block.locations.len())
             }
-            ReadFailure::Corrupt(reason) => (reason, true),
-            ReadFailure::Token(reason) | ReadFailure::Other(reason) => (reason, false),
+            ReadFailure::Corrupt(_) => true,
+            ReadFailure::Token(_) | ReadFailure::Other(_) => false,
         };
         tracing::debug!(
             "failed to read {} from {}: {reason}",
@@ -505,7 +518,7 @@ impl<R: Runtime> DfsInputStream<R> {
             .choose(block.locations.iter().map(|node| node.datanode))
             .is_none()
         {
-            self.retry_all_replicas(block, &format!("{}: {reason}", node.name))
+            self.retry_all_replicas(block.block, &format!("{}: {reason}", node.name))
                 .await?;
         }
         Ok(())
@@ -513,14 +526,10 @@ impl<R: Runtime> DfsInputStream<R> {
 
     /// Refreshes the block locations for another attempt after every replica has failed. Fails once
     /// the retry limit is reached.
-    async fn retry_all_replicas(
-        &mut self,
-        block: &LocatedBlock,
-        reason: &str,
-    ) -> Result<(), ClientError> {
+    async fn retry_all_replicas(&mut self, block: Block, reason: &str) -> Result<(), ClientError> {
         if !self.choice.next_round() {
             return Err(ClientError::BlockMissing {
-                block: block.block,
+                block,
                 path: self.path.clone(),
                 reason: reason.to_owned(),
             });

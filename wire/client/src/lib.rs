@@ -46,6 +46,7 @@ mod async_write;
 mod background;
 mod checksum;
 mod dfs;
+mod erasure;
 mod error;
 mod feed;
 mod file_changes;
@@ -84,6 +85,10 @@ pub use hadal_proto::client::{
     AclEntry, AclKind, ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile,
     ProxiedUser, ServerDefaults, XAttr,
 };
+pub use hadal_proto::erasure::{
+    AddedPolicy, Codec, ConversionPage, ConversionRule, EcPolicy, PolicyInfo, PolicySpec,
+    PolicyState,
+};
 pub use hadal_proto::feed::{Change, Event, EventBatch};
 pub use hadal_proto::quota::{SnapshotUsage, TypeUsage};
 pub use hadal_proto::snapshot::{DiffChange, DiffEntry, SnapshotStatus, SnapshottableDirectory};
@@ -93,7 +98,7 @@ pub use hadal_quic::Identity;
 pub use hadal_types::TxId;
 pub use input::DfsInputStream;
 pub use options::{
-    AppendOptions, ClientOptions, CreateOptions, KeepStamp, NamenodeAddress, SyncOptions,
+    AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, NamenodeAddress, SyncOptions,
 };
 pub use output::DfsOutputStream;
 pub use snapshot::{is_snapshot_path, pinned_path};

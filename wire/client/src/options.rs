@@ -2,7 +2,8 @@
 
 use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions};
 use hadal_env::Address;
-use hadal_proto::client::ProxiedUser;
+use hadal_proto::client::{ProxiedUser, REPLICATION_POLICY};
+use hadal_proto::erasure::EcPolicy;
 use std::net::IpAddr;
 
 /// The name and address of a NameNode.
@@ -35,7 +36,7 @@ pub struct ClientOptions {
     /// the maximum.
     pub packet_bytes: u32,
     /// The maximum number of unacknowledged bytes in flight when writing a block. Must be at least
-    /// one packet. Defaults to 8 MiB.
+    /// one packet. Defaults to 8 MiB. In a striped file, each internal block has its own window.
     pub write_window_bytes: usize,
     /// How long a block stream may go without an acknowledgment before it is considered failed, in
     /// milliseconds. Defaults to 30 seconds.
@@ -142,6 +143,8 @@ pub struct CreateOptions {
     /// search for the block, and closing the file without writing anything costs an extra call to
     /// release the block.
     pub first_block: bool,
+    /// Whether and how to stripe the file, or `None` to use the directory's policy.
+    pub ec_policy: Option<EcChoice>,
 }
 
 impl Default for CreateOptions {
@@ -155,6 +158,25 @@ impl Default for CreateOptions {
             replication: None,
             block_size: None,
             first_block: false,
+            ec_policy: None,
+        }
+    }
+}
+
+/// The layout of a new file, which overrides its directory's erasure coding policy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EcChoice {
+    /// Replicated blocks, which support `hflush`, `hsync`, append and truncate.
+    Replicated,
+    /// Striped groups. The policy must be enabled.
+    Policy(EcPolicy),
+}
+
+impl EcChoice {
+    pub(crate) fn policy_name(self) -> String {
+        match self {
+            Self::Replicated => REPLICATION_POLICY.into(),
+            Self::Policy(policy) => policy.to_string(),
         }
     }
 }
@@ -163,6 +185,7 @@ impl Default for CreateOptions {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct AppendOptions {
     /// Whether to start a new block even if the last block is not full. Defaults to `false`.
+    /// Appending to a striped file requires this.
     pub new_block: bool,
 }
 

@@ -1,17 +1,18 @@
 //! The output stream, which writes, flushes and closes a file.
 
 mod opening;
+mod striped;
 
 use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::options::SyncOptions;
-use crate::pipeline::{Flush, Pipeline};
+use crate::pipeline::{Flush, GroupWriter, Pipeline};
 use crate::polled::Polled;
 use crate::writers::OpenWriter;
 use crate::written_file::WrittenFile;
 use bytes::Bytes;
-use hadal_datastream::{AvoidedNodes, Packetizer};
+use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
 use hadal_env::Runtime;
 use hadal_proto::client::{LocatedBlock, Request, Response};
 use hadal_proto::{Fault, FaultClass};
@@ -37,6 +38,8 @@ enum BlockCursor<R: Runtime> {
     Abandoning(Block),
     /// In the middle of a block.
     Inside(Box<Pipeline<R>>),
+    /// In the middle of a striped group.
+    InGroup(Box<GroupWriter<R>>),
 }
 
 /// The state of the stream's lease on the file.
@@ -56,6 +59,8 @@ enum Lease {
 /// flush or close. After [`hflush`](Self::hflush), the data is in the DataNodes' page caches. After
 /// [`hsync`](Self::hsync) or [`close`](Self::close), it is on their disks.
 ///
+/// A [striped](Self::ec_policy) file is sent in full stripes, and cannot be flushed.
+///
 /// If the stream is dropped without being closed, the file stays open until its lease expires.
 ///
 /// On tokio, the stream also implements `AsyncWrite`.
@@ -63,6 +68,8 @@ pub struct DfsOutputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
     file: FileHandle,
     packetizer: Packetizer,
+    /// Replaces `packetizer` if the file is striped.
+    striper: Option<Box<Striper>>,
     packet_bytes: u32,
     cursor: BlockCursor<R>,
     /// The total length of all finished blocks.
@@ -108,6 +115,10 @@ impl<R: Runtime> DfsOutputStream<R> {
     }
 
     async fn write_inner(&mut self, mut data: Bytes) -> Result<(), ClientError> {
+        if self.striper.is_some() {
+            // Boxed, so that it does not enlarge the future for replicated files.
+            return Box::pin(self.write_striped(data)).await;
+        }
         self.finish_ending_block().await?;
         while !data.is_empty() {
             if self.block_is_full() {
@@ -148,6 +159,7 @@ impl<R: Runtime> DfsOutputStream<R> {
         let before = std::mem::replace(&mut self.cursor, BlockCursor::Between { last: None });
         let pipeline = match before {
             BlockCursor::Inside(pipeline) => pipeline,
+            BlockCursor::InGroup(_) => unreachable!("a replicated file has no groups"),
             BlockCursor::BeforeFirst(first) => {
                 let (dfs, file) = (self.dfs.clone(), self.file.clone());
                 Box::new(Pipeline::allocated(dfs, file, first))
@@ -156,13 +168,8 @@ impl<R: Runtime> DfsOutputStream<R> {
             BlockCursor::Between { last } => {
                 self.cursor = BlockCursor::Between { last };
                 match self.allocate(last).await {
-                    Err(error) if error.class() == Some(FaultClass::QuotaExceeded) => {
-                        // Every earlier block is finished, so close the file instead of leaving it
-                        // locked until the lease expires. The quota error is the one to report.
-                        drop(self.complete().await);
-                        return Err(error);
-                    }
-                    allocated => allocated?,
+                    Ok(pipeline) => pipeline,
+                    Err(error) => return Err(self.allocation_failed(error).await),
                 }
             }
         };
@@ -179,15 +186,25 @@ impl<R: Runtime> DfsOutputStream<R> {
         Ok(Box::new(created))
     }
 
+    async fn allocation_failed(&mut self, error: ClientError) -> ClientError {
+        if error.class() == Some(FaultClass::QuotaExceeded) {
+            // Every earlier block is finished, so close the file instead of leaving it locked until
+            // the lease expires. The quota error is the one to report.
+            drop(self.complete().await);
+        }
+        error
+    }
+
     /// Flushes all written data to the page cache of every DataNode in the pipeline.
     ///
     /// Once this returns, new readers can see the data. The data survives a crash of the DataNode
     /// processes, but not a power failure on all nodes. Use [`hsync`](Self::hsync) for that.
     ///
     /// # Errors
-    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
+    /// Fails with [`FaultClass::Unsupported`] if the file is striped, which leaves the stream
+    /// usable. Otherwise, returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn hflush(&mut self) -> Result<(), ClientError> {
-        self.ready().await?;
+        self.ready_to_flush().await?;
         let outcome = self.flush_inner(Flush::ToPageCaches).await;
         self.invalidate_on_error(outcome)
     }
@@ -200,9 +217,9 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// (HDFS-744).
     ///
     /// # Errors
-    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
+    /// Returns the same errors as [`DfsOutputStream::hflush`].
     pub async fn hsync(&mut self) -> Result<(), ClientError> {
-        self.ready().await?;
+        self.ready_to_flush().await?;
         let outcome = self.flush_inner(Flush::ToDisks).await;
         self.invalidate_on_error(outcome)
     }
@@ -211,9 +228,9 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// current block, depending on `options`.
     ///
     /// # Errors
-    /// Returns the same errors as [`DfsOutputStream::write_bytes`].
+    /// Returns the same errors as [`DfsOutputStream::hflush`].
     pub async fn hsync_with(&mut self, options: SyncOptions) -> Result<(), ClientError> {
-        self.ready().await?;
+        self.ready_to_flush().await?;
         let outcome = async {
             self.flush_inner(Flush::ToDisks).await?;
             if options.update_length {
@@ -277,6 +294,9 @@ impl<R: Runtime> DfsOutputStream<R> {
 
     /// Finishes the current block, if there is one.
     async fn end_block(&mut self) -> Result<(), ClientError> {
+        if self.striper.is_some() {
+            return Box::pin(self.end_group()).await;
+        }
         let length = self.packetizer.position();
         if length == 0 && !matches!(self.cursor, BlockCursor::Inside(_)) {
             return Ok(());
@@ -324,7 +344,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         let block = match &self.cursor {
             BlockCursor::BeforeFirst(first) => first.block,
             BlockCursor::Abandoning(block) => *block,
-            BlockCursor::Between { .. } | BlockCursor::Inside(_) => return Ok(()),
+            BlockCursor::Between { .. } | BlockCursor::Inside(_) | BlockCursor::InGroup(_) => {
+                return Ok(());
+            }
         };
         self.cursor = BlockCursor::Abandoning(block);
         self.file.abandon(&self.dfs, block).await?;
@@ -364,7 +386,10 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// original length.
     #[must_use]
     pub fn position(&self) -> u64 {
-        self.finished + self.packetizer.position()
+        match &self.striper {
+            Some(striper) => self.finished + striper.position(),
+            None => self.finished + self.packetizer.position(),
+        }
     }
 
     /// Returns the names of the DataNodes that are receiving the current block, or an empty list
@@ -376,6 +401,9 @@ impl<R: Runtime> DfsOutputStream<R> {
     pub fn pipeline_nodes(&self) -> Vec<String> {
         let nodes = match &self.cursor {
             BlockCursor::Inside(pipeline) => pipeline.nodes(),
+            BlockCursor::InGroup(group) => {
+                return group.nodes().map(|node| node.name.clone()).collect();
+            }
             _ => &[],
         };
         nodes.iter().map(|node| node.name.clone()).collect()
@@ -400,6 +428,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             BlockCursor::BeforeFirst(first) => Some(first.block),
             BlockCursor::Abandoning(block) => Some(*block),
             BlockCursor::Inside(pipeline) => Some(pipeline.block()),
+            BlockCursor::InGroup(group) => group.last_block(),
         }
     }
 
@@ -442,9 +471,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         self.lease = Lease::Lost;
         if let BlockCursor::Inside(pipeline) = &mut self.cursor {
             pipeline.abort();
-            let last = Some(pipeline.block());
-            self.cursor = BlockCursor::Between { last };
         }
+        let last = self.last_block();
+        self.cursor = BlockCursor::Between { last };
     }
 
     /// Returns the placeholder that the caller holds while a poll-based operation owns the stream.
@@ -455,6 +484,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             dfs: self.dfs.clone(),
             file: self.file.clone(),
             packetizer: Packetizer::new(self.file.bytes_per_checksum, self.packet_bytes),
+            striper: None,
             packet_bytes: self.packet_bytes,
             cursor: BlockCursor::Between {
                 last: self.last_block(),

@@ -2,8 +2,11 @@
 //! the frames, and [`Pipeline`] connects the two and recovers from node failures.
 
 mod append_stream;
+mod group;
 mod recovery;
 mod replace;
+
+pub(crate) use group::GroupWriter;
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;

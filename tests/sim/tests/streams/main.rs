@@ -11,6 +11,7 @@ mod production_timers;
 mod reads;
 mod restarts;
 mod sick_nodes;
+mod striped;
 mod syncs;
 mod tokens;
 

@@ -24,7 +24,7 @@ impl Scene {
     }
 
     /// Flips a bit in a DataNode's replica of `block`.
-    async fn corrupt_replica(&self, name: &str, block: &LocatedBlock) {
+    pub(super) async fn corrupt_replica(&self, name: &str, block: &LocatedBlock) {
         let index: usize = name[2..]
             .parse()
             .expect("the DataNode name should have the form dnN");

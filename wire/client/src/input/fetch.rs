@@ -23,12 +23,12 @@ use std::task::Poll;
 pub(crate) struct SharedHedging {
     /// The total number of fetches. This counter is outside the lock, so that only slow fetches
     /// have to take the lock.
-    fetches: AtomicU64,
+    pub(super) fetches: AtomicU64,
     hedging: Mutex<Hedging>,
 }
 
 impl SharedHedging {
-    fn lock(&self) -> MutexGuard<'_, Hedging> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Hedging> {
         self.hedging.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

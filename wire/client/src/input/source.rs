@@ -11,6 +11,7 @@ use hadal_proto::{Fault, FaultClass, Protocol, decode};
 use hadal_quic::{FrameReceiver, open_read};
 use hadal_types::{BlockPoolId, Planted, Role};
 use std::ops::Range;
+use thiserror::Error;
 
 /// A read stream from one replica. All positions are offsets within the block.
 pub(super) struct Source<R: Runtime> {
@@ -32,15 +33,20 @@ pub(super) struct Verified {
 }
 
 /// The reason a replica could not be read.
+#[derive(Debug, Error)]
 pub(super) enum ReadFailure {
     /// The DataNode rejected the block token, which may have expired since the locations were
     /// fetched.
+    #[error("{0}")]
     Token(String),
     /// The reader found a checksum mismatch in the chunk at this block offset.
+    #[error("checksum mismatch at byte {0}")]
     Mismatch(u64),
     /// The DataNode reported that its own replica is corrupt.
+    #[error("{0}")]
     Corrupt(String),
     /// Any other failure of the node or the connection.
+    #[error("{0}")]
     Other(String),
 }
 

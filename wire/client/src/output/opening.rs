@@ -5,13 +5,14 @@ use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::input::DfsInputStream;
-use crate::options::{AppendOptions, CreateOptions, KeepStamp};
+use crate::options::{AppendOptions, CreateOptions, EcChoice, KeepStamp};
 use crate::pipeline::Pipeline;
 use crate::polled::Polled;
 use crate::writers::OpenWriter;
-use hadal_datastream::{AvoidedNodes, Packetizer};
+use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
 use hadal_env::Runtime;
 use hadal_proto::client::{LocatedBlock, Request, Response};
+use hadal_proto::{Fault, FaultClass};
 
 impl<R: Runtime> DfsOutputStream<R> {
     pub(crate) async fn create(
@@ -33,12 +34,18 @@ impl<R: Runtime> DfsOutputStream<R> {
             first_block: options.first_block,
             writer_host: dfs.shared.namenodes.host(),
             storage_policy: None,
+            ec_policy: options.ec_policy.map(EcChoice::policy_name),
         };
         let (reply, opening) = dfs.call_opening(request).await?;
         let (status, block) = match reply.response {
             Response::Created { status, block } => (status, block),
             other => return Err(unexpected(&other)),
         };
+        // An older NameNode never receives the requested policy.
+        if let (Some(EcChoice::Policy(policy)), None) = (options.ec_policy, status.ec_policy) {
+            let message = format!("cannot write {path} with {policy}: upgrade the NameNode first");
+            return Err(Fault::new(FaultClass::Unsupported, message).into());
+        }
         let file = FileHandle::new(path, &status, defaults);
         let writer = opening.opened(file.inode, reply.txid);
         let cursor = match block {
@@ -122,6 +129,9 @@ impl<R: Runtime> DfsOutputStream<R> {
         let packet_bytes = dfs.shared.options.packet_bytes;
         Self {
             packetizer: Packetizer::new(file.bytes_per_checksum, packet_bytes),
+            striper: file
+                .ec_policy
+                .map(|policy| Box::new(Striper::new(policy, file.block_size))),
             dfs,
             file,
             packet_bytes,

@@ -177,22 +177,8 @@ impl<R: Runtime> Pipeline<R> {
         self.replace_failed().await?;
         let old = self.state.recorded_block();
         let (path, inode) = (self.file.path.clone(), self.file.inode);
-        let request = Request::UpdateBlockForPipeline {
-            path: path.clone(),
-            inode,
-            block: old,
-        };
-        let stamp = match self.dfs.call(request).await? {
-            Response::NewStamp {
-                generation_stamp,
-                token,
-                ..
-            } => {
-                self.token = token;
-                generation_stamp
-            }
-            other => return Err(unexpected(&other)),
-        };
+        let (stamp, token) = self.file.new_stamp(&self.dfs, old).await?;
+        self.token = token;
         self.state.handle_new_stamp(stamp);
         let stage = self.state.recovery_stage();
         if let Err(failure) = self.set_up(stage, true).await {
@@ -204,6 +190,7 @@ impl<R: Runtime> Pipeline<R> {
             old,
             new: self.state.block(),
             nodes: self.state.nodes().to_vec(),
+            members: Vec::new(),
         };
         self.dfs.call(update).await?;
         self.state.handle_recovered();
