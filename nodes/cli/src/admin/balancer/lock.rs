@@ -2,7 +2,9 @@
 //! `/system/balancer.id` open.
 
 use anyhow::Result;
-use hadal_client::{AppendOptions, CreateOptions, Dfs, DfsOutputStream, FaultClass, TokioRuntime};
+use hadal_client::{
+    AppendOptions, CreateOptions, Dfs, DfsOutputStream, EcChoice, FaultClass, TokioRuntime,
+};
 
 /// Path of the lock file.
 const PATH: &str = "/system/balancer.id";
@@ -34,7 +36,12 @@ impl Lock {
                 Err(error) => return Err(error.into()),
             }
         }
-        match dfs.create(PATH, &CreateOptions::default()).await {
+        // The append above would fail on a striped file.
+        let options = CreateOptions {
+            ec_policy: Some(EcChoice::Replicated),
+            ..CreateOptions::default()
+        };
+        match dfs.create(PATH, &options).await {
             Ok(file) => Ok(Some(Self {
                 dfs: dfs.clone(),
                 file,
