@@ -50,6 +50,8 @@ wire_enum! {
             block_size: u64,
             /// Whether the client allowed an existing file to be replaced.
             overwrite: bool,
+            /// Whether the file has an erasure coding policy.
+            @since(4, false) is_striped: bool,
         },
         /// A file was closed. As in HDFS, `length` is unknown after a concat.
         2 => Close { length: Option<u64> },
@@ -148,6 +150,7 @@ impl EventBatch {
                 permission,
                 replication,
                 block_size,
+                ec_policy,
                 ..
             } => Change::Create {
                 owner,
@@ -156,6 +159,7 @@ impl EventBatch {
                 replication,
                 block_size,
                 overwrite: option,
+                is_striped: ec_policy.is_some(),
             },
             EditOp::Close { .. } => Change::Close {
                 length: Some(length),

@@ -238,12 +238,13 @@ fn convert(Event { path, change }: Event, timestamp: u64) -> Result<EventProto, 
             replication,
             block_size,
             overwrite,
+            is_striped,
         } => {
             let event = CreateEventProto {
                 replication: Some(replication.into()),
                 overwrite: Some(overwrite),
                 default_block_size: Some(block_size),
-                erasure_coded: Some(false),
+                erasure_coded: Some(is_striped),
                 ..created(INODE_FILE, path, owner, group, permission)
             };
             wrap(EVENT_CREATE, &event)
