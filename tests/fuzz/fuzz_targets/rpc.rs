@@ -4,16 +4,18 @@
 
 use bytes::BytesMut;
 use hadal_hadoop::client::*;
+use hadal_hadoop::hdfs::EcPolicyProto;
 use hadal_hadoop::rpc::{Call, FRAME_LEN_MAX, Frame, frame_length, take_frame, take_preamble};
 use libfuzzer_sys::fuzz_target;
 
 /// Decoders for the requests that contain more than a path.
-const REQUESTS: [fn(&Call); 13] = [
+const REQUESTS: [fn(&Call); 15] = [
     decode::<AddBlockRequestProto>,
     decode::<AppendRequestProto>,
     decode::<CompleteRequestProto>,
     decode::<ConcatRequestProto>,
     decode::<CreateRequestProto>,
+    decode::<EcTopologyRequestProto>,
     decode::<GetAdditionalDatanodeRequestProto>,
     decode::<GetBlockLocationsRequestProto>,
     decode::<GetListingRequestProto>,
@@ -22,10 +24,18 @@ const REQUESTS: [fn(&Call); 13] = [
     decode::<SetTimesRequestProto>,
     decode::<UpdateBlockForPipelineRequestProto>,
     decode::<UpdatePipelineRequestProto>,
+    decode_policies,
 ];
 
 fn decode<M: prost::Message + Default>(call: &Call) {
     drop(call.request::<M>());
+}
+
+fn decode_policies(call: &Call) {
+    let request: EcPoliciesProto = call.request().unwrap_or_default();
+    for policy in request.ec_policies.iter().filter_map(EcPolicyProto::policy) {
+        drop(EcPolicyProto::from(policy));
+    }
 }
 
 /// Parses all complete frames and returns them with the number of leftover bytes.

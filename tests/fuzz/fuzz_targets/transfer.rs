@@ -28,6 +28,14 @@ fuzz_target!(|bytes: &[u8]| {
                 let _ = parse_storage(storage);
             }
         }
+        Operation::BlockGroupChecksum(request) => {
+            drop(request.header.check_single_block());
+            if let Some(policy) = request.ec_policy.policy() {
+                let length = request.requested_num_bytes;
+                let blocks = (0..policy.data()).map(|index| policy.internal_length(length, index));
+                assert_eq!(blocks.sum::<u64>(), length);
+            }
+        }
         _ => {}
     }
     // Anything that parses must round-trip.

@@ -5,6 +5,7 @@
 mod acl;
 mod cluster;
 mod default_state;
+mod erasure;
 mod ha;
 mod inotify;
 mod namespace;
@@ -17,6 +18,7 @@ mod xattr;
 pub use acl::*;
 pub use cluster::*;
 pub use default_state::*;
+pub use erasure::*;
 pub use ha::*;
 pub use inotify::*;
 pub use namespace::*;

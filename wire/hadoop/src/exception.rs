@@ -33,6 +33,9 @@ pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
 pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
 /// The client is not allowed to connect.
 pub const AUTHORIZATION: &str = "org.apache.hadoop.security.authorize.AuthorizationException";
+/// The Go client tried to create a striped file. This is not a real class: that client prints only
+/// the class name, so the name has to explain the error.
+pub const CLIENT_CANNOT_STRIPE: &str = "hadal.ClientDoesNotSupportErasureCodingException";
 
 /// Returns the exception class that HDFS throws for this fault.
 #[must_use]

@@ -2,10 +2,14 @@
 //! and conversions to and from Hadal's own types.
 
 mod conversions;
+mod erasure;
 
 pub use conversions::{
     BYTES_PER_CHECKSUM, HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of,
     parse_storage,
+};
+pub use erasure::{
+    EcPolicyProto, EcPolicyStateProto, EcSchemaProto, coder_name, striping_required,
 };
 
 use bytes::Bytes;
@@ -242,6 +246,12 @@ pub struct LocatedBlockProto {
     /// Storage IDs, in the same order as `locs`.
     #[prost(string, repeated, tag = "8")]
     pub storage_ids: Vec<String>,
+    /// Present only for a striped group: the index of the internal block at each of `locs`.
+    #[prost(bytes = "bytes", optional, tag = "9")]
+    pub block_indices: Option<Bytes>,
+    /// The tokens for the internal blocks, in the same order as `block_indices`.
+    #[prost(message, repeated, tag = "10")]
+    pub block_tokens: Vec<TokenProto>,
 }
 
 /// A file's blocks and their locations.
@@ -263,6 +273,9 @@ pub struct LocatedBlocksProto {
     /// length.
     #[prost(bool, required, tag = "5")]
     pub is_last_block_complete: bool,
+    /// The policy of a striped file. Clients choose their reader by it.
+    #[prost(message, optional, boxed, tag = "7")]
+    pub ec_policy: Option<Box<EcPolicyProto>>,
 }
 
 /// POSIX permissions.
@@ -330,7 +343,10 @@ pub struct HdfsFileStatusProto {
     /// The storage policy ID, or 0 if neither this path nor an ancestor has a policy.
     #[prost(uint32, optional, tag = "16")]
     pub storage_policy: Option<u32>,
-    /// A bit mask of 1 (has an ACL) and 8 (allows snapshots). Absent if neither applies.
+    /// The erasure coding policy. Clients choose their writer by it.
+    #[prost(message, optional, boxed, tag = "17")]
+    pub ec_policy: Option<Box<EcPolicyProto>>,
+    /// A bit mask of 1 (has an ACL), 4 (is erasure-coded) and 8 (allows snapshots). Absent if zero.
     #[prost(uint32, optional, tag = "18")]
     pub flags: Option<u32>,
 }
@@ -418,8 +434,8 @@ pub struct ContentSummaryProto {
     /// The part of `space_consumed` that exists only in snapshots.
     #[prost(uint64, optional, tag = "11")]
     pub snapshot_space_consumed: Option<u64>,
-    /// The path's erasure coding policy: `Replicated` for a file, empty for a directory without
-    /// one.
+    /// The name of the path's erasure coding policy. Without a policy, this is `Replicated` for a
+    /// file and empty for a directory.
     #[prost(string, optional, tag = "12")]
     pub erasure_coding_policy: Option<String>,
 }

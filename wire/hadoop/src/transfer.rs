@@ -23,8 +23,9 @@ pub use error::TransferError;
 pub use messages::{
     BaseHeaderProto, BlockChecksumOptionsProto, BlockChecksumTypeProto, BlockConstructionStage,
     BlockOpResponseProto, ChecksumProto, ClientOperationHeaderProto, ClientReadStatusProto,
-    OpBlockChecksumProto, OpBlockChecksumResponseProto, OpReadBlockProto, OpTransferBlockProto,
-    OpWriteBlockProto, PacketHeaderProto, PipelineAckProto, ReadOpChecksumInfoProto, Status,
+    OpBlockChecksumProto, OpBlockChecksumResponseProto, OpBlockGroupChecksumProto,
+    OpReadBlockProto, OpTransferBlockProto, OpWriteBlockProto, PacketHeaderProto, PipelineAckProto,
+    ReadOpChecksumInfoProto, Status,
 };
 pub use operation::{
     OPERATION_LEN_MAX, Operation, VERSION, put_message, put_operation, take_message, take_operation,

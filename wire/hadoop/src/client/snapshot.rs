@@ -125,6 +125,7 @@ pub fn snapshot_listing_status(status: FileStatus) -> FileStatus {
         has_acl: false,
         is_snapshottable: false,
         storage_policy: None,
+        ec_policy: None,
         ..status
     }
 }

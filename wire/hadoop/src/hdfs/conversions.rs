@@ -180,10 +180,22 @@ impl DatanodeInfoProto {
 }
 
 impl LocatedBlockProto {
-    /// Converts a block and its replica locations.
+    /// Converts a block or striped group and its locations. Clients see a member of a converted
+    /// group as an ordinary block.
     #[must_use]
     pub fn new(pool: &BlockPoolId, block: &LocatedBlock) -> Self {
-        let replicas = || block.locations.iter();
+        match &block.group {
+            Some(located) if located.group.is_striped() => Self::striped(pool, block, located),
+            _ => Self::on_targets(pool, block, block.locations.iter()),
+        }
+    }
+
+    pub(super) fn on_targets<'a>(
+        pool: &BlockPoolId,
+        block: &LocatedBlock,
+        targets: impl Iterator<Item = &'a ReplicaTarget> + Clone,
+    ) -> Self {
+        let replicas = || targets.clone();
         let locs: Vec<_> = replicas().map(DatanodeInfoProto::from_target).collect();
         Self {
             b: ExtendedBlockProto::new(pool, &block.block),
@@ -198,15 +210,20 @@ impl LocatedBlockProto {
                 .map(|target| target.storage.to_string())
                 .collect(),
             locs,
+            block_indices: None,
+            block_tokens: Vec::new(),
         }
     }
 }
 
 impl LocatedBlocksProto {
-    /// Converts a file's blocks. The length excludes the last block of an open file, so readers get
-    /// that block's length from a DataNode.
+    /// Converts a file's blocks. The length excludes the last block of an open replicated file, so
+    /// readers get that block's length from a DataNode.
     #[must_use]
     pub fn new(file: &LocatedBlocks) -> Self {
+        if let Some(policy) = file.ec_policy {
+            return Self::striped(file, policy);
+        }
         let last = file.last_block();
         let open = last.filter(|last| last.under_construction);
         let convert = |block| LocatedBlockProto::new(&file.pool, block);
@@ -225,6 +242,7 @@ impl LocatedBlocksProto {
             under_construction: file.under_construction,
             last_block,
             is_last_block_complete: last.is_some() && open.is_none(),
+            ec_policy: None,
         }
     }
 }
@@ -239,7 +257,9 @@ impl HdfsFileStatusProto {
         } else {
             FileTypeProto::IsFile
         };
-        let flags = u32::from(status.has_acl) | (u32::from(status.is_snapshottable) << 3);
+        let flags = u32::from(status.has_acl)
+            | (u32::from(status.ec_policy.is_some()) << 2)
+            | (u32::from(status.is_snapshottable) << 3);
         Self {
             file_type: file_type.into(),
             path: Bytes::new(),
@@ -259,6 +279,7 @@ impl HdfsFileStatusProto {
             file_id: Some(status.inode.0),
             children_num: Some(i32::try_from(status.children).unwrap_or(i32::MAX)),
             storage_policy: Some(status.storage_policy.map_or(0, |it| u32::from(it.tag()))),
+            ec_policy: status.ec_policy.map(|policy| Box::new(policy.into())),
             flags: (flags != 0).then_some(flags),
         }
     }
@@ -384,16 +405,20 @@ impl ContentSummaryProto {
             snapshot_file_count: Some(summary.in_snapshots.files),
             snapshot_directory_count: Some(summary.in_snapshots.directories),
             snapshot_space_consumed: Some(summary.in_snapshots.space_consumed),
-            erasure_coding_policy: Some(erasure_coding_label(summary).into()),
+            erasure_coding_policy: Some(erasure_coding_label(summary)),
         }
     }
 }
 
 /// Returns the policy name that `count -e` shows for the summarized path.
 #[must_use]
-pub fn erasure_coding_label(summary: &ContentSummary) -> &'static str {
+pub fn erasure_coding_label(summary: &ContentSummary) -> String {
     let is_file = summary.directories == 0;
-    if is_file { "Replicated" } else { "" }
+    match summary.ec_policy {
+        Some(policy) => policy.to_string(),
+        None if is_file => "Replicated".into(),
+        None => String::new(),
+    }
 }
 
 impl QuotaUsageProto {

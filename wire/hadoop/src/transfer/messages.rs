@@ -1,9 +1,13 @@
 //! DataTransferProtocol messages. Names and field numbers match `datatransfer.proto`. Fields that
 //! Hadal does not need are omitted, and protobuf skips them when decoding.
 
-use crate::hdfs::{ChecksumTypeProto, DatanodeInfoProto, ExtendedBlockProto, TokenProto};
+use crate::hdfs::{
+    ChecksumTypeProto, DatanodeInfoProto, EcPolicyProto, ExtendedBlockProto, TokenProto,
+    striping_required,
+};
 use bytes::Bytes;
 use hadal_proto::client::BlockToken;
+use hadal_proto::{Fault, FaultClass};
 
 /// A block and its access token.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -22,6 +26,21 @@ impl BaseHeaderProto {
     pub fn block_token(&self) -> BlockToken {
         let token = self.token.as_ref();
         token.map(TokenProto::block_token).unwrap_or_default()
+    }
+
+    /// Checks a request that applies to a single block. A group shares its ID with its first
+    /// internal block, so a client that ignores striping would otherwise access the wrong bytes.
+    ///
+    /// # Errors
+    /// Fails if the client has mistaken a striped group for a replicated block.
+    pub fn check_single_block(&self) -> Result<(), Fault> {
+        if self.token.as_ref().is_some_and(TokenProto::is_group_token) {
+            return Err(Fault::new(
+                FaultClass::Unsupported,
+                striping_required(&self.block),
+            ));
+        }
+        Ok(())
     }
 }
 
@@ -177,7 +196,25 @@ pub struct OpBlockChecksumProto {
     pub block_checksum_options: Option<BlockChecksumOptionsProto>,
 }
 
-/// The response to `BLOCK_CHECKSUM`.
+/// A `BLOCK_GROUP_CHECKSUM` request. The client also lists the group's DataNodes, but Hadal gets
+/// them from the NameNode, so that a client cannot make a DataNode dial arbitrary addresses.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct OpBlockGroupChecksumProto {
+    /// The striped group, with its full data length.
+    #[prost(message, required, tag = "1")]
+    pub header: BaseHeaderProto,
+    /// The file's erasure coding policy.
+    #[prost(message, required, tag = "4")]
+    pub ec_policy: EcPolicyProto,
+    /// The number of leading data bytes that the checksum covers.
+    #[prost(uint64, required, tag = "6")]
+    pub requested_num_bytes: u64,
+    /// How to compute the checksum.
+    #[prost(message, optional, tag = "7")]
+    pub block_checksum_options: Option<BlockChecksumOptionsProto>,
+}
+
+/// The response to `BLOCK_CHECKSUM` and `BLOCK_GROUP_CHECKSUM`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OpBlockChecksumResponseProto {
     /// Data bytes per CRC.

@@ -1,7 +1,8 @@
 //! Encoding and decoding of operations and length-prefixed messages.
 
 use super::messages::{
-    OpBlockChecksumProto, OpReadBlockProto, OpTransferBlockProto, OpWriteBlockProto,
+    OpBlockChecksumProto, OpBlockGroupChecksumProto, OpReadBlockProto, OpTransferBlockProto,
+    OpWriteBlockProto,
 };
 use super::short_circuit::{
     OpRequestShortCircuitAccessProto, ReleaseShortCircuitAccessRequestProto,
@@ -30,6 +31,8 @@ pub enum Operation {
     ReadBlock(Box<OpReadBlockProto>),
     /// Get the checksum of a block.
     BlockChecksum(Box<OpBlockChecksumProto>),
+    /// Get the checksum of a striped group.
+    BlockGroupChecksum(Box<OpBlockGroupChecksumProto>),
     /// Copy a replica to nodes that are joining its pipeline.
     TransferBlock(Box<OpTransferBlockProto>),
     /// Get file descriptors for a replica's files.
@@ -50,6 +53,7 @@ impl Operation {
             Self::WriteBlock(request) => Some(&request.header.base_header),
             Self::ReadBlock(request) => Some(&request.header.base_header),
             Self::BlockChecksum(request) => Some(&request.header),
+            Self::BlockGroupChecksum(request) => Some(&request.header),
             Self::TransferBlock(request) => Some(&request.header.base_header),
             Self::RequestShortCircuitFds(request) => Some(&request.header),
             Self::ReleaseShortCircuitFds(_)
@@ -68,6 +72,7 @@ impl Operation {
             Self::RequestShortCircuitFds(_) => 87,
             Self::ReleaseShortCircuitFds(_) => 88,
             Self::RequestShortCircuitShm => 89,
+            Self::BlockGroupChecksum(_) => 90,
             Self::Unsupported(_) => 127,
         }
     }
@@ -111,7 +116,7 @@ pub fn take_operation(buffer: &mut BytesMut) -> Result<Option<Operation>, Transf
         )?)),
         88 => Operation::ReleaseShortCircuitFds(decode("RELEASE_SHORT_CIRCUIT_FDS", message)?),
         89 => Operation::RequestShortCircuitShm,
-        90 => Operation::Unsupported("BLOCK_GROUP_CHECKSUM"),
+        90 => Operation::BlockGroupChecksum(Box::new(decode("BLOCK_GROUP_CHECKSUM", message)?)),
         _ => Operation::Unsupported("CUSTOM"),
     };
     Ok(Some(operation))
@@ -125,6 +130,7 @@ pub fn put_operation(out: &mut BytesMut, operation: &Operation) {
         Operation::WriteBlock(message) => put_message(out, &**message),
         Operation::ReadBlock(message) => put_message(out, &**message),
         Operation::BlockChecksum(message) => put_message(out, &**message),
+        Operation::BlockGroupChecksum(message) => put_message(out, &**message),
         Operation::TransferBlock(message) => put_message(out, &**message),
         Operation::RequestShortCircuitFds(message) => put_message(out, &**message),
         Operation::ReleaseShortCircuitFds(message) => put_message(out, message),
