@@ -1,4 +1,4 @@
-//! Serves BLOCK_CHECKSUM.
+//! Serves BLOCK_CHECKSUM and BLOCK_GROUP_CHECKSUM.
 
 use crate::client::{Client, ClientError};
 use crate::status::status_of;
@@ -6,9 +6,10 @@ use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
 use hadal_hadoop::hdfs::ChecksumTypeProto;
 use hadal_hadoop::transfer::{
-    BlockChecksumTypeProto, BlockOpResponseProto, OpBlockChecksumProto,
-    OpBlockChecksumResponseProto, Status,
+    BlockChecksumOptionsProto, BlockChecksumTypeProto, BlockOpResponseProto, OpBlockChecksumProto,
+    OpBlockChecksumResponseProto, OpBlockGroupChecksumProto, Status, TransferError,
 };
+use hadal_proto::erasure::{BlockGroup, GroupHealth, LocatedGroup};
 use hadal_proto::transfer::{BlockChecksumKind, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 
@@ -18,7 +19,57 @@ pub(crate) async fn block_checksum<E: Sockets>(
     client: &Client<E>,
     op: &OpBlockChecksumProto,
 ) -> Result<(), ClientError> {
-    let response = match compute(&client.front_end.shard, op).await {
+    let (base, options) = (&op.header, op.block_checksum_options.unwrap_or_default());
+    let request = Request::GetBlockChecksum {
+        pool: base.block.pool(),
+        block: base.block.block(),
+        kind: kind_of(options),
+        token: base.block_token(),
+    };
+    respond(client, request, options).await
+}
+
+/// Like [`block_checksum`], but for a striped group.
+pub(crate) async fn group_checksum<E: Sockets>(
+    client: &Client<E>,
+    op: &OpBlockGroupChecksumProto,
+) -> Result<(), ClientError> {
+    let (base, options) = (&op.header, op.block_checksum_options.unwrap_or_default());
+    let policy = op
+        .ec_policy
+        .policy()
+        .ok_or_else(|| TransferError::Malformed {
+            item: "BLOCK_GROUP_CHECKSUM",
+            detail: format!("erasure coding policy {} is invalid", op.ec_policy.id),
+        })?;
+    let request = Request::GetGroupChecksum {
+        pool: base.block.pool(),
+        group: Box::new(LocatedGroup {
+            group: BlockGroup::striped(base.block.block(), policy),
+            // The DataNode looks up the members itself.
+            members: Vec::new(),
+            health: GroupHealth::Unverified,
+        }),
+        length: op.requested_num_bytes,
+        kind: kind_of(options),
+        token: base.block_token(),
+    };
+    respond(client, request, options).await
+}
+
+fn kind_of(options: BlockChecksumOptionsProto) -> BlockChecksumKind {
+    match options.block_checksum_type() {
+        BlockChecksumTypeProto::Md5crc => BlockChecksumKind::Md5OfCrcs,
+        BlockChecksumTypeProto::CompositeCrc => BlockChecksumKind::CompositeCrc,
+    }
+}
+
+async fn respond<E: Sockets>(
+    client: &Client<E>,
+    request: Request,
+    options: BlockChecksumOptionsProto,
+) -> Result<(), ClientError> {
+    let response = match compute(&client.front_end.shard, request, options).await {
         Ok(checksum) => BlockOpResponseProto {
             checksum_response: Some(checksum),
             ..BlockOpResponseProto::new(Status::Success, "")
@@ -30,24 +81,13 @@ pub(crate) async fn block_checksum<E: Sockets>(
 
 async fn compute<E: Sockets>(
     shard: &LocalShard<E>,
-    op: &OpBlockChecksumProto,
+    request: Request,
+    options: BlockChecksumOptionsProto,
 ) -> Result<OpBlockChecksumResponseProto, Fault> {
-    let (base, options) = (&op.header, op.block_checksum_options.unwrap_or_default());
     if options.stripe_length() > 0 {
-        let message =
-            "UnsupportedOperation: striped checksums, which are only needed for erasure coding";
+        let message = "UnsupportedOperation: stripeLength, which only HDFS DataNodes use";
         return Err(Fault::new(FaultClass::Unsupported, message));
     }
-    let block = base.block.block();
-    let request = Request::GetBlockChecksum {
-        pool: base.block.pool(),
-        block,
-        kind: match options.block_checksum_type() {
-            BlockChecksumTypeProto::Md5crc => BlockChecksumKind::Md5OfCrcs,
-            BlockChecksumTypeProto::CompositeCrc => BlockChecksumKind::CompositeCrc,
-        },
-        token: base.block_token(),
-    };
     match shard.call(request).await? {
         Response::Checksum { checksum } => Ok(OpBlockChecksumResponseProto {
             bytes_per_crc: checksum.bytes_per_crc,

@@ -1,6 +1,6 @@
 //! Serves the operations on a connection one at a time.
 
-use crate::checksum::block_checksum;
+use crate::checksum::{block_checksum, group_checksum};
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::Job;
 use crate::read::read_block;
@@ -104,6 +104,18 @@ async fn perform<E: Sockets>(
     operation: Operation,
 ) -> Result<bool, ClientError> {
     if let Some(header) = operation.header() {
+        if !matches!(operation, Operation::BlockGroupChecksum(_))
+            && let Err(fault) = header.check_single_block()
+        {
+            client.log(format_args!("was rejected: {}", fault.message));
+            // The Go client ignores the status of a checksum response and would compute a wrong
+            // file checksum. Only a closed connection makes it fail.
+            if matches!(operation, Operation::BlockChecksum(_)) {
+                return Err(ClientError::Disconnected);
+            }
+            let response = BlockOpResponseProto::new(Status::ErrorUnsupported, fault.message);
+            return client.send_message(&response).await.map(|()| false);
+        }
         client
             .front_end
             .shard
@@ -121,6 +133,9 @@ async fn perform<E: Sockets>(
                 .map(|()| false);
         }
         Operation::BlockChecksum(request) => Box::pin(block_checksum(client, &request)).await?,
+        Operation::BlockGroupChecksum(request) => {
+            Box::pin(group_checksum(client, &request)).await?
+        }
         Operation::TransferBlock(request) => Box::pin(transfer_block(client, &request)).await?,
         Operation::RequestShortCircuitFds(_) => {
             let response = BlockOpResponseProto::new(Status::ErrorUnsupported, needs_unix_socket);

@@ -309,6 +309,7 @@ impl<E: Sockets> Registry<E> {
 
     /// Opens a replica's data file and checksum file.
     async fn open(&self, request: OpRequestShortCircuitAccessProto) -> Result<[File; 2], Fault> {
+        request.header.check_single_block()?;
         let retry_fault = |message: String| Fault::new(FaultClass::Retry, message);
         if request.max_version < BLOCK_FORMAT_VERSION {
             return Err(retry_fault(format!(

@@ -6,13 +6,14 @@ use hadal_env::Sockets;
 use hadal_hadoop::client::{
     CorruptFileBlocksProto, DatanodeReportType, DatanodeStorageReportProto, FlagProto,
     GetDatanodeReportRequestProto, GetDatanodeReportResponseProto,
-    GetDatanodeStorageReportResponseProto, GetFsReplicatedBlockStatsResponseProto,
-    GetFsStatsResponseProto, GetServerDefaultsResponseProto, HaServiceState,
-    HaServiceStateResponseProto, ListCorruptFileBlocksRequestProto,
-    ListCorruptFileBlocksResponseProto, ListOpenFilesRequestProto, ListOpenFilesResponseProto,
-    NumberProto, OpenFileProto, OpenFilesType, RollingUpgradeAction, RollingUpgradeInfoProto,
-    RollingUpgradeRequestProto, RollingUpgradeResponseProto, RollingUpgradeStatusProto,
-    SafeModeAction, SetBalancerBandwidthRequestProto, SetSafeModeRequestProto, TextProto,
+    GetDatanodeStorageReportResponseProto, GetFsEcBlockGroupStatsResponseProto,
+    GetFsReplicatedBlockStatsResponseProto, GetFsStatsResponseProto,
+    GetServerDefaultsResponseProto, HaServiceState, HaServiceStateResponseProto,
+    ListCorruptFileBlocksRequestProto, ListCorruptFileBlocksResponseProto,
+    ListOpenFilesRequestProto, ListOpenFilesResponseProto, NumberProto, OpenFileProto,
+    OpenFilesType, RollingUpgradeAction, RollingUpgradeInfoProto, RollingUpgradeRequestProto,
+    RollingUpgradeResponseProto, RollingUpgradeStatusProto, SafeModeAction,
+    SetBalancerBandwidthRequestProto, SetSafeModeRequestProto, TextProto,
 };
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::{
@@ -85,16 +86,39 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn get_fs_replicated_block_stats(&self) -> CallResult {
         let stats = self.fs_stats().await?;
+        let groups = stats.groups;
         response(&GetFsReplicatedBlockStatsResponseProto {
-            low_redundancy: stats.under_replicated,
-            corrupt_blocks: stats.corrupt_blocks,
-            missing_blocks: stats.missing_blocks,
+            low_redundancy: stats.under_replicated.saturating_sub(groups.low_redundancy),
+            corrupt_blocks: stats.corrupt_blocks.saturating_sub(groups.corrupt),
+            missing_blocks: stats.missing_blocks.saturating_sub(groups.missing),
             // Hadal does not count missing blocks with a replication factor of 1 separately.
             missing_repl_one_blocks: 0,
             blocks_in_future: stats.future_replicas,
-            pending_deletion_blocks: stats.pending_deletion,
-            highest_prio_low_redundancy_blocks: Some(stats.endangered_blocks),
-            badly_distributed_blocks: Some(stats.badly_distributed_blocks),
+            pending_deletion_blocks: stats
+                .pending_deletion
+                .saturating_sub(groups.pending_deletion),
+            highest_prio_low_redundancy_blocks: Some(
+                stats.endangered_blocks.saturating_sub(groups.endangered),
+            ),
+            badly_distributed_blocks: Some(
+                stats
+                    .badly_distributed_blocks
+                    .saturating_sub(groups.badly_distributed),
+            ),
+        })
+    }
+
+    pub(crate) async fn get_fs_ec_block_group_stats(&self) -> CallResult {
+        let groups = self.fs_stats().await?.groups;
+        response(&GetFsEcBlockGroupStatsResponseProto {
+            low_redundancy: groups.low_redundancy,
+            corrupt_blocks: groups.corrupt,
+            missing_blocks: groups.missing,
+            // Hadal counts these along with the replicated blocks.
+            blocks_in_future: 0,
+            pending_deletion_blocks: groups.pending_deletion,
+            highest_prio_low_redundancy_blocks: Some(groups.endangered),
+            badly_distributed_blocks: Some(groups.badly_distributed),
         })
     }
 

@@ -11,6 +11,7 @@ mod buffers;
 mod cluster;
 mod connection;
 mod default_state;
+mod erasure;
 mod front_end;
 mod inotify;
 mod methods;

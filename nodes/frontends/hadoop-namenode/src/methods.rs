@@ -8,6 +8,7 @@ use hadal_hadoop::client::{EmptyProto, FlagProto};
 use hadal_hadoop::meta_info::{self, Protocol};
 use hadal_proto::admin;
 use hadal_proto::client::Request;
+use hadal_proto::erasure::PolicyState;
 use hadal_types::HaState;
 
 /// Declares the protocols. Generates [`PROTOCOLS`] for ProtocolMetaInfo and [`answer`] for
@@ -109,7 +110,7 @@ protocols! {
             "getServerDefaults" => call.get_server_defaults().await,
             "getFsStats" => call.get_fs_stats().await,
             "getFsReplicatedBlockStats" => call.get_fs_replicated_block_stats().await,
-            "getFsECBlockGroupStats" => default_state::block_group_stats(),
+            "getFsECBlockGroupStats" => call.get_fs_ec_block_group_stats().await,
             "getHAServiceState" => call.get_ha_service_state().await,
             "msync" => call.forward_unit(Request::Msync).await,
             "getCurrentEditLogTxid" => call.get_current_edit_log_txid().await,
@@ -148,12 +149,17 @@ protocols! {
             "removeXAttr" => call.remove_xattr().await,
         }
         "org.apache.hadoop.hdfs.protocol.proto.ErasureCodingProtos" {
-            "getErasureCodingPolicy" =>
-                call.on_path(|path| Request::GetErasureCodingPolicy { path }).await,
-            "setErasureCodingPolicy" => call.set_erasure_coding_policy().await,
+            "getErasureCodingPolicy" => call.get_ec_policy().await,
+            "setErasureCodingPolicy" => call.set_ec_policy().await,
             "unsetErasureCodingPolicy" =>
                 call.on_path(|path| Request::UnsetErasureCodingPolicy { path }).await,
-            "getErasureCodingPolicies" | "getErasureCodingCodecs" => response(&EmptyProto {}),
+            "getErasureCodingPolicies" => call.get_ec_policies().await,
+            "addErasureCodingPolicies" => call.add_ec_policies().await,
+            "enableErasureCodingPolicy" => call.set_ec_policy_state(PolicyState::Enabled).await,
+            "disableErasureCodingPolicy" => call.set_ec_policy_state(PolicyState::Disabled).await,
+            "removeErasureCodingPolicy" => call.set_ec_policy_state(PolicyState::Removed).await,
+            "getErasureCodingCodecs" => crate::erasure::codecs(),
+            "getECTopologyResultForPolicies" => call.check_ec_topology().await,
         }
         "org.apache.hadoop.hdfs.protocol.proto.EncryptionZonesProtos" {
             "getEZForPath" => call.on_path(|path| Request::GetEncryptionZone { path }).await,
@@ -165,13 +171,11 @@ protocols! {
         }
     }
     unsupported [
-        "addCacheDirective", "addCachePool", "addErasureCodingPolicies",
+        "addCacheDirective", "addCachePool",
         "cancelDelegationToken", "createEncryptionZone", "createSymlink",
-        "disableErasureCodingPolicy", "enableErasureCodingPolicy",
-        "getECTopologyResultForPolicies",
         "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
-    "removeCacheDirective", "removeCachePool", "removeErasureCodingPolicy",
-    "renewDelegationToken", "restoreFailedStorage",
+        "removeCacheDirective", "removeCachePool",
+        "renewDelegationToken", "restoreFailedStorage",
     ]
 
     "org.apache.hadoop.ha.HAServiceProtocol"

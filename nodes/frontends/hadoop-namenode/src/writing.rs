@@ -14,11 +14,12 @@ use hadal_hadoop::client::{
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::{
     DatanodeInfoProto, ExtendedBlockProto, HdfsFileStatusProto, LocatedBlockProto, TokenProto,
-    parse_storage,
+    parse_storage, striping_required,
 };
 use hadal_proto::client::{LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response};
-use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId};
+use hadal_proto::erasure::LocatedMember;
+use hadal_proto::{Fault, FaultClass, inode_path};
+use hadal_types::{Block, BlockPoolId, DatanodeUuid, GROUP_WIDTH_MAX, InodeId};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
 /// them.
 const FAVORED_MAX: usize = 16;
 const FAVORED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How the client names of `colinmarc/hdfs` begin. That client does not support striping.
+const GO_CLIENT_PREFIX: &str = "go-hdfs-";
 
 /// Resolves favored nodes given as `host:port`. They are only a hint, so nodes that cannot be
 /// resolved in time are skipped, just as HDFS skips unknown nodes.
@@ -119,16 +123,11 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn create(&self) -> CallResult {
         let args: CreateRequestProto = self.request()?;
         let flag = CreateFlag(args.create_flag);
-        let ec_policy = args.ec_policy_name.unwrap_or_default();
-        if !ec_policy.is_empty() && flag.should_replicate() {
+        let ec_policy = args.ec_policy_name.filter(|name| !name.is_empty());
+        if ec_policy.is_some() && flag.should_replicate() {
             let message = "SHOULD_REPLICATE flag and ecPolicyName are exclusive parameters. \
                            Set both is not allowed!";
             return Err(Failure::new(exception::HADOOP_ILLEGAL_ARGUMENT, message));
-        }
-        if !ec_policy.is_empty() && !ec_policy.eq_ignore_ascii_case(REPLICATION_POLICY) {
-            return Err(Failure::unsupported(&format!(
-                "erasure coding policy {ec_policy}"
-            )));
         }
         let request = Request::Create {
             path: args.src,
@@ -143,9 +142,23 @@ impl<E: Sockets> RpcCall<'_, E> {
             writer_host: None,
 
             storage_policy: args.storage_policy.filter(|name| !name.is_empty()),
+            ec_policy: ec_policy
+                .or_else(|| flag.should_replicate().then(|| REPLICATION_POLICY.into())),
         };
         let created = self.forward_as_writer(&args.client_name, request).await?;
         let status = parts!(created, Response::Created { status, .. } => status);
+        if status.ec_policy.is_some() && args.client_name.starts_with(GO_CLIENT_PREFIX) {
+            // The DataNodes would refuse the data, but Go's `put -` ignores every error after this
+            // call and would leave an empty file behind.
+            let path = inode_path(status.inode);
+            self.forward(Request::Delete {
+                path,
+                recursive: false,
+            })
+            .await?;
+            let message = striping_required("The parent directory");
+            return Err(Failure::new(exception::CLIENT_CANNOT_STRIPE, message));
+        }
         response(&FileResponseProto {
             fs: Some(HdfsFileStatusProto::unnamed(*status)),
         })
@@ -288,9 +301,10 @@ impl<E: Sockets> RpcCall<'_, E> {
             block: args.block.block(),
         };
         let updated = self.forward_as_writer(&args.client_name, request).await?;
-        let (generation_stamp, token): (GenerationStamp, _) = parts!(
+        let (generation_stamp, token, group) = parts!(
             updated,
-            Response::NewStamp { generation_stamp, token, .. } => (generation_stamp, token)
+            Response::NewStamp { generation_stamp, token, group, .. } =>
+                (generation_stamp, token, group)
         );
         let renewed = Block {
             generation_stamp,
@@ -298,22 +312,38 @@ impl<E: Sockets> RpcCall<'_, E> {
         };
         let mut block = unlocated(&args.block.pool_id, &renewed);
         block.block_token = TokenProto::from_block_token(&token);
+        if let Some(located) = group {
+            // The writer needs a token for each index, but it already knows the DataNodes.
+            block = block.into_group((0..located.group.policy.width()).collect());
+        }
         response(&LocatedBlockResponseProto { block })
     }
 
     pub(crate) async fn update_pipeline(&self) -> CallResult {
         let args: UpdatePipelineRequestProto = self.request()?;
-        let nodes = args.new_nodes.iter().zip(&args.storage_ids);
-        let nodes = nodes.map(|(node, storage)| {
+        let targets = args.new_nodes.iter().zip(&args.storage_ids);
+        let targets = targets.map(|(node, storage)| {
             let target = parse_storage(storage).and_then(|storage| node.target(storage));
             target.ok_or_else(|| foreign_error("DataNode", &node.datanode_uuid))
         });
+        let (nodes, members) = if args.old_block.block().id.is_grouped() {
+            // A node's position is its index. A placeholder with no storage stands for an internal
+            // block that has failed or has no data.
+            let members = (0..GROUP_WIDTH_MAX)
+                .zip(targets)
+                .filter(|(index, _)| !args.storage_ids[usize::from(*index)].is_empty())
+                .map(|(index, target)| target.map(|target| LocatedMember { index, target }));
+            (Vec::new(), members.collect::<Result<Vec<_>, _>>()?)
+        } else {
+            (targets.collect::<Result<Vec<_>, _>>()?, Vec::new())
+        };
         let request = Request::UpdatePipeline {
             path: String::new(),
             inode: InodeId(0),
             old: args.old_block.block(),
             new: args.new_block.block(),
-            nodes: nodes.collect::<Result<_, _>>()?,
+            nodes,
+            members,
         };
         self.forward_as_writer(&args.client_name, request).await?;
         response(&EmptyProto {})

@@ -16,9 +16,7 @@ impl PathRequest<'_> {
     ) -> Result<HttpResponse, RemoteException> {
         let path = self.path.to_owned();
         let reply = |value: Value| Ok(json::reply(&value).into_response());
-        // `body` is the response to send if the NameNode accepts the request, or `None` for an
-        // empty response.
-        let (request, body) = match operation {
+        let request = match operation {
             Feature::GetAllStoragePolicy => {
                 let all =
                     json!({"BlockStoragePolicy": StoragePolicy::ALL.map(json::storage_policy)});
@@ -35,18 +33,12 @@ impl PathRequest<'_> {
                     RemoteException::new(ILLEGAL_ARGUMENT, "Storage policy name is empty.")
                 })?;
                 let policy = policy.to_owned();
-                (Request::SetStoragePolicy { path, policy }, None)
+                Request::SetStoragePolicy { path, policy }
             }
-            Feature::UnsetStoragePolicy => (Request::UnsetStoragePolicy { path }, None),
-            Feature::SatisfyStoragePolicy => (Request::SatisfyStoragePolicy { path }, None),
-            Feature::GetEcPolicy => (Request::GetErasureCodingPolicy { path }, Some(Value::Null)),
-            Feature::SetEcPolicy => {
-                let policy = self.parameters.required("ecpolicy")?.to_owned();
-                (Request::SetErasureCodingPolicy { path, policy }, None)
-            }
-            Feature::UnsetEcPolicy => (Request::UnsetErasureCodingPolicy { path }, None),
+            Feature::UnsetStoragePolicy => Request::UnsetStoragePolicy { path },
+            Feature::SatisfyStoragePolicy => Request::SatisfyStoragePolicy { path },
         };
         self.dfs.call(request).await?;
-        body.map_or_else(empty_response, reply)
+        empty_response()
     }
 }

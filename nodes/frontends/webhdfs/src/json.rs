@@ -2,6 +2,7 @@
 //! documented schemas.
 
 use crate::datanodes::Datanode;
+use crate::erasure::status_policy;
 use crate::exception::RemoteException;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
@@ -68,6 +69,11 @@ pub(crate) fn file_status(status: &FileStatus, suffix: &str) -> Value {
     // HDFS omits these flags unless they are set.
     if status.has_acl {
         value["aclBit"] = true.into();
+    }
+    if let Some(policy) = status.ec_policy {
+        value["ecBit"] = true.into();
+        value["ecPolicy"] = policy.to_string().into();
+        value["ecPolicyObj"] = status_policy(policy);
     }
     if status.is_snapshottable {
         value["snapshotEnabled"] = true.into();
@@ -318,6 +324,7 @@ mod tests {
             has_acl: false,
             is_snapshottable: false,
             storage_policy: None,
+            ec_policy: None,
         }
     }
 
@@ -365,6 +372,7 @@ mod tests {
             lacks_members: false,
             corrupt_replicas: 0,
             token: hadal_proto::client::BlockToken::default(),
+            group: None,
         };
         LocatedBlocks {
             pool: BlockPoolId("BP-1".into()),
@@ -374,6 +382,7 @@ mod tests {
             blocks: vec![block],
             is_readable: true,
             tail: None,
+            ec_policy: None,
         }
     }
 
@@ -417,6 +426,7 @@ mod tests {
             space_quota: None,
             in_snapshots: Default::default(),
             types: Vec::new(),
+            ec_policy: None,
         };
         let common_fields = [
             ("quota", "integer"),

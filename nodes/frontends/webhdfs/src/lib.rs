@@ -19,6 +19,7 @@ mod clients;
 mod datanode;
 mod datanodes;
 mod default_state;
+mod erasure;
 mod exception;
 mod hosts;
 mod json;

@@ -64,6 +64,7 @@ impl PathRequest<'_> {
                 return Err(RemoteException::new(class, message));
             }
             Operation::GetTrashRoots => self.trash_roots().await?,
+            Operation::Ec(operation) => return self.erasure_coding(operation).await,
             Operation::Feature(operation) => return self.feature(operation).await,
             Operation::GetHomeDirectory => json::path(&format!("/user/{user}")),
             Operation::GetTrashRoot => json::path(&trash::root_of(user)),

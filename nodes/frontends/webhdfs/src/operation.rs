@@ -1,9 +1,11 @@
 //! The REST API's operations.
 
 use crate::attributes::Attribute;
+use crate::erasure::EcOperation;
 use crate::exception::{RemoteException, UNSUPPORTED};
 use crate::snapshot::SnapshotOperation;
 use axum::http::Method;
+use hadal_proto::erasure::PolicyState;
 
 /// The operations that Hadal supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,6 +43,7 @@ pub(crate) enum Operation {
     Attribute(Attribute),
     GetLinkTarget,
     GetTrashRoots,
+    Ec(EcOperation),
     Feature(Feature),
 }
 
@@ -52,22 +55,17 @@ pub(crate) enum Feature {
     SetStoragePolicy,
     UnsetStoragePolicy,
     SatisfyStoragePolicy,
-    GetEcPolicy,
-    SetEcPolicy,
-    UnsetEcPolicy,
     GetDelegationToken,
 }
 
 /// HDFS operations that Hadal does not support, grouped by HTTP method.
 const UNSUPPORTED_OPERATIONS: [(&str, &[&str]); 4] = [
-    ("GET", &["GETECCODECS", "GETECPOLICIES", "NULL"]),
+    ("GET", &["NULL"]),
     (
         "PUT",
         &[
             "CANCELDELEGATIONTOKEN",
             "CREATESYMLINK",
-            "DISABLEECPOLICY",
-            "ENABLEECPOLICY",
             "NULL",
             "RENEWDELEGATIONTOKEN",
         ],
@@ -139,9 +137,13 @@ impl Operation {
             ("PUT", "SETSTORAGEPOLICY") => Self::Feature(Feature::SetStoragePolicy),
             ("POST", "UNSETSTORAGEPOLICY") => Self::Feature(Feature::UnsetStoragePolicy),
             ("PUT", "SATISFYSTORAGEPOLICY") => Self::Feature(Feature::SatisfyStoragePolicy),
-            ("GET", "GETECPOLICY") => Self::Feature(Feature::GetEcPolicy),
-            ("PUT", "SETECPOLICY") => Self::Feature(Feature::SetEcPolicy),
-            ("POST", "UNSETECPOLICY") => Self::Feature(Feature::UnsetEcPolicy),
+            ("GET", "GETECPOLICY") => Self::Ec(EcOperation::Get),
+            ("PUT", "SETECPOLICY") => Self::Ec(EcOperation::Set),
+            ("POST", "UNSETECPOLICY") => Self::Ec(EcOperation::Unset),
+            ("PUT", "ENABLEECPOLICY") => Self::Ec(EcOperation::SetState(PolicyState::Enabled)),
+            ("PUT", "DISABLEECPOLICY") => Self::Ec(EcOperation::SetState(PolicyState::Disabled)),
+            ("GET", "GETECPOLICIES") => Self::Ec(EcOperation::ListPolicies),
+            ("GET", "GETECCODECS") => Self::Ec(EcOperation::ListCodecs),
             ("GET", "GETDELEGATIONTOKEN") => Self::Feature(Feature::GetDelegationToken),
             (method, name) => {
                 let mut others = UNSUPPORTED_OPERATIONS

@@ -11,7 +11,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
 use hadal_client::{
-    AppendOptions, ClientError, CreateOptions, Dfs, DfsInputStream, DfsOutputStream, TokioRuntime,
+    AppendOptions, ClientError, CreateOptions, Dfs, DfsInputStream, DfsOutputStream, EcChoice,
+    TokioRuntime,
 };
 
 /// A file that is being sent to a client.
@@ -163,10 +164,12 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
     let mut overwrite = parameters.flag("overwrite", false)?;
     // An empty flag list is equivalent to `create`.
     let mut must_exist = !flags.is_empty();
+    let mut ec_policy = None;
     for flag in flags.split(',').map(str::trim) {
         match &*flag.to_ascii_lowercase() {
             "create" => must_exist = false,
             "overwrite" => overwrite = true,
+            "should_replicate" => ec_policy = Some(EcChoice::Replicated),
             // Ignore these flags. `sync_block` is redundant, since blocks are always durable before
             // they are acknowledged. HDFS also ignores `append` here, so an existing file is still
             // an error. The rest are only replica placement hints.
@@ -177,7 +180,6 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
             | "lazy_persist"
             | "no_local_write"
             | "no_local_rack"
-            | "should_replicate"
             | "ignore_client_locality" => {}
             _ => {
                 let reason = format!("{flag} is not a valid create flag");
@@ -194,6 +196,7 @@ fn create_options(parameters: &Parameters) -> Result<CreateOptions, RemoteExcept
         replication: parameters.replication()?,
         block_size: parameters.number("blocksize", i64::MAX as u64)?,
         first_block: false,
+        ec_policy,
     })
 }
 
@@ -219,6 +222,7 @@ mod tests {
             replication: Some(2),
             block_size: Some(1 << 20),
             first_block: false,
+            ec_policy: None,
         };
         assert_eq!(options(all).unwrap(), expected);
     }
@@ -228,6 +232,8 @@ mod tests {
         assert!(options("createflag=CREATE%2COVERWRITE").unwrap().overwrite);
         assert!(!options("createflag=create,sync_block").unwrap().overwrite);
         assert!(!options("createflag=create,append").unwrap().overwrite);
+        let replicated = options("createflag=create,should_replicate").unwrap();
+        assert_eq!(replicated.ec_policy, Some(EcChoice::Replicated));
         assert!(options("createflag=create,other").is_err());
     }
 }

@@ -2,6 +2,7 @@
 
 mod rpc;
 mod sick_nodes;
+mod striping;
 mod transfer;
 
 use hadal_client::{ClientOptions, DistributedFileSystem};

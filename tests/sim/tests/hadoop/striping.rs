@@ -1,0 +1,164 @@
+//! Tests for striped files over Hadoop's protocols.
+
+use crate::{Scene, exception_class, run};
+use hadal_client::CreateOptions;
+use hadal_hadoop::client::{
+    EmptyProto, LocatedBlockResponseProto, SetPolicyRequestProto,
+    UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,
+};
+use hadal_hadoop::exception;
+use hadal_hadoop::hdfs::LocatedBlockProto;
+use hadal_hadoop::transfer::{
+    BlockChecksumOptionsProto, BlockChecksumTypeProto, OpBlockChecksumProto,
+    OpBlockGroupChecksumProto, Operation,
+};
+use hadal_proto::erasure::{EcPolicy, PolicyState};
+use sim::hadoop::{Connection, Error, JAVA_CHECKSUM, header_of, write_request};
+use store_record::checksum::crc32c;
+
+const POLICY: EcPolicy = EcPolicy::SYSTEM[1];
+const BLOCK: u64 = 1 << 20;
+const DATA: &[u8] = b"less than a cell";
+
+/// Makes all new files striped.
+async fn set_policy(scene: &Scene) {
+    let name = POLICY.to_string();
+    scene
+        .dfs
+        .set_ec_policy_state(&name, PolicyState::Enabled)
+        .await
+        .unwrap();
+    let request = SetPolicyRequestProto {
+        src: "/".into(),
+        policy_name: Some(name),
+    };
+    let mut java = scene.java("ann");
+    java.call::<EmptyProto>("setErasureCodingPolicy", &request)
+        .await
+        .unwrap();
+}
+
+async fn closed_group(scene: &Scene) -> LocatedBlockProto {
+    let options = CreateOptions {
+        block_size: Some(BLOCK),
+        ..CreateOptions::default()
+    };
+    let mut file = scene.dfs.create("/f", &options).await.unwrap();
+    file.write_all(DATA).await.unwrap();
+    file.close().await.unwrap();
+    scene
+        .java("ann")
+        .locate("/f", 0..BLOCK)
+        .await
+        .unwrap()
+        .remove(0)
+}
+
+async fn connect(scene: &Scene, group: &LocatedBlockProto) -> Connection {
+    Connection::to_datanode(&scene.env, &group.locs[0])
+        .await
+        .unwrap()
+}
+
+#[track_caller]
+fn assert_refused<T>(outcome: Result<T, Error>) {
+    match outcome.map(drop) {
+        Err(Error::Refused(response)) => assert!(response.message().contains("erasure-coded")),
+        other => panic!("expected a rejection, got {other:?}"),
+    }
+}
+
+#[test]
+fn striping_client_gets_data_and_checksum() {
+    run(5, async |scene| {
+        set_policy(&scene).await;
+        let mut group = closed_group(&scene).await;
+        assert_eq!(group.block_indices(), [0, 3, 4]);
+        let checksum = Operation::BlockGroupChecksum(Box::new(OpBlockGroupChecksumProto {
+            header: header_of(&group).base_header,
+            ec_policy: POLICY.into(),
+            requested_num_bytes: 9,
+            block_checksum_options: Some(BlockChecksumOptionsProto {
+                block_checksum_type: Some(BlockChecksumTypeProto::CompositeCrc.into()),
+                stripe_length: None,
+            }),
+        }));
+        let mut connection = connect(&scene, &group).await;
+        let response = connection.request(&checksum).await.unwrap();
+        let crc = response.checksum_response.unwrap().block_checksum;
+        assert_eq!(crc[..], crc32c(&DATA[..9]).to_be_bytes());
+        group.block_token = group.block_tokens.remove(0);
+        let read = connection.read(&group, 0..DATA.len() as u64).await;
+        assert_eq!(read.unwrap(), DATA);
+    });
+}
+
+#[test]
+fn client_without_striping_is_refused() {
+    run(5, async |scene| {
+        set_policy(&scene).await;
+        let group = closed_group(&scene).await;
+        assert_refused(connect(&scene, &group).await.read(&group, 0..1).await);
+        let checksum = Operation::BlockChecksum(Box::new(OpBlockChecksumProto {
+            header: header_of(&group).base_header,
+            block_checksum_options: None,
+        }));
+        let outcome = connect(&scene, &group).await.request(&checksum).await;
+        assert!(matches!(outcome, Err(Error::Io(_))));
+
+        let mut client = scene.java("ann");
+        let group = client
+            .create("/g", 3, BLOCK)
+            .await
+            .unwrap()
+            .add_block(&[])
+            .await
+            .unwrap();
+        let write = Operation::WriteBlock(Box::new(write_request(&group, JAVA_CHECKSUM)));
+        assert_refused(connect(&scene, &group).await.request(&write).await);
+
+        client.name = "go-hdfs-1".into();
+        let outcome = client.create("/h", 3, BLOCK).await.map(drop);
+        assert_eq!(exception_class(outcome), exception::CLIENT_CANNOT_STRIPE);
+        assert!(scene.dfs.try_file_status("/h").await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn surviving_writers_keep_their_indices() {
+    run(5, async |scene| {
+        set_policy(&scene).await;
+        let mut java = scene.java("ann");
+        let mut group = java
+            .create("/f", 3, BLOCK)
+            .await
+            .unwrap()
+            .add_block(&[])
+            .await
+            .unwrap();
+        let request = UpdateBlockForPipelineRequestProto {
+            block: group.b.clone(),
+            client_name: java.name.clone(),
+        };
+        let LocatedBlockResponseProto { block: mut updated } =
+            java.call("updateBlockForPipeline", &request).await.unwrap();
+        assert_eq!(updated.block_indices(), [0, 1, 2, 3, 4]);
+        assert_eq!(updated.block_tokens.len(), 5);
+
+        (group.locs[1], group.storage_ids[1]) = Default::default();
+        updated.b.num_bytes = Some(POLICY.stripe_size());
+        let request = UpdatePipelineRequestProto {
+            client_name: java.name.clone(),
+            old_block: group.b,
+            new_block: updated.b,
+            new_nodes: group.locs.into_iter().map(|node| node.id).collect(),
+            storage_ids: group.storage_ids.clone(),
+        };
+        java.call::<EmptyProto>("updatePipeline", &request)
+            .await
+            .unwrap();
+        let located = java.locate("/f", 0..BLOCK).await.unwrap().remove(0);
+        assert_eq!(located.block_indices(), [0, 2, 3, 4]);
+        assert_eq!(located.storage_ids[1..], group.storage_ids[2..]);
+    });
+}
