@@ -10,6 +10,8 @@ pub mod actor;
 pub mod background;
 pub mod cell_crcs;
 mod error_reports;
+pub mod fingerprints;
+pub mod group;
 pub mod isolation;
 pub mod offer_service;
 pub mod opened;
