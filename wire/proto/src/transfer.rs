@@ -142,6 +142,24 @@ wire_struct! {
         pub token: BlockToken,
         /// The caller's span, if the read is traced.
         pub trace: Option<TraceContext>,
+        /// Determines how the read is authorized and scheduled.
+        @since(4, ReadPurpose::Client) pub purpose: ReadPurpose,
+    }
+}
+
+wire_enum! {
+    /// The reason for a read. All but `Client` are restricted to DataNodes, need no token, and are
+    /// served only from a FINALIZED replica with exactly the given generation stamp and length.
+    #[derive(Copy)]
+    pub enum ReadPurpose {
+        /// An ordinary read. A DataNode that lacks a converted block relays or decodes it.
+        0 => Client,
+        /// The caller is relaying or decoding a block for a client.
+        1 => Decode,
+        /// The caller is rebuilding members of a group in the background.
+        2 => Rebuild,
+        /// The caller is checking a group's parity in the background.
+        3 => Check,
     }
 }
 
@@ -158,6 +176,30 @@ wire_struct! {
         pub end: u64,
         /// The replica's visible length.
         pub visible_length: u64,
+        /// See [`WriteBlock::writer_crc`].
+        @since(4, None) pub writer_crc: Option<WriterCrc>,
+    }
+}
+
+impl ReadReply {
+    /// Returns the reply to a request for `length` bytes at `offset`.
+    #[must_use]
+    pub fn covering(
+        offset: u64,
+        length: u64,
+        visible_length: u64,
+        bytes_per_checksum: u32,
+        writer_crc: Option<WriterCrc>,
+    ) -> Self {
+        let chunk = u64::from(bytes_per_checksum);
+        let end = offset.saturating_add(length).min(visible_length);
+        Self {
+            bytes_per_checksum,
+            start: offset / chunk * chunk,
+            end: end.next_multiple_of(chunk).min(visible_length),
+            visible_length,
+            writer_crc,
+        }
     }
 }
 

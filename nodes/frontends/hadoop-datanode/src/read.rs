@@ -10,7 +10,7 @@ use hadal_hadoop::transfer::{
     BlockOpResponseProto, ClientReadStatusProto, DataChecksum, OpReadBlockProto, PacketHeaderProto,
     ReadOpChecksumInfoProto, Status, put_message, put_packet_head, take_message,
 };
-use hadal_proto::transfer::ReadBlock;
+use hadal_proto::transfer::{ReadBlock, ReadPurpose};
 use hadal_proto::{Fault, FaultClass};
 use std::io;
 use store_replica::{CachedPart, ReadPart};
@@ -77,6 +77,7 @@ async fn open<E: Sockets>(
         length: request.len,
         token: base.block_token(),
         trace: None,
+        purpose: ReadPurpose::Client,
     };
     let read = shard.read(&header).await?;
     let visible = read.reply.visible_length;

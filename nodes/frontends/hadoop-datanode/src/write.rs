@@ -16,7 +16,7 @@ use hadal_hadoop::transfer::{
     PipelineAckProto, Status, TransferError, UNKNOWN_SEQNO, put_message,
 };
 use hadal_proto::frame::Ack;
-use hadal_proto::transfer::{ReadBlock, WriteBlock, WriteStage, ack_timeout_ms};
+use hadal_proto::transfer::{ReadBlock, ReadPurpose, WriteBlock, WriteStage, ack_timeout_ms};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::Frame;
 use hadal_types::{Block, ClientId, GenerationStamp};
@@ -347,6 +347,7 @@ async fn replica_end<E: Sockets>(
         length: length.min(1),
         token: header.token.clone(),
         trace: None,
+        purpose: ReadPurpose::Client,
     };
     let mut read = shard.read(&request).await?;
     let chunk = read.reply.bytes_per_checksum;

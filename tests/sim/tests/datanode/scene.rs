@@ -13,7 +13,9 @@ use hadal_proto::datanode::{
     Response, RolledBack,
 };
 use hadal_proto::frame::FrameKind;
-use hadal_proto::transfer::{self, ReadBlock, ReadReply, TransferProtocol, WriteBlock, WriteStage};
+use hadal_proto::transfer::{
+    self, ReadBlock, ReadPurpose, ReadReply, TransferProtocol, WriteBlock, WriteStage,
+};
 use hadal_proto::{Fault, FaultClass, Protocol, decode};
 use hadal_quic::{
     AckReceiver, AppendSender, CallClient, FrameReceiver, Incoming, accept, open_append, open_read,
@@ -750,6 +752,7 @@ impl Scene {
                 length: u64::MAX,
                 token,
                 trace: None,
+                purpose: ReadPurpose::Client,
             };
             let (_reply, frames): (ReadReply, _) = open_read(&conn, TransferProtocol::ID, &header)
                 .await

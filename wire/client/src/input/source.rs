@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hadal_env::{Expect, Net, Runtime, until};
 use hadal_proto::client::{LocatedBlock, ReplicaTarget};
 use hadal_proto::frame::FrameKind;
-use hadal_proto::transfer::{ReadBlock, ReadReply, TransferProtocol};
+use hadal_proto::transfer::{ReadBlock, ReadPurpose, ReadReply, TransferProtocol};
 use hadal_proto::{Fault, FaultClass, Protocol, decode};
 use hadal_quic::{FrameReceiver, open_read};
 use hadal_types::{BlockPoolId, Planted, Role};
@@ -78,6 +78,7 @@ impl<R: Runtime> Source<R> {
             length: requested.end - requested.start,
             token: block.token.clone(),
             trace: hadal_trace::current(),
+            purpose: ReadPurpose::Client,
         };
         let expect = Expect::node(Role::Datanode, node.name.clone());
         let opened = async {

@@ -1,6 +1,6 @@
 //! Verifies entire replicas for the block scanner.
 
-use crate::{CachePolicy, ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
+use crate::{CachePolicy, ReadPart, ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
 use hadal_env::{Disk, DiskOp};
 use hadal_types::{BlockId, ReplicaState, StorageUuid};
 use std::rc::Rc;
@@ -31,15 +31,17 @@ impl<D: Disk> ReplicaStore<D> {
     /// corrupt. Returns [`VerifyOutcome::Gone`] if the replica is not FINALIZED or changes during
     /// the read, leaving it for a later scan.
     pub async fn verify(&self, id: BlockId) -> Result<VerifyOutcome, StoreError> {
-        self.verify_paced(id, async || {}, async |_| {}).await
+        self.verify_paced(id, async || {}, |_| {}, async |_| {})
+            .await
     }
 
     /// Like [`ReplicaStore::verify`], but awaits `ready` before reading each part and `done`
-    /// afterward. `done` receives the length of the part in bytes.
+    /// afterward. `done` receives the length of the part in bytes. `inspect` sees each intact part.
     pub async fn verify_paced(
         &self,
         id: BlockId,
         mut ready: impl AsyncFnMut(),
+        mut inspect: impl FnMut(&ReadPart),
         mut done: impl AsyncFnMut(u64),
     ) -> Result<VerifyOutcome, StoreError> {
         let Ok(replica) = self.find(id) else {
@@ -68,6 +70,7 @@ impl<D: Disk> ReplicaStore<D> {
             match reader.next_verified().await {
                 Ok(Some(part)) => {
                     let read = part.data.len() as u64;
+                    inspect(&part);
                     drop(part);
                     bytes += read;
                     done(read).await;

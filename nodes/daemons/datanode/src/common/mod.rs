@@ -22,6 +22,9 @@ use tokens::Keys;
 /// Additional transfers wait. Their number is bounded by the NameNode's limit on outstanding
 /// transfers.
 const COPIES_PER_DISK: usize = 16;
+/// The corresponding limit for rebuilds, and separately for parity checks. It is lower because each
+/// one buffers a few MiB of every source.
+const GROUPS_PER_DISK: usize = 4;
 
 /// Holds the keys for one nameservice, along with counters whose limits apply to the whole DataNode
 /// regardless of the number of shards and nameservices.
@@ -35,6 +38,10 @@ pub(crate) struct Common {
     pub(crate) copies: Semaphore,
     /// Moves between this DataNode's volumes. Few run at a time, because each holds buffers.
     pub(crate) relocations: Semaphore,
+    /// Rebuilds of erasure coding groups. They also count as `copies`.
+    pub(crate) rebuilds: Semaphore,
+    /// Parity checks. They also count as `copies`.
+    pub(crate) parity_checks: Semaphore,
     /// Balancer moves.
     pub(crate) moves: Counter,
     /// Block recoveries that this node is coordinating.
@@ -58,6 +65,8 @@ impl Common {
             writers: Counter::default(),
             copies: Semaphore::new(COPIES_PER_DISK * config.dirs.len().max(1)),
             relocations: Semaphore::new(config.dirs.len().max(1)),
+            rebuilds: Semaphore::new(GROUPS_PER_DISK * config.dirs.len().max(1)),
+            parity_checks: Semaphore::new(GROUPS_PER_DISK * config.dirs.len().max(1)),
             moves: Counter::default(),
             recoveries: Counter::default(),
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
@@ -79,6 +88,8 @@ impl Common {
             writers: self.writers.clone(),
             copies: self.copies.clone(),
             relocations: self.relocations.clone(),
+            rebuilds: self.rebuilds.clone(),
+            parity_checks: self.parity_checks.clone(),
             moves: self.moves.clone(),
             recoveries: self.recoveries.clone(),
             balance: Arc::clone(&self.balance),

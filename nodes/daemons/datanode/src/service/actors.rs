@@ -4,7 +4,7 @@
 use super::heartbeat::{heartbeat, registration};
 use super::reports::{self, Round};
 use super::responses::{Outcome, handle_outcome};
-use super::{ActorSlot, BlockPoolService, advertised, notices};
+use super::{ActorSlot, BlockPoolService, advertised, fingerprints, notices};
 use crate::config::NamenodePeer;
 use futures_util::future::{LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
@@ -17,6 +17,7 @@ use hadal_proto::datanode::{
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
 use hadal_types::{Role, Tick};
+use std::cell::RefCell;
 use std::rc::Rc;
 
 /// The average delay between attempts to connect to a NameNode. Jitter scales it by 0.5 to 1.5.
@@ -108,6 +109,7 @@ async fn serve<E: Env>(
 ) {
     let driver = driver.fuse();
     let mut driver = std::pin::pin!(driver);
+    let cursor = RefCell::default();
     let mut calls = FuturesUnordered::new();
     loop {
         if slot.removed.get() {
@@ -140,6 +142,9 @@ async fn serve<E: Env>(
             let call = perform(Rc::clone(service), slot, client.clone(), output, digest);
             let call = call.inspect(move |outcome| record_time(service, slot, outcome, now));
             calls.push(call.boxed_local());
+        }
+        while let Some(call) = fingerprints::poll_call(service, slot, &client, &cursor) {
+            calls.push(call.map(|()| Outcome::Fingerprints).boxed_local());
         }
         let due = slot.actor.borrow().poll_timeout().unwrap_or(Tick::NEVER);
         let deadline = due.min(now.after_ms(60_000));

@@ -1,6 +1,7 @@
 //! Executes NameNode commands.
 
 use super::{ActorSlot, BlockPoolService, trash};
+use crate::group;
 use crate::shard::{Shard, VolumeDisk, scanner};
 use crate::transfer::{copy, recovery};
 use futures_util::StreamExt;
@@ -63,6 +64,12 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
                     shard.env.spawn("datanode copy", copy);
                 });
             }
+        }
+        Action::ProcessGroup { work } => {
+            service.on(service.owner(group::home_of(&work)), move |shard| {
+                let process = group::process(Rc::clone(shard), *work);
+                shard.env.spawn("datanode group", process);
+            });
         }
         Action::Register => slot.actor.borrow_mut().handle_register_command(now),
         Action::ReportNow => {

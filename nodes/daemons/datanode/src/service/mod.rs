@@ -7,6 +7,7 @@ mod advertised;
 pub(crate) mod commands;
 mod epoch_record;
 pub(crate) mod failed_volumes;
+mod fingerprints;
 pub(crate) mod heartbeat;
 pub(crate) mod hung_volumes;
 pub(crate) mod info;
@@ -30,6 +31,7 @@ use async_channel::{Receiver, Sender};
 use epoch_record::EpochRecord;
 use futures_util::future::join_all;
 use futures_util::lock::Mutex;
+use hadal_blockpool::fingerprints::FingerprintQueue;
 use hadal_blockpool::{Actor, OfferService};
 use hadal_env::{Env, Notify};
 use hadal_proto::client::BadReplica;
@@ -91,6 +93,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) offer_service: RefCell<OfferService>,
     actors: RefCell<BTreeMap<usize, Rc<ActorSlot>>>,
     next_actor: Cell<usize>,
+    fingerprints: RefCell<FingerprintQueue>,
     /// The on-disk record of the acknowledged epoch.
     epoch_record: EpochRecord<E>,
     /// The namespace format version recorded in the data directories.
@@ -157,6 +160,7 @@ impl<E: Env> BlockPoolService<E> {
             offer_service: RefCell::new(OfferService::new(found.namespace, found.epoch)),
             actors: RefCell::new(BTreeMap::new()),
             next_actor: Cell::new(0),
+            fingerprints: RefCell::default(),
             epoch_record: EpochRecord::new(found.records),
             format: Cell::default(),
             last_served_in: Cell::default(),

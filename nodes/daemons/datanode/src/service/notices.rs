@@ -1,10 +1,12 @@
 //! Handles the notices that shards send to the [`BlockPoolService`].
 
-use super::BlockPoolService;
 use super::info::datanode_info;
+use super::{BlockPoolService, fingerprints};
+use crate::group::serve_own_member;
 use crate::shard::notice::Notice;
 use crate::transfer::truncate_copy::read_source;
 use hadal_env::Env;
+use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
 use std::rc::Rc;
 
@@ -29,7 +31,20 @@ fn handle<E: Env>(service: &Rc<BlockPoolService<E>>, notice: Notice) {
             block,
             kind,
             delete_hint,
-        } => service.report_change(storage, block, kind, delete_hint),
+            fingerprint,
+        } => {
+            service.report_change(storage, block, kind, delete_hint);
+            if kind == ChangeKind::Received && block.id.is_grouped() {
+                fingerprints::handle_finalized(service, storage, block, fingerprint);
+            }
+        }
+        Notice::Fingerprint(replica) => fingerprints::push(service, replica),
+        Notice::ReadMember(request) => {
+            service.on(service.owner(request.header.block.id), move |shard| {
+                let read = serve_own_member(Rc::clone(shard), *request);
+                shard.env.spawn("datanode member read", read);
+            });
+        }
         Notice::Corrupt { storage, block } => service.report_bad(block, storage),
         Notice::Copied => service.request_more_copies(),
         Notice::CopyFailed { block, target } => service.report_failed_copy(block, target),

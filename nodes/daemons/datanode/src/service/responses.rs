@@ -26,6 +26,8 @@ pub(crate) enum Outcome {
     BadBlocks(Result<Response, CallError>),
     ErrorReport(Result<Response, CallError>),
     TransferFailed(Result<Response, CallError>),
+    /// The call has already updated the queue of fingerprints.
+    Fingerprints,
 }
 
 /// Handles a NameNode's response. If the NameNode rejected this DataNode, stops accepting commands
@@ -191,6 +193,7 @@ async fn handle_response<E: Env>(
                 Actor::handle_transfer_failed,
             );
         }
+        Outcome::Fingerprints => {}
         Outcome::Version(result) => {
             let error = result.err();
             log_failure(slot, "version request", error.as_ref());

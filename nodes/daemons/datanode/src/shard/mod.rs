@@ -4,6 +4,7 @@
 //! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
 pub(crate) mod deletions;
+pub(crate) mod fingerprints;
 pub(crate) mod hangs;
 pub(crate) mod jobs;
 pub(crate) mod notice;
@@ -17,10 +18,12 @@ use crate::common::eviction::Eviction;
 use crate::common::{Common, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
 use deletions::Deletions;
+use hadal_blockpool::group::SilentPeers;
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
 use hadal_env::{Env, Net, Notify, Runtime, WatchedDisk};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::ChangeKind;
+use hadal_proto::erasure::Fingerprint;
 use hadal_proto::storage::StorageType;
 use hadal_proto::transfer::WriteBlock;
 use hadal_proto::{Fault, FaultClass};
@@ -79,6 +82,7 @@ pub(crate) struct Shard<E: Env> {
     pub(crate) peers: ConnectionPool<E>,
     /// Connections with a longer idle timeout, for [`WriteBlock::tolerates_pauses`].
     pub(crate) pausing_peers: ConnectionPool<E>,
+    pub(crate) silent_peers: RefCell<SilentPeers>,
     /// The average time to sync and close a replica, per storage.
     syncs: RefCell<BTreeMap<StorageUuid, RecentMean>>,
     log_limit: LogLimit,
@@ -112,6 +116,7 @@ impl<E: Env> Shard<E> {
             deletions: RefCell::default(),
             peers: ConnectionPool::new(env.clone(), PEERS_MAX),
             pausing_peers: ConnectionPool::new(env.clone(), PEERS_MAX),
+            silent_peers: RefCell::default(),
             syncs: RefCell::default(),
             log_limit: LogLimit::default(),
             env,
@@ -235,18 +240,19 @@ impl<E: Env> Shard<E> {
 
     /// Reports a replica change to every NameNode.
     pub(crate) async fn report_change(&self, storage: StorageUuid, block: Block, kind: ChangeKind) {
-        self.report_with_hint(storage, block, kind, DatanodeUuid(0))
+        self.report_with_hint(storage, block, kind, DatanodeUuid(0), None)
             .await;
     }
 
     /// Like [`Self::report_change`], but also identifies the DataNode whose replica should be
-    /// deleted now that this one exists.
+    /// deleted now that this one exists, and includes the fingerprint if it is already known.
     pub(crate) async fn report_with_hint(
         &self,
         storage: StorageUuid,
         block: Block,
         kind: ChangeKind,
         delete_hint: DatanodeUuid,
+        fingerprint: Option<Fingerprint>,
     ) {
         if Planted::LoseNotices.is_on() && self.index > 0 {
             return;
@@ -256,6 +262,7 @@ impl<E: Env> Shard<E> {
             block,
             kind,
             delete_hint,
+            fingerprint,
         });
         self.notices.wait_for_capacity(&self.env).await;
     }

@@ -5,10 +5,11 @@ use async_channel::{Receiver, Sender};
 use bytes::Bytes;
 use hadal_env::Env;
 use hadal_proto::datanode::{ChangeKind, Request, Response};
-use hadal_proto::transfer::DatanodeInfo;
+use hadal_proto::erasure::{Fingerprint, ReplicaFingerprint};
+use hadal_proto::transfer::{DatanodeInfo, ReadBlock, ReadReply};
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
-use store_replica::ReplicaInfo;
+use store_replica::{ReadPart, ReplicaInfo};
 
 /// Verified bytes on their way from a replica's shard to the shard that is copying the replica.
 pub(crate) struct SourcePart {
@@ -18,6 +19,13 @@ pub(crate) struct SourcePart {
 }
 
 pub(crate) type PartSender = Sender<Result<SourcePart, Fault>>;
+
+/// A read stream between two shards of this DataNode.
+pub(crate) struct MemberRead {
+    pub(crate) header: ReadBlock,
+    pub(crate) reply: Sender<Result<ReadReply, Fault>>,
+    pub(crate) parts: Sender<Result<ReadPart, Fault>>,
+}
 
 /// The number of queued notices at which senders start waiting.
 const WAITING_MAX: usize = 4_096;
@@ -33,7 +41,13 @@ pub(crate) enum Notice {
         block: Block,
         kind: ChangeKind,
         delete_hint: DatanodeUuid,
+        /// The fingerprint of a finalized internal block, if it was computed as the data arrived.
+        fingerprint: Option<Fingerprint>,
     },
+    /// An internal block was read and found intact.
+    Fingerprint(ReplicaFingerprint),
+    /// A request to read a member of a group, which any shard may own.
+    ReadMember(Box<MemberRead>),
     /// A replica is corrupt.
     Corrupt { storage: StorageUuid, block: Block },
     /// A transfer requested by a NameNode succeeded.

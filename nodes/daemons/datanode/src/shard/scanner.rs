@@ -5,7 +5,7 @@
 //! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's
 //! time to clients (see [`crate::common::background`]).
 
-use super::Shard;
+use super::{Shard, fingerprints};
 use futures_util::future::select;
 use hadal_blockpool::scanner::{CheckResult, Cursor, ScanStep, Verdict};
 use hadal_blockpool::{BlockScanner, ScannerConfig, WorkClass};
@@ -187,7 +187,7 @@ async fn check<E: Env>(shard: &Rc<Shard<E>>, storage: StorageUuid, id: BlockId, 
     loop {
         let Some(info) = store.get(id) else { return };
         done(MIN_BYTES).await;
-        let verified = store.verify_paced(id, &ready, &done).await;
+        let verified = fingerprints::verify(shard, id, &ready, &done).await;
         // Verification may have stopped in the middle of a part.
         reads.end_turn(shard.env.now());
         let reading = match verified {

@@ -6,6 +6,7 @@ use super::group_checksum::group_checksum;
 use super::{copy, recovery};
 use crate::common::tokens::{check_pipeline, require_datanode, require_operator};
 use crate::error::fault_of;
+use crate::group::converted_length;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;
@@ -88,7 +89,12 @@ pub(crate) async fn transfer<E: Env>(
     match request {
         Request::GetVisibleLength { pool, block, token } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
-            let length = visible_length(shard, block)?;
+            let length = match visible_length(shard, block) {
+                Ok(length) => length,
+                Err(fault) => Box::pin(converted_length(shard, block))
+                    .await
+                    .ok_or(fault)?,
+            };
             Ok(Response::VisibleLength { length })
         }
         Request::GetBlockChecksum {

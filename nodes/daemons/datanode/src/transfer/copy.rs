@@ -15,12 +15,15 @@ use hadal_proto::frame::{Ack, FrameKind};
 use hadal_proto::transfer::{TransferProtocol, WriteBlock, WriteStage};
 use hadal_proto::{Fault, FaultClass, Protocol};
 use hadal_quic::{AckReceiver, AppendSender, open_append};
-use hadal_types::{Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role};
+use hadal_types::{
+    Block, BlockId, ClientId, DatanodeUuid, GenerationStamp, ReplicaState, Role, StorageUuid,
+    WriterCrc,
+};
 use std::rc::Rc;
 use store_replica::{ReadPart, ReplicaInfo, ReplicaReader, StoreError};
 
 /// The reason a transfer failed.
-enum CopyFailure {
+pub(crate) enum CopyFailure {
     /// The local replica is corrupt or unreadable.
     Source(StoreError),
     /// The first target found the data corrupt, although it was valid when sent. The caller
@@ -37,6 +40,13 @@ impl CopyFailure {
     /// Returns the failure for a first target that is unreachable or has stopped responding.
     fn connection_lost(reason: impl Into<String>) -> Self {
         Self::Target(Some(0), Fault::new(FaultClass::Retry, reason))
+    }
+
+    pub(crate) fn into_fault(self) -> Fault {
+        match self {
+            Self::Source(error) => fault_of(&error),
+            Self::CorruptAtTarget(fault) | Self::Target(_, fault) | Self::Local(fault) => fault,
+        }
     }
 }
 
@@ -188,6 +198,31 @@ async fn send<E: Env>(
     }
 }
 
+/// Returns the header of a stream that creates a single durable replica of `block`.
+pub(crate) fn copy_header<E: Env>(
+    shard: &Shard<E>,
+    block: Block,
+    storage: StorageUuid,
+    bytes_per_checksum: u32,
+    writer_crc: Option<WriterCrc>,
+) -> Result<WriteBlock, Fault> {
+    Ok(WriteBlock {
+        pool: shard.identity()?.pool,
+        block: Block { length: 0, ..block },
+        stage: WriteStage::Copy,
+        storage,
+        targets: Vec::new(),
+        bytes_per_checksum,
+        writer_crc,
+        client: ClientId(0),
+        sync_on_close: true,
+        tolerates_pauses: false,
+        expected_length: block.length,
+        token: Default::default(),
+        trace: None,
+    })
+}
+
 /// Opens a stream to the first target, which forwards the replica to the others.
 async fn open_targets<E: Env>(
     shard: &Shard<E>,
@@ -201,20 +236,11 @@ async fn open_targets<E: Env>(
         let message = format!("{} has a malformed address: {}", first.name, first.address);
         CopyFailure::Target(Some(0), Fault::new(FaultClass::BadRequest, message))
     })?;
+    let (chunk, writer_crc) = (source.bytes_per_checksum, source.writer_crc);
     let header = WriteBlock {
-        pool: shard.identity().map_err(CopyFailure::Local)?.pool,
-        block: Block { length: 0, ..block },
         stage,
-        storage: first.storage,
         targets: others.to_vec(),
-        bytes_per_checksum: source.bytes_per_checksum,
-        writer_crc: source.writer_crc,
-        client: ClientId(0),
-        sync_on_close: true,
-        tolerates_pauses: false,
-        expected_length: block.length,
-        token: Default::default(),
-        trace: None,
+        ..copy_header(shard, block, first.storage, chunk, writer_crc).map_err(CopyFailure::Local)?
     };
     let expect = Expect::node(Role::Datanode, first.name.clone());
     let dial = async {
@@ -271,6 +297,16 @@ async fn send_once<E: Env>(
         // The target may have sent a fault that explains why it closed the stream.
         Err(failure) => return Err(read_fault(shard, &mut acks).await.unwrap_or(failure)),
     };
+    await_ack(shard, &mut acks, first, last).await
+}
+
+/// Waits until the targets have acknowledged the frame with the sequence number `last`.
+pub(crate) async fn await_ack<E: Env, C: Conn>(
+    shard: &Shard<E>,
+    acks: &mut AckReceiver<C>,
+    first: &ReplicaTarget,
+    last: u64,
+) -> Result<(), CopyFailure> {
     let connection_lost =
         |error: hadal_env::NetError| CopyFailure::connection_lost(error.to_string());
     loop {
@@ -324,8 +360,6 @@ async fn stream<E: Env, C: Conn>(
     mut reader: ReplicaReader<VolumeDisk<E>>,
     length: u64,
 ) -> Result<u64, CopyFailure> {
-    let connection_lost =
-        |error: hadal_env::NetError| CopyFailure::connection_lost(error.to_string());
     while !reader.range().is_empty() {
         let part = read_part(shard, reads, &mut reader).await;
         let part = part.map_err(CopyFailure::Local)?;
@@ -335,23 +369,37 @@ async fn stream<E: Env, C: Conn>(
         if matches!(stage, WriteStage::Replace { .. }) {
             shard.throttle_move(part.data.len() as u64).await;
         }
-        let mut data = [part.data];
-        let sent = sender.send(FrameKind::Data, 0, part.offset, part.checksums, &mut data);
-        match shard.within(shard.send_timeout_ms(), sent).await {
-            Some(sent) => sent.map_err(connection_lost)?,
-            None => {
-                return Err(CopyFailure::connection_lost(
-                    "the target is not accepting data",
-                ));
-            }
-        };
+        send_part(shard, sender, part).await?;
     }
-    let last = sender
-        .send(FrameKind::Finish, 0, length, Bytes::new(), &mut [])
-        .await
-        .map_err(connection_lost)?;
+    send_end(shard, sender, length).await
+}
+
+pub(crate) async fn send_part<E: Env, C: Conn>(
+    shard: &Shard<E>,
+    sender: &mut AppendSender<C>,
+    part: ReadPart,
+) -> Result<u64, CopyFailure> {
+    let mut data = [part.data];
+    let sent = sender.send(FrameKind::Data, 0, part.offset, part.checksums, &mut data);
+    sequence_of(shard.within(shard.send_timeout_ms(), sent).await)
+}
+
+/// Tells the targets to finalize their replicas, and returns the sequence number of that frame.
+pub(crate) async fn send_end<E: Env, C: Conn>(
+    shard: &Shard<E>,
+    sender: &mut AppendSender<C>,
+    length: u64,
+) -> Result<u64, CopyFailure> {
+    let sent = sender.send(FrameKind::Finish, 0, length, Bytes::new(), &mut []);
+    let last = sequence_of(shard.within(shard.send_timeout_ms(), sent).await)?;
     sender.finish();
     Ok(last)
+}
+
+/// Converts the result of sending a frame, which is `None` after a timeout.
+fn sequence_of(sent: Option<Result<u64, hadal_env::NetError>>) -> Result<u64, CopyFailure> {
+    sent.ok_or_else(|| CopyFailure::connection_lost("the target is not accepting data"))?
+        .map_err(|error| CopyFailure::connection_lost(error.to_string()))
 }
 
 /// Returns the failure reported by an ack, if any. If the first target finds corrupt data, the
@@ -365,7 +413,7 @@ fn failure_from_ack(ack: &Ack) -> Option<CopyFailure> {
 }
 
 /// Returns the fault that the target sent before the stream broke, if any.
-async fn read_fault<E: Env, C: Conn>(
+pub(crate) async fn read_fault<E: Env, C: Conn>(
     shard: &Rc<Shard<E>>,
     acks: &mut AckReceiver<C>,
 ) -> Option<CopyFailure> {

@@ -1,17 +1,20 @@
 //! Serves reads. Checksums and data are sent exactly as stored on disk, and the reader verifies
-//! them.
+//! them. A converted block that is not stored here is relayed or decoded instead.
 
 use crate::common::CounterGuard;
+use crate::common::tokens::require_datanode;
 use crate::error::fault_of;
+use crate::group::{DecodedRead, may_be_converted};
 use crate::shard::{Shard, VolumeDisk, scanner};
 use bytes::Bytes;
+use hadal_blockpool::WorkClass;
 use hadal_env::{Conn, DiskHealth, Env};
 use hadal_proto::frame::FrameKind;
-use hadal_proto::transfer::{ReadBlock, ReadReply};
+use hadal_proto::transfer::{ReadBlock, ReadPurpose, ReadReply};
 use hadal_proto::{Fault, FaultClass, encode};
 use hadal_quic::ReadResponder;
 use hadal_token::Access;
-use hadal_types::{Block, Principal};
+use hadal_types::{Block, Principal, ReplicaState, StorageUuid};
 use std::rc::Rc;
 use store_replica::{CachePolicy, CachedPart, ReadPart, ReplicaReader, StoreError};
 
@@ -92,9 +95,24 @@ pub struct BlockRead<E: Env> {
     pub reply: ReadReply,
     shard: Rc<Shard<E>>,
     block: Block,
-    reader: ReplicaReader<VolumeDisk<E>>,
+    purpose: ReadPurpose,
+    reader: Reader<E>,
     _counted: CounterGuard,
     _span: tracing::Span,
+}
+
+enum Reader<E: Env> {
+    Stored(ReplicaReader<VolumeDisk<E>>, StorageUuid),
+    Decoded(Box<DecodedRead<E>>),
+}
+
+/// Returns the kind of background work that a read is part of, or `None` if a client is waiting.
+fn background_class(purpose: ReadPurpose) -> Option<WorkClass> {
+    match purpose {
+        ReadPurpose::Client | ReadPurpose::Decode => None,
+        ReadPurpose::Rebuild => Some(WorkClass::Rereplication),
+        ReadPurpose::Check => Some(WorkClass::Scan),
+    }
 }
 
 impl<E: Env> BlockRead<E> {
@@ -104,12 +122,36 @@ impl<E: Env> BlockRead<E> {
     /// # Errors
     /// Fails if the replica is corrupt or has changed, or if the disk times out.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
-        step(&self.shard, self.block, self.reader.next()).await
+        let (shard, block) = (&self.shard, self.block);
+        let (reader, storage) = match &mut self.reader {
+            Reader::Stored(reader, storage) => (reader, *storage),
+            Reader::Decoded(decoded) => return decoded.next().await,
+        };
+        if let Some(class) = background_class(self.purpose) {
+            return Box::pin(next_in_background(shard, block, class, storage, reader)).await;
+        }
+        let fault = match step(shard, block, reader.next()).await {
+            Err(fault) if self.purpose == ReadPurpose::Client => fault,
+            outcome => return outcome,
+        };
+        // A conversion may have dropped the replica during the read.
+        let (rest, chunk) = (reader.range(), Some(self.reply.bytes_per_checksum));
+        let length = rest.end - rest.start;
+        let opened = Box::pin(DecodedRead::open_converted(
+            shard, block, rest.start, length, chunk,
+        ))
+        .await?;
+        let mut decoded = opened.filter(|it| it.reply.end == rest.end).ok_or(fault)?;
+        let part = decoded.next().await;
+        self.reader = Reader::Decoded(decoded);
+        part
     }
 
     /// Frees the read-ahead buffer.
     pub fn rest(&mut self) {
-        self.reader.rest();
+        if let Reader::Stored(reader, _) = &mut self.reader {
+            reader.rest();
+        }
     }
 
     /// Returns the next part if it can be sent from the page cache. If this returns `None`, call
@@ -118,24 +160,61 @@ impl<E: Env> BlockRead<E> {
     /// # Errors
     /// Fails for the same reasons as [`Self::next`].
     pub async fn next_cached(&mut self) -> Result<Option<CachedPart<VolumeDisk<E>>>, Fault> {
-        step(&self.shard, self.block, self.reader.next_cached()).await
+        let Reader::Stored(reader, _) = &mut self.reader else {
+            return Ok(None);
+        };
+        match step(&self.shard, self.block, reader.next_cached()).await {
+            Err(_) if may_be_converted(&self.shard, self.block) => Ok(None),
+            outcome => outcome,
+        }
     }
 
     /// Returns whether all parts have been read.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        self.reader.range().is_empty()
+        match &self.reader {
+            Reader::Stored(reader, _) => reader.range().is_empty(),
+            Reader::Decoded(decoded) => decoded.is_finished(),
+        }
     }
+}
+
+async fn next_in_background<E: Env>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    class: WorkClass,
+    storage: StorageUuid,
+    reader: &mut ReplicaReader<VolumeDisk<E>>,
+) -> Result<Option<ReadPart>, Fault> {
+    if reader.range().is_empty() {
+        return Ok(None);
+    }
+    // Each part queues as a new task, so that streams take turns. If every source favored its oldest
+    // stream, each group could be held up by a different source.
+    let task = shard.begin_background(class, storage);
+    task.turn(&shard.env).await;
+    let part = guarded(shard, block, reader.next()).await;
+    task.end_turn(shard.env.now());
+    part
+}
+
+/// Like [`guarded`], but counts as client activity.
+pub(crate) fn step<E: Env, T>(
+    shard: &Rc<Shard<E>>,
+    block: Block,
+    read: impl Future<Output = Result<T, StoreError>>,
+) -> impl Future<Output = Result<T, Fault>> {
+    shard.common.background.handle_client(shard.env.now());
+    guarded(shard, block, read)
 }
 
 /// Runs a read on the replica store with a timeout. If the read fails, asks the scanner to check
 /// the replica.
-pub(crate) async fn step<E: Env, T>(
+async fn guarded<E: Env, T>(
     shard: &Rc<Shard<E>>,
     block: Block,
     read: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, Fault> {
-    shard.common.background.handle_client(shard.env.now());
     let read = shard.unless_reads_hang(block.id, read);
     let outcome = shard.within(shard.work_timeout_ms(), read).await;
     outcome.ok_or_else(|| shard.busy(block))??.map_err(|error| {
@@ -156,41 +235,77 @@ pub(crate) async fn open<E: Env>(
     policy: CachePolicy,
 ) -> Result<BlockRead<E>, Fault> {
     let span = hadal_trace::span!(header.trace, "read block", node = shard.config.name, block = %header.block.id, offset = header.offset);
-    let store = shard.store()?;
-    let id = header.block.id;
-    shard.check_block(&header.pool, id)?;
-    shard
-        .check_token(caller, &header.token, id, Access::Read)
-        .await?;
+    let (block, purpose) = (header.block, header.purpose);
+    shard.check_block(&header.pool, block.id)?;
+    if purpose == ReadPurpose::Client {
+        shard
+            .check_token(caller, &header.token, block.id, Access::Read)
+            .await?;
+    } else {
+        require_datanode(caller.role, "reading without a block token")?;
+    }
     // Take a stream slot only after checking the token, so that unauthorized readers do not use up
     // slots.
     let count = shard.count_stream()?;
+    let stored = open_stored(shard, header, policy).await;
+    let (reply, reader) = match stored {
+        Err(fault) if purpose == ReadPurpose::Client => {
+            let (offset, length) = (header.offset, header.length);
+            let open = Box::pin(DecodedRead::open_converted(
+                shard, block, offset, length, None,
+            ));
+            let decoded = open.await?.ok_or(fault)?;
+            (decoded.reply.clone(), Reader::Decoded(decoded))
+        }
+        stored => stored?,
+    };
+    Ok(BlockRead {
+        reply,
+        shard: Rc::clone(shard),
+        block,
+        purpose,
+        reader,
+        _counted: count,
+        _span: span,
+    })
+}
+
+async fn open_stored<E: Env>(
+    shard: &Rc<Shard<E>>,
+    header: &ReadBlock,
+    policy: CachePolicy,
+) -> Result<(ReadReply, Reader<E>), Fault> {
+    let (store, id) = (shard.store()?, header.block.id);
     let info = store.get(id).ok_or_else(|| {
         Fault::new(
             FaultClass::NotFound,
             format!("{id}: no replica on {}", shard.config.name),
         )
     })?;
+    let is_member = header.purpose != ReadPurpose::Client;
+    if is_member && (info.block != header.block || info.state != ReplicaState::Finalized) {
+        let message = format!(
+            "{} is not a finalized replica of {}",
+            info.block, header.block
+        );
+        return Err(Fault::new(FaultClass::StaleReplica, message));
+    }
     shard.disk_of(id).check(DiskHealth::ReadsHang)?;
     let visible = info.readable_length(header.block.length).unwrap_or(0);
     let length = header.length.min(visible.saturating_sub(header.offset));
-    let reader = store.open_located(header.block, header.offset, length, policy);
-    let reader = step(shard, header.block, reader).await?;
-    let chunk = u64::from(info.bytes_per_checksum);
-    let reply = ReadReply {
-        bytes_per_checksum: info.bytes_per_checksum,
-        start: header.offset / chunk * chunk,
-        end: (header.offset + length)
-            .next_multiple_of(chunk)
-            .min(visible),
-        visible_length: visible,
+    let policy = if background_class(header.purpose).is_some() {
+        CachePolicy::Never
+    } else {
+        shard.common.background.handle_client(shard.env.now());
+        policy
     };
-    Ok(BlockRead {
-        reply,
-        shard: Rc::clone(shard),
-        block: header.block,
-        reader,
-        _counted: count,
-        _span: span,
-    })
+    let reader = store.open_located(header.block, header.offset, length, policy);
+    let mut reader = guarded(shard, header.block, reader).await?;
+    if is_member {
+        // The stream often waits for the other members, and should not tie up a buffer meanwhile.
+        reader = reader.without_read_ahead();
+    }
+    let chunk = info.bytes_per_checksum;
+    let reply = ReadReply::covering(header.offset, length, visible, chunk, info.writer_crc);
+    Ok((reply, Reader::Stored(reader, info.storage)))
 }

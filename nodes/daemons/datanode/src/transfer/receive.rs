@@ -17,9 +17,10 @@ use crate::common::CounterGuard;
 use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
 use crate::shard::timeouts::{ERROR_ACK_WAIT_MS, IDLE_MS};
-use crate::shard::{NetConn, Shard, VolumeDisk};
+use crate::shard::{NetConn, Shard, VolumeDisk, fingerprints};
 use futures_util::future::{Either, select};
 use futures_util::{FutureExt, select_biased};
+use hadal_blockpool::fingerprints::RunningCrc;
 use hadal_blockpool::receiver::{Downstream, Durability, Work};
 use hadal_blockpool::{BlockReceiver, PipelineError};
 use hadal_env::{Conn, Disk, Env, Notify, until};
@@ -34,7 +35,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
-use store_replica::ReplicaWriter;
+use store_replica::{ReplicaInfo, ReplicaWriter};
 use tracing::Instrument;
 
 /// State shared by a stream's tasks.
@@ -42,6 +43,8 @@ struct Progress {
     receiver: RefCell<BlockReceiver>,
     /// Notified when an ack arrives from the next node.
     changed: Notify,
+    /// The CRC of the data so far, if this is an internal block.
+    running: RefCell<Option<Box<RunningCrc>>>,
 }
 
 /// Serves a stream on which a client or the upstream DataNode writes a block.
@@ -151,6 +154,7 @@ async fn receive_block<E: Env>(
     let progress = Progress {
         receiver: RefCell::new(BlockReceiver::new(header.block, next_node, syncs, slow_ms)),
         changed: Notify::new(),
+        running: RefCell::new(fingerprints::begin(&writer.info())),
     };
     let next_address = downstream.as_ref().map(|next| next.address);
     let (mut sender, downstream_acks) = downstream.map(|next| (next.sender, next.acks)).unzip();
@@ -186,7 +190,8 @@ async fn receive_block<E: Env>(
     // one.
     let durably = progress.receiver.borrow().syncs_at_end();
     let (owner, request) = (Rc::clone(shard), header.clone());
-    let finalized = async move { finalize(&owner, &request, writer, durably).await };
+    let running = progress.running.take();
+    let finalized = async move { finalize(&owner, &request, writer, running, durably).await };
     shard.detach_on(hang, finalized).await??;
     progress.receiver.borrow_mut().handle_finalized();
     loop {
@@ -287,13 +292,18 @@ async fn set_up<E: Env>(
 
 /// Finalizes and reports the replica once all bytes have arrived. A replica transferred for a
 /// pipeline becomes an open replica instead.
-async fn finalize<E: Env>(
+pub(crate) async fn finalize<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &WriteBlock,
     writer: ReplicaWriter<VolumeDisk<E>>,
+    running: Option<Box<RunningCrc>>,
     durably: bool,
 ) -> Result<(), PipelineError> {
-    let storage = writer.info().storage;
+    let ReplicaInfo {
+        storage,
+        writer_crc,
+        ..
+    } = writer.info();
     let (finished, kind) = if header.stage == WriteStage::TransferRbw {
         (
             join_pipeline(shard, header, writer).await,
@@ -323,8 +333,9 @@ async fn finalize<E: Env>(
         WriteStage::Replace { delete_hint } => delete_hint,
         _ => DatanodeUuid(0),
     };
+    let fingerprint = running.and_then(|it| it.fingerprint(block.length, writer_crc));
     shard
-        .report_with_hint(storage, block, kind, delete_hint)
+        .report_with_hint(storage, block, kind, delete_hint, fingerprint)
         .await;
     Ok(())
 }
@@ -419,6 +430,9 @@ async fn frame_loop<E: Env>(
                 written
                     .ok_or_else(|| PipelineError::here(shard.busy(header.block)))?
                     .map_err(|error| PipelineError::here(fault_of(&error)))?;
+                if let Some(running) = progress.running.borrow_mut().as_mut() {
+                    running.add(head.offset, head.payload_length.into(), &frame.aux);
+                }
                 if matches!(header.stage, WriteStage::Replace { .. }) {
                     shard.throttle_move(u64::from(head.payload_length)).await;
                 }
