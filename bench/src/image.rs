@@ -189,6 +189,7 @@ pub(crate) fn build_with(files: usize, files_per_dir: usize) -> Namesystem {
             replaced: None,
             acl: Vec::new(),
             storage_policy: None,
+            ec_policy: None,
         };
         apply(&mut namesystem, create);
         apply(

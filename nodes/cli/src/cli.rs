@@ -3,6 +3,7 @@
 use crate::admin::balancer::{self, BalancerArgs};
 use crate::admin::debug::Debug;
 use crate::admin::dfsadmin::Dfsadmin;
+use crate::admin::ec::{self, EcArgs};
 use crate::admin::fsck;
 use crate::admin::fsck::FsckArgs;
 use crate::admin::haadmin::Haadmin;
@@ -111,9 +112,8 @@ pub(crate) enum Command {
     Oiv(OivArgs),
     /// Show the edits stored in an edit log segment
     Oev(OevArgs),
-    /// Manage erasure coding (not supported in this version)
-    #[command(hide = true)]
-    Ec(unsupported::AnyArguments),
+    /// Manage erasure coding policies, and convert replicated files in place
+    Ec(EcArgs),
     /// Manage encryption zones (not supported in this version)
     #[command(hide = true)]
     Crypto(unsupported::AnyArguments),
@@ -369,7 +369,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Mover(args) => mover::run(&global, console, &args),
         Command::Oiv(args) => oiv::run(&console, args),
         Command::Oev(args) => oev::run(&console, &args),
-        Command::Ec(_) => Ok(unsupported::missing(&console, "ec")),
+        Command::Ec(args) => ec::run(&global, console, &args),
         Command::Crypto(_) => Ok(unsupported::missing(&console, "crypto")),
         Command::Cacheadmin(_) => Ok(unsupported::missing(&console, "cacheadmin")),
     }
@@ -436,13 +436,13 @@ impl Cli {
         match &self.command {
             Command::Dfsadmin(Dfsadmin::Other(_))
             | Command::Haadmin(Haadmin::Other(_))
-            | Command::Ec(_)
             | Command::Crypto(_)
             | Command::Cacheadmin(_)
             | Command::Debug(Debug::Other(_)) => false,
             Command::Namenode(NamenodeArgs { node, .. })
             | Command::Datanode(DatanodeArgs { node, .. })
             | Command::Journalnode(node) => node.rest.is_empty(),
+            Command::Ec(args) => args.is_valid(),
             _ => true,
         }
     }

@@ -48,17 +48,13 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
         if !arg.starts_with('-') {
             break if arg == "fs" { "dfs".into() } else { arg };
         }
-        let arg = convert_generic_option(arg);
-        let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
-        out.push(arg);
-        if takes_value {
-            out.extend(rest.next());
-        }
+        push_generic_option(&mut out, arg, &mut rest);
     };
     out.push(command.clone());
     let rest: Vec<String> = rest.collect();
     match command.as_str() {
         "dfs" => dfs(&mut out, rest)?,
+        "ec" => ec(&mut out, rest),
         name if SUBCOMMAND_GROUPS.contains(&name) => {
             let group = root
                 .find_subcommand(name)
@@ -128,12 +124,7 @@ fn convert_group_command(
             out.extend(["--fs".into(), format!("hdfs://{nameservice}")]);
             continue;
         }
-        let arg = convert_generic_option(arg);
-        let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
-        out.push(arg);
-        if takes_value {
-            out.extend(rest.next());
-        }
+        push_generic_option(out, arg, &mut rest);
     }
     if let Some(verb) = rest.next() {
         let bare = verb.strip_prefix('-').unwrap_or(&verb);
@@ -159,6 +150,34 @@ fn is_generic(arg: &str) -> bool {
     arg.starts_with("--") || arg.starts_with("-D") || matches!(arg, "-conf" | "-fs")
 }
 
+/// Passes a generic option to clap, along with its value if it has one.
+fn push_generic_option(
+    out: &mut Vec<String>,
+    arg: String,
+    rest: &mut impl Iterator<Item = String>,
+) {
+    let arg = convert_generic_option(arg);
+    let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
+    out.push(arg);
+    if takes_value {
+        out.extend(rest.next());
+    }
+}
+
+/// `ec` parses its own commands, so clap gets to interpret only the generic options.
+fn ec(out: &mut Vec<String>, rest: Vec<String>) {
+    let mut rest = rest.into_iter();
+    let mut words = vec!["--".to_owned()];
+    while let Some(arg) = rest.next() {
+        if is_generic(&arg) || arg == "-h" {
+            push_generic_option(out, arg, &mut rest);
+        } else {
+            words.push(arg);
+        }
+    }
+    out.extend(words);
+}
+
 fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
     let mut rest = rest.into_iter();
     let requested = loop {
@@ -168,12 +187,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
         if !is_generic(&arg) {
             break arg;
         }
-        let arg = convert_generic_option(arg);
-        let takes_value = OPTIONS_WITH_VALUE.contains(&arg.as_str());
-        out.push(arg);
-        if takes_value {
-            out.extend(rest.next());
-        }
+        push_generic_option(out, arg, &mut rest);
     };
     let Some(verb) = requested.strip_prefix('-').and_then(syntax::find) else {
         let hint = match syntax::find(&requested) {

@@ -198,6 +198,12 @@ fn the_handbook_lists_every_command() {
             list_verbs(&mut page);
             continue;
         }
+        if name == "ec" {
+            for (synopsis, about) in crate::admin::ec::syntax::COMMANDS {
+                page += &format!("- `{synopsis}`: {about}\n");
+            }
+            continue;
+        }
         list_arguments(&mut page, "", command);
         for verb in command.get_subcommands().filter(|it| !it.is_hide_set()) {
             let words = words(command, verb);

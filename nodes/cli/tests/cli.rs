@@ -300,7 +300,7 @@ fn recursive_commands_stay_inside_a_local_tree() {
 fn unsupported_features_are_reported_by_name() {
     let shell = Shell::new();
     for (args, name) in [
-        (&["dfs", "-count", "-e", "/"][..], "dfs -count -e"),
+        (&["dfs", "-ls", "-e", "file:///"][..], "Erasure Coding"),
         (&["dfsadmin", "-help", "upgrade"], "dfsadmin -upgrade"),
         (&["dfsadmin", "-upgrade", "query"], "dfsadmin -upgrade"),
         (&["dfsadmin", "-refresh", "h:1", "key"], "dfsadmin -refresh"),
@@ -313,7 +313,6 @@ fn unsupported_features_are_reported_by_name() {
         (&["namenode", "-rollback"], "namenode -rollback"),
         (&["balancer", "-asService"], "balancer -asService"),
         (&["oiv", "-i", "f", "-p", "Web"], "oiv -p Web"),
-        (&["ec", "-listPolicies"], "ec is not supported"),
         (&["crypto", "-listZones"], "crypto is not supported"),
         (&["cacheadmin"], "cacheadmin is not supported"),
     ] {

@@ -3,6 +3,7 @@
 pub(crate) mod balancer;
 pub(crate) mod debug;
 pub(crate) mod dfsadmin;
+pub(crate) mod ec;
 pub(crate) mod fsck;
 pub(crate) mod haadmin;
 pub(crate) mod mover;

@@ -1,11 +1,16 @@
 //! Command output. Results go to standard output, and errors go to standard error.
 
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::borrow::Cow;
 use std::io::{BufWriter, ErrorKind, IsTerminal, Stdout, Write, stderr, stdout};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 /// Size of the output buffer, in bytes.
 const BUFFER_BYTES: usize = 64 << 10;
+
+/// Interval between redraws of a progress bar.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A command's output streams, which may be a terminal or pipes.
 pub(crate) struct Console {
@@ -37,6 +42,22 @@ impl Console {
     /// Returns whether to draw progress bars, which are only for interactive use.
     pub(crate) fn shows_progress(&self) -> bool {
         !self.quiet && !self.json && stderr().is_terminal()
+    }
+
+    /// Starts a progress bar that counts bytes, unless progress is not shown.
+    pub(crate) fn byte_progress(&self) -> Option<ProgressBar> {
+        if !self.shows_progress() {
+            return None;
+        }
+        let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
+        let template = if self.color {
+            "{bar:30.cyan/blue} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
+        } else {
+            "{bar:30} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
+        };
+        bar.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
+        bar.enable_steady_tick(REDRAW_INTERVAL);
+        Some(bar)
     }
 
     /// Prints one or more lines of results. On a terminal, unprintable characters become `?`.

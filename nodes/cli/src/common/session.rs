@@ -134,6 +134,7 @@ pub(crate) fn create_options(config: &Config) -> CreateOptions {
         replication: (client.replication > 0).then_some(client.replication),
         block_size: (client.block_size.0 > 0).then_some(client.block_size.0),
         first_block: false,
+        ec_policy: None,
     }
 }
 

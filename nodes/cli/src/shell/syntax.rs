@@ -68,7 +68,7 @@ const PUT_USAGE: &str = "[-f] [-p] [-l] [-d] [-t <thread count>] <localsrc> ... 
 /// All commands, in alphabetical order.
 #[rustfmt::skip]
 pub(crate) static VERBS: &[Verb] = &[
-    verb!("appendToFile", ["n"], [], 0, UNLIMITED, "[-n] <localsrc> ... <dst>", "Append local files to the destination file, creating it if needed. If the source is -, read from standard input. With -n, start a new block"),
+    verb!("appendToFile", ["n"], [], 0, UNLIMITED, "[-n] <localsrc> ... <dst>", "Append local files to the destination file, creating it if needed. If the source is -, read from standard input. With -n, start a new block, which a striped file requires"),
     verb!("cat", ["ignoreCrc"], [], 1, UNLIMITED, "[-ignoreCrc] <src> ...", "Write files to standard output"),
     verb!("checksum", ["v"], [], 1, UNLIMITED, "[-v] <src> ...", "Print the checksum of each file"),
     verb!("chgrp", ["R"], [], 2, UNLIMITED, "[-R] GROUP PATH...", "Change the group of files and directories. With -R, apply the change recursively"),
@@ -77,7 +77,7 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("concat", [], [], 0, UNLIMITED, "<target path> <src path> <src path> ...", "Append the source files to the target by moving their blocks, and then remove the sources. All of the files must be in the same directory"),
     verb!("copyFromLocal", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Same as -put"),
     verb!("copyToLocal", GET_FLAGS, ["t", "q"], 1, UNLIMITED, GET_USAGE, "Same as -get"),
-    verb!("count", ["q", "h", "v", "u", "x", "e", "s"], ["t"], 1, UNLIMITED, "[-q] [-h] [-v] [-t [<storage type>]] [-u] [-x] [-s] <path> ...", "Count the directories, files and bytes under each path. Use -q to include quotas, -u to show only quotas, -h for human-readable sizes, and -v to print a header. With -q or -u, use -t to show the quotas for a comma-separated list of storage types, or for all of them. Use -x to exclude what exists only in snapshots, and -s to show it in extra columns"),
+    verb!("count", ["q", "h", "v", "u", "x", "e", "s"], ["t"], 1, UNLIMITED, "[-q] [-h] [-v] [-t [<storage type>]] [-u] [-x] [-e] [-s] <path> ...", "Count the directories, files and bytes under each path. Use -q to include quotas, -u to show only quotas, -h for human-readable sizes, and -v to print a header. With -q or -u, use -t to show the quotas for a comma-separated list of storage types, or for all of them. Use -x to exclude what exists only in snapshots, and -s to show it in extra columns. Use -e to show the erasure coding policy"),
     verb!("cp", ["f", "p", "d"], ["t", "q", "preserve"], 2, UNLIMITED, "[-f] [-p | -p[topax]] [-d] [-t <thread count>] <src> ... <dst>", "Copy files and directories within or between file systems. Use -f to overwrite existing files, -d to write directly to the destination without a temporary file, and -t to set how many files are copied in parallel. Use -p to preserve timestamps, ownership and permissions, or add letters to choose among timestamps (t), ownership (o), permissions (p), ACLs (a) and extended attributes (x)"),
     verb!("createSnapshot", [], [], 0, UNLIMITED, "<snapshotDir> [<snapshotName>]", "Take a snapshot of a directory. The default name is based on the current time"),
     verb!("deleteSnapshot", [], [], 0, UNLIMITED, "<snapshotDir> <snapshotName>", "Delete a snapshot, and free the data that only it retained"),
@@ -92,7 +92,7 @@ pub(crate) static VERBS: &[Verb] = &[
     verb!("getmerge", ["nl", "skip-empty-file"], [], 2, UNLIMITED, "[-nl] [-skip-empty-file] <src> ... <localdst>", "Concatenate files into one local file. With -nl, add a newline after each file"),
     verb!("head", [], [], 1, 1, "<file>", "Show the first kilobyte of a file"),
     verb!("help", [], [], 0, UNLIMITED, "[cmd ...]", "Show help for the given commands, or for all commands"),
-    verb!("ls", LS_FLAGS, [], 0, UNLIMITED, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [<path> ...]", "List files and directories. Use -R to list recursively, or -d to list directories themselves instead of their contents. Use -C to print only paths, -h for human-readable sizes, and -q to print ? in place of unprintable characters. Use -t to sort by time, -S to sort by size, and -r to reverse the order. With -u, use access times instead of modification times"),
+    verb!("ls", LS_FLAGS, [], 0, UNLIMITED, "[-C] [-d] [-h] [-q] [-R] [-t] [-S] [-r] [-u] [-e] [<path> ...]", "List files and directories. Use -R to list recursively, or -d to list directories themselves instead of their contents. Use -C to print only paths, -h for human-readable sizes, and -q to print ? in place of unprintable characters. Use -t to sort by time, -S to sort by size, and -r to reverse the order. With -u, use access times instead of modification times. Use -e to show erasure coding policies"),
     verb!("lsr", LS_FLAGS, [], 0, UNLIMITED, "[<path> ...]", "Deprecated: use -ls -R"),
     verb!("mkdir", ["p"], [], 1, UNLIMITED, "[-p] <path> ...", "Create directories. With -p, create parent directories as needed, and do not fail if a directory already exists"),
     verb!("moveFromLocal", PUT_FLAGS, ["t", "q"], 1, UNLIMITED, PUT_USAGE, "Like -put, but remove each local file once it has been copied"),

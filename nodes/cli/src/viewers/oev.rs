@@ -5,6 +5,8 @@
 //! that exist in both systems. The fields come from Hadal's edits, which refer to inodes where HDFS
 //! uses paths.
 
+mod erasure;
+
 use super::{ViewerFiles, quota_limit, xattr_name, xml_value};
 use crate::common::console::Console;
 use crate::common::humanize;
@@ -171,7 +173,7 @@ impl Render for ClientId {
 impl Render for Block {
     fn render(&self) -> Value {
         json!({
-            "BLOCK_ID": self.id.signed(),
+            "BLOCK_ID": self.id.render(),
             "NUM_BYTES": self.length,
             "GENSTAMP": self.generation_stamp.0,
         })
@@ -277,7 +279,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         Create "OP_ADD" {
             parent "PARENTID", inode "INODEID", name "NAME", permission "MODE", owner "USERNAME", group "GROUPNAME",
             replication "REPLICATION", block_size "BLOCKSIZE", holder "CLIENT_NAME", replaced "REPLACED",
-            acl "ENTRY", storage_policy "POLICYID"
+            acl "ENTRY", storage_policy "POLICYID", ec_policy "ERASURE_CODING_POLICY"
         }
         AddBlock "OP_ADD_BLOCK" { inode "INODEID", block "BLOCK_ID", generation_stamp "GENSTAMP", previous "PREVIOUS", pipeline "PIPELINE" }
         AbandonBlock "OP_ABANDON_BLOCK" { inode "INODEID", block "BLOCK_ID" }
@@ -318,10 +320,19 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         CreateSnapshot "OP_CREATE_SNAPSHOT" { inode "INODEID", name "SNAPSHOTNAME" }
         RenameSnapshot "OP_RENAME_SNAPSHOT" { inode "INODEID", from "SNAPSHOTOLDNAME", to "SNAPSHOTNEWNAME" }
         DeleteSnapshot "OP_DELETE_SNAPSHOT" { inode "INODEID", name "SNAPSHOTNAME" }
+        PutPolicy "OP_PUT_ERASURE_CODING_POLICY" { info "POLICY" }
+        SetFileLayout "OP_SET_ERASURE_CODING_POLICY" { inode "INODEID", layout "ERASURE_CODING_POLICY" }
+        SetConversionRule "OP_SET_CONVERSION_RULE" { inode "INODEID", rule "RULE" }
+        RecordVerification "OP_RECORD_VERIFICATION" { group "BLOCK", verification "FINGERPRINT" }
+        BeginConversion "OP_BEGIN_CONVERSION" { inode "INODEID", group "GROUP" }
+        FinishConversion "OP_FINISH_CONVERSION" { group "BLOCK_ID" }
+        BeginRestore "OP_BEGIN_RESTORE" { group "BLOCK_ID" }
+        DissolveGroup "OP_DISSOLVE_GROUP" { group "BLOCK_ID" }
         #[cfg(debug_assertions)]
         Note "OP_NOTE" { text "TEXT" }
     };
     fields.extend(op_fields);
+    fields.extend(erasure::pipeline_indices(&edit.op).map(|it| ("BLOCK_INDEX", it)));
     (opcode, fields)
 }
 
@@ -405,6 +416,13 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part} not found in: {text}");
         }
+    }
+
+    #[test]
+    fn group_ids_are_negative_as_in_hdfs() {
+        let group = BlockId(1).to_group();
+        let text = render(EditOp::FinishConversion { group });
+        assert!(text.contains("<BLOCK_ID>-9223372036854775792<"), "{text}");
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! The formats match those of the HDFS viewer, except for the contents of snapshots. HDFS prints
 //! its internal diff lists, whereas `--includeSnapshots` lists each snapshot as clients see it.
 
+mod erasure;
+
 use super::{ViewerFiles, escaped, quota_limit, xattr_name};
 use crate::common::console::Console;
 use crate::common::{humanize, unsupported};
@@ -13,6 +15,7 @@ use hadal_namenode::{ImageContents, read_image};
 use hadal_namesystem::{InodeView, View};
 use hadal_proto::client::XAttr;
 use hadal_shard::{Cores, ShardOptions, run_on_this_thread};
+use hadal_types::Block;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{Result as IoResult, Write};
@@ -53,6 +56,10 @@ struct Include {
     /// Add a column with each inode's own storage policy ID to the output of the Delimited processor
     #[arg(long = "sp")]
     storage_policy: bool,
+    /// Add a column with each inode's own erasure coding policy to the output of the Delimited
+    /// processor
+    #[arg(long = "ec")]
+    ec_policy: bool,
 }
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -136,11 +143,12 @@ fn xml(out: &mut dyn Write, image: &ImageContents, include: Include) -> IoResult
         element("txid", view.txid()),
     ];
     writeln!(out, "{}", element("NameSection", name.concat()))?;
+    erasure::xml_sections(out, view)?;
     let last = element("lastInodeId", ids.inode.0);
     let count = element("numInodes", view.inode_count());
     writeln!(out, "<INodeSection>{last}{count}")?;
     for inode in view.inodes() {
-        writeln!(out, "{}", element("inode", xml_inode(&inode)))?;
+        writeln!(out, "{}", element("inode", xml_inode(view, &inode)))?;
     }
     writeln!(out, "</INodeSection>\n<INodeDirectorySection>")?;
     for directory in view.inodes().filter(|inode| inode.file.is_none()) {
@@ -192,7 +200,7 @@ fn xml_snapshots(out: &mut dyn Write, view: &View, include: Include) -> IoResult
         writeln!(out, "<snapshot>{id}{root}")?;
         if include.snapshots {
             for (path, inode) in view.snapshot_inodes(snapshot.id) {
-                let fields = element("path", escaped(&path)) + &xml_inode(&inode);
+                let fields = element("path", escaped(&path)) + &xml_inode(view, &inode);
                 writeln!(out, "{}", element("inode", fields))?;
             }
         }
@@ -233,7 +241,17 @@ fn xml_quotas(directory: &InodeView) -> String {
     text
 }
 
-fn xml_inode(inode: &InodeView) -> String {
+fn xml_block(view: &View, block: Block) -> String {
+    let fields = [
+        element("id", block.id.0.cast_signed()),
+        element("genstamp", block.generation_stamp.0),
+        element("numBytes", block.length),
+        erasure::xml_fingerprints(view, block),
+    ];
+    element("block", fields.concat())
+}
+
+fn xml_inode(view: &View, inode: &InodeView) -> String {
     let kind = match inode.file {
         Some(_) => "FILE",
         None => "DIRECTORY",
@@ -258,17 +276,13 @@ fn xml_inode(inode: &InodeView) -> String {
     if let Some(policy) = inode.extras.storage_policy {
         text += &element("storagePolicyId", policy.tag());
     }
+    text += &erasure::xml_attributes(inode);
     let Some(file) = &inode.file else {
         return text + &xml_quotas(inode);
     };
     let mut blocks = String::new();
     for block in &file.blocks {
-        let fields = [
-            element("id", block.id.signed()),
-            element("genstamp", block.generation_stamp.0),
-            element("numBytes", block.length),
-        ];
-        blocks += &element("block", fields.concat());
+        blocks += &xml_block(view, *block);
     }
     text += &element("blocks", blocks);
     if let Some(holder) = file.holder {
@@ -304,7 +318,8 @@ fn table(out: &mut dyn Write, view: &View, delimiter: u8, include: Include) -> R
     let mut table = csv::WriterBuilder::new();
     let mut table = table.delimiter(delimiter).from_writer(out);
     let policy_column = include.storage_policy.then_some("StoragePolicyId");
-    table.write_record(COLUMNS.into_iter().chain(policy_column))?;
+    let ec_column = include.ec_policy.then_some("ErasureCodingPolicy");
+    table.write_record(COLUMNS.into_iter().chain(policy_column).chain(ec_column))?;
     let live = view.inodes().map(|inode| (view.path_of(inode.id), inode));
     for (path, inode) in live.chain(snapshot_inodes(view, include)) {
         let mut row = vec![path];
@@ -332,6 +347,9 @@ fn table(out: &mut dyn Write, view: &View, delimiter: u8, include: Include) -> R
             let policy = inode.extras.storage_policy;
             row.push(policy.map_or(0, |it| it.tag()).to_string());
         }
+        if include.ec_policy {
+            row.push(erasure::policy_cell(&inode));
+        }
         table.write_record(&row)?;
     }
     Ok(table.flush()?)
@@ -342,6 +360,7 @@ fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()
     let mut counts: BTreeMap<u64, u64> = BTreeMap::new();
     let (mut files, mut directories, mut blocks, mut space, mut max_file_size) =
         (0u64, 0u64, 0u64, 0u64, 0);
+    let usage = erasure::SpaceUsage::new(view);
     let mut seen = BTreeSet::new();
     let in_snapshots = snapshot_inodes(view, args.include).map(|(_, inode)| inode);
     for inode in view.inodes().chain(in_snapshots) {
@@ -357,7 +376,7 @@ fn distribution(out: &mut dyn Write, view: &View, args: &OivArgs) -> IoResult<()
         *counts.entry(steps.saturating_mul(args.step)).or_default() += 1;
         files += 1;
         blocks += file.blocks.len() as u64;
-        space = space.saturating_add(length.saturating_mul(u64::from(file.replication)));
+        space = space.saturating_add(usage.of(&inode));
         max_file_size = length.max(max_file_size);
     }
     writeln!(out, "Size\tNumFiles")?;
@@ -387,11 +406,12 @@ mod tests {
     use hadal_namesystem::{Namesystem, NamesystemConfig};
     use hadal_proto::client::AclEntry;
     use hadal_proto::edit::{Edit, EditOp};
+    use hadal_proto::erasure::{EcPolicy, FileLayout};
     use hadal_proto::quota::{Quota, TypeQuota};
     use hadal_proto::storage::{StoragePolicy, StorageType};
     use hadal_types::{
-        Block, BlockId, BlockPoolId, CallId, ClientId, ClusterId, GenerationStamp, InodeId,
-        NamespaceInfo, Tick, TxId,
+        BlockId, BlockPoolId, CallId, ClientId, ClusterId, GenerationStamp, InodeId, NamespaceInfo,
+        Tick, TxId,
     };
 
     /// Builds an image with two files: a closed 30-byte file inside `directory`, and an open file
@@ -422,6 +442,7 @@ mod tests {
             replaced: None,
             acl: Vec::new(),
             storage_policy: None,
+            ec_policy: None,
         };
         let first = (BlockId((1 << 30) + 1), GenerationStamp(1001));
         let ops = [
@@ -562,6 +583,9 @@ mod tests {
             }],
         };
         let (policy, name) = (Some(StoragePolicy::Cold), "s".to_owned());
+        let layout = Some(FileLayout::Striped {
+            policy: EcPolicy::SYSTEM[0],
+        });
         let edits = vec![
             EditOp::SetAcl {
                 inode,
@@ -571,6 +595,7 @@ mod tests {
             EditOp::SetXAttr { inode, xattr },
             EditOp::SetQuota { inode, quota },
             EditOp::SetStoragePolicy { inode, policy },
+            EditOp::SetFileLayout { inode, layout },
             EditOp::SetSnapshottable {
                 inode,
                 allowed: true,
@@ -582,6 +607,7 @@ mod tests {
         let include = Include {
             snapshots: true,
             storage_policy: true,
+            ec_policy: true,
         };
         let output = text(|out| {
             xml(out, &image, include)?;
@@ -590,11 +616,13 @@ mod tests {
         for part in [
             "<xattrs><xattr><ns>USER</ns><name>tag</name><valHex>ff</valHex></xattr></xattrs>",
             "<acls><acl>user:bob:r-x</acl><acl>group::r-x</acl></acls>",
-            "<storagePolicyId>2</storagePolicyId><nsquota>9</nsquota><dsquota>-1</dsquota>",
+            "<storagePolicyId>2</storagePolicyId><erasureCodingPolicyId>1<",
+            "<nsquota>9</nsquota><dsquota>-1</dsquota>",
             "<typeQuota><type>SSD</type><quota>7</quota></typeQuota>",
             "<snapshotCounter>1</snapshotCounter><numSnapshots>1</numSnapshots>",
             "<path>/d/.snapshot/s/f</path>",
-            "|9|-1|drwxr-xr-x+|alice|staff|2\n",
+            "|9|-1|drwxr-xr-x+|alice|staff|2|RS-6-3-1024k\n",
+            "<policyName>RS-6-3-1024k</policyName>",
             "\n/d/.snapshot/s/f|3|",
         ] {
             assert!(output.contains(part), "{part} not found in: {output}");

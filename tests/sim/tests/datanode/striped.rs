@@ -6,7 +6,6 @@ use hadal_proto::erasure::{BlockGroup, Codec, EcPolicy, GroupHealth, LocatedGrou
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{BlockChecksumKind, Request, Response, WriteStage};
 use hadal_types::{BlockId, CrcType, GenerationStamp, WriterCrc};
-use sim::Crash;
 
 const GROUP: BlockId = BlockId(7).to_group();
 const LENGTH: u64 = 7_000;

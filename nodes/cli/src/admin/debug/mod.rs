@@ -4,6 +4,7 @@
 
 pub(crate) mod replica_files;
 
+use crate::admin::dfsadmin::report::groups_json;
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::operator::{self, Operator, unexpected};
@@ -264,6 +265,7 @@ fn namenode_json(stats: &NamenodeStats) -> Value {
         "postponed": stats.postponed,
         "pending_deletion": stats.pending_deletion,
         "pending_datanode_messages": stats.pending_datanode_messages,
+        "groups": groups_json(&stats.groups),
         "inodes": stats.inodes,
         "open_files": stats.open_files,
         "last_written": stats.last_written.0,

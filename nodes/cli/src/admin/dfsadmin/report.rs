@@ -6,6 +6,7 @@ use anyhow::Result;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, SafeModeAction};
 use hadal_proto::client::FsStats;
 use hadal_proto::datanode::StorageReport;
+use hadal_proto::erasure::GroupStats;
 use serde_json::{Value, json};
 
 /// Selects which DataNodes to show. If no flag is set, all are shown.
@@ -89,6 +90,7 @@ pub(crate) async fn run(operator: &Operator, selection: NodeFilter) -> Result<i3
             "under_replicated": stats.under_replicated,
             "corrupt_blocks": stats.corrupt_blocks,
             "missing_blocks": stats.missing_blocks,
+            "groups": groups_json(&stats.groups),
             "inodes": stats.inodes,
             "blocks": stats.blocks,
             "bytes_per_inode": bytes_per_unit(stats.tree_bytes, stats.inodes),
@@ -119,6 +121,11 @@ fn lines(
     now_ms: u64,
 ) -> Vec<String> {
     let present = stats.used + stats.remaining;
+    let groups = &stats.groups;
+    // The counters for blocks include the groups, which HDFS lists separately.
+    let under_replicated = stats.under_replicated.saturating_sub(groups.low_redundancy);
+    let corrupt = stats.corrupt_blocks.saturating_sub(groups.corrupt);
+    let missing = stats.missing_blocks.saturating_sub(groups.missing);
     let mut lines = vec![
         format!("Configured Capacity: {}", report_size(stats.capacity)),
         format!("Present Capacity: {}", report_size(present)),
@@ -126,9 +133,10 @@ fn lines(
         format!("DFS Used: {}", report_size(stats.used)),
         format!("DFS Used%: {}", percent(stats.used, present)),
         "Replicated Blocks:".into(),
-        format!("\tUnder replicated blocks: {}", stats.under_replicated),
-        format!("\tBlocks with corrupt replicas: {}", stats.corrupt_blocks),
-        format!("\tMissing blocks: {}", stats.missing_blocks),
+        format!("\tUnder replicated blocks: {under_replicated}"),
+        format!("\tBlocks with corrupt replicas: {corrupt}"),
+        format!("\tMissing blocks: {missing}"),
+        group_section(groups),
         String::new(),
         "-".repeat(49),
     ];
@@ -166,6 +174,40 @@ fn lines(
     group("Slow", selection.slow, &is_slow);
     group("Refused", false, &is_refused);
     lines
+}
+
+fn group_section(groups: &GroupStats) -> String {
+    let rows = [
+        ("Low redundancy block groups", groups.low_redundancy),
+        ("Block groups with corrupt internal blocks", groups.corrupt),
+        ("Missing block groups", groups.missing),
+        ("Badly Distributed Blocks", groups.badly_distributed),
+        (
+            "Low redundancy blocks with highest priority to recover",
+            groups.endangered,
+        ),
+        ("Pending deletion blocks", groups.pending_deletion),
+        ("Block groups with unverified parity", groups.unverified),
+        ("Block groups being converted", groups.converting),
+    ];
+    let rows = rows.map(|(label, count)| format!("\n\t{label}: {count}"));
+    format!("Erasure Coded Block Groups: {}", rows.concat())
+}
+
+/// Converts the counters for erasure coding to JSON.
+pub(crate) fn groups_json(groups: &GroupStats) -> Value {
+    json!({
+        "striped": groups.striped,
+        "converted": groups.converted,
+        "converting": groups.converting,
+        "low_redundancy": groups.low_redundancy,
+        "endangered": groups.endangered,
+        "missing": groups.missing,
+        "corrupt": groups.corrupt,
+        "badly_distributed": groups.badly_distributed,
+        "unverified": groups.unverified,
+        "pending_deletion": groups.pending_deletion,
+    })
 }
 
 fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
@@ -303,7 +345,11 @@ mod tests {
             capacity: 4096,
             used: 1024,
             remaining: 2048,
-            missing_blocks: 1,
+            missing_blocks: 3,
+            groups: GroupStats {
+                missing: 2,
+                ..GroupStats::default()
+            },
             ..FsStats::default()
         };
         let mut leaving = node("dn3", "entering maintenance");
@@ -317,6 +363,7 @@ mod tests {
         for part in [
             "Configured Capacity: 4096 (4 KB)\nPresent Capacity: 3072 (3 KB)\nDFS Remaining: 2048 (2 KB)\nDFS Used: 1024 (1 KB)\nDFS Used%: 33.33%\n",
             "\tMissing blocks: 1\n",
+            "\tMissing block groups: 2\n",
             "\nLive datanodes (2):\n\nName: 127.0.0.1:9866 (dn1)\nHostname: dn1\n",
             "\nDead datanodes (1):\n\nName: 127.0.0.1:9866 (dn2)\n",
             "Non DFS Used: 1024 (1 KB)\n",

@@ -1,10 +1,12 @@
 //! `fsck -blockId`: shows which file a block belongs to and where its replicas are.
 
-use super::check::{FileCheck, LeavingNodes};
+use super::check::{BlockCheck, FileCheck, LeavingNodes};
+use super::group;
 use crate::common::operator::{Operator, unexpected};
 use anyhow::Result;
 use hadal_client::FaultClass;
 use hadal_proto::admin::{Request, Response};
+use hadal_proto::client::ReplicaTarget;
 use hadal_types::BlockId;
 use serde_json::{Value, json};
 
@@ -13,7 +15,9 @@ use serde_json::{Value, json};
 fn parse(block_name: &str) -> Option<BlockId> {
     let digits = block_name.strip_prefix("blk_")?;
     let id = digits.split('_').next()?;
-    id.parse().ok().map(BlockId)
+    // The IDs of groups are negative in block names, but unsigned in JSON.
+    let signed = id.parse::<i64>().map(i64::cast_unsigned);
+    signed.or_else(|_| id.parse::<u64>()).ok().map(BlockId)
 }
 
 /// Prints the details of each block. As in HDFS, the exit code reflects the state of the last
@@ -75,17 +79,24 @@ fn describe_block(
     id: BlockId,
     leaving: &LeavingNodes,
 ) -> (Value, Vec<String>, i32) {
-    let mut blocks = file.blocks.iter();
-    let Some(block) = blocks.find(|block| block.located.block.id == id) else {
+    let is_in_group = |block: &&BlockCheck| {
+        let group = block.group().map(|located| &located.group);
+        group.is_some_and(|group| group.block.id == id || group.index_of(id).is_some())
+    };
+    let exact = file
+        .blocks
+        .iter()
+        .find(|block| block.located.block.id == id);
+    let Some(block) = exact.or_else(|| file.blocks.iter().find(is_in_group)) else {
         let lines = vec![format!("Block {id} does not exist")];
         return (Value::Null, lines, 0);
     };
     let (replicas, located) = (block.replicas, &block.located);
-    let excess = replicas.live.saturating_sub(file.replication);
+    let excess = replicas.live.saturating_sub(block.expected);
     let mut lines = vec![
         format!("Block Id: {id}"),
         format!("Block belongs to: {}", file.path),
-        format!("No. of Expected Replica: {}", file.replication),
+        format!("No. of Expected Replica: {}", block.expected),
         format!("No. of live Replica: {}", replicas.live),
         format!("No. of excess Replica: {excess}"),
         format!("No. of decommissioned Replica: {}", replicas.decommissioned),
@@ -95,10 +106,21 @@ fn describe_block(
         ),
         format!("No. of corrupted Replica: {}", located.corrupt_replicas),
     ];
-    let mut code = i32::from(located.locations.is_empty());
-    for node in &located.locations {
+    let holders: Vec<&ReplicaTarget> = match block.group() {
+        Some(coded) => {
+            lines.push(format!(
+                "Block group {} is {}",
+                coded.group.block.id,
+                group::label(coded.health)
+            ));
+            coded.members.iter().map(|member| &member.target).collect()
+        }
+        None => located.locations.iter().collect(),
+    };
+    let mut code = 0;
+    for node in &holders {
         let state = match &*node.name {
-            _ if located.corrupt => ("CORRUPT", 1),
+            _ if located.corrupt && block.group().is_none() => ("CORRUPT", 1),
             name if leaving.decommissioned.contains(name) => ("DECOMMISSIONED", 2),
             name if leaving.decommissioning.contains(name) => ("DECOMMISSIONING", 3),
             _ => ("HEALTHY", 0),
@@ -109,7 +131,7 @@ fn describe_block(
             node.name, node.rack, state.0
         ));
     }
-    let nodes: Vec<&str> = located.locations.iter().map(|node| &*node.name).collect();
+    let nodes: Vec<&str> = holders.iter().map(|node| &*node.name).collect();
     let row = json!({
         "path": file.path,
         "replication": file.replication,
@@ -117,7 +139,8 @@ fn describe_block(
         "corrupt_replicas": located.corrupt_replicas,
         "datanodes": nodes,
     });
-    (row, lines, code)
+    let is_missing = block.is_lost() || holders.is_empty();
+    (row, lines, if is_missing { 1 } else { code })
 }
 
 #[cfg(test)]
@@ -129,6 +152,8 @@ mod tests {
     fn parses_block_names_as_logged() {
         assert_eq!(parse("blk_12"), Some(BlockId(12)));
         assert_eq!(parse("blk_12_1001"), Some(BlockId(12)));
+        let internal = BlockId(7).to_group().internal(2);
+        assert_eq!(parse(&internal.to_string()), Some(internal));
         for bad in ["12", "blk_", "blk_x", ""] {
             assert_eq!(parse(bad), None, "{bad}");
         }

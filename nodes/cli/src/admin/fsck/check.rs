@@ -1,7 +1,10 @@
 //! Checks the health of a file's blocks.
 
+use super::group;
 use super::policies::PolicySummary;
 use hadal_client::{FileStatus, LocatedBlock, LocatedBlocks};
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::erasure::{EcPolicy, GroupHealth, LocatedGroup};
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::BlockPoolId;
 use std::collections::BTreeSet;
@@ -18,9 +21,9 @@ pub(super) enum Condition {
     UnderReplicated,
     /// The block is over-replicated.
     OverReplicated,
-    /// The block has no replicas.
+    /// The block has no replicas, and cannot be decoded.
     Missing,
-    /// All replicas are corrupt.
+    /// All replicas are corrupt, or decoding would give the wrong bytes.
     Corrupt,
     /// The block is still being written.
     Open,
@@ -43,26 +46,70 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    fn classify(block: &LocatedBlock, leaving: &LeavingNodes) -> Self {
+    pub(super) fn classify<'a>(
+        nodes: impl Iterator<Item = &'a ReplicaTarget> + Clone,
+        leaving: &LeavingNodes,
+    ) -> Self {
         let count_on = |names: &Names| {
-            let nodes = block.locations.iter();
-            nodes.filter(|node| names.contains(&node.name)).count()
+            nodes
+                .clone()
+                .filter(|node| names.contains(&node.name))
+                .count()
         };
         let decommissioned = count_on(&leaving.decommissioned);
         let decommissioning = count_on(&leaving.decommissioning);
         Self {
-            live: block.locations.len() - decommissioned - decommissioning,
+            live: nodes.count() - decommissioned - decommissioning,
             decommissioned,
             decommissioning,
         }
     }
 }
 
-/// The result of checking one block.
+/// The result of checking one block, which may stand for a striped group.
 pub(super) struct BlockCheck {
     pub(super) located: LocatedBlock,
+    /// For an erasure-coded block, this counts the members of the whole group.
     pub(super) replicas: Replicas,
+    /// The number of live replicas or members when nothing is missing.
+    pub(super) expected: usize,
     pub(super) condition: Condition,
+}
+
+impl BlockCheck {
+    pub(super) fn new(
+        mut located: LocatedBlock,
+        replication: usize,
+        leaving: &LeavingNodes,
+    ) -> Self {
+        group::resolve_holders(&mut located);
+        let (replicas, expected, condition) = match &located.group {
+            Some(coded) => group::assess(&located, coded, leaving),
+            None => {
+                let replicas = Replicas::classify(located.locations.iter(), leaving);
+                (
+                    replicas,
+                    replication,
+                    condition(&located, replicas.live, replication),
+                )
+            }
+        };
+        Self {
+            located,
+            replicas,
+            expected,
+            condition,
+        }
+    }
+
+    pub(super) fn group(&self) -> Option<&LocatedGroup> {
+        self.located.group.as_deref()
+    }
+
+    /// Returns whether some of the block's data is unreadable.
+    pub(super) fn is_lost(&self) -> bool {
+        matches!(self.condition, Condition::Missing | Condition::Corrupt)
+    }
 }
 
 /// The result of checking one file.
@@ -71,6 +118,7 @@ pub(super) struct FileCheck {
     pub(super) length: u64,
     pub(super) replication: usize,
     pub(super) policy: StoragePolicy,
+    pub(super) striping: Option<EcPolicy>,
     pub(super) open: bool,
     pub(super) pool: BlockPoolId,
     pub(super) blocks: Vec<BlockCheck>,
@@ -84,24 +132,31 @@ impl FileCheck {
         leaving: &LeavingNodes,
     ) -> Self {
         let target_replication = usize::from(status.replication);
-        let check = |block: LocatedBlock| {
-            let replicas = Replicas::classify(&block, leaving);
-            BlockCheck {
-                condition: condition(&block, replicas.live, target_replication),
-                replicas,
-                located: block,
-            }
-        };
+        let check = |block| BlockCheck::new(block, target_replication, leaving);
         let blocks = located.blocks.into_iter().map(check).collect();
         Self {
             path,
             length: located.file_length,
             replication: target_replication,
             policy: status.storage_policy.unwrap_or_default(),
+            striping: located.ec_policy,
             open: located.under_construction,
             pool: located.pool,
             blocks,
         }
+    }
+
+    /// Returns the policy of a striped file, or that of a file's first converted block.
+    pub(super) fn ec_policy(&self) -> Option<EcPolicy> {
+        let first = self.blocks.iter().find_map(BlockCheck::group);
+        self.striping.or(first.map(|located| located.group.policy))
+    }
+
+    /// Iterates over the blocks, keeping those of one converted group together.
+    pub(super) fn by_group(&self) -> impl Iterator<Item = &[BlockCheck]> {
+        let id = |block: &BlockCheck| block.group().map(|located| located.group.block.id);
+        self.blocks
+            .chunk_by(move |a, b| id(a).is_some() && id(a) == id(b))
     }
 
     /// Returns the number and total size of the blocks in the given condition.
@@ -116,9 +171,7 @@ impl FileCheck {
 
     /// Returns whether any block is unreadable.
     pub(super) fn has_lost_blocks(&self) -> bool {
-        let lost =
-            |block: &BlockCheck| matches!(block.condition, Condition::Missing | Condition::Corrupt);
-        self.blocks.iter().any(lost)
+        self.blocks.iter().any(BlockCheck::is_lost)
     }
 
     /// Returns whether every block is free of problems.
@@ -152,6 +205,14 @@ pub(super) struct Tally {
     pub(super) racks: Names,
     pub(super) default_replication: u16,
     pub(super) directories: u64,
+    pub(super) replicated: Totals,
+    pub(super) coded: Totals,
+    pub(super) policies: PolicySummary,
+}
+
+/// The totals for either replicated blocks or erasure coding groups. A group counts as one block.
+#[derive(Default)]
+pub(super) struct Totals {
     pub(super) files: u64,
     pub(super) bytes: u64,
     pub(super) blocks: u64,
@@ -168,56 +229,87 @@ pub(super) struct Tally {
     pub(super) replicas: u64,
     pub(super) replicas_expected: u64,
     pub(super) replicas_missing: u64,
-    pub(super) policies: PolicySummary,
+    pub(super) unverified: u64,
+    pub(super) unverifiable: u64,
+}
+
+impl Totals {
+    /// Counts one item of [`FileCheck::by_group`].
+    fn add(&mut self, blocks: &[BlockCheck]) {
+        let lost = || blocks.iter().filter(|block| block.is_lost());
+        let block = lost().next().unwrap_or(&blocks[0]);
+        self.bytes += blocks.iter().map(|it| it.located.block.length).sum::<u64>();
+        if block.condition == Condition::Open {
+            self.open_blocks += 1;
+            return;
+        }
+        let live = block.replicas.live;
+        self.blocks += 1;
+        self.replicas += live as u64;
+        self.replicas_expected += block.expected as u64;
+        self.replicas_missing += block.expected.saturating_sub(live) as u64;
+        let health = block.group().map(|located| located.health);
+        self.min_replicated += u64::from(match health {
+            Some(_) => !block.is_lost(),
+            None => block.located.locations.len() >= MIN_REPLICATION,
+        });
+        self.unverified += u64::from(health == Some(GroupHealth::Unverified));
+        self.unverifiable += u64::from(health == Some(GroupHealth::Unverifiable));
+        self.under += u64::from(block.condition == Condition::UnderReplicated);
+        self.over += u64::from(block.condition == Condition::OverReplicated);
+        self.corrupt += u64::from(block.condition == Condition::Corrupt);
+        self.missing += u64::from(block.is_lost());
+        self.missing_bytes += lost().map(|it| it.located.block.length).sum::<u64>();
+    }
 }
 
 impl Tally {
+    fn totals(&mut self, is_coded: bool) -> &mut Totals {
+        if is_coded {
+            &mut self.coded
+        } else {
+            &mut self.replicated
+        }
+    }
+
     /// Counts a file that is open for writing and excluded from the check.
     pub(super) fn add_open(&mut self, located: &LocatedBlocks) {
-        self.open_files += 1;
-        self.open_bytes += located.file_length;
-        self.open_blocks += located.blocks.len() as u64;
+        let totals = self.totals(located.ec_policy.is_some());
+        totals.open_files += 1;
+        totals.open_bytes += located.file_length;
+        totals.open_blocks += located.blocks.len() as u64;
     }
 
     /// Adds a checked file to the totals.
     pub(super) fn add(&mut self, file: &FileCheck) {
-        self.files += 1;
-        self.bytes += file.length;
-        let mut is_corrupt = false;
+        self.totals(file.ec_policy().is_some()).files += 1;
+        if let Some(lost) = file.blocks.iter().find(|block| block.is_lost()) {
+            self.totals(lost.group().is_some()).corrupt_files += 1;
+        }
+        for blocks in file.by_group() {
+            self.totals(blocks[0].group().is_some()).add(blocks);
+        }
+        // As in HDFS, policies that mix storage types do not apply to striped files.
+        let policy = match file.policy {
+            StoragePolicy::Warm | StoragePolicy::OneSsd if file.striping.is_some() => {
+                StoragePolicy::default()
+            }
+            policy => policy,
+        };
         for block in &file.blocks {
             for node in &block.located.locations {
                 self.datanodes.insert(node.name.clone());
                 self.racks.insert(node.rack.clone());
             }
-            if block.condition == Condition::Open {
-                self.open_blocks += 1;
-                continue;
-            }
-            let live = block.replicas.live;
-            self.blocks += 1;
-            self.policies.add(file.policy, &block.located);
-            self.replicas += live as u64;
-            self.replicas_expected += file.replication as u64;
-            self.replicas_missing += file.replication.saturating_sub(live) as u64;
-            self.min_replicated += u64::from(block.located.locations.len() >= MIN_REPLICATION);
-            match block.condition {
-                Condition::UnderReplicated => self.under += 1,
-                Condition::OverReplicated => self.over += 1,
-                Condition::Missing | Condition::Corrupt => {
-                    is_corrupt = true;
-                    self.missing_bytes += block.located.block.length;
-                    self.missing += 1;
-                    self.corrupt += u64::from(block.condition == Condition::Corrupt);
-                }
-                Condition::Healthy | Condition::Open => {}
+            if block.condition != Condition::Open {
+                self.policies.add(policy, &block.located);
             }
         }
-        self.corrupt_files += u64::from(is_corrupt);
     }
 
     /// Returns whether every block is readable.
     pub(super) fn is_healthy(&self) -> bool {
-        self.missing == 0 && self.corrupt == 0
+        self.replicated.missing == 0 && self.coded.missing == 0
     }
 }
 
@@ -227,7 +319,7 @@ pub(super) type Names = BTreeSet<String>;
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use hadal_proto::client::{BlockToken, ReplicaTarget};
+    use hadal_proto::client::BlockToken;
     use hadal_types::{Block, BlockId, DatanodeUuid, GenerationStamp, InodeId, StorageUuid};
 
     /// Builds a file with a replication factor of 3. Each entry in `replicas` adds a ten-byte block
@@ -256,6 +348,7 @@ pub(super) mod tests {
             lacks_members: false,
             corrupt_replicas: 0,
             token: BlockToken::default(),
+            group: None,
         };
         let status = FileStatus {
             name: String::new(),
@@ -275,6 +368,7 @@ pub(super) mod tests {
             has_acl: false,
             is_snapshottable: false,
             storage_policy: None,
+            ec_policy: None,
         };
         let located = LocatedBlocks {
             pool: BlockPoolId("BP-1".into()),
@@ -284,6 +378,7 @@ pub(super) mod tests {
             blocks: replicas.iter().enumerate().map(block).collect(),
             is_readable: true,
             tail: None,
+            ec_policy: None,
         };
         let leaving = LeavingNodes {
             decommissioned: [String::from("dn8")].into(),
@@ -339,12 +434,14 @@ pub(super) mod tests {
         let mut tally = Tally::default();
         tally.add(&file("/a", &[3, 1], false));
         assert!(tally.is_healthy());
+        let totals = &tally.replicated;
         assert_eq!(
-            (tally.blocks, tally.under, tally.replicas_missing),
+            (totals.blocks, totals.under, totals.replicas_missing),
             (2, 1, 2)
         );
         tally.add(&file("/b", &[0], false));
         assert!(!tally.is_healthy());
-        assert_eq!((tally.corrupt_files, tally.missing_bytes), (1, 10));
+        let totals = &tally.replicated;
+        assert_eq!((totals.corrupt_files, totals.missing_bytes), (1, 10));
     }
 }

@@ -3,6 +3,7 @@
 mod args;
 mod block;
 mod check;
+mod group;
 mod policies;
 mod remains;
 mod report;

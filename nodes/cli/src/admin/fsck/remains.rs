@@ -1,10 +1,14 @@
 //! `fsck -move`: salvages the readable data of a file that has lost blocks.
 
-use super::check::{Condition, FileCheck};
+use super::check::{BlockCheck, Condition, FileCheck};
+use super::group;
 use crate::common::paths::join;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs, DfsOutputStream, FileStatus, TokioRuntime, inode_path};
+use hadal_client::{
+    CreateOptions, Dfs, DfsOutputStream, EcChoice, FileStatus, TokioRuntime, inode_path,
+};
+use std::ops::Range;
 
 /// The same directory that HDFS uses for salvaged files.
 const LOST_FOUND: &str = "/lost+found";
@@ -38,24 +42,27 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     // Open the file by inode, because its path may refer to a different file by now.
     let source = inode_path(status.inode);
     let mut read_result = Ok(());
-    for block in &file.blocks {
-        if block.condition == Condition::Missing {
+    let ranges = file.blocks.iter().flat_map(|block| {
+        let ranges = readable_ranges(block).into_iter();
+        ranges.map(move |range| (block, range))
+    });
+    let mut previous_end = 0;
+    for (block, range) in ranges {
+        if range.start != previous_end {
             writer.end().await?;
-            continue;
         }
-        let (start, length) = (block.located.offset, block.located.block.length);
+        previous_end = range.end;
         let mut input = dfs.open(&source).await?;
-        input.seek(start);
-        input.limit(start + length);
+        input.seek(range.start);
+        input.limit(range.end);
         loop {
             match input.read_chunk().await {
                 Ok(Some(bytes)) => writer.append(bytes).await?,
                 Ok(None) => break,
                 Err(error) => {
                     writer.end().await?;
-                    // A read error is expected for a corrupt block, so report only errors from
-                    // other blocks.
-                    if block.condition != Condition::Corrupt {
+                    // A read error is expected only from a corrupt replica.
+                    if block.condition != Condition::Corrupt || block.group().is_some() {
                         read_result = Err(error);
                     }
                     break;
@@ -69,6 +76,17 @@ pub(super) async fn save(dfs: &Dfs, file: &FileCheck, status: &FileStatus) -> Re
     } = writer;
     read_result.with_context(|| format!("only some of the data was copied to {directory}"))?;
     Ok(SalvagedData { directory, files })
+}
+
+/// Returns the byte ranges of the file that are worth reading from `block`.
+pub(super) fn readable_ranges(block: &BlockCheck) -> Vec<Range<u64>> {
+    let start = block.located.offset;
+    let whole = start..start + block.located.block.length;
+    match block.group().filter(|_| block.is_lost()) {
+        Some(located) if located.group.is_striped() => group::surviving_cells(block, located),
+        None if block.condition != Condition::Missing => vec![whole],
+        _ => Vec::new(),
+    }
 }
 
 /// Writes each contiguous run of salvaged bytes to its own file.
@@ -91,7 +109,14 @@ impl SalvageWriter<'_> {
                 self.files += 1;
                 let options = CreateOptions {
                     permission: self.status.permission,
-                    replication: Some(self.status.replication),
+                    // A striped file's replication factor is 1, which would not protect the copy.
+                    replication: self
+                        .status
+                        .ec_policy
+                        .is_none()
+                        .then_some(self.status.replication),
+                    // There may no longer be enough DataNodes for an inherited policy.
+                    ec_policy: Some(EcChoice::Replicated),
                     block_size: Some(self.status.block_size),
                     ..CreateOptions::default()
                 };

@@ -1,7 +1,11 @@
 //! Formats `fsck` output as text and as JSON.
 
 use super::args::FsckArgs;
-use super::check::{BlockCheck, Condition, FileCheck, MIN_REPLICATION, Tally};
+use super::check::{BlockCheck, Condition, FileCheck, MIN_REPLICATION, Tally, Totals};
+use super::group;
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::erasure::{GroupHealth, LocatedGroup};
+use hadal_types::Block;
 use serde_json::{Value, json};
 
 /// Formats `part` as a percentage of `whole`, the way Java prints a float.
@@ -16,14 +20,29 @@ fn percentage(part: u64, whole: u64) -> String {
 pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
     let mut lines = Vec::new();
     let name = format!("{}:", file.pool);
-    for block in &file.blocks {
+    for blocks in file.by_group() {
+        let block = &blocks[0];
         let replicas = block.replicas;
-        let id = block_name(&name, block);
+        let id = block_name(
+            &name,
+            block
+                .group()
+                .map_or(block.located.block, |it| it.group.block),
+        );
+        if let Some(located) = block.group()
+            && let Some(problem) = group::problem(located.health)
+        {
+            let label = group::label(located.health);
+            lines.push(format!(
+                "{}: {label} block group {id}: {problem}.",
+                file.path
+            ));
+        }
         match block.condition {
             Condition::UnderReplicated => lines.push(format!(
                 "{}:  Under replicated {id}. Target Replicas is {} but found {} live replica(s), {} decommissioned replica(s), {} decommissioning replica(s).",
                 file.path,
-                file.replication,
+                block.expected,
                 replicas.live,
                 replicas.decommissioned,
                 replicas.decommissioning
@@ -56,11 +75,15 @@ pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
             (0, under) => format!("Under replicated {under} block(s)"),
             (bad, _) => format!("{bad} block(s) cannot be read"),
         };
+        let layout = match file.ec_policy() {
+            Some(policy) if file.striping.is_some() => format!("erasure-coded: policy={policy}"),
+            Some(policy) => format!("converted: policy={policy}"),
+            None => format!("replicated: replication={}", file.replication),
+        };
         lines.push(format!(
-            "{} {} bytes, replicated: replication={}, {} block(s){}:  {condition}",
+            "{} {} bytes, {layout}, {} block(s){}:  {condition}",
             file.path,
             file.length,
-            file.replication,
             file.blocks.len(),
             if file.open { ", OPENFORWRITE" } else { "" },
         ));
@@ -74,43 +97,73 @@ pub(super) fn file(file: &FileCheck, args: &FsckArgs) -> Vec<String> {
     lines
 }
 
-fn block_name(prefix: &str, block: &BlockCheck) -> String {
-    let id = block.located.block;
-    format!("{prefix}{}_{}", id.id, id.generation_stamp)
+fn block_name(prefix: &str, block: Block) -> String {
+    format!("{prefix}{}_{}", block.id, block.generation_stamp)
+}
+
+fn location(node: &ReplicaTarget, args: &FsckArgs) -> String {
+    if args.racks {
+        return format!("{}/{}", node.rack, node.address);
+    }
+    format!(
+        "DatanodeInfoWithStorage[{},{},{}]",
+        node.address,
+        node.storage,
+        node.storage_type.hdfs_name()
+    )
+}
+
+/// Formats the replicas of a group's members, starting with the member at index `first`.
+fn member_locations(located: &LocatedGroup, first: u8, args: &FsckArgs) -> Vec<String> {
+    let members = located.members.iter().filter(|it| it.index >= first);
+    let id = |index| located.group.member(index).id;
+    members
+        .map(|it| format!("{}:{}", id(it.index), location(&it.target, args)))
+        .collect()
 }
 
 fn block_line(index: usize, prefix: &str, block: &BlockCheck, args: &FsckArgs) -> String {
     let located = &block.located;
+    let striped = block.group().filter(|it| it.group.is_striped());
+    let converted = block.group().filter(|it| !it.group.is_striped());
     let mut line = format!(
         "{index}. {} len={}",
-        block_name(prefix, block),
+        block_name(prefix, located.block),
         located.block.length
     );
-    line += &match block.condition {
-        Condition::Missing => " MISSING!".to_owned(),
-        Condition::Corrupt => " CORRUPT!".to_owned(),
-        _ => format!(" Live_repl={}", located.locations.len()),
+    line += match block.condition {
+        Condition::Missing => " MISSING!",
+        Condition::Corrupt => " CORRUPT!",
+        _ => "",
     };
-    if args.locations || args.racks {
-        let nodes: Vec<String> = located
-            .locations
-            .iter()
-            .map(|node| {
-                if args.racks {
-                    format!("{}/{}", node.rack, node.address)
-                } else {
-                    format!(
-                        "DatanodeInfoWithStorage[{},{},{}]",
-                        node.address,
-                        node.storage,
-                        node.storage_type.hdfs_name()
-                    )
-                }
-            })
-            .collect();
+    if striped.is_some() {
+        line += &format!(" Live_repl={}", block.replicas.live);
+    } else if !block.is_lost() {
+        line += &format!(" Live_repl={}", located.locations.len());
+    }
+    let shows_locations = args.locations || args.racks;
+    if shows_locations {
+        let nodes = match striped {
+            Some(striped) => member_locations(striped, 0, args),
+            None => located
+                .locations
+                .iter()
+                .map(|it| location(it, args))
+                .collect(),
+        };
         line += &format!("  [{}]", nodes.join(", "));
     }
-    line
+    if let Some(converted) = converted {
+        line += &format!(" group={}", converted.group.block.id);
+        if shows_locations {
+            let parity = member_locations(converted, converted.group.policy.data(), args);
+            line += &format!(" parity=[{}]", parity.join(", "));
+        }
+    }
+    match block.group().map(|it| it.health) {
+        None | Some(GroupHealth::Verified) => line,
+        Some(health) => format!("{line} {}", group::label(health)),
+    }
 }
 
 /// Returns the summary in the same format as HDFS.
@@ -120,14 +173,6 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
     } else {
         "CORRUPT"
     };
-    let open = |label: &str, count: u64, unit: &str| match tally.open_files + tally.open_blocks {
-        0 => String::new(),
-        _ => format!(" ({label}: {count}{unit})"),
-    };
-    let average = match tally.blocks {
-        0 => String::new(),
-        blocks => format!(" (avg. block size {} B)", tally.bytes / blocks),
-    };
     let mut lines = vec![
         String::new(),
         format!("Status: {verdict}"),
@@ -135,97 +180,163 @@ pub(super) fn summary(tally: &Tally) -> Vec<String> {
         format!(" Number of racks:\t\t{}", tally.racks.len()),
         format!(" Total dirs:\t\t\t{}", tally.directories),
         " Total symlinks:\t\t0".into(),
+    ];
+    lines.extend(section(
+        &tally.replicated,
+        &REPLICATED,
+        Some(tally.default_replication),
+    ));
+    lines.extend(section(&tally.coded, &ERASURE_CODED, None));
+    lines.extend([
+        format!(" Unverified block groups:\t{}", tally.coded.unverified),
+        format!(" Unverifiable block groups:\t{}", tally.coded.unverifiable),
+    ]);
+    lines
+}
+
+/// The words that differ between the two sections of the summary.
+struct Wording {
+    title: &'static str,
+    block: &'static str,
+    replicas: &'static str,
+    protected: &'static str,
+    under_min: &'static str,
+    average: &'static str,
+}
+
+const REPLICATED: Wording = Wording {
+    title: "Replicated Blocks:",
+    block: "block",
+    replicas: "replicas:\t",
+    protected: "replicated",
+    under_min: "UNDER MIN REPL'D BLOCKS",
+    average: "block replication",
+};
+
+const ERASURE_CODED: Wording = Wording {
+    title: "Erasure Coded Block Groups:",
+    block: "block group",
+    replicas: "internal blocks:",
+    protected: "erasure-coded",
+    under_min: "UNRECOVERABLE BLOCK GROUPS",
+    average: "block group size",
+};
+
+fn section(totals: &Totals, wording: &Wording, default_replication: Option<u16>) -> Vec<String> {
+    let (block, protected) = (wording.block, wording.protected);
+    let with_percentage = |count: u64| format!("{count}{}", percentage(count, totals.blocks));
+    let open = |label: &str, count: u64, unit: &str| match totals.open_files + totals.open_blocks {
+        0 => String::new(),
+        _ => format!(" ({label}: {count}{unit})"),
+    };
+    let average = match totals.blocks {
+        0 => String::new(),
+        blocks => format!(" (avg. {block} size {} B)", totals.bytes / blocks),
+    };
+    let not_validated = format!("Total open file {block}s (not validated)");
+    let mut lines = vec![
         String::new(),
-        "Replicated Blocks:".into(),
+        wording.title.into(),
         format!(
             " Total size:\t{} B{}",
-            tally.bytes,
-            open("Total open files size", tally.open_bytes, " B")
+            totals.bytes,
+            open("Total open files size", totals.open_bytes, " B")
         ),
         format!(
             " Total files:\t{}{}",
-            tally.files,
-            open("Files currently being written", tally.open_files, "")
+            totals.files,
+            open("Files currently being written", totals.open_files, "")
         ),
         format!(
-            " Total blocks (validated):\t{}{average}{}",
-            tally.blocks,
-            open(
-                "Total open file blocks (not validated)",
-                tally.open_blocks,
-                ""
-            )
+            " Total {block}s (validated):\t{}{average}{}",
+            totals.blocks,
+            open(&not_validated, totals.open_blocks, "")
         ),
     ];
-    if !tally.is_healthy() {
-        let under_min = tally.blocks - tally.min_replicated;
+    if totals.missing > 0 {
+        let under_min = with_percentage(totals.blocks - totals.min_replicated);
+        let block = block.to_ascii_uppercase();
+        lines.push("  ********************************".into());
+        lines.push(format!("  {}:\t{under_min}", wording.under_min));
+        if default_replication.is_some() {
+            lines.push(format!("  MINIMAL BLOCK REPLICATION:\t{MIN_REPLICATION}"));
+        }
         lines.extend([
-            "  ********************************".into(),
-            format!(
-                "  UNDER MIN REPL'D BLOCKS:\t{under_min}{}",
-                percentage(under_min, tally.blocks)
-            ),
-            format!("  MINIMAL BLOCK REPLICATION:\t{MIN_REPLICATION}"),
-            format!("  CORRUPT FILES:\t{}", tally.corrupt_files),
-            format!("  MISSING BLOCKS:\t{}", tally.missing),
-            format!("  MISSING SIZE:\t\t{} B", tally.missing_bytes),
-            format!("  CORRUPT BLOCKS: \t{}", tally.corrupt),
+            format!("  CORRUPT FILES:\t{}", totals.corrupt_files),
+            format!("  MISSING {block}S:\t{}", totals.missing),
+            format!("  MISSING SIZE:\t\t{} B", totals.missing_bytes),
+            format!("  CORRUPT {block}S: \t{}", totals.corrupt),
             "  ********************************".into(),
         ]);
     }
-    let with_percentage = |count: u64| format!("{count}{}", percentage(count, tally.blocks));
-    let average = match tally.blocks {
-        0 => 0.0,
-        blocks => tally.replicas as f32 / blocks as f32,
-    };
+    for (degree, count) in [
+        ("Minimally ", totals.min_replicated),
+        ("Over-", totals.over),
+        ("Under-", totals.under),
+    ] {
+        let count = with_percentage(count);
+        lines.push(format!(" {degree}{protected} {block}s:\t{count}"));
+    }
+    lines.extend(default_replication.map(|it| format!(" Default replication factor:\t{it}")));
+    let average = totals.replicas as f32 / totals.blocks.max(1) as f32;
     lines.extend([
+        format!(" Average {}:\t{average:?}", wording.average),
+        format!(" Missing {block}s:\t\t{}", totals.missing),
+        format!(" Corrupt {block}s:\t\t{}", totals.corrupt),
         format!(
-            " Minimally replicated blocks:\t{}",
-            with_percentage(tally.min_replicated)
-        ),
-        format!(" Over-replicated blocks:\t{}", with_percentage(tally.over)),
-        format!(
-            " Under-replicated blocks:\t{}",
-            with_percentage(tally.under)
-        ),
-        format!(
-            " Default replication factor:\t{}",
-            tally.default_replication
-        ),
-        format!(" Average block replication:\t{average:?}"),
-        format!(" Missing blocks:\t\t{}", tally.missing),
-        format!(" Corrupt blocks:\t\t{}", tally.corrupt),
-        format!(
-            " Missing replicas:\t\t{}{}",
-            tally.replicas_missing,
-            percentage(tally.replicas_missing, tally.replicas_expected)
+            " Missing {}\t{}{}",
+            wording.replicas,
+            totals.replicas_missing,
+            percentage(totals.replicas_missing, totals.replicas_expected)
         ),
     ]);
     lines
 }
 
-/// Returns the summary as JSON.
+/// Returns the summary as JSON. The counters for blocks include the groups.
 pub(super) fn summary_json(tally: &Tally) -> Value {
+    let (replicated, coded) = (&tally.replicated, &tally.coded);
     json!({
         "datanodes": tally.datanodes.len(),
         "racks": tally.racks.len(),
         "total_directories": tally.directories,
-        "total_files": tally.files,
-        "total_bytes": tally.bytes,
-        "total_blocks": tally.blocks,
-        "open_files": tally.open_files,
-        "open_bytes": tally.open_bytes,
-        "open_blocks": tally.open_blocks,
-        "minimally_replicated": tally.min_replicated,
-        "over_replicated": tally.over,
-        "under_replicated": tally.under,
+        "total_files": replicated.files + coded.files,
+        "total_bytes": replicated.bytes + coded.bytes,
+        "total_blocks": replicated.blocks + coded.blocks,
+        "open_files": replicated.open_files + coded.open_files,
+        "open_bytes": replicated.open_bytes + coded.open_bytes,
+        "open_blocks": replicated.open_blocks + coded.open_blocks,
+        "minimally_replicated": replicated.min_replicated + coded.min_replicated,
+        "over_replicated": replicated.over + coded.over,
+        "under_replicated": replicated.under + coded.under,
         "default_replication": tally.default_replication,
-        "replicas": tally.replicas,
-        "missing_replicas": tally.replicas_missing,
-        "missing_blocks": tally.missing,
-        "missing_bytes": tally.missing_bytes,
-        "corrupt_blocks": tally.corrupt,
-        "corrupt_files": tally.corrupt_files,
+        "replicas": replicated.replicas + coded.replicas,
+        "missing_replicas": replicated.replicas_missing + coded.replicas_missing,
+        "missing_blocks": replicated.missing + coded.missing,
+        "missing_bytes": replicated.missing_bytes + coded.missing_bytes,
+        "corrupt_blocks": replicated.corrupt + coded.corrupt,
+        "corrupt_files": replicated.corrupt_files + coded.corrupt_files,
+        "groups": {
+            "total": coded.blocks,
+            "low_redundancy": coded.under,
+            "missing": coded.missing,
+            "unverified": coded.unverified,
+            "unverifiable": coded.unverifiable,
+        },
+    })
+}
+
+fn group_json(located: &LocatedGroup) -> Value {
+    let members = located.members.iter().map(|member| {
+        let id = located.group.member(member.index).id;
+        json!({ "index": member.index, "block": id.0, "datanode": member.target.name })
+    });
+    json!({
+        "id": located.group.block.id.0,
+        "policy": located.group.policy.to_string(),
+        "striped": located.group.is_striped(),
+        "health": group::label(located.health),
+        "members": members.collect::<Vec<_>>(),
     })
 }
 
@@ -236,6 +347,7 @@ pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
         "path": file.path,
         "length": file.length,
         "replication": file.replication,
+        "ec_policy": file.ec_policy().map(|policy| policy.to_string()),
         "open": file.open,
         "under_replicated": count(Condition::UnderReplicated),
         "over_replicated": count(Condition::OverReplicated),
@@ -258,6 +370,7 @@ pub(super) fn file_json(file: &FileCheck, blocks: bool) -> Value {
                 "generation_stamp": block.located.block.generation_stamp.0,
                 "length": block.located.block.length,
                 "corrupt_replicas": block.located.corrupt_replicas,
+                "group": block.group().map(group_json),
                 "locations": nodes.collect::<Vec<_>>(),
             })
         });
@@ -289,8 +402,9 @@ mod tests {
         };
         tally.add(&checked("/a", &[3, 2, 3], false));
         let text = summary(&tally).join("\n");
+        let (replicated, _) = text.split_once("\n\nErasure Coded Block Groups:").unwrap();
         assert_eq!(
-            text,
+            replicated,
             "\nStatus: HEALTHY\n Number of data-nodes:\t3\n Number of racks:\t\t1\n Total dirs:\t\t\t2\n Total symlinks:\t\t0\n\n\
              Replicated Blocks:\n Total size:\t30 B\n Total files:\t1\n Total blocks (validated):\t3 (avg. block size 10 B)\n \
              Minimally replicated blocks:\t3 (100.0 %)\n Over-replicated blocks:\t0 (0.0 %)\n Under-replicated blocks:\t1 (33.333332 %)\n \

@@ -171,6 +171,16 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
         if path.is_dir() {
             return Ok(None);
         }
+        if path
+            .status
+            .as_ref()
+            .is_some_and(|it| it.ec_policy.is_some())
+        {
+            return Ok(Some(format!(
+                "Did not set replication for: {}, because it's an erasure coded file.",
+                path.display_path
+            )));
+        }
         let done = match path.fs.client() {
             Some(client) => client
                 .dfs
@@ -224,7 +234,9 @@ async fn wait_for_replicas(
     loop {
         let located = client.dfs.locations(&file.path, 0, u64::MAX).await;
         let located = located.at(&file.display_path)?;
-        let replicas = located.blocks.iter().map(|block| block.locations.len());
+        // The replication factor applies to a converted block only after it is converted back.
+        let replicated = located.blocks.iter().filter(|block| block.group.is_none());
+        let replicas = replicated.map(|block| block.locations.len());
         if replicas.clone().all(|replicas| replicas == target) {
             print_progress(" done\n");
             return Ok(());

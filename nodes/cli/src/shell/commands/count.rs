@@ -1,5 +1,6 @@
 //! `-count`, which reports the contents and quotas of directory trees.
 
+use super::ls::{REPLICATED, check_ec_option};
 use super::space::{Figures, summaries};
 use crate::common::humanize;
 use crate::shell::context::Shell;
@@ -17,11 +18,11 @@ const QUOTA_WIDTHS: [usize; 2] = [12, 15];
 const SPACE_WIDTHS: [usize; 2] = [15, 15];
 const TYPE_WIDTHS: [usize; 2] = [14, 18];
 const COUNT_WIDTHS: [usize; 3] = [12, 12, 18];
+const POLICY_WIDTHS: [usize; 1] = [20];
 const SNAPSHOT_WIDTHS: [usize; 4] = [18, 24, 24, 28];
 
 /// Runs `-count`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    shell.reject_options(&["e"])?;
     let args = &shell.args;
     let shows_quotas = args.has("q") || args.has("u");
     let types = match args.value("t") {
@@ -32,6 +33,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         quota: shows_quotas && types.is_empty(),
         counts: !args.has("u") && types.is_empty(),
         types,
+        ec_policy: args.has("e"),
         snapshots: args.has("s"),
         human: args.has("h"),
     };
@@ -43,14 +45,14 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     }
     let figures = if args.has("x") && !shows_quotas {
         Figures::WithoutSnapshots
-    } else if columns.counts || columns.snapshots {
+    } else if columns.counts || columns.ec_policy || columns.snapshots {
         Figures::All
     } else {
         Figures::QuotaUsage
     };
     let mut results = summaries(shell.existing(&args.args).await, figures);
     while let Some((path, outcome)) = results.next().await {
-        match outcome {
+        match check_ec_option(shell, &path).and(outcome) {
             Ok(summary) if shell.console.json => shell.row(to_json(&summary, &path.path)),
             Ok(summary) => shell.line(columns.line(&summary, &path.display_path)),
             Err(failure) => shell.print_error(&failure),
@@ -85,6 +87,7 @@ fn to_json(summary: &ContentSummary, path: &str) -> Value {
         "space_consumed": summary.space_consumed,
         "quota": summary.quota,
         "space_quota": summary.space_quota,
+        "ec_policy": summary.ec_policy.map(|policy| policy.to_string()),
         "storage_types": types,
         "in_snapshots": {
             "directories": summary.in_snapshots.directories,
@@ -101,6 +104,7 @@ struct Columns {
     quota: bool,
     counts: bool,
     types: Vec<&'static str>,
+    ec_policy: bool,
     snapshots: bool,
     human: bool,
 }
@@ -126,6 +130,9 @@ impl Columns {
         for name in &self.types {
             let titles = [format!("{name}_QUOTA"), format!("REM_{name}_QUOTA")];
             text += &aligned(TYPE_WIDTHS, titles);
+        }
+        if self.ec_policy {
+            text += &aligned(POLICY_WIDTHS, ["ERASURECODING_POLICY"]);
         }
         if self.snapshots {
             let titles = ["LENGTH", "FILE_COUNT", "DIR_COUNT", "SPACE_CONSUMED"];
@@ -158,6 +165,10 @@ impl Columns {
             let (quota, used) = usage.map_or((None, 0), |it| (it.quota, it.consumed));
             text += &aligned(TYPE_WIDTHS, quota_cells(quota, used));
         }
+        if self.ec_policy {
+            let name = summary.ec_policy.map(|policy| format!("EC:{policy}"));
+            text += &aligned(POLICY_WIDTHS, [name.as_deref().unwrap_or(REPLICATED)]);
+        }
         if self.snapshots {
             let part = summary.in_snapshots;
             let counts = [
@@ -186,6 +197,7 @@ mod tests {
             space_consumed: 4608,
             quota: Some(4),
             space_quota: None,
+            ec_policy: None,
             types: vec![TypeUsage {
                 storage_type: StorageType::Ssd,
                 consumed: 30,

@@ -9,11 +9,15 @@ use hadal_client::FileStatus;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
+/// What `-e` shows for a path without an erasure coding policy.
+pub(super) const REPLICATED: &str = "Replicated";
+
 /// The current column widths. As in Hadoop, they never shrink during a command.
 struct Widths {
     replication: usize,
     owner: usize,
     group: usize,
+    ec_policy: usize,
     length: usize,
 }
 
@@ -23,6 +27,7 @@ impl Default for Widths {
             replication: 3,
             owner: 0,
             group: 0,
+            ec_policy: 0,
             length: 10,
         }
     }
@@ -33,13 +38,13 @@ impl Default for Widths {
 struct LineFormat {
     human: bool,
     accessed: bool,
+    ec_policy: bool,
     /// Print `?` for unprintable characters, even when the output is not a terminal.
     mask: bool,
 }
 
 /// Runs `-ls`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    shell.reject_options(&["e"])?;
     let (recursive, directories_as_files) = (shell.args.has("R"), shell.args.has("d"));
     let mut listing = Listing {
         shell,
@@ -47,6 +52,7 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         line_format: LineFormat {
             human: shell.args.has("h"),
             accessed: shell.args.has("u"),
+            ec_policy: shell.args.has("e"),
             mask: shell.args.has("q"),
         },
         paths_only: shell.args.has("C"),
@@ -55,13 +61,32 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
         if shell.should_stop() {
             break;
         }
-        if path.is_dir() && !directories_as_files {
+        if let Err(failure) = check_ec_option(shell, &path) {
+            shell.print_error(&failure);
+        } else if path.is_dir() && !directories_as_files {
             shell.report_error(listing.directory(&path, recursive).await);
         } else {
             listing.print(vec![path]);
         }
     }
     Ok(())
+}
+
+/// Rejects `-e` for a local path.
+pub(super) fn check_ec_option(shell: &Shell, path: &PathData) -> Result<(), Failure> {
+    if shell.args.has("e") && path.fs.is_local() {
+        let problem = "FileSystem file:/// does not support Erasure Coding";
+        return Err(Failure::Message(format!(
+            "UnsupportedOperationException: {problem}"
+        )));
+    }
+    Ok(())
+}
+
+fn ec_policy_name(status: &FileStatus) -> String {
+    status
+        .ec_policy
+        .map_or_else(|| REPLICATED.into(), |it| it.to_string())
 }
 
 struct Listing<'a> {
@@ -133,6 +158,9 @@ impl Listing<'_> {
             grow(&mut widths.replication, &status.replication.to_string());
             grow(&mut widths.owner, &status.owner);
             grow(&mut widths.group, &status.group);
+            if self.line_format.ec_policy {
+                grow(&mut widths.ec_policy, &ec_policy_name(status));
+            }
             // FsShell sizes this column for plain numbers, even with `-h`.
             grow(&mut widths.length, &status.length.to_string());
         }
@@ -187,9 +215,14 @@ fn format_line(
     } else {
         status.modified_ms
     };
+    let policy = if line_format.ec_policy {
+        format!("{:<1$} ", ec_policy_name(status), widths.ec_policy)
+    } else {
+        String::new()
+    };
     let acl = if status.has_acl { '+' } else { ' ' };
     format!(
-        "{kind}{}{acl}{replication:>r$} {:<o$} {:<g$} {:>l$} {} {}",
+        "{kind}{}{acl}{replication:>r$} {:<o$} {:<g$} {policy}{:>l$} {} {}",
         humanize::permission(status.permission),
         status.owner,
         status.group,
@@ -211,6 +244,7 @@ pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
         "inode": status.inode.0,
         "length": status.length,
         "replication": status.replication,
+        "ec_policy": status.ec_policy.map(|policy| policy.to_string()),
         "block_size": status.block_size,
         "modified_ms": status.modified_ms,
         "accessed_ms": status.accessed_ms,
@@ -249,12 +283,14 @@ mod tests {
             has_acl: false,
             is_snapshottable: false,
             storage_policy: None,
+            ec_policy: None,
         }
     }
 
     const PLAIN: LineFormat = LineFormat {
         human: false,
         accessed: false,
+        ec_policy: false,
         mask: false,
     };
 
@@ -296,6 +332,18 @@ mod tests {
         };
         let line = format_line("/path", &status(false, 1), &widths, PLAIN);
         assert!(line.contains(" root   supergroup "), "{line}");
+    }
+
+    #[test]
+    fn erasure_coding_policy_follows_the_group() {
+        let line_format = LineFormat {
+            ec_policy: true,
+            ..PLAIN
+        };
+        let mut striped = status(false, 1);
+        striped.ec_policy = Some(hadal_proto::erasure::EcPolicy::SYSTEM[0]);
+        let line = format_line("/path", &striped, &Widths::default(), line_format);
+        assert!(line.contains(" supergroup RS-6-3-1024k "), "{line}");
     }
 
     #[test]

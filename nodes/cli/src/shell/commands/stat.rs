@@ -169,6 +169,7 @@ mod tests {
             has_acl: false,
             is_snapshottable: false,
             storage_policy: None,
+            ec_policy: None,
         };
         let text = |format| format_status(format, "f", &status);
         assert_eq!(text(DEFAULT_FORMAT), "2026-11-21 00:04:05");

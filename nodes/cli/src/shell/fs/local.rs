@@ -62,6 +62,7 @@ impl NameCache {
             has_acl: false,
             is_snapshottable: false,
             storage_policy: None,
+            ec_policy: None,
         }
     }
 }
@@ -195,6 +196,7 @@ pub(super) fn summary(root: &Path) -> io::Result<ContentSummary> {
         space_quota: None,
         in_snapshots: Default::default(),
         types: Vec::new(),
+        ec_policy: None,
     })
 }
 

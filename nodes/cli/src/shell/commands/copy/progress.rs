@@ -3,13 +3,9 @@
 use crate::common::console::Console;
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::ProgressBar;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
-/// Interval between redraws.
-const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tracks the bytes copied so far. Clones share one bar. The bar is shown only on a terminal.
 #[derive(Clone)]
@@ -29,17 +25,9 @@ impl Drop for Bar {
 
 impl Progress {
     pub(super) fn new(console: &Console) -> Self {
-        if !console.shows_progress() {
+        let Some(bar) = console.byte_progress() else {
             return Self(None);
-        }
-        let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
-        let template = if console.color {
-            "{bar:30.cyan/blue} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
-        } else {
-            "{bar:30} {bytes}/{total_bytes} {binary_bytes_per_sec} {msg} {elapsed}, {eta} left"
         };
-        bar.set_style(ProgressStyle::with_template(template).expect("the template is valid"));
-        bar.enable_steady_tick(REDRAW_INTERVAL);
         Self(Some(Arc::new(Bar {
             bar,
             files: AtomicU64::new(0),
