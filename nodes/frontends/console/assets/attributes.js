@@ -1,4 +1,4 @@
-// The parts of the file browser that show ACLs, extended attributes, storage policies, quotas and snapshots.
+// The parts of the file browser that show ACLs, extended attributes, storage policies, erasure coding, quotas and snapshots.
 // `get(path, op, params)` runs a WebHDFS operation and returns its JSON response.
 
 import { bar, el, fact } from './dom.js';
@@ -7,6 +7,8 @@ import { bytes, count, date, plural } from './format.js';
 /** The number of snapshottable directories whose snapshots are listed, and the number listed for each. The links lead to the rest. */
 const EXPANDED_MAX = 50;
 const SNAPSHOTS_MAX = 10;
+/** The number of block groups that are listed for a striped file. */
+const GROUPS_MAX = 10;
 
 const lines = (texts) => el('ul', null, texts.map((text) => el('li', null, el('code', null, text))));
 
@@ -30,6 +32,20 @@ async function policy(get, path) {
   return (await get(path, 'GETSTORAGEPOLICY')).BlockStoragePolicy?.name;
 }
 
+async function ecPolicy(get, path, status) {
+  return status.ecPolicy;
+}
+
+async function groups(get, path, status) {
+  if (!status.ecPolicy || status.type !== 'FILE' || status.length === 0) return null;
+  const range = { length: GROUPS_MAX * status.blockSize * (status.ecPolicyObj?.numDataUnits ?? 1) };
+  const shown = (await get(path, 'GETFILEBLOCKLOCATIONS', range)).BlockLocations.BlockLocation.slice(0, GROUPS_MAX);
+  const rest = shown.reduce((left, { length }) => left - length, status.length);
+  return el('ul', null,
+    shown.map(({ length, names, corrupt }) => el('li', { class: corrupt && 'problem' }, `${bytes(length)} on ${names.join(', ') || 'no DataNode'}`, corrupt && ' (corrupt)')),
+    rest > 0 && el('li', null, `${bytes(rest)} in further groups`));
+}
+
 async function quotas(get, path, status) {
   if (status.type !== 'DIRECTORY') return null;
   const { QuotaUsage: usage } = await get(path, 'GETQUOTAUSAGE');
@@ -48,7 +64,7 @@ async function quotas(get, path, status) {
 
 /** Describes a file or directory. Each attribute needs different permissions, so each can fail on its own. */
 export async function attributes(get, path, status) {
-  const sections = { 'Storage policy': policy, 'Quota usage': quotas, ACL: acl, 'Extended attributes': xattrs };
+  const sections = { 'Storage policy': policy, 'Erasure coding policy': ecPolicy, 'Block groups': groups, 'Quota usage': quotas, ACL: acl, 'Extended attributes': xattrs };
   return el('dl', { class: 'facts attributes' }, await Promise.all(Object.entries(sections).map(async ([name, read]) => {
     const value = await read(get, path, status).catch((error) => el('span', { class: 'problem' }, error.message));
     return value ? fact(name, value) : null;

@@ -84,7 +84,7 @@ export function files(root, app, initialPath) {
         el('td', { class: 'number left', 'data-name': 'Last modified' }, date(entry.modificationTime)),
         el('td', { 'data-name': 'Owner' }, `${entry.owner}:${entry.group}`),
         el('td', { 'data-name': 'Permission' }, el('code', null, mode(entry.permission, isDirectory), entry.aclBit && '+')),
-        el('td', { class: 'number', 'data-name': 'Replication' }, isDirectory ? '–' : count(entry.replication)),
+        el('td', { class: 'number', 'data-name': 'Replication' }, entry.ecPolicy ?? (isDirectory ? '–' : count(entry.replication))),
         el('td', { class: 'actions' }, entry.snapshotEnabled && snapshotLink(file), isInTrash(file) && !isInSnapshot(file) && action('restore', file, 'Restore'), action('details', file, 'Details')));
     }));
     show(footer, entries.length === 0 ? 'This directory is empty.' : `${hasMore ? 'First ' : ''}${plural(entries.length, 'entry', 'entries')}`,
@@ -182,7 +182,7 @@ export function files(root, app, initialPath) {
     const entry = file === path ? current : entries.find(({ pathSuffix }) => join(path, pathSuffix) === file);
     const isFile = entry.type === 'FILE';
     openDialog(entry.pathSuffix || file, [
-      isFile && el('p', { class: 'note' }, `${bytes(entry.length)} (${count(entry.length)} bytes), ${plural(entry.replication, 'replica')}, block size ${bytes(entry.blockSize)}, last modified ${date(entry.modificationTime)}`),
+      isFile && el('p', { class: 'note' }, `${bytes(entry.length)} (${count(entry.length)} bytes), ${entry.ecPolicy ? 'striped' : plural(entry.replication, 'replica')}, block size ${bytes(entry.blockSize)}, last modified ${date(entry.modificationTime)}`),
       pending(async (container) => show(container, await attributes(get, file, entry))),
       isFile && pending((container) => preview(file, entry, container)),
     ], [

@@ -23,12 +23,15 @@ export function findIssues(state) {
   if (blocks?.missing > 0) {
     add('bad', plural(blocks.missing, 'missing block'), 'Parts of some files cannot be read because no valid replica is available. Blocks on a DataNode that is down become readable again when it returns.', ['#/activity', 'Show affected files']);
   }
+  if (state.groups?.endangered > 0) {
+    add('warn', `${plural(state.groups.endangered, 'block group')} without redundancy`, 'Losing one more block of such a group would lose data. Do not stop any DataNodes until the groups are rebuilt.');
+  }
   if (state.safeMode) {
     const { safe, total, message } = state.safeMode;
     add('warn', 'Safe mode is on: the file system is read-only', message, null, total > 0 && [safe / total, `${count(safe)} of ${plural(total, 'block')} reported`]);
   }
   if (datanodes.dead > 0) {
-    add('warn', `${plural(datanodes.dead, 'DataNode')} ${datanodes.dead === 1 ? 'is' : 'are'} dead`, 'The affected blocks are re-replicated from the remaining replicas.', ['#/datanodes', 'Show DataNodes']);
+    add('warn', `${plural(datanodes.dead, 'DataNode')} ${datanodes.dead === 1 ? 'is' : 'are'} dead`, 'The affected blocks are re-replicated from the remaining replicas, or rebuilt from parity.', ['#/datanodes', 'Show DataNodes']);
   }
   if (datanodes.refused > 0) add('warn', plural(datanodes.refused, 'refused DataNode'), 'A refused DataNode tried to register but is not allowed to join the cluster.', ['#/datanodes', 'Show DataNodes']);
   if (datanodes.failedVolumes > 0) add('warn', plural(datanodes.failedVolumes, 'failed volume'), 'The affected DataNodes keep running on their remaining volumes.', ['#/datanodes', 'Show DataNodes']);
@@ -128,6 +131,19 @@ function namespace(state) {
       fact('Namespace memory', bytes(state.memory))));
 }
 
+function erasureCoding({ groups }) {
+  if (!groups || groups.striped + groups.converted === 0) return null;
+  return el('section', { class: 'card wide' },
+    el('h2', null, 'Erasure coding'),
+    el('dl', { class: 'facts' },
+      fact('Striped groups', count(groups.striped)),
+      fact('Converted groups', count(groups.converted - groups.converting)),
+      groups.converting > 0 && fact('Conversions in progress', count(groups.converting)),
+      fact('Groups with unverified parity', count(groups.unverified)),
+      fact('Low-redundancy groups', count(groups.lowRedundancy)),
+      fact('Missing groups', count(groups.missing))));
+}
+
 function journal(state) {
   const { edits } = state;
   return el('section', { class: 'card wide' },
@@ -187,7 +203,7 @@ export function overview(root) {
     update(state) {
       show(root,
         banner(state, findIssues(state)),
-        el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), journal(state), failovers(state)),
+        el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), erasureCoding(state), journal(state), failovers(state)),
         el('footer', null, state.cluster ? `Cluster ${state.cluster}, version ${state.software}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
     },
     disconnected() {

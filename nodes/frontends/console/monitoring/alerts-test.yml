@@ -106,3 +106,17 @@ tests:
             exp_annotations:
               summary: /data/1 on dn1 is almost full
               description: A full volume gets no new replicas. Free some space, or run `hadal balancer`.
+  - name: groups that stay without redundancy
+    interval: 15s
+    input_series:
+      - {series: 'hadal_namenode_state{instance="nn1",state="active"}', values: 1x80}
+      - {series: 'hadal_namenode_endangered_groups{instance="nn1"}', values: 2x80}
+      - {series: 'hadal_namenode_endangered_groups{instance="nn2"}', values: 2x80}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: HadalGroupsEndangered
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: nn1}
+            exp_annotations:
+              summary: 2 erasure coding groups have no redundancy left
+              description: Losing one more block of such a group would lose data. Bring dead DataNodes back, and run `hadal fsck /` to list the files.

@@ -66,7 +66,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} blocks have been under-replicated for an hour"
-          description: There may be too few DataNodes for the files' replication factor, or the DataNodes may be out of space.
+          description: There may be too few DataNodes for the files' replication factor or erasure coding policy, or the DataNodes may be out of space.
+      - alert: HadalGroupsEndangered
+        expr: hadal_namenode_endangered_groups > 0 and on(instance) hadal_namenode_state{state="active"} == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} erasure coding groups have no redundancy left"
+          description: Losing one more block of such a group would lose data. Bring dead DataNodes back, and run `hadal fsck /` to list the files.
       - alert: HadalVolumeFailed
         expr: hadal_datanode_failed_volumes > 0
         labels: {severity: warning}

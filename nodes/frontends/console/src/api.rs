@@ -7,6 +7,7 @@ use crate::snapshot::{PollResult, Snapshot, count_dead, count_in};
 use hadal_namesystem::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
 use hadal_proto::client::OpenFile;
+use hadal_proto::erasure::GroupStats;
 use hadal_types::{HaState, InodeId};
 use serde_json::{Value, json};
 
@@ -60,6 +61,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
             "copying": stats.pending_replication,
             "deleting": stats.pending_deletion,
         })),
+        "groups": stats.map(|stats| groups(&stats.groups)),
         "files": stats.map(|stats| json!({
             "inodes": stats.inodes,
             "open": stats.open_files,
@@ -90,6 +92,18 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         "namenodes": namenodes(snapshot),
         "journalnodes": snapshot.journalnodes.iter().map(|seen| journalnode(snapshot, seen)).collect::<Vec<_>>(),
         "changes": snapshot.changes,
+    })
+}
+
+fn groups(stats: &GroupStats) -> Value {
+    json!({
+        "striped": stats.striped,
+        "converted": stats.converted,
+        "converting": stats.converting,
+        "lowRedundancy": stats.low_redundancy,
+        "endangered": stats.endangered,
+        "missing": stats.missing,
+        "unverified": stats.unverified,
     })
 }
 

@@ -1,5 +1,7 @@
 //! Serves OpenMetrics for Prometheus at `/metrics`.
 
+mod groups;
+
 use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
 use axum::http::header::CONTENT_TYPE;
@@ -175,6 +177,7 @@ impl Collector for NamenodeMetrics {
         )?;
         out.build(&local.status.software)?;
         namespace_metrics(out, snapshot, &local.stats)?;
+        groups::encode(out, &local.stats.groups)?;
         journal(out, snapshot, &local.stats)?;
         out.scalar(
             MetricType::Counter,

@@ -31,6 +31,16 @@ pub(crate) fn beans(snapshot: &Snapshot) -> Vec<Value> {
         beans.extend([
             namesystem(snapshot, &local.stats, &host),
             namesystem_state(snapshot, &local.stats),
+            bean(
+                "Hadoop:service=NameNode,name=ReplicatedBlocksState",
+                CLASS,
+                replicated_blocks(snapshot, &local.stats),
+            ),
+            bean(
+                "Hadoop:service=NameNode,name=ECBlockGroupsState",
+                CLASS,
+                block_groups(&local.stats),
+            ),
             info(snapshot, local),
             activity(&local.stats.calls, &host),
             rpc(snapshot, &local.stats.calls, &host),
@@ -137,11 +147,41 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
         "Snapshots": 0,
         "LockQueueLength": 0,
     });
-    if let Value::Object(extra) = extra {
-        all.extend(extra);
+    for part in [
+        extra,
+        replicated_blocks(snapshot, stats),
+        block_groups(stats),
+    ] {
+        if let Value::Object(part) = part {
+            all.extend(part);
+        }
     }
     let name = "Hadoop:service=NameNode,name=FSNamesystem";
     bean(name, "FSNamesystem", Value::Object(all))
+}
+
+/// Returns the counters for blocks without the groups, which HDFS reports separately.
+fn replicated_blocks(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
+    let groups = &stats.groups;
+    json!({
+        "LowRedundancyReplicatedBlocks": stats.under_replicated.saturating_sub(groups.low_redundancy),
+        "CorruptReplicatedBlocks": stats.corrupt.saturating_sub(groups.corrupt),
+        "MissingReplicatedBlocks": stats.missing.saturating_sub(groups.missing),
+        "PendingDeletionReplicatedBlocks": stats.pending_deletion.saturating_sub(groups.pending_deletion),
+        "TotalReplicatedBlocks": snapshot.report.stats.blocks.saturating_sub(groups.striped),
+    })
+}
+
+fn block_groups(stats: &NamenodeStats) -> Value {
+    let groups = &stats.groups;
+    json!({
+        "LowRedundancyECBlockGroups": groups.low_redundancy,
+        "HighestPriorityLowRedundancyECBlocks": groups.endangered,
+        "CorruptECBlockGroups": groups.corrupt,
+        "MissingECBlockGroups": groups.missing,
+        "PendingDeletionECBlocks": groups.pending_deletion,
+        "TotalECBlockGroups": groups.striped + groups.converted,
+    })
 }
 
 fn non_dfs_used(snapshot: &Snapshot) -> u64 {

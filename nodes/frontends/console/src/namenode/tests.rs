@@ -15,6 +15,7 @@ use hadal_proto::admin::{
 };
 use hadal_proto::client::{FsStats, OpenFile};
 use hadal_proto::datanode::{HttpAddress, StorageReport};
+use hadal_proto::erasure::GroupStats;
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_trace::{LogMode, init_logging, recent_log};
 use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
@@ -65,6 +66,10 @@ fn stats() -> NamenodeStats {
         state: HaState::Active,
         epoch: Epoch(4),
         under_replicated: 5,
+        groups: GroupStats {
+            low_redundancy: 2,
+            ..GroupStats::default()
+        },
         missing: 1,
         inodes: 12,
         last_written: TxId(90),
@@ -424,6 +429,15 @@ async fn beans_use_hadoop_names() {
     assert_eq!(reply["beans"][0]["State"], "active");
     let (status, _) = fetch(snapshot(HaState::Active), "/jmx?get=none").await;
     assert_eq!(status, 400);
+}
+
+#[tokio::test]
+async fn beans_count_groups_and_replicated_blocks_separately() {
+    let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystem";
+    let (_, text) = fetch(snapshot(HaState::Active), query).await;
+    let reply: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(reply["beans"][0]["LowRedundancyECBlockGroups"], 2);
+    assert_eq!(reply["beans"][0]["LowRedundancyReplicatedBlocks"], 3);
 }
 
 #[tokio::test]
