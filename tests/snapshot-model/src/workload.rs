@@ -35,6 +35,7 @@ fn create(driver: &mut impl Driver, path: String, overwrite: bool) -> Request {
         writer_host: None,
         unmasked: None,
         storage_policy: None,
+        ec_policy: None,
     }
 }
 

@@ -530,6 +530,7 @@ mod tests {
                 has_acl: false,
                 is_snapshottable: false,
                 storage_policy: None,
+                ec_policy: None,
             });
         }
         listings

@@ -26,11 +26,7 @@ impl Client {
                 policy: "HOT".into(),
             },
             4 => Request::UnsetStoragePolicy { path },
-            5 => Request::SetErasureCodingPolicy {
-                path,
-                policy: REPLICATION_POLICY.into(),
-            },
-            6 => Request::UnsetErasureCodingPolicy { path },
+            5 | 6 => return self.set_and_unset_ec_policy(path).await,
             7 => Request::DisallowSnapshot { path },
             _ => Request::SetQuota {
                 path,
@@ -48,6 +44,21 @@ impl Client {
             self.expect_denial(description, work).await;
         } else {
             self.expect_success(description, work).await;
+        }
+    }
+
+    /// Only a directory's own policy can be unset, so this sets one first.
+    async fn set_and_unset_ec_policy(&self, path: String) {
+        let set = Request::SetErasureCodingPolicy {
+            path: path.clone(),
+            policy: REPLICATION_POLICY.into(),
+        };
+        for request in [set, Request::UnsetErasureCodingPolicy { path }] {
+            let description = format!("{request:?}");
+            let work = self.dfs.call(request);
+            if self.expect_success(description, work).await.is_none() {
+                return;
+            }
         }
     }
 }
