@@ -31,6 +31,8 @@ pub enum Invariant {
     P11,
     /// Snapshots never change and leak nothing, and quotas are counted correctly and enforced.
     P12,
+    /// Every member of an erasure coding group is correct, and is kept while it is needed.
+    P13,
 }
 
 impl fmt::Display for Invariant {

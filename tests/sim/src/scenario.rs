@@ -172,6 +172,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::StaleMetadata,
         &crate::scenarios::cluster::Year,
         &crate::scenarios::cluster::Liveness,
+        &crate::scenarios::cluster::Erasure,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,
         &crate::scenarios::ledger::Ledger,

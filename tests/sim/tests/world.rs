@@ -288,10 +288,12 @@ fn cluster_upholds_invariants() {
             "the counter `{name}` should be nonzero"
         );
     }
+    // Erasure coding needs more DataNodes, so its calls are sent by a scenario of its own.
+    let erasure = find(Some("erasure")).expect("the erasure scenario exists");
     for (call, kind) in Request::KINDS {
         let is_mutation = matches!(kind, Kind::Mutation { .. });
         assert!(
-            !is_mutation || summary.counters.get(call) > 0,
+            !is_mutation || summary.counters.get(call) > 0 || erasure.floors().contains(call),
             "no client sent {call}: add it to the workload and the model of `cluster`"
         );
     }
@@ -299,6 +301,21 @@ fn cluster_upholds_invariants() {
     // effect, so the `duel` scenario covers that case instead.
     let exercised = cluster.exercised().iter();
     for name in exercised.filter(|name| **name != FENCED) {
+        assert!(
+            summary.counters.get(name) > 0,
+            "the counter `{name}` should be nonzero"
+        );
+    }
+}
+
+#[test]
+fn erasure_coded_files_survive_faults() {
+    let erasure = find(Some("erasure")).expect("the erasure scenario exists");
+    let summary = sweep(erasure, 1000..1012, 1, None, false, 2, &|failure| {
+        eprintln!("{}: {}", failure.seed, failure.violation)
+    });
+    assert!(summary.failures.is_empty());
+    for name in erasure.floors() {
         assert!(
             summary.counters.get(name) > 0,
             "the counter `{name}` should be nonzero"

@@ -1,30 +1,25 @@
 //! The archivist is a superuser that runs the workload of [`snapshot_model`] alongside the other
 //! clients, and fills its files with real data (P12).
 
-mod link;
-
 use super::Ctx;
 use super::check::stats;
 use super::durability::FinalFault;
+use super::link::Link;
 use super::model::content;
-use super::nodes::{ARCHIVIST, Cluster, Task};
+use super::nodes::Cluster;
 use super::workload::Pace;
 use crate::env::SimEnv;
-use crate::node::{NodeId, NodeSpec};
+use crate::node::NodeId;
 use crate::report::Invariant;
 use crate::rng::Stream;
 use crate::world::Handle;
 use hadal_client::{AppendOptions, ClientError, DfsOutputStream, FaultClass, SyncOptions};
 use hadal_proto::client::{Request, Response};
-use hadal_types::Role;
-use link::Link;
 use snapshot_model::{
     BLOCK_BYTES, Checked, Driver, FileState, Inode, Model, Tree, blocks_of, list, status,
 };
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -48,21 +43,12 @@ pub(super) struct Archivist {
 
 /// Starts the archivist on a new node, and returns that node.
 pub(super) fn start(world: &Handle, ctx: &Ctx, cluster: &Cluster, duration: Duration) -> NodeId {
-    let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
-    let address = SocketAddr::from(([10, 0, 3, 3], 40_000));
-    let node = world.add_node_with(&NodeSpec::new(ARCHIVIST, Role::Admin, address), idle);
     let mut rng = world.rng(Stream::Workload, 1);
     let pace = Pace::new(duration, rng.fork());
+    let link = Link::new(world, cluster, 0, rng);
+    let node = link.node;
     let mut archivist = Archivist {
-        link: Link {
-            world: world.clone(),
-            dfs: cluster.dfs(world, node),
-            node,
-            namenodes: cluster.namenodes.clone(),
-            rng,
-            was_repeated: false,
-            may_have_garbage: true,
-        },
+        link,
         model: Model::default(),
         streams: BTreeMap::new(),
         unclosed: BTreeSet::new(),

@@ -24,6 +24,7 @@ use hadal_types::FormatRange;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,6 +57,8 @@ struct Segment {
     bytes: Vec<u8>,
     /// The segment's records, keyed by txid.
     edits: BTreeMap<u64, Edit>,
+    /// Where the encoded edit of each record is in `bytes`.
+    payloads: BTreeMap<u64, Range<usize>>,
     /// The number of records in each epoch.
     by_epoch: BTreeMap<u64, usize>,
 }
@@ -75,6 +78,8 @@ impl Segment {
         while let Some((txid, edit, length)) = record(&bytes[self.bytes.len()..]) {
             let at = self.bytes.len();
             self.bytes.extend_from_slice(&bytes[at..at + length]);
+            self.payloads
+                .insert(txid, at + RECORD_HEADER_LEN..at + length);
             if let Some(old) = self.edits.insert(txid, edit) {
                 *self.by_epoch.entry(old.epoch).or_default() -= 1;
             }
@@ -152,7 +157,7 @@ pub(in crate::scenarios) struct Audit {
     purgeable: u64,
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
+pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(
         bytes[at..at + 4]
             .try_into()
@@ -160,7 +165,7 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
     )
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
+pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(
         bytes[at..at + 8]
             .try_into()
@@ -252,6 +257,17 @@ impl Audit {
         let edits = self.acknowledged.iter();
         let edits = edits.filter(|(txid, _)| !self.uncertain.contains(*txid));
         edits.map(|(txid, edit)| (*txid, edit.has_events)).collect()
+    }
+
+    /// Returns the encoded edit with this txid, if it was durable on a majority at the last step.
+    pub(super) fn committed_edit(&self, txid: u64) -> Option<&[u8]> {
+        let mut segments = self.journals.iter().flat_map(|it| it.segments.values());
+        segments.find_map(|(_, segment)| {
+            let edit = *segment.edits.get(&txid)?;
+            let holders = self.journals.iter().filter(|it| it.holds(txid, edit));
+            let payload = &segment.bytes[segment.payloads[&txid].clone()];
+            (holders.count() >= self.majority()).then_some(payload)
+        })
     }
 
     /// Returns the first txid that must not be purged.

@@ -321,7 +321,7 @@ async fn stats_when_settled(
 }
 
 /// Checks that the NameNodes have identical namespaces at the same txid.
-async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) {
+pub(super) async fn compare_digests(world: &Handle, dfs: &Dfs, up: &[usize], env: &SimEnv) {
     let mut seen: BTreeMap<u64, (usize, [u8; 16])> = BTreeMap::new();
     let mut compared = up.len() < 2;
     for _ in 0..SETTLE_ATTEMPTS {

@@ -58,6 +58,10 @@ pub(in crate::scenarios) struct Settings {
     pub(super) excluded: Arc<Mutex<BTreeSet<String>>>,
     /// If set, each NameNode keeps an audit log. The value selects the NameNode whose log hangs.
     pub(super) hung_logs: Option<HungLogs>,
+    /// The minimum and maximum number of DataNodes to start with.
+    pub(super) datanodes: (u64, u64),
+    /// Adjusts the configuration of the DataNode with the given index.
+    pub(super) tune_datanode: fn(usize, &mut DatanodeConfig),
 }
 
 impl Settings {
@@ -68,6 +72,8 @@ impl Settings {
             tempo,
             excluded: Arc::default(),
             hung_logs: None,
+            datanodes: (3, 4),
+            tune_datanode: |_, _| {},
         }
     }
 }
@@ -110,6 +116,7 @@ fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> Namen
         max_transfers: 8,
         max_transfers_hard: 16,
         report_slot_ms: 10_000,
+        parity_check_delay_ms: 2_000,
         ..tempo.blocks(config.blocks)
     };
     let supergroup = config.namesystem.supergroup.clone();
@@ -238,9 +245,8 @@ async fn drain_audit_log(env: SimEnv, name: String, log: AuditLog, hung_logs: Hu
 }
 
 /// Runs a DataNode, picking a new random shard count at every startup.
-async fn datanode(env: SimEnv, index: usize, namenodes: usize, tempo: Intervals) {
+async fn datanode(env: SimEnv, mut config: DatanodeConfig) {
     env.world().count("datanode starts", 1);
-    let mut config = datanode_config(index, namenodes, tempo);
     if env.world().seed() % 4 == 3 {
         daemons::use_all_storage_types(&mut config);
     }
@@ -259,9 +265,11 @@ pub(super) fn add_datanode(
     world: &Handle,
     index: usize,
     namenodes: usize,
-    tempo: Intervals,
+    settings: &Settings,
 ) -> NodeId {
-    let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index, namenodes, tempo)) };
+    let mut config = datanode_config(index, namenodes, settings.tempo);
+    (settings.tune_datanode)(index, &mut config);
+    let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, config.clone())) };
     let mut address = datanode_address(index);
     let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
     for _ in 1..DATANODE_SHARDS {
@@ -300,8 +308,8 @@ impl Cluster {
                 world.add_node(&name, Role::Namenode, address, start)
             })
             .collect();
-        let datanodes = (0..rng.range(3, 4) as usize)
-            .map(|index| add_datanode(world, index, namenodes, tempo))
+        let datanodes = (0..rng.range(settings.datanodes.0, settings.datanodes.1) as usize)
+            .map(|index| add_datanode(world, index, namenodes, settings))
             .collect();
         let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
         let address = SocketAddr::from(([10, 0, 3, 1], 40_000));

@@ -498,7 +498,7 @@ impl YearRun {
 
     fn replace_datanode(&mut self) {
         let index = self.ctx.datanodes.borrow().len();
-        let new_node = add_datanode(&self.world, index, NAMENODES, self.settings.tempo);
+        let new_node = add_datanode(&self.world, index, NAMENODES, &self.settings);
         if !self.upgraded_nodes.is_empty() {
             self.install_version(new_node, true);
         }

@@ -1,16 +1,20 @@
-//! Gives each of the archivist's calls a known outcome.
+//! Gives each of a superuser's calls a known outcome.
 //!
-//! The archivist reuses names, so it cannot tolerate a delayed attempt that takes effect later. It
-//! uses its control over the simulated network to discard such attempts, and then repeats the call.
+//! An exact model cannot tolerate a delayed attempt that takes effect later. A link uses its
+//! control over the simulated network to discard such attempts, and then repeats the call.
 
-use super::super::nodes::Dfs;
-use crate::node::{NodeId, Status};
+use super::nodes::{ARCHIVIST, Cluster, Dfs, Task};
+use crate::env::SimEnv;
+use crate::node::{NodeId, NodeSpec, Status};
 use crate::rng::Rng;
 use crate::world::Handle;
 use hadal_client::ClientError;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::{Fault, FaultClass};
+use hadal_types::Role;
 use snapshot_model::Driver;
+use std::future::pending;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A call that takes longer than this may have left an attempt with another NameNode.
@@ -18,7 +22,7 @@ const SLOW_CALL: Duration = Duration::from_millis(100);
 /// The time allowed for a running NameNode to process the calls that it has received.
 const DRAIN_TIME: Duration = Duration::from_millis(500);
 
-/// The archivist's connection to the cluster.
+/// A superuser's connection to the cluster.
 pub(super) struct Link {
     pub(super) world: Handle,
     pub(super) dfs: Dfs,
@@ -31,6 +35,22 @@ pub(super) struct Link {
 }
 
 impl Link {
+    /// Connects from a new machine. Each link in a world needs its own `index`.
+    pub(super) fn new(world: &Handle, cluster: &Cluster, index: u8, rng: Rng) -> Self {
+        let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
+        let address = SocketAddr::from(([10, 0, 3, 3 + index], 40_000));
+        let node = world.add_node_with(&NodeSpec::new(ARCHIVIST, Role::Admin, address), idle);
+        Self {
+            world: world.clone(),
+            dfs: cluster.dfs(world, node),
+            node,
+            namenodes: cluster.namenodes.clone(),
+            rng,
+            was_repeated: false,
+            may_have_garbage: true,
+        }
+    }
+
     /// Ensures that no earlier attempt can take effect after the next call.
     pub(super) async fn fence(&self) {
         for namenode in &self.namenodes {
