@@ -13,7 +13,7 @@ pub(crate) const STICKY: u16 = 0o1000;
 /// The highest replication factor that an inode can store.
 pub(crate) const REPLICATION_MAX: u16 = (1 << 15) - 1;
 
-/// A new inode, without its name. Its numeric fields fit in a [`hadal_types::U48`].
+/// A new inode, without its name. Its numbers fit in a [`hadal_types::U48`], except for block IDs.
 #[derive(Clone, Debug)]
 pub(crate) struct Inode {
     pub(crate) parent: u64,
@@ -52,7 +52,7 @@ pub(crate) enum BlockList {
     Empty,
     /// A single block, stored inline.
     One(Block),
-    /// Two or more blocks, stored on the heap.
+    /// Blocks stored on the heap.
     Many(Vec<Block>),
 }
 

@@ -53,7 +53,7 @@ enum Kind {
     EmptyFile,
     /// A file with one block.
     File,
-    /// A file with several blocks, which are in [`InodePage::overflow`].
+    /// A file whose blocks are in [`InodePage::overflow`]: several, or one that cannot be packed.
     MultiBlockFile,
 }
 
@@ -458,7 +458,7 @@ impl InodePage {
             Body::Directory => (Kind::EmptyDirectory, NO_CONTENT),
             Body::File(FileBody { blocks, .. }) => match blocks {
                 BlockList::Empty => (Kind::EmptyFile, NO_CONTENT),
-                BlockList::One(block) => (Kind::File, PackedBlock::new(block)),
+                BlockList::One(block) => self.store_only_block(block),
                 BlockList::Many(blocks) => (
                     Kind::MultiBlockFile,
                     self.add_overflow(Overflow::Blocks(blocks)),

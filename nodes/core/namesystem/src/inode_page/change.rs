@@ -125,6 +125,17 @@ impl<'a> InodeMut<'a> {
     }
 }
 
+impl InodePage {
+    /// Returns the kind and content for a file that has exactly one block.
+    pub(super) fn store_only_block(&mut self, block: Block) -> (Kind, PackedBlock) {
+        if PackedBlock::fits(block) {
+            return (Kind::File, PackedBlock::new(block));
+        }
+        let blocks = Overflow::Blocks(alloc::vec![block]);
+        (Kind::MultiBlockFile, self.add_overflow(blocks))
+    }
+}
+
 /// A mutable reference to a file.
 pub(crate) struct FileMut<'a>(InodeMut<'a>);
 
@@ -169,7 +180,7 @@ impl FileMut<'_> {
                 blocks.push(block);
                 return;
             }
-            _ => (Kind::File, PackedBlock::new(block)),
+            _ => page.store_only_block(block),
         };
         let record = &mut page.records[*at];
         (record.kind, record.content) = (kind, content);
@@ -189,7 +200,11 @@ impl FileMut<'_> {
                     unreachable!("a multi-block file stores its blocks in the overflow list");
                 };
                 blocks.pop();
-                if let [only] = blocks[..] {
+                if blocks.is_empty() {
+                    page.take_overflow(*at, Kind::EmptyFile, NO_CONTENT);
+                } else if let [only] = blocks[..]
+                    && PackedBlock::fits(only)
+                {
                     page.take_overflow(*at, Kind::File, PackedBlock::new(only));
                 }
             }
@@ -202,8 +217,9 @@ impl FileMut<'_> {
         let InodeMut { page, at } = &mut self.0;
         match page.records[*at].overflow() {
             None => {
+                let stored = page.store_only_block(block);
                 let record = &mut page.records[*at];
-                (record.kind, record.content) = (Kind::File, PackedBlock::new(block));
+                (record.kind, record.content) = stored;
             }
             Some(overflow) => {
                 if let Overflow::Blocks(blocks) = &mut page.overflow[overflow] {
