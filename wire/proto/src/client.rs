@@ -7,8 +7,10 @@ pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 pub use crate::block_token::BlockToken;
+use crate::codec::NotInVersion;
 use crate::erasure::{
-    AddedPolicy, ConversionPage, ConversionRule, EcPolicy, GroupStats, LocatedGroup, PolicyInfo,
+    AddedPolicy, ConversionPage, ConversionRule, ERASURE_FORMAT, EcPolicy, GroupStats,
+    LocatedGroup, PolicyInfo,
 };
 use crate::feed::EventPage;
 use crate::protocol::{Protocol, ProtocolId};
@@ -22,8 +24,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use hadal_types::{
-    Block, BlockId, BlockPoolId, CallId, ClientId, DatanodeUuid, GenerationStamp, HaState, InodeId,
-    StorageUuid, TraceContext, TxId, shard_of,
+    Block, BlockId, BlockPoolId, CallId, ClientId, DatanodeUuid, FormatVersion, GenerationStamp,
+    HaState, InodeId, StorageUuid, TraceContext, TxId, shard_of,
 };
 
 /// The maximum length of a new path, in UTF-16 code units (HDFS: `MAX_PATH_LENGTH`).
@@ -226,6 +228,28 @@ impl Response {
         let listed = statuses.iter().chain(batch);
         file.into_iter()
             .chain(listed.filter_map(|status| status.locations.as_deref()))
+    }
+
+    /// Checks that a client that uses `version` would interpret this response correctly.
+    ///
+    /// # Errors
+    /// Fails if the response opens a striped file and the client predates erasure coding. Such a
+    /// client would mistake a group's first internal block for the whole group.
+    pub fn check_usable_in(&self, version: FormatVersion) -> Result<(), NotInVersion> {
+        let opens_striped_file = || match self {
+            Self::Appended { status, .. } => status.ec_policy.is_some(),
+            _ => self
+                .located_files()
+                .any(|file| file.is_readable && file.ec_policy.is_some()),
+        };
+        if version < ERASURE_FORMAT && opens_striped_file() {
+            return Err(NotInVersion {
+                what: "opening a striped file",
+                since: ERASURE_FORMAT,
+                version,
+            });
+        }
+        Ok(())
     }
 }
 

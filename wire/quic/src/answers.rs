@@ -192,6 +192,15 @@ impl<P: Protocol> Responder<P> {
         self.id
     }
 
+    /// The format version of the caller's connection, or `None` for an in-process call.
+    #[must_use]
+    pub fn version(&self) -> Option<FormatVersion> {
+        match self.caller.as_ref()? {
+            Caller::Stream(shared) => Some(shared.version),
+            Caller::Local(_) => None,
+        }
+    }
+
     fn put(&mut self, outcome: Result<P::Response, Fault>) -> PendingWake {
         let shared = match self.caller.take() {
             Some(Caller::Stream(shared)) => shared,
