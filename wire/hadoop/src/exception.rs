@@ -72,6 +72,7 @@ fn name(exception: JavaException) -> &'static str {
         JavaException::StartAfterNotFound => {
             "org.apache.hadoop.fs.DirectoryListingStartAfterNotFoundException"
         }
+        JavaException::NoEcPolicySet => "org.apache.hadoop.hdfs.protocol.NoECPolicySetException",
         JavaException::Acl => "org.apache.hadoop.hdfs.protocol.AclException",
         JavaException::XAttrNotFound => "org.apache.hadoop.hdfs.protocol.XAttrNotFoundException",
         JavaException::Snapshot => "org.apache.hadoop.hdfs.protocol.SnapshotException",

@@ -126,6 +126,8 @@ wire_enum! {
         @since(3) 14 => SpaceQuota,
         /// `QuotaByStorageTypeExceededException`.
         @since(3) 15 => TypeQuota,
+        /// `NoECPolicySetException`.
+        @since(4) 21 => NoEcPolicySet,
     }
 }
 

@@ -1,9 +1,10 @@
 //! The change feed (inotify in HDFS): its events, and how they are derived from edits.
 
 use crate::acl::full_acl;
-use crate::client::{AclEntry, XAttr};
+use crate::client::{AclEntry, REPLICATION_POLICY, XAttr};
 use crate::codec::peek_version;
 use crate::edit::{Edit, EditOp};
+use crate::erasure::FileLayout;
 use crate::qjournal::Records;
 use crate::{DecodeError, decode_versioned, wire_enum, wire_struct};
 use alloc::format;
@@ -105,6 +106,22 @@ impl Event {
     }
 }
 
+/// Reports a directory's new erasure coding policy as HDFS does, which stores the policy's name in
+/// an extended attribute.
+fn layout_change(layout: Option<FileLayout>) -> Change {
+    let name = String::from("system.hdfs.erasurecoding.policy");
+    let policy = match layout {
+        None => return Change::RemoveXAttr { name },
+        Some(FileLayout::Replicated) => String::from(REPLICATION_POLICY),
+        Some(FileLayout::Striped { policy }) => format!("{policy}"),
+    };
+    let length = (policy.len() as u32).to_be_bytes();
+    let value = length.into_iter().chain(policy.bytes()).collect();
+    Change::SetXAttr {
+        xattr: XAttr { name, value },
+    }
+}
+
 fn is_within(path: &str, top: &str) -> bool {
     let rest = path.strip_prefix(top.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -192,6 +209,7 @@ impl EventBatch {
                     entries,
                 }
             }
+            EditOp::SetFileLayout { layout, .. } => layout_change(layout),
             EditOp::SetXAttr { xattr, .. } => Change::SetXAttr { xattr },
             EditOp::RemoveXAttr { name, .. } => Change::RemoveXAttr { name },
             EditOp::Concat { .. } => {

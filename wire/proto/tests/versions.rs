@@ -61,6 +61,7 @@ fn version_1_encoding_is_stable() {
         replaced: None,
         acl: Vec::new(),
         storage_policy: None,
+        ec_policy: None,
     };
     assert_stored_as(
         &Edit {

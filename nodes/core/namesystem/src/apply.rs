@@ -19,6 +19,7 @@ use hadal_blocks::Pipeline;
 use hadal_proto::client::AclEntry;
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::erasure::{EcPolicy, FileLayout};
 use hadal_proto::quota::Quota;
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::upgrade::OpenUpgrade;
@@ -38,6 +39,7 @@ impl State {
         // List every variant explicitly, so that adding a new one causes a compile error here.
         match op {
             EditOp::EndSegment | EditOp::Outcome => {}
+            EditOp::PutPolicy { info } => self.tree.ec_policies.put(*info),
             EditOp::StartSegment { .. }
             | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }
@@ -65,6 +67,7 @@ impl State {
             | EditOp::SetOwner { inode, .. }
             | EditOp::SetTimes { inode, .. }
             | EditOp::SetReplication { inode, .. }
+            | EditOp::SetFileLayout { inode, .. }
             | EditOp::SetAcl { inode, .. }
             | EditOp::SetXAttr { inode, .. }
             | EditOp::RemoveXAttr { inode, .. }
@@ -217,8 +220,13 @@ impl State {
                 self.claim_inode_id(*inode);
                 let owner = self.tree.intern(owner, group);
                 let directory = Inode::new(*permission, owner, time_ms, Body::Directory);
-                self.tree
-                    .insert(*parent, *inode, name, directory, initial_extras(acl, None));
+                self.tree.insert(
+                    *parent,
+                    *inode,
+                    name,
+                    directory,
+                    initial_extras(acl, None, None),
+                );
                 self.touch(*parent, time_ms);
             }
             EditOp::Create {
@@ -234,6 +242,7 @@ impl State {
                 replaced,
                 acl,
                 storage_policy,
+                ec_policy,
             } => {
                 if let Some(replaced) = replaced {
                     self.remove(*replaced, effects);
@@ -252,7 +261,7 @@ impl State {
                     *inode,
                     name,
                     file,
-                    initial_extras(acl, *storage_policy),
+                    initial_extras(acl, *storage_policy, *ec_policy),
                 );
                 self.touch(*parent, time_ms);
                 self.leases.add(*inode, *holder);
@@ -322,6 +331,9 @@ impl State {
                 self.tree.get_mut(*inode).set_permission(*permission);
                 self.tree
                     .update_extras(*inode, |extras| extras.acl = entries.clone());
+            }
+            EditOp::SetFileLayout { inode, layout } => {
+                self.tree.update_extras(*inode, |it| it.layout = *layout);
             }
             EditOp::SetXAttr { inode, xattr } => self.tree.update_extras(*inode, |extras| {
                 extras.xattrs.retain(|other| other.name != xattr.name);
@@ -439,11 +451,11 @@ impl State {
         effects: &mut Vec<Effect>,
     ) {
         assert_eq!(
-            block.id.0,
+            block.id.serial().0,
             self.counters.block.0 + 1,
             "block IDs must be sequential"
         );
-        self.counters.block = block.id;
+        self.counters.block = block.id.serial();
         self.claim_generation_stamp(block.generation_stamp);
         let mut file = self.open_file(inode);
         if let Some(previous) = previous {
@@ -453,10 +465,17 @@ impl State {
         file.push_block(block);
         let replication = self.replication_of(inode);
         self.tree.counts.blocks += 1;
-        effects.push(Effect::Allocated {
-            inode,
-            block,
-            replication,
+        effects.push(match self.tree.striping(inode) {
+            Some(policy) => Effect::AllocatedStriped {
+                inode,
+                block,
+                policy,
+            },
+            None => Effect::Allocated {
+                inode,
+                block,
+                replication,
+            },
         });
     }
 
@@ -638,11 +657,16 @@ impl State {
     }
 }
 
-fn initial_extras(acl: &[AclEntry], storage_policy: Option<StoragePolicy>) -> Option<Arc<Extras>> {
-    (!acl.is_empty() || storage_policy.is_some()).then(|| {
+fn initial_extras(
+    acl: &[AclEntry],
+    storage_policy: Option<StoragePolicy>,
+    ec_policy: Option<EcPolicy>,
+) -> Option<Arc<Extras>> {
+    (!acl.is_empty() || storage_policy.is_some() || ec_policy.is_some()).then(|| {
         Arc::new(Extras {
             acl: acl.to_vec(),
             storage_policy,
+            layout: ec_policy.map(|policy| FileLayout::Striped { policy }),
             ..Extras::default()
         })
     })

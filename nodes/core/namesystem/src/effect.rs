@@ -4,6 +4,7 @@ use crate::inode_page::InodeRef;
 use crate::lease::{Leases, NAMENODE_HOLDER, is_namenode};
 use alloc::vec::Vec;
 use hadal_blocks::{BlockManager, Pipeline};
+use hadal_proto::erasure::EcPolicy;
 use hadal_types::{Block, BlockId, InodeId, TxId};
 
 /// A side effect of an applied edit on state outside the tree.
@@ -14,6 +15,12 @@ pub(crate) enum Effect {
         inode: InodeId,
         block: Block,
         replication: u16,
+    },
+    /// A new group was appended to an open striped file.
+    AllocatedStriped {
+        inode: InodeId,
+        block: Block,
+        policy: EcPolicy,
     },
     /// A block's generation stamp and length are final because the client moved on to the next
     /// block.
@@ -91,6 +98,11 @@ pub(crate) fn forward(
                 block,
                 replication,
             } => blocks.allocated(txid, block, inode, replication),
+            Effect::AllocatedStriped {
+                inode,
+                block,
+                policy,
+            } => blocks.allocated_striped(txid, block, policy, inode),
             Effect::Committed { block } => blocks.committed(txid, block),
             Effect::Completed { block } => blocks.completed(txid, block),
             Effect::Updated { block } => blocks.updated(txid, block),

@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use hadal_proto::client::{AclEntry, XAttr};
+use hadal_proto::erasure::{EcPolicy, FileLayout};
 use hadal_proto::quota::Quota;
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::wire_struct;
@@ -21,10 +22,21 @@ wire_struct! {
         pub storage_policy: Option<StoragePolicy>,
         /// The directory's quotas, if it has at least one.
         pub quota: Option<Box<Quota>>,
+        /// A directory's own erasure coding setting, or the policy of a striped file.
+        @since(4, None) pub layout: Option<FileLayout>,
     }
 }
 
 impl Extras {
+    /// Returns the policy of a striped file, or a directory's own erasure coding policy.
+    #[must_use]
+    pub fn ec_policy(&self) -> Option<EcPolicy> {
+        match self.layout? {
+            FileLayout::Replicated => None,
+            FileLayout::Striped { policy } => Some(policy),
+        }
+    }
+
     /// Returns a copy of the quotas, with no limits if the inode has none.
     pub(crate) fn quota_or_unlimited(&self) -> Quota {
         self.quota.as_deref().cloned().unwrap_or_default()
@@ -47,4 +59,5 @@ pub(crate) static NO_EXTRAS: Extras = Extras {
     xattrs: Vec::new(),
     storage_policy: None,
     quota: None,
+    layout: None,
 };

@@ -89,6 +89,7 @@ fn anchor(op: &EditOp) -> Option<InodeId> {
         | EditOp::SetReplication { inode, .. }
         | EditOp::SetOwner { inode, .. }
         | EditOp::SetPermission { inode, .. }
+        | EditOp::SetFileLayout { inode, .. }
         | EditOp::SetAcl { inode, .. }
         | EditOp::SetXAttr { inode, .. }
         | EditOp::RemoveXAttr { inode, .. } => Some(*inode),

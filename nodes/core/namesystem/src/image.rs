@@ -74,7 +74,7 @@ pub enum Section {
     /// Open files. Each record holds the inode ID, the lease holder (16 bytes, little-endian), the
     /// generation stamp that the holder uses to identify a reopened block (0 if none), and the
     /// number of pipeline members. For each member, the storage (encoded as in [`Self::Storages`])
-    /// and the name follow.
+    /// and the name follow. Since format version 4, so does the member's index in its group.
     OpenFiles = 5,
     /// Retry cache entries, oldest first. Each record holds the client ID (16 bytes,
     /// little-endian), call ID, txid, timestamp, cache clock time and outcome.
@@ -92,7 +92,8 @@ pub enum Section {
     /// Files appear in ID order, and files with no known replicas are omitted. Each record holds
     /// the file ID (as a delta from the previous ID in the chunk), followed by a storage count and
     /// the storage indices for each block. The namespace keeps changing while this section is
-    /// written, so the locations may be slightly newer than the image's txid.
+    /// written, so the locations may be slightly newer than the image's txid. Striped files are
+    /// omitted.
     Locations = 8,
 }
 
@@ -355,7 +356,7 @@ impl ImagePiece {
                 let open = self.view.open.range(self.next);
                 for (inode, lease) in open.take_while(|(inode, _)| *inode < end) {
                     records::put(out, inode);
-                    records::put_lease(out, lease);
+                    records::put_lease(out, lease, self.view.format.version);
                     self.next = inode + 1;
                     if out.len() >= CHUNK_BYTES {
                         break;

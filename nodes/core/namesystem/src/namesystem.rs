@@ -96,7 +96,7 @@ impl Namesystem {
         let mut namesystem = Self::with_state(config, blocks, seed, image.state);
         namesystem.blocks.remember_storages(image.storages);
         for staged in image.blocks {
-            namesystem.blocks.stage(staged);
+            staged.add_to(&mut namesystem.blocks);
         }
         namesystem.last_checkpoint = namesystem.applied();
         namesystem.update_block_counters();

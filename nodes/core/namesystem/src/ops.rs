@@ -9,6 +9,7 @@ mod concat;
 mod create;
 mod default_state;
 mod discard;
+mod ec_policy;
 mod held_recoveries;
 mod kept_stamp;
 mod listing;
@@ -27,11 +28,13 @@ mod write;
 mod xattr;
 
 pub(crate) use held_recoveries::HeldRecoveries;
+pub(crate) use locations::is_unlocated;
 pub(crate) use trash::TrashEmptier;
 
 use crate::acl::AclChange;
 use crate::caller::Caller;
 use crate::context::Context;
+use crate::ec_policies::EcPolicies;
 use crate::namesystem::Namesystem;
 use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
@@ -132,6 +135,7 @@ impl Namesystem {
                 writer_host,
 
                 storage_policy,
+                ec_policy,
             } => self.create(
                 context,
                 &path,
@@ -146,6 +150,7 @@ impl Namesystem {
                     first_block,
                     writer_host,
                     storage_policy: self.parse_storage_policy(storage_policy.as_deref())?,
+                    ec_policy: ec_policy.as_deref(),
                 },
             ),
             Request::AddBlock {
@@ -182,9 +187,10 @@ impl Namesystem {
                 old,
                 new,
                 nodes,
+                members,
             } => {
                 let inode = self.file_by_block(&path, inode, old)?;
-                self.update_pipeline(context, &path, inode, old, new, &nodes)
+                self.update_pipeline(context, &path, inode, old, new, (nodes, members))
             }
             Request::GetAdditionalDatanode {
                 path,
@@ -300,12 +306,24 @@ impl Namesystem {
             }
             Request::UnsetStoragePolicy { path } => self.set_storage_policy(context, &path, None),
             Request::SatisfyStoragePolicy { path } => self.satisfy_storage_policy(caller, &path),
+            Request::ListErasureCodingPolicies => Ok(Response::ErasureCodingPolicies {
+                policies: self.state.tree.ec_policies.sorted(),
+            }),
+            Request::AddErasureCodingPolicies { policies } => {
+                self.add_ec_policies(context, &policies)
+            }
+            Request::SetPolicyState { policy, state } => {
+                self.set_policy_state(context, &policy, state)
+            }
+            Request::CheckErasureCodingTopology { policies } => {
+                self.check_ec_topology(caller, &policies)
+            }
             Request::GetErasureCodingPolicy { path } => self.get_erasure_coding(caller, &path),
             Request::SetErasureCodingPolicy { path, policy } => {
-                self.set_erasure_coding(caller, &path, Some(&policy))
+                self.set_erasure_coding(context, &path, Some(&policy))
             }
             Request::UnsetErasureCodingPolicy { path } => {
-                self.set_erasure_coding(caller, &path, None)
+                self.set_erasure_coding(context, &path, None)
             }
             Request::GetEncryptionZone { path } => self.get_encryption_zone(caller, &path),
             Request::AllowSnapshot { path } => self.allow_snapshot(context, &path),
@@ -365,7 +383,7 @@ impl Namesystem {
             (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
             (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
                 block: self.first_block_for_retry(context, file.inode, request),
-                status: Box::new(created_status(time_ms, *file)),
+                status: Box::new(created_status(time_ms, *file, &self.state.tree.ec_policies)),
             }),
             (Retry::Appended, Outcome::Block { inode, block, .. }) => {
                 let Request::Append { writer_host, .. } = request else {
@@ -427,7 +445,7 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
         Request::AddBlock {
             exclude, favored, ..
         } => exclude.len() + favored.len(),
-        Request::UpdatePipeline { nodes, .. } => nodes.len(),
+        Request::UpdatePipeline { nodes, members, .. } => nodes.len() + members.len(),
         Request::GetAdditionalDatanode {
             existing, exclude, ..
         } => existing.len() + exclude.len(),
@@ -443,7 +461,7 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
 }
 
 /// Builds a new file's status from its create edit.
-pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
+pub(crate) fn created_status(time_ms: u64, file: CreatedFile, policies: &EcPolicies) -> FileStatus {
     FileStatus {
         name: file.name,
         inode: file.inode,
@@ -463,6 +481,7 @@ pub(crate) fn created_status(time_ms: u64, file: CreatedFile) -> FileStatus {
 
         is_snapshottable: false,
         storage_policy: None,
+        ec_policy: file.ec_policy.and_then(|id| policies.with_id(id)),
     }
 }
 

@@ -35,6 +35,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::{Response, Retry};
 use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::erasure::EcPolicy;
 use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
 
 const CHUNK: usize = 256;
@@ -72,6 +73,8 @@ pub(crate) struct CreatedFile {
     pub(crate) group: String,
     pub(crate) replication: u16,
     pub(crate) block_size: u64,
+    /// The ID of a striped file's policy. Unlike the policy itself, it fits in the padding.
+    pub(crate) ec_policy: Option<u8>,
 }
 
 impl CreatedFile {
@@ -127,6 +130,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
             group,
             replication,
             block_size,
+            ec_policy,
             ..
         } => Outcome::Created(Box::new(CreatedFile {
             inode: *inode,
@@ -140,6 +144,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
             group: group.clone(),
             replication: *replication,
             block_size: *block_size,
+            ec_policy: ec_policy.map(EcPolicy::id),
         })),
         EditOp::AddBlock {
             inode,
@@ -173,6 +178,8 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::Delete { .. }
         | EditOp::Detach { .. }
         | EditOp::SetPermission { .. }
+        | EditOp::PutPolicy { .. }
+        | EditOp::SetFileLayout { .. }
         | EditOp::SetAcl { .. }
         | EditOp::SetXAttr { .. }
         | EditOp::RemoveXAttr { .. }

@@ -8,6 +8,7 @@
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
+use crate::ops::is_unlocated;
 use crate::output::Answer;
 use crate::walks::{CallError, PendingCall};
 use alloc::collections::BTreeMap;
@@ -212,6 +213,6 @@ fn unlocated_block(response: &Response) -> Option<BlockId> {
         let open = file.tail.iter().filter(|tail| tail.under_construction);
         file.blocks.iter().chain(open)
     });
-    let block = blocks.find(|it| it.locations.is_empty() || it.corrupt || it.lacks_members)?;
+    let block = blocks.find(|it| is_unlocated(it) || it.corrupt || it.lacks_members)?;
     Some(block.block.id)
 }

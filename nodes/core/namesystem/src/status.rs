@@ -5,6 +5,7 @@ use crate::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
 use hadal_proto::client::FileStatus;
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::InodeId;
 
@@ -15,12 +16,13 @@ pub(crate) fn target_status(resolved: &Resolved<'_>) -> Option<FileStatus> {
         resolved.target()?,
         resolved.snapshot(),
         resolved.storage_policy(),
+        resolved.inherited_ec_policy(),
     ))
 }
 
-/// Returns the current status of an inode.
+/// Returns the current status of an inode, without an inherited erasure coding policy.
 pub(crate) fn inode_status(tree: &Tree, id: InodeId) -> FileStatus {
-    status_in(tree, tree.expect(id), None, tree.storage_policy(id))
+    status_in(tree, tree.expect(id), None, tree.storage_policy(id), None)
 }
 
 /// Returns the status of an entry that was found in `snapshot`, or in the current tree.
@@ -29,6 +31,7 @@ pub(crate) fn status_in(
     entry: Entry<'_>,
     snapshot: Option<&Snapshot>,
     inherited: Option<StoragePolicy>,
+    inherited_ec: Option<EcPolicy>,
 ) -> FileStatus {
     let (inode, extras) = (entry.inode, entry.inode.extras());
     let as_top = snapshot.filter(|snapshot| snapshot.directory == entry.id);
@@ -57,6 +60,7 @@ pub(crate) fn status_in(
             Some(_) => tree.storage_policy(entry.id),
             None => extras.storage_policy.or(inherited),
         },
+        ec_policy: inode.ec_policy_under(inherited_ec),
         locations: None,
     }
 }
@@ -83,5 +87,6 @@ pub(crate) fn reserved_status(name: &str, permission: u16, group: &str) -> FileS
         has_acl: false,
         is_snapshottable: false,
         storage_policy: None,
+        ec_policy: None,
     }
 }

@@ -7,12 +7,14 @@
 use crate::path::Resolved;
 use crate::permission::{Checker, EXECUTE, READ};
 use crate::snapshot::Snapshot;
+use crate::striping::stored_bytes;
 use crate::tree::Entry;
 use crate::usage::{Amount, Usage};
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::quota::{Quota, SnapshotUsage, TypeUsage};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::InodeId;
@@ -30,6 +32,7 @@ pub(crate) struct SummaryWalk {
     snapshot: Option<Snapshot>,
     usage: Usage,
     quota: Quota,
+    ec_policy: Option<EcPolicy>,
     stack: Vec<Cursor>,
 }
 
@@ -50,6 +53,7 @@ impl SummaryWalk {
             snapshot: path.snapshot().cloned(),
             usage,
             quota,
+            ec_policy: path.ec_policy(),
             stack: Vec::new(),
         };
         let cursor = visit(checker, path.snapshot(), top, policy, &mut walk.usage.live)?;
@@ -113,6 +117,7 @@ impl SummaryWalk {
             space_consumed: total.space(),
             quota: self.quota.names,
             space_quota: self.quota.space,
+            ec_policy: self.ec_policy,
             types: StorageType::ALL.map(of_type).into(),
             in_snapshots: SnapshotUsage {
                 directories: retained.directories,
@@ -137,7 +142,9 @@ fn visit(
     if let Some(file) = entry.inode.file() {
         if snapshot.is_some() {
             let length = file.blocks.length();
-            let replicas = Amount::replicas(length, file.replication).under(policy);
+            let ec_policy = entry.inode.extras().ec_policy();
+            let stored = file.blocks.iter().map(|it| stored_bytes(ec_policy, it));
+            let replicas = Amount::replicas(stored.sum(), file.replication).under(policy);
             *total = *total
                 + Amount {
                     files: 1,

@@ -3,6 +3,7 @@
 mod removal;
 
 use crate::children::{Children, Position};
+use crate::ec_policies::EcPolicies;
 use crate::effect::Effect;
 use crate::extras::{Extras, NO_EXTRAS};
 use crate::inode::{Body, FileRef, Inode};
@@ -15,6 +16,7 @@ use crate::usage::{Usage, UsageCounters};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{InodeId, Planted};
 use rpds::RedBlackTreeSetSync;
@@ -43,6 +45,7 @@ impl Counts {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct FeatureCounts {
     pub(crate) extras: i64,
+    pub(crate) ec_policies: i64,
     pub(crate) quotas: i64,
     storage_policies: i64,
 }
@@ -51,6 +54,7 @@ impl FeatureCounts {
     fn add(&mut self, extras: Option<&Arc<Extras>>, count: i64) {
         if let Some(extras) = extras {
             self.extras += count;
+            self.ec_policies += count * i64::from(extras.ec_policy().is_some());
             self.quotas += count * i64::from(extras.quota.is_some());
             self.storage_policies += count * i64::from(extras.storage_policy.is_some());
         }
@@ -67,6 +71,7 @@ pub(crate) struct Tree {
     detached: RedBlackTreeSetSync<u64>,
     /// Totals for the whole tree, including detached directories and what snapshots retain.
     pub(crate) counts: Counts,
+    pub(crate) ec_policies: EcPolicies,
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
     pub(crate) counters: UsageCounters,
@@ -140,6 +145,14 @@ impl Tree {
     pub(crate) fn expect_file(&self, id: InodeId) -> FileRef<'_> {
         let file = self.expect_inode(id).file();
         file.unwrap_or_else(|| panic!("inode {id} is a directory"))
+    }
+
+    /// Returns the policy of an existing file if the file is striped.
+    pub(crate) fn striping(&self, file: InodeId) -> Option<EcPolicy> {
+        if self.features.ec_policies == 0 {
+            return None;
+        }
+        self.expect_inode(file).extras().ec_policy()
     }
 
     /// Mutable version of [`Self::expect_file`].

@@ -183,7 +183,11 @@ impl Namesystem {
 
     /// Rejects an operation whose edit type does not exist in the namespace's format version. Older
     /// software could not read the edit, and an operator may still want to downgrade.
-    fn require_format(&self, min_version: FormatVersion, operation: &str) -> Result<(), Fault> {
+    pub(crate) fn require_format(
+        &self,
+        min_version: FormatVersion,
+        operation: &str,
+    ) -> Result<(), Fault> {
         let version = self.state.format.version;
         if version >= min_version {
             return Ok(());

@@ -2,6 +2,7 @@
 
 use crate::snapshot::Past;
 use crate::state::View;
+use crate::striping::is_valid_id;
 use crate::tree::{NO_PARENT, Tree};
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -96,6 +97,13 @@ impl View {
                 "the usage of {} differs from a recount",
                 tree.path_of(id)
             ));
+        }
+        for entry in tree.entries() {
+            let policy = entry.inode.extras().ec_policy();
+            let mut owned = tree.owned_blocks(entry.id);
+            if let Some(block) = owned.find(|it| !is_valid_id(policy, it.id)) {
+                return Err(format!("{block} does not match the layout of its file"));
+            }
         }
         let mut blocks = BTreeSet::new();
         if let Some(block) = self.blocks().find(|block| !blocks.insert(block.id)) {

@@ -9,12 +9,13 @@ use crate::tree::Tree;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use hadal_proto::erasure::PolicyInfo;
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{FormatVersion, InodeId, U48};
 
 wire_enum! {
     /// One fact about an inode. A record is the inode ID followed by the fact, both in the wire
-    /// encoding. Records are sorted by inode ID, and then by tag.
+    /// encoding. Records are sorted by inode ID.
     pub(crate) enum Fact {
         0 => Extras { extras: Extras },
         /// The inode has the same optional attributes as the chunk's previous inode that has any.
@@ -29,12 +30,17 @@ wire_enum! {
         7 => ArrivedAfter { holder: SnapshotId },
         8 => Block { block: RetainedBlock, is_copy_source: bool },
         9 => Retained { sweep: Option<Sweep> },
+        /// Stored for the root, for each erasure coding policy that was added or changed.
+        @since(4) 10 => Policy { info: PolicyInfo },
     }
 }
 
 /// Returns whether the section would have any records.
 pub(super) fn is_used(tree: &Tree) -> bool {
-    tree.features.extras > 0 || tree.snapshots.next_id > 0 || tree.snapshots.is_allowed_anywhere()
+    tree.features.extras > 0
+        || tree.snapshots.next_id > 0
+        || tree.snapshots.is_allowed_anywhere()
+        || tree.ec_policies.edited().next().is_some()
 }
 
 /// Encodes records, and starts a new chunk whenever the current one is full.
@@ -97,6 +103,12 @@ impl<'a> FeatureWriter<'a> {
                     id: snapshots.next_id,
                 },
             );
+        }
+        if id == InodeId::ROOT {
+            let policies = &self.tree.ec_policies;
+            for info in policies.edited() {
+                self.put(id, &Fact::Policy { info });
+            }
         }
         if inode.is_dir() && snapshots.is_allowed(id) {
             self.put(id, &Fact::Snapshottable);
@@ -169,6 +181,7 @@ pub(super) fn load(
                 tree.set_extras(id, last_extras.clone());
             }
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
+            Fact::Policy { info } => tree.ec_policies.put(info),
             Fact::NextSnapshot { id } => snapshots.next_id = id,
             Fact::Snapshottable if is_dir && !snapshots.is_allowed(id) => {
                 snapshots.set_allowed(id, true)

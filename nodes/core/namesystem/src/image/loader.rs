@@ -2,7 +2,7 @@
 
 use super::records::Reader;
 use super::work::{
-    ChunkDone, ChunkWork, Directories, Done, FileRange, Inodes, Work, invalid_entry,
+    ChunkDone, ChunkWork, Directories, Done, FileBlocks, FileRange, Inodes, Work, invalid_entry,
 };
 use super::{ImageError, Section};
 use super::{features, locations};
@@ -16,7 +16,6 @@ use crate::tree::{Counts, NO_PARENT, Tree};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_blocks::Staged;
 use hadal_types::{
     BlockId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId, StorageUuid, TxId,
 };
@@ -28,7 +27,7 @@ const RANGE_CHUNKS: usize = 4;
 /// A namespace decoded from an image, ready for [`crate::Namesystem::load`].
 pub struct Loaded {
     pub(crate) state: State,
-    pub(crate) blocks: Vec<Staged>,
+    pub(crate) blocks: Vec<FileBlocks>,
     /// The storages that the indices in `blocks` refer to.
     pub(crate) storages: Vec<(DatanodeUuid, StorageUuid)>,
 }
@@ -96,7 +95,7 @@ pub struct ImageLoader {
     /// Location chunks for the remaining files, and their total size in bytes.
     pending: Vec<Bytes>,
     pending_bytes: usize,
-    blocks: Vec<Staged>,
+    blocks: Vec<FileBlocks>,
     ended: bool,
 }
 
@@ -251,7 +250,8 @@ impl ImageLoader {
             }
             Section::OpenFiles => {
                 let inode = InodeId(input.number()?);
-                let lease = input.lease()?;
+                let header = self.header.as_ref().ok_or(ImageError::NoHeader)?;
+                let lease = input.lease(header.format.version)?;
                 let file = self
                     .tree
                     .get(inode)

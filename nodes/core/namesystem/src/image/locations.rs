@@ -177,7 +177,8 @@ impl LocationSource {
                 }
                 self.next = id + 1;
                 budget = budget.saturating_sub(1);
-                let Some(file) = inode.file() else {
+                let is_replicated = inode.extras().ec_policy().is_none();
+                let Some(file) = inode.file().filter(|_| is_replicated) else {
                     continue;
                 };
                 record.clear();

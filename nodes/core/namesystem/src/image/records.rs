@@ -13,10 +13,11 @@ use hadal_blocks::{DiscardedMetadata, PIPELINE_MAX};
 use hadal_proto::client::NAME_LEN_MAX;
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::PipelineMember;
+use hadal_proto::erasure::ERASURE_FORMAT;
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{
-    Block, BlockId, CallId, ClientId, DatanodeUuid, Epoch, GenerationStamp, InodeId, StorageUuid,
-    TxId, U48,
+    Block, BlockId, CallId, ClientId, DatanodeUuid, Epoch, FormatVersion, GenerationStamp, InodeId,
+    StorageUuid, TxId, U48,
 };
 
 /// Maximum length of a string in a record. User and group names have the same limit as file names.
@@ -67,7 +68,7 @@ pub(crate) fn put_inode(out: &mut Vec<u8>, id_delta: u64, inode: InodeRef<'_>, n
 }
 
 /// Appends the lease of an open file.
-pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
+pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease, version: FormatVersion) {
     out.extend_from_slice(&lease.holder.0.to_le_bytes());
     put(out, lease.kept_stamp.map_or(0, |stamp| stamp.0));
     put(out, lease.pipeline.len() as u64);
@@ -75,11 +76,14 @@ pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
         out.extend_from_slice(&member.datanode.0.to_le_bytes());
         out.extend_from_slice(&member.storage.0.to_le_bytes());
         put_text(out, &member.name);
+        if version >= ERASURE_FORMAT {
+            out.push(member.index);
+        }
     }
 }
 
 /// Appends a retry cache entry. The outcome tag is 0 for applied, 1 for recovering, 2 for a created
-/// file, 3 for a block, and 4 for a generation stamp.
+/// file, 3 for a block, 4 for a generation stamp, and 5 for a created striped file.
 pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     out.extend_from_slice(&entry.client.0.to_le_bytes());
     put(out, entry.call.0);
@@ -90,7 +94,7 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
         Outcome::Applied => put(out, 0),
         Outcome::Recovering => put(out, 1),
         Outcome::Created(file) => {
-            put(out, 2);
+            put(out, if file.ec_policy.is_some() { 5 } else { 2 });
             put(out, file.inode.0);
             put_text(out, &file.name);
             put(out, u64::from(file.permission));
@@ -98,6 +102,7 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
             put_text(out, &file.group);
             put(out, u64::from(file.replication));
             put(out, file.block_size);
+            out.extend(file.ec_policy);
         }
         Outcome::Block {
             inode,
@@ -195,6 +200,11 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
+    /// Reads a byte that only some records have.
+    fn byte_if(&mut self, is_present: bool) -> Result<Option<u8>, ImageError> {
+        Ok(self.take(is_present.into())?.first().copied())
+    }
+
     /// Reads a varint.
     pub(crate) fn number(&mut self) -> Result<u64, ImageError> {
         // Fast paths: most varints are one byte long, and most longer ones can be decoded from a
@@ -274,7 +284,7 @@ impl<'a> Reader<'a> {
 
     fn block(&mut self) -> Result<Block, ImageError> {
         Ok(Block {
-            id: BlockId(self.number48()?),
+            id: BlockId(self.number()?),
             generation_stamp: GenerationStamp(self.number48()?),
             length: self.number48()?,
         })
@@ -371,7 +381,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the lease of an open file. The caller has already read the inode ID.
-    pub(crate) fn lease(&mut self) -> Result<Lease, ImageError> {
+    pub(crate) fn lease(&mut self, version: FormatVersion) -> Result<Lease, ImageError> {
         let holder = ClientId(self.fixed_u128()?);
         let kept_stamp = Some(GenerationStamp(self.number()?)).filter(|stamp| stamp.0 != 0);
         let count = self.number()?;
@@ -383,6 +393,7 @@ impl<'a> Reader<'a> {
                 datanode: DatanodeUuid(self.fixed_u128()?),
                 storage: StorageUuid(self.fixed_u128()?),
                 name: String::from(self.text()?),
+                index: self.byte_if(version >= ERASURE_FORMAT)?.unwrap_or(0),
             })
         });
         let pipeline = members.collect::<Result<_, _>>()?;
@@ -403,7 +414,7 @@ impl<'a> Reader<'a> {
         let outcome = match self.number()? {
             0 => Outcome::Applied,
             1 => Outcome::Recovering,
-            2 => Outcome::Created(Box::new(CreatedFile {
+            tag @ (2 | 5) => Outcome::Created(Box::new(CreatedFile {
                 inode: InodeId(self.number()?),
                 name: String::from(self.text()?),
                 permission: self.number16()?,
@@ -411,6 +422,7 @@ impl<'a> Reader<'a> {
                 group: String::from(self.text()?),
                 replication: self.number16()?,
                 block_size: self.number()?,
+                ec_policy: self.byte_if(tag == 5)?,
             })),
             3 => Outcome::Block {
                 inode: InodeId(self.number()?),

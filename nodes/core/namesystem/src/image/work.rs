@@ -8,12 +8,14 @@ use crate::children;
 use crate::inode::Body;
 use crate::inode_page::{InodePage, PageBuilder};
 use crate::radix::{PAGE_IDS, slot};
+use crate::striping::is_valid_id;
 use crate::tree::{Counts, Tree};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_blocks::Staged;
-use hadal_types::InodeId;
+use hadal_blocks::{BlockManager, Staged};
+use hadal_proto::erasure::EcPolicy;
+use hadal_types::{Block, InodeId};
 
 /// A unit of image loading work. It shares no mutable state, so it can run on any thread.
 pub struct ChunkWork(pub(super) Work);
@@ -37,7 +39,7 @@ pub(super) enum Work {
 pub(super) enum Done {
     Inodes(Inodes),
     Directories(Directories),
-    Blocks(Staged),
+    Blocks(FileBlocks),
 }
 
 impl ChunkWork {
@@ -221,8 +223,25 @@ pub(super) struct FileRange {
     pub(super) estimated_blocks: usize,
 }
 
+/// The blocks of a [`FileRange`], ready to be added to the block map.
+pub(crate) struct FileBlocks {
+    replicated: Staged,
+    /// Each group with its policy, its file, and whether it is under construction.
+    striped: Vec<(Block, EcPolicy, InodeId, bool)>,
+}
+
+impl FileBlocks {
+    pub(crate) fn add_to(self, blocks: &mut BlockManager) {
+        blocks.stage(self.replicated);
+        for (block, policy, inode, is_open) in self.striped {
+            blocks.load_striped(block, policy, inode, is_open);
+        }
+    }
+}
+
 impl FileRange {
-    fn blocks(self) -> Result<Staged, ImageError> {
+    fn blocks(self) -> Result<FileBlocks, ImageError> {
+        let mut striped = Vec::new();
         let mut staged = Staged::with_room(self.estimated_blocks);
         let mut locations = LocationCursor::new(&self.chunks, self.storages)?;
         let (mut next, mut storage_indices) = (self.from, Vec::new());
@@ -240,12 +259,19 @@ impl FileRange {
                 };
                 let has_locations = locations.is_at_file(id)?;
                 storage_indices.clear();
+                let policy = inode.extras().ec_policy();
                 let replication = self.tree.replication_of(InodeId(id), file);
                 let blocks = file
                     .blocks
                     .iter()
                     .chain(self.tree.retained_blocks(InodeId(id)));
                 for (current, block) in blocks.enumerate() {
+                    if !is_valid_id(policy, block.id) {
+                        return Err(ImageError::Malformed {
+                            section: Section::Inodes,
+                            what: "block ID",
+                        });
+                    }
                     if has_locations {
                         locations.next_block(&mut storage_indices)?;
                     }
@@ -255,7 +281,11 @@ impl FileRange {
                         && current + 1 == file.blocks.len()
                         && (block.length == 0
                             || !self.tree.counters.is_between_blocks(InodeId(id)));
-                    staged.push(block, InodeId(id), replication, is_open, &storage_indices);
+                    if let Some(policy) = policy {
+                        striped.push((block, policy, InodeId(id), is_open));
+                    } else {
+                        staged.push(block, InodeId(id), replication, is_open, &storage_indices);
+                    }
                 }
                 if has_locations {
                     locations.advance()?;
@@ -264,6 +294,9 @@ impl FileRange {
             next = base + PAGE_IDS;
         }
         locations.end()?;
-        Ok(staged)
+        Ok(FileBlocks {
+            replicated: staged,
+            striped,
+        })
     }
 }

@@ -326,8 +326,16 @@ impl Namesystem {
                 length,
                 nodes,
                 delete,
+                members,
             } => self
-                .commit_synchronization(wall_ms, block, recovery_id, length, &nodes, delete)
+                .commit_synchronization(
+                    wall_ms,
+                    block,
+                    recovery_id,
+                    length,
+                    (nodes, members),
+                    delete,
+                )
                 .map(|()| datanode::Response::Done),
             datanode::Request::BeginAppend { block } => self.begin_append(wall_ms, block),
             datanode::Request::ConfirmAppend {

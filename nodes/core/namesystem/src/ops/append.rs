@@ -22,6 +22,11 @@ impl Namesystem {
         writer_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
         let inode = self.check_append(context, path)?;
+        if !new_block && self.state.tree.striping(inode).is_some() {
+            let message = "Append on EC file without new block is not supported. Use NEW_BLOCK \
+                           create flag while appending file.";
+            return Err(Fault::new(FaultClass::Unsupported, message));
+        }
         self.recover_for(context, path, inode, RecoverLeaseOp::Append)?;
         let entry = self
             .state
@@ -93,6 +98,17 @@ impl Namesystem {
     /// Checks that the last block has enough live replicas, so that the writer does not start with
     /// an empty pipeline.
     fn check_last_block_replication(&self, path: &str, last: Block) -> Result<(), Fault> {
+        if last.id.is_grouped() {
+            // Without redundancy, the writer could not close the file again.
+            if self.blocks.has_redundancy(last.id) {
+                return Ok(());
+            }
+            let message = format!(
+                "append: lastBlock={last} of src={path} is not sufficiently replicated yet: try \
+                 again once its group has been repaired"
+            );
+            return Err(Fault::new(FaultClass::NotReplicatedYet, message));
+        }
         let live = self.blocks.stored(last.id).map_or(0, |stored| stored.live);
         let required = u64::from(self.config.min_replication)
             .min(self.blocks.live_datanodes())

@@ -131,7 +131,8 @@ impl Namesystem {
         let checker = self.checker(context.caller);
         let target = checker
             .resolve_for(path, Intent::Write, Access::target(WRITE))?
-            .target();
+            .target()
+            .filter(|entry| entry.inode.extras().ec_policy().is_none());
         let Some((inode, file)) = target.and_then(|entry| Some((entry.id, entry.inode.file()?)))
         else {
             return Ok(Response::Flag { value: false });

@@ -163,6 +163,12 @@ impl Namesystem {
                  file's preferred block size {target_block_size}"
             )));
         }
+        if tree.striping(entry.id) != tree.striping(target_entry.id) {
+            return Err(illegal(format!(
+                "Source file {source} and target file {resolved} have different erasure coding \
+                 policy"
+            )));
+        }
         Ok((entry.id, file.blocks.len()))
     }
 }

@@ -16,12 +16,13 @@ use alloc::string::ToString;
 use core::net::IpAddr;
 use hadal_proto::client::Response;
 use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{Fault, FaultClass};
 
 /// The client's options for the new file.
 #[derive(Clone, Copy)]
-pub(super) struct NewFile {
+pub(super) struct NewFile<'a> {
     pub(super) permission: u16,
     pub(super) unmasked: Option<u16>,
     pub(super) overwrite: bool,
@@ -32,6 +33,7 @@ pub(super) struct NewFile {
     pub(super) first_block: bool,
     pub(super) writer_host: Option<IpAddr>,
     pub(super) storage_policy: Option<StoragePolicy>,
+    pub(super) ec_policy: Option<&'a str>,
 }
 
 impl Namesystem {
@@ -39,16 +41,17 @@ impl Namesystem {
         &mut self,
         context: Context<'_>,
         path: &str,
-        new: NewFile,
+        new: NewFile<'_>,
     ) -> Result<Response, Fault> {
-        let (missing, parent_permission, name, replaced) = {
-            let resolved = self.check_create(context, path, new)?;
+        let (missing, parent_permission, name, replaced, ec_policy) = {
+            let (resolved, ec_policy) = self.check_create(context, path, new)?;
             (
                 MissingDirectories::of(self, &resolved, resolved.components.len() - 1),
                 // Implicitly created directories inherit their parent's mode.
                 implicit_permission(resolved.last().inode.permission()),
                 resolved.name().to_string(),
                 resolved.target().map(|target| target.id),
+                ec_policy,
             )
         };
         if let Some(existing) = replaced
@@ -81,12 +84,13 @@ impl Namesystem {
             acl,
             owner: context.caller.user.clone(),
             group,
-            replication: new.replication,
+            replication: ec_policy.map_or(new.replication, |_| 1),
             block_size: new.block_size,
             holder: context.client(),
             replaced,
 
             storage_policy: new.storage_policy,
+            ec_policy,
         };
         let edit = Edit {
             subject: None,
@@ -108,18 +112,22 @@ impl Namesystem {
             None
         };
         Ok(Response::Created {
-            status: Box::new(created_status(edit.time_ms, *file)),
+            status: Box::new(created_status(
+                edit.time_ms,
+                *file,
+                &self.state.tree.ec_policies,
+            )),
             block,
         })
     }
 
-    /// Runs all the checks that do not depend on leases.
+    /// Runs all the checks that do not depend on leases. Also returns the policy of a striped file.
     fn check_create<'a>(
         &'a self,
         context: Context<'a>,
         path: &'a str,
-        new: NewFile,
-    ) -> Result<Resolved<'a>, Fault> {
+        new: NewFile<'_>,
+    ) -> Result<(Resolved<'a>, Option<EcPolicy>), Fault> {
         check_length("create", path)?;
         let is_in_reserved = path == "/.reserved" || path.starts_with("/.reserved/");
         if is_in_reserved && !has_reserved_prefix(path) {
@@ -143,8 +151,11 @@ impl Namesystem {
             Some(_) | None => {}
         }
         self.check_block_size(new.block_size)?;
-        self.check_replication(path, new.replication)?;
-        Ok(resolved)
+        let ec_policy = self.policy_of_new_file(&resolved, new.ec_policy, new.block_size)?;
+        if ec_policy.is_none() {
+            self.check_replication(path, new.replication)?;
+        }
+        Ok((resolved, ec_policy))
     }
 
     fn check_block_size(&self, block_size: u64) -> Result<(), Fault> {

@@ -89,7 +89,9 @@ impl Namesystem {
         }
         let stored = self.blocks.stored(block.id).filter(|stored| {
             let holder = self.state.leases.holder(stored.inode);
+            // The members of a group must all have the same stamp, and are never reopened.
             stored.block == block
+                && !block.id.is_grouped()
                 && stored.state == BlockState::UnderConstruction
                 && holder.is_some_and(|holder| !is_namenode(holder))
         });

@@ -161,9 +161,10 @@ impl Namesystem {
             let mut snapshots = tree
                 .snapshots
                 .list(require_snapshot_dir(&resolved)?, start_after);
+            let ec_policy = resolved.inherited_ec_policy();
             let page = snapshots.by_ref().take(budget.entries);
             let entries: Vec<_> = page
-                .map(|it| status_in(tree, tree.top_of(it), Some(it), None))
+                .map(|it| status_in(tree, tree.top_of(it), Some(it), None, ec_policy))
                 .collect();
             budget.entries -= entries.len();
             return Ok(Some(Listing {
@@ -240,15 +241,18 @@ impl Namesystem {
         available: usize,
         budget: &mut PageBudget,
     ) -> Vec<FileStatus> {
-        let policy = path.storage_policy();
+        let (policy, ec_policy) = (path.storage_policy(), path.ec_policy());
         let mut page = Vec::with_capacity(budget.entries.min(available));
         for entry in entries {
-            let mut status = status_in(path.tree, entry, path.snapshot(), policy);
+            let mut status = status_in(path.tree, entry, path.snapshot(), policy, ec_policy);
             budget.entries -= 1;
             if let Some(file) = entry.inode.file() {
                 budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
                 if let Some(replicas) = &mut budget.replicas {
-                    let expected_replicas = file.blocks.len() * usize::from(file.replication);
+                    let per_block = status
+                        .ec_policy
+                        .map_or(file.replication, |it| it.width().into());
+                    let expected_replicas = file.blocks.len() * usize::from(per_block);
                     *replicas = replicas.saturating_sub(expected_replicas);
                     status.locations = Some(Box::new(self.locate_file(
                         entry.id,

@@ -5,12 +5,14 @@ use crate::inode::FileRef;
 use crate::namesystem::Namesystem;
 use crate::path::has_reserved_prefix;
 use crate::permission::{Access, Intent, READ};
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Range;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
+use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
 use hadal_types::{Block, BlockState, HaState, InodeId};
 
 impl Namesystem {
@@ -54,7 +56,6 @@ impl Namesystem {
         // In safe mode, a block may have no locations only because its replicas have not been
         // reported yet, so fail with a safe mode error. A standby redirects the reader to the
         // active NameNode instead.
-        let is_unlocated = |block: &LocatedBlock| block.locations.is_empty();
         if opens
             && self.ha == HaState::Active
             && self.blocks.in_safe_mode()
@@ -93,7 +94,13 @@ impl Namesystem {
         limit: usize,
         reader_host: Option<IpAddr>,
     ) -> LocatedBlocks {
+        let (ec_policy, is_file_open) = (self.state.tree.striping(inode), file.is_open);
+        // No DataNode knows the length of an open group, so readers get what a snapshot would show.
+        let file = ec_policy.map_or(file, |_| file.captured());
         let locate = |block: Block, offset, under_construction| {
+            if let Some(policy) = ec_policy {
+                return self.locate_striped(block, policy, offset);
+            }
             let found = self.blocks.locate(block.id, reader_host);
             let found = found.or_else(|| self.blocks.locate_removed(block.id));
             LocatedBlock {
@@ -124,10 +131,33 @@ impl Namesystem {
             pool: self.config.info.block_pool_id.clone(),
             inode,
             file_length: start,
-            under_construction: file.is_open,
+            under_construction: is_file_open,
             is_readable: false,
             blocks,
             tail,
+            ec_policy,
+        }
+    }
+
+    /// Locates a block of a striped file. In a snapshot, `block` may be a prefix of its group.
+    fn locate_striped(&self, block: Block, policy: EcPolicy, offset: u64) -> LocatedBlock {
+        let found = self.blocks.locate(block.id, None).unwrap_or_else(|| {
+            // A committed view still shows files whose deletion is not committed.
+            let members = (0..policy.width()).filter_map(|index| {
+                let mut removed = self.blocks.locate_removed(block.id.internal(index))?;
+                Some(LocatedMember {
+                    index,
+                    target: removed.locations.pop()?,
+                })
+            });
+            with_group(unlocated(block), policy, members.collect())
+        });
+        LocatedBlock {
+            block,
+            offset,
+            under_construction: false,
+            lacks_members: false,
+            ..found
         }
     }
 }
@@ -143,5 +173,34 @@ pub(super) fn unlocated(block: Block) -> LocatedBlock {
         lacks_members: false,
         corrupt_replicas: 0,
         token: BlockToken::default(),
+        group: None,
+    }
+}
+
+/// Makes a located block stand for a striped group with the given members.
+pub(super) fn with_group(
+    located: LocatedBlock,
+    policy: EcPolicy,
+    members: Vec<LocatedMember>,
+) -> LocatedBlock {
+    LocatedBlock {
+        locations: members.iter().map(|it| it.target.clone()).collect(),
+        group: Some(Box::new(LocatedGroup {
+            group: BlockGroup::striped(located.block, policy),
+            members,
+            health: GroupHealth::Unverified,
+        })),
+        ..located
+    }
+}
+
+/// Returns whether too few locations are known to read a block.
+pub(crate) fn is_unlocated(block: &LocatedBlock) -> bool {
+    match &block.group {
+        Some(located) if located.group.is_striped() => {
+            let indices = located.members.chunk_by(|a, b| a.index == b.index);
+            indices.count() < located.group.needed()
+        }
+        _ => block.locations.is_empty(),
     }
 }

@@ -146,7 +146,8 @@ impl Namesystem {
             .fold(Amount::default(), |sum, it| sum + tree.own_usage(*it).live);
         let inode = tree.expect_inode(target);
         let replication = tree.replication_of(target, tree.expect_file(target));
-        let new = Amount::replicas(old.length, replication).under(inode.extras().storage_policy);
+        let bytes = tree.striping(target).map_or(old.length, |_| old.space());
+        let new = Amount::replicas(bytes, replication).under(inode.extras().storage_policy);
         let parent = InodeId(inode.parent());
         check_growth(tree, parent, NO_PARENT, new - old)
     }

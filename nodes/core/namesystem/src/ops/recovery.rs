@@ -225,7 +225,11 @@ impl Namesystem {
             return Ok(true);
         };
         let penultimate = file.blocks.penultimate();
-        let ready = penultimate.is_none_or(|block| self.blocks.is_complete(block.id));
+        // A group that has lost too many members never completes, so wait for it only once.
+        let ready = penultimate.is_none_or(|block| {
+            self.blocks.is_complete(block.id)
+                || (block.id.is_grouped() && self.lease_monitor.backoff_expired(now, inode))
+        });
         let stored = self.blocks.stored(last.id);
         match stored.map(|stored| stored.state) {
             Some(BlockState::Complete) if ready => {
@@ -368,6 +372,13 @@ impl Namesystem {
             let entry = self.state.tree.get(inode)?;
             entry.inode.file()?.blocks.last()
         });
+        let penultimate = self.state.tree.expect_file(inode).blocks.penultimate();
+        // Only a complete group is repaired or reported as missing. Standbys completed this one
+        // when it was committed.
+        if let Some(group) = penultimate.filter(|block| block.id.is_grouped()) {
+            let txid = self.applied();
+            self.blocks.completed(txid, group);
+        }
         self.internal_edit(wall_ms, EditOp::Close { inode, last });
         if !self.lease_monitor.remove(inode) {
             self.event(Event::LeaseRecoveryStarted {

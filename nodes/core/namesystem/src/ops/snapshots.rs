@@ -268,7 +268,7 @@ impl Namesystem {
         let snapshots = tree.snapshots.list(require_snapshot_dir(&resolved)?, "");
         let snapshots = snapshots.map(|it| SnapshotStatus {
             id: it.id,
-            status: status_in(tree, tree.top_of(it), Some(it), None),
+            status: status_in(tree, tree.top_of(it), Some(it), None, None),
         });
         Ok(Response::Snapshots {
             snapshots: snapshots.collect(),

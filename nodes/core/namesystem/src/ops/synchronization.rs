@@ -1,11 +1,12 @@
 //! The `commitBlockSynchronization` operation. A DataNode reports the result of a block recovery,
 //! and the NameNode closes the file.
 
+use super::write::{ReportedTargets, Targets};
 use crate::lease::TRUNCATE_HOLDER;
 use crate::namesystem::Namesystem;
+use crate::striping::capacity;
 use alloc::format;
 use alloc::string::String;
-use hadal_proto::client::ReplicaTarget;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, GenerationStamp};
 
@@ -19,7 +20,7 @@ impl Namesystem {
         block: BlockId,
         recovery_id: GenerationStamp,
         length: u64,
-        nodes: &[ReplicaTarget],
+        targets: ReportedTargets,
         delete: bool,
     ) -> Result<(), Fault> {
         if self.blocks.in_safe_mode() {
@@ -57,7 +58,8 @@ impl Namesystem {
                 "{block} is not the last block of its file (inode {inode})"
             )));
         };
-        let block_size = file.block_size;
+        let policy = tree.striping(inode);
+        let block_size = capacity(policy, file.block_size);
         self.blocks
             .check_recovery(block, recovery_id)
             .map_err(|error| stale(format!("{error}")))?;
@@ -70,7 +72,8 @@ impl Namesystem {
             ));
         }
         let holder = self.state.leases.holder(inode).expect("the file is open");
-        if delete {
+        // A group without a whole stripe has nothing to keep.
+        if delete || (policy.is_some() && length == 0) {
             self.close_without_replicas(wall_ms, inode, holder, last_block);
             return Ok(());
         }
@@ -90,7 +93,7 @@ impl Namesystem {
         };
         // A single edit records the generation stamp and length, closes the file and releases the
         // lease, so a standby never sees a partial result.
-        let pipeline = self.blocks.pipeline_members(nodes);
+        let pipeline = Targets::new(policy, targets).to_members(&self.blocks);
         self.blocks.set_pipeline(block, pipeline.into());
         self.close(wall_ms, inode, holder, Some(recovered));
         Ok(())

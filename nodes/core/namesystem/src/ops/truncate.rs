@@ -14,9 +14,9 @@ use crate::namesystem::Namesystem;
 use crate::output::Event;
 use crate::permission::{Access, Intent, WRITE};
 use alloc::format;
-use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
+use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, InodeId};
 
 impl Namesystem {
@@ -119,7 +119,12 @@ impl Namesystem {
     fn check_truncate(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
         let checker = self.checker(context.caller);
         let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
-        Ok(resolved.require_file()?.id)
+        let inode = resolved.require_file()?.id;
+        if self.state.tree.striping(inode).is_some() {
+            let message = format!("Cannot truncate file with striped block {resolved}");
+            return Err(Fault::new(FaultClass::Unsupported, message));
+        }
+        Ok(inode)
     }
 }
 

@@ -1,19 +1,27 @@
 //! Operations used by writers: allocating blocks, updating pipelines and closing files.
 
+mod pipeline;
+mod targets;
+
+pub(super) use targets::{ReportedTargets, Targets};
+
 use super::locations::unlocated;
 use super::{refused, reused_call_id};
 use crate::context::Context;
 use crate::inode::FileRef;
 use crate::namesystem::Namesystem;
 use crate::permission::Intent;
+use crate::striping::{capacity, reserved_bytes, stable_prefix, stored_bytes};
+use crate::tree::Entry;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
-use hadal_blocks::{PIPELINE_MAX, PlacementRequest};
-use hadal_proto::client::{BlockToken, LocatedBlock, ReplicaTarget, Request, Response};
+use hadal_blocks::PIPELINE_MAX;
+use hadal_proto::client::{LocatedBlock, ReplicaTarget, Request, Response};
 use hadal_proto::edit::EditOp;
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, InodeId};
+use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, InodeId};
 
 /// The properties of an open file that write operations need.
 #[derive(Clone, Copy)]
@@ -21,6 +29,8 @@ struct OpenFile {
     inode: InodeId,
     replication: u16,
     block_size: u64,
+    /// The policy, if the file is striped.
+    policy: Option<EcPolicy>,
     blocks: usize,
     length: u64,
     last: Option<Block>,
@@ -45,9 +55,10 @@ impl Preferences<'_> {
 }
 
 impl OpenFile {
-    fn of(inode: InodeId, file: FileRef<'_>) -> Self {
+    fn of(entry: Entry<'_>, file: FileRef<'_>) -> Self {
         Self {
-            inode,
+            inode: entry.id,
+            policy: entry.inode.extras().ec_policy(),
             replication: file.replication,
             block_size: file.block_size,
             blocks: file.blocks.len(),
@@ -139,34 +150,15 @@ impl Namesystem {
                 context.client()
             )));
         }
-        Ok(OpenFile::of(inode, file))
-    }
-
-    /// Like [`Self::check_lease`], but uses the HDFS error message for calls that specify a block.
-    fn check_block_lease(
-        &self,
-        context: Context<'_>,
-        path: &str,
-        inode: InodeId,
-        block: Block,
-    ) -> Result<OpenFile, Fault> {
-        self.check_lease(context, path, inode).map_err(|mut fault| {
-            if fault.class == FaultClass::LeaseExpired {
-                let client = context.client();
-                fault.message =
-                    format!("Lease mismatch: {block} is accessed by a non lease holder {client}");
-            } else if fault.class == FaultClass::NotFound && path.is_empty() {
-                fault.message = format!(
-                    "The file {block} belonged to does not exist or it is not under construction."
-                );
-                return fault.thrown_as(JavaException::Io);
-            }
-            fault
-        })
+        Ok(OpenFile::of(entry, file))
     }
 
     fn is_complete(&self, block: Option<Block>) -> bool {
         block.is_none_or(|block| self.blocks.is_complete(block.id))
+    }
+
+    fn has_redundancy(&self, block: Option<Block>) -> bool {
+        block.is_none_or(|block| self.blocks.has_redundancy(block.id))
     }
 
     /// Validates the length and generation stamp that a client reports for its last block against
@@ -186,7 +178,7 @@ impl Namesystem {
         // A COMPLETE block cannot grow, even if the tree has not recorded its length yet.
         let max_length = match self.blocks.stored(recorded.id) {
             Some(stored) if stored.state == BlockState::Complete => stored.block.length,
-            _ => open.block_size,
+            _ => capacity(open.policy, open.block_size),
         };
         if reported.length < recorded.length || reported.length > max_length {
             return Err(refused(format!(
@@ -232,7 +224,7 @@ impl Namesystem {
         if let (Some(previous), Some(last)) = (previous, open.last) {
             self.check_reported_block(path, &open, previous, last)?;
         }
-        if !self.is_complete(open.penultimate) {
+        if !self.has_redundancy(open.penultimate) {
             return Err(Fault::new(
                 FaultClass::NotReplicatedYet,
                 format!("Not replicated yet: {path}"),
@@ -257,14 +249,18 @@ impl Namesystem {
                 open.blocks, self.config.max_blocks_per_file
             )));
         }
-        let targets = self.choose_pipeline(path, open, preferences)?;
+        let targets = self.choose_targets(path, open, preferences)?;
         // Committing the previous block releases the space that it did not use.
         let committed =
             previous.filter(|_| !self.state.tree.counters.is_between_blocks(open.inode));
-        let unused = committed.map_or(0, |it| open.block_size.saturating_sub(it.length));
-        self.check_file_growth(open.inode, open.block_size, unused)?;
+        let reserved = reserved_bytes(open.policy, open.block_size);
+        let unused = committed.map_or(0, |it| {
+            reserved.saturating_sub(stored_bytes(open.policy, it))
+        });
+        self.check_file_growth(open.inode, reserved, unused)?;
+        let serial = self.next_block();
         let block = Block {
-            id: self.next_block(),
+            id: open.policy.map_or(serial, |_| serial.to_group()),
             generation_stamp: self.state.counters.generation_stamp.next(),
             length: 0,
         };
@@ -275,16 +271,12 @@ impl Namesystem {
                 block: block.id,
                 generation_stamp: block.generation_stamp,
                 previous,
-                pipeline: self.blocks.pipeline_members(&targets),
+                pipeline: targets.to_members(&self.blocks),
             },
         );
         let recorded_length = open.last.map_or(0, |last| last.length);
         let added = previous.map_or(0, |previous| previous.length);
-        Ok(located(
-            block,
-            open.length - recorded_length + added,
-            targets,
-        ))
+        Ok(targets.into_located(block, open.length - recorded_length + added))
     }
 
     /// Adds the first block of a file that this call just created. The edit carries no call ID,
@@ -338,49 +330,19 @@ impl Namesystem {
             .last
             .filter(|last| open.blocks == 1 && last.length == 0)?;
         let placed = self.locate_last(context, open, first, Preferences::near(*writer_host));
-        Some(placed.unwrap_or_else(|_| located(first, open.length - first.length, Vec::new())))
+        let nowhere = Targets::new(open.policy, ReportedTargets::default());
+        Some(placed.unwrap_or_else(|_| nowhere.into_located(first, 0)))
     }
 
     /// Looks up a file without checking its lease.
     fn open_file(&self, inode: InodeId) -> Option<OpenFile> {
         let entry = self.state.tree.get(inode)?;
         let file = entry.inode.file()?;
-        Some(OpenFile::of(inode, file))
-    }
-
-    fn choose_pipeline(
-        &mut self,
-        path: &str,
-        open: &OpenFile,
-        preferences: Preferences<'_>,
-    ) -> Result<Vec<ReplicaTarget>, Fault> {
-        self.blocks
-            .choose_targets(&PlacementRequest {
-                count: usize::from(open.replication),
-                block_size: open.block_size,
-                writer_host: preferences.writer_host,
-                existing: &[],
-                exclude: preferences.exclude,
-                favored: preferences.favored,
-                policy: self
-                    .state
-                    .tree
-                    .storage_policy(open.inode)
-                    .unwrap_or_default(),
-                existing_types: &[],
-            })
-            .map_err(|error| {
-                let class = if error.is_transient() {
-                    FaultClass::Retry
-                } else {
-                    FaultClass::NoDatanodes
-                };
-                Fault::new(class, format!("File {path} {error}"))
-            })
+        Some(OpenFile::of(entry, file))
     }
 
     /// Returns a file's last block and its pipeline when the writer repeats a request for that
-    /// block. Chooses new DataNodes if no pipeline member is usable.
+    /// block. Chooses new DataNodes if too few of the original ones are usable.
     fn locate_last(
         &mut self,
         context: Context<'_>,
@@ -388,18 +350,18 @@ impl Namesystem {
         last: Block,
         preferences: Preferences<'_>,
     ) -> Result<LocatedBlock, Fault> {
-        let mut targets = self.blocks.usable_pipeline(last.id);
-        if targets.is_empty() {
+        let mut targets = self.usable_targets(&open, last.id);
+        if !targets.are_sufficient() {
             // Choosing a new pipeline writes an edit, which safe mode forbids. Check here, because
             // retried calls skip the usual safe mode check.
             let path = self.state.tree.path_of(open.inode);
             if self.blocks.in_safe_mode() {
                 return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
             }
-            targets = self.choose_pipeline(&path, &open, preferences)?;
+            targets = self.choose_targets(&path, &open, preferences)?;
             // Keep the old pipeline members too. This call may be a delayed duplicate, in which
             // case the writer is still using the original pipeline.
-            let mut pipeline = self.blocks.pipeline_members(&targets);
+            let mut pipeline = targets.to_members(&self.blocks);
             pipeline.extend_from_slice(&self.state.leases.pipeline(open.inode));
             pipeline.truncate(PIPELINE_MAX);
             let op = EditOp::UpdatePipeline {
@@ -409,7 +371,7 @@ impl Namesystem {
             };
             self.internal_edit(context.wall_ms, op);
         }
-        Ok(located(last, open.length - last.length, targets))
+        Ok(targets.into_located(last, open.length - last.length))
     }
 
     /// Builds the response to a retried AddBlock.
@@ -530,7 +492,7 @@ impl Namesystem {
         }
         // The file stays open until the last two blocks are minimally replicated, and the client
         // keeps retrying. `AddBlock` has already checked the earlier blocks.
-        if !self.is_complete(open.penultimate) || !self.is_complete(open.last) {
+        if !self.has_redundancy(open.penultimate) || !self.has_redundancy(open.last) {
             return Ok(Response::Flag { value: false });
         }
         let last = last.or_else(|| {
@@ -584,9 +546,9 @@ impl Namesystem {
         let open = self.check_lease(context, path, inode)?;
         if let Some(last) = open.last
             && let Some(length) = last_block_length
-            && length > last.length
+            && let block = stable_prefix(open.policy, Block { length, ..last })
+            && block.length > last.length
         {
-            let block = Block { length, ..last };
             self.check_reported_block(path, &open, block, last)?;
             self.edit(
                 context,
@@ -597,147 +559,6 @@ impl Namesystem {
             );
         }
         Ok(Response::Done)
-    }
-
-    /// Checks that a block may get a new pipeline. It must be the last block of an open file and
-    /// must not be COMPLETE. The last block can be COMPLETE if it was already full when the file
-    /// was reopened for append.
-    fn check_open_block(&self, path: &str, open: &OpenFile, block: Block) -> Result<Block, Fault> {
-        match open.last {
-            Some(last) if last.id == block.id && self.blocks.is_complete(last.id) => {
-                Err(block_is_complete(block))
-            }
-            Some(last) if last.id == block.id => Ok(last),
-            last => Err(refused(format!(
-                "{block} is not under construction in {path}, whose last block is {}",
-                display_block(last)
-            ))),
-        }
-    }
-
-    pub(super) fn update_block_for_pipeline(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        inode: InodeId,
-        block: Block,
-    ) -> Result<Response, Fault> {
-        let open = self.check_block_lease(context, path, inode, block)?;
-        let last = self.check_open_block(path, &open, block)?;
-        let generation_stamp = self.state.counters.generation_stamp.next();
-        self.edit(context, EditOp::AllocateStamp { generation_stamp });
-        Ok(self.new_stamp(last, generation_stamp))
-    }
-
-    fn new_stamp(&self, last: Block, generation_stamp: GenerationStamp) -> Response {
-        let located = self
-            .blocks
-            .locate(last.id, None)
-            .filter(|_| last.length == 0);
-        Response::NewStamp {
-            generation_stamp,
-            token: BlockToken::default(),
-            creates_on: located.map_or_else(Vec::new, |located| located.locations),
-        }
-    }
-
-    /// Builds the response to a retried request for a new generation stamp.
-    pub(super) fn respond_to_new_stamp_retry(
-        &self,
-        context: Context<'_>,
-        generation_stamp: GenerationStamp,
-        request: &Request,
-    ) -> Result<Response, Fault> {
-        let Request::UpdateBlockForPipeline { path, inode, block } = request else {
-            return Err(reused_call_id(request));
-        };
-        let inode = self.file_by_block(path, *inode, *block)?;
-        let open = self.check_lease(context, path, inode)?;
-        let last = self.check_open_block(path, &open, *block)?;
-        Ok(self.new_stamp(last, generation_stamp))
-    }
-
-    pub(super) fn update_pipeline(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        inode: InodeId,
-        old: Block,
-        new: Block,
-        nodes: &[ReplicaTarget],
-    ) -> Result<Response, Fault> {
-        let open = self.check_block_lease(context, path, inode, old)?;
-        let last = self.check_open_block(path, &open, old)?;
-        let latest_stamp = self.state.counters.generation_stamp;
-        if new.id != old.id
-            || new.generation_stamp <= last.generation_stamp
-            || new.generation_stamp > latest_stamp
-            || new.length < last.length
-            || new.length > open.block_size
-        {
-            return Err(refused(format!(
-                "Update {last} of {path} to {new}: the generation stamp must be newer and already issued (at most {latest_stamp}), and the length must be between {} and the block size {}",
-                last.length, open.block_size
-            )));
-        }
-        let mut pipeline = self.blocks.pipeline_members(nodes);
-        if pipeline.is_empty() {
-            // Without a pipeline, the block would stop counting toward quotas at its full size.
-            pipeline = self.state.leases.pipeline(open.inode).to_vec();
-        }
-        self.edit(
-            context,
-            EditOp::UpdatePipeline {
-                inode: open.inode,
-                block: new,
-                pipeline,
-            },
-        );
-        Ok(Response::Done)
-    }
-
-    pub(super) fn get_additional_datanode(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        inode: InodeId,
-        block: Block,
-        (existing, exclude): (&[ReplicaTarget], &[DatanodeUuid]),
-        count: u8,
-    ) -> Result<Response, Fault> {
-        let open = self.check_lease(context, path, inode)?;
-        let last = self.check_open_block(path, &open, block)?;
-        let offset = open.length - last.length;
-        let recorded: Vec<_> = existing.iter().map(|n| (n.datanode, n.storage)).collect();
-        let known = self.blocks.targets_of(&recorded);
-        if count == 0 {
-            let block = located(last, offset, known);
-            return Ok(Response::LocatedBlock { block: Some(block) });
-        }
-        let existing_types: Vec<_> = known.iter().map(|target| target.storage_type).collect();
-        let existing_ids: Vec<_> = existing.iter().map(|target| target.datanode).collect();
-        let added = self
-            .blocks
-            .choose_targets(&PlacementRequest {
-                count: usize::from(count),
-                block_size: open.block_size,
-                writer_host: None,
-                existing: &existing_ids,
-                existing_types: &existing_types,
-                policy: self
-                    .state
-                    .tree
-                    .storage_policy(open.inode)
-                    .unwrap_or_default(),
-                favored: &[],
-                exclude,
-            })
-            // Failing to find more DataNodes is not an error. The writer decides whether the
-            // remaining ones are enough
-            // (`dfs.client.block.write.replace-datanode-on-failure.min-replication`).
-            .unwrap_or_default();
-        let block = located(last, offset, [existing, &added].concat());
-        Ok(Response::LocatedBlock { block: Some(block) })
     }
 }
 

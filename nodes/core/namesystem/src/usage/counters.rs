@@ -11,6 +11,7 @@
 use super::{Amount, Usage, access_fingerprint};
 use crate::inode_page::InodeRef;
 use crate::radix::{Radix, Sparse};
+use crate::striping::{reserved_bytes, stored_bytes};
 use crate::tree::{NO_PARENT, Tree};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -93,13 +94,16 @@ impl Tree {
             };
         };
         let length = file.blocks.length();
-        let mut bytes = length + self.retained_blocks(id).map(|it| it.length).sum::<u64>();
+        let policy = inode.extras().ec_policy();
+        let stored = |block| stored_bytes(policy, block);
+        let mut bytes: u64 = policy.map_or(length, |_| file.blocks.iter().map(stored).sum());
+        bytes += self.retained_blocks(id).map(stored).sum::<u64>();
         // As in HDFS, a block under construction counts as full.
         if file.is_open
             && !self.counters.is_between_blocks(id)
             && let Some(last) = file.blocks.last()
         {
-            bytes += file.block_size.saturating_sub(last.length);
+            bytes += reserved_bytes(policy, file.block_size).saturating_sub(stored(last));
         }
         let amount = Amount {
             files: 1,

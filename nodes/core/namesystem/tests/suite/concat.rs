@@ -77,6 +77,7 @@ fn concat_rejects_invalid_requests() {
         writer_host: None,
         must_exist: false,
         storage_policy: None,
+        ec_policy: None,
         unmasked: None,
     });
     let inode = world.stat("/d/large").unwrap().inode;

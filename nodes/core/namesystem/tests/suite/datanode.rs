@@ -256,6 +256,7 @@ pub(crate) fn update_pipeline(
         old: block,
         new,
         nodes,
+        members: Vec::new(),
     };
     assert_eq!(world.ok(request), Response::Done);
     new
@@ -296,6 +297,7 @@ pub(crate) fn open_replicated(world: &mut World, path: &str) -> InodeId {
         writer_host: None,
         must_exist: false,
         storage_policy: None,
+        ec_policy: None,
         unmasked: None,
     };
     match world.ok(request) {
@@ -352,6 +354,11 @@ pub(crate) fn recovery_result(work: &RecoveryWork, length: u64) -> FromNode {
         recovery_id: work.recovery_id,
         length,
         nodes: work.locations.clone(),
+        members: work
+            .group
+            .iter()
+            .flat_map(|it| it.members.clone())
+            .collect(),
         delete: false,
     }
 }

@@ -198,6 +198,7 @@ fn only_the_lease_holder_writes() {
             old: block,
             new,
             nodes: Vec::new(),
+            members: Vec::new(),
         },
         Request::GetAdditionalDatanode {
             path: "/f".into(),
@@ -290,6 +291,7 @@ fn abandon_fsync_and_pipeline_updates() {
             ..block
         },
         nodes: Vec::new(),
+        members: Vec::new(),
     };
     for (stamp, length) in [
         (block.generation_stamp, 5_000),

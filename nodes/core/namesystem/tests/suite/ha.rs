@@ -296,6 +296,7 @@ fn every_mutating_call_runs_once() {
             old: block,
             new,
             nodes: Vec::new(),
+            members: Vec::new(),
         },
     );
     client.assert_runs_once(

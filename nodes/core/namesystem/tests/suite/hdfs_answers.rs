@@ -522,19 +522,11 @@ fn resetting_an_unsupported_feature_succeeds_after_the_usual_checks() {
 #[test]
 fn enabling_an_unsupported_feature_fails() {
     let mut world = tree();
-    let path = || "/d".to_owned();
-    for request in [
-        Request::SetErasureCodingPolicy {
-            path: path(),
-            policy: "RS-6-3-1024k".into(),
-        },
-        Request::SetStoragePolicy {
-            path: path(),
-            policy: "LAZY_PERSIST".into(),
-        },
-    ] {
-        assert_eq!(world.fails(request).0, FaultClass::Unsupported);
-    }
+    let request = Request::SetStoragePolicy {
+        path: "/d".into(),
+        policy: "LAZY_PERSIST".into(),
+    };
+    assert_eq!(world.fails(request).0, FaultClass::Unsupported);
 }
 
 #[test]

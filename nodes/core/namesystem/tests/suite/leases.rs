@@ -262,6 +262,7 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
             recovery_id: work.recovery_id,
             length: 0,
             nodes: Vec::new(),
+            members: Vec::new(),
             delete: true,
         };
         assert_eq!(nodes[primary].ask(&mut world, result), Ok(ToNode::Done));
@@ -433,6 +434,7 @@ fn lease_recovery_goes_through_block_recovery() {
         recovery_id,
         length: 321,
         nodes: found.locations.clone(),
+        members: Vec::new(),
         delete,
     };
     let mut standby = World::standby(world.replayed());
@@ -471,6 +473,7 @@ fn a_recovery_that_drops_the_block_is_journaled() {
             recovery_id: work.recovery_id,
             length: 0,
             nodes: Vec::new(),
+            members: Vec::new(),
             delete: true,
         },
     );
@@ -500,6 +503,7 @@ fn recovery_resumes_after_a_failover() {
             recovery_id: work.recovery_id,
             length: 77,
             nodes: found.locations.clone(),
+            members: Vec::new(),
             delete: false,
         },
     );

@@ -18,7 +18,7 @@ pub(crate) fn name_quota(path: &str, limit: u64) -> Request {
     }
 }
 
-fn space_quota(path: &str, limit: u64) -> Request {
+pub(crate) fn space_quota(path: &str, limit: u64) -> Request {
     Request::SetQuota {
         path: path.into(),
         names: Keep,
@@ -26,14 +26,14 @@ fn space_quota(path: &str, limit: u64) -> Request {
     }
 }
 
-fn set_replication(path: &str, replication: u16) -> Request {
+pub(crate) fn set_replication(path: &str, replication: u16) -> Request {
     Request::SetReplication {
         path: path.into(),
         replication,
     }
 }
 
-fn summary(world: &mut World, path: &str) -> ContentSummary {
+pub(crate) fn summary(world: &mut World, path: &str) -> ContentSummary {
     match world.ok(Request::GetContentSummary { path: path.into() }) {
         Response::ContentSummary { summary } => summary,
         other => panic!("expected a content summary, got {other:?}"),

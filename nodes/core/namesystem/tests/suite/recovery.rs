@@ -153,6 +153,7 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
         recovery_id: work.recovery_id,
         length: 0,
         nodes: Vec::new(),
+        members: Vec::new(),
         delete: true,
     };
     assert!(nodes[primary].ask(&mut world, empty_result()).is_ok());
@@ -185,6 +186,7 @@ fn lost_hsynced_data_is_reported_as_a_missing_block() {
         recovery_id: work.recovery_id,
         length: 0,
         nodes: Vec::new(),
+        members: Vec::new(),
         delete: true,
     };
     assert!(nodes[primary].ask(&mut world, empty_result).is_ok());

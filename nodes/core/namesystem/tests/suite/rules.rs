@@ -167,6 +167,7 @@ fn create_checks_block_size_and_replication() {
         writer_host: None,
         must_exist: false,
         storage_policy: None,
+        ec_policy: None,
         unmasked: None,
     };
     for (replication, block_size, expected_message) in [

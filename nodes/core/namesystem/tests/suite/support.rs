@@ -366,6 +366,7 @@ pub(crate) fn create(path: &str) -> Request {
         writer_host: None,
         must_exist: false,
         storage_policy: None,
+        ec_policy: None,
         unmasked: None,
     }
 }
@@ -391,6 +392,7 @@ pub(crate) fn overwrite(path: &str) -> Request {
         writer_host: None,
         must_exist: false,
         storage_policy: None,
+        ec_policy: None,
         unmasked: None,
     }
 }

@@ -103,7 +103,11 @@ impl AuditEvent {
         let file = target.single().or(source.single());
         let file = file.filter(|_| command.shows_ownership);
         let mut event = Self::begin(audit_user, command, file.unwrap_or_default());
-        event.put_paths(source, target);
+        match request {
+            // HDFS logs the policy's name in place of a path.
+            Request::SetPolicyState { policy, .. } => event.put_paths(policy.into(), target),
+            _ => event.put_paths(source, target),
+        }
         event
     }
 
@@ -338,6 +342,7 @@ mod tests {
                 writer_host: None,
                 must_exist: false,
                 storage_policy: None,
+                ec_policy: None,
                 unmasked: None,
             },
         );

@@ -1,0 +1,309 @@
+//! The operations on erasure coding policies (`FSDirErasureCodingOp` in HDFS).
+
+use super::{illegal, invalid, refused};
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::ec_policies::DEFAULT_POLICY;
+use crate::namesystem::Namesystem;
+use crate::path::Resolved;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+use hadal_proto::client::{REPLICATION_POLICY, Response};
+use hadal_proto::edit::EditOp;
+use hadal_proto::erasure::{
+    AddedPolicy, Codec, ERASURE_FORMAT, EcPolicy, FileLayout, PolicyInfo, PolicySpec, PolicyState,
+};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
+use hadal_proto::{Fault, JavaException};
+use hadal_types::GROUP_WIDTH_MAX;
+
+/// The IDs of user-defined policies. Hadoop's clients store an ID in a signed byte.
+const USER_IDS: RangeInclusive<u8> = 64..=127;
+/// The largest cell size, as in HDFS. Readers and writers buffer one cell per member of a group.
+const CELL_SIZE_MAX: u32 = 4 << 20;
+/// Maximum number of policies that one call may list.
+const POLICIES_PER_CALL: usize = 128;
+
+const NOT_FOUND: &str = "Path not found: ";
+
+/// The policies of files and directories.
+impl Namesystem {
+    fn require_erasure_format(&self) -> Result<(), Fault> {
+        self.require_format(ERASURE_FORMAT, "Using erasure coding")
+    }
+
+    /// Looks up a policy that is about to be used. An empty name selects the default policy.
+    pub(crate) fn enabled_policy(&self, name: &str) -> Result<EcPolicy, Fault> {
+        if name.is_empty() {
+            return self.enabled_policy(&DEFAULT_POLICY.to_string());
+        }
+        self.require_erasure_format()?;
+        let policies = &self.state.tree.ec_policies;
+        match policies.named(name) {
+            Some(info) if info.state == PolicyState::Enabled => Ok(info.policy),
+            _ => Err(illegal(format!(
+                "Policy '{name}' does not match any enabled erasure coding policies: [{}]. An \
+                 erasure coding policy can be enabled by enableErasureCodingPolicy API.",
+                names(&policies.enabled())
+            ))),
+        }
+    }
+
+    /// Like [`Self::enabled_policy`], but also accepts the name that stands for replication.
+    fn policy_or_replication(&self, name: &str) -> Result<Option<EcPolicy>, Fault> {
+        if name.eq_ignore_ascii_case(REPLICATION_POLICY) {
+            return Ok(None);
+        }
+        self.enabled_policy(name).map(Some)
+    }
+
+    /// Returns the policy for a file that is about to be created, or `None` to replicate it.
+    pub(super) fn policy_of_new_file(
+        &self,
+        path: &Resolved<'_>,
+        requested: Option<&str>,
+        block_size: u64,
+    ) -> Result<Option<EcPolicy>, Fault> {
+        let policy = match requested {
+            None | Some("") => path.inherited_ec_policy(),
+            Some(name) => self.policy_or_replication(name)?,
+        };
+        match policy {
+            Some(policy) if block_size < policy.cell_size() => Err(refused(format!(
+                "Specified block size ({block_size}) is less than the cell size ({}) of the \
+                 erasure coding policy ({policy}).",
+                policy.cell_size()
+            ))),
+            _ => Ok(policy),
+        }
+    }
+
+    pub(super) fn get_erasure_coding(
+        &self,
+        caller: &Caller,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let resolved = self.resolve_readable(caller, path)?;
+        if resolved.is_reserved() || resolved.name() == SNAPSHOT_DIR {
+            return Ok(Response::Done);
+        }
+        resolved.require_or(NOT_FOUND)?;
+        Ok(match (resolved.ec_policy(), resolved.conversion_rule()) {
+            (None, None) => Response::Done,
+            (policy, conversion) => Response::ErasureCoding { policy, conversion },
+        })
+    }
+
+    /// Sets the named policy on a directory, or unsets the policy if `name` is `None`.
+    pub(super) fn set_erasure_coding(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        name: Option<&str>,
+    ) -> Result<Response, Fault> {
+        let policy = name.map(|it| self.policy_or_replication(it)).transpose()?;
+        let layout = policy.map(|it| {
+            it.map_or(FileLayout::Replicated, |policy| FileLayout::Striped {
+                policy,
+            })
+        });
+        let resolved = self.resolve_writable(context.caller, path)?;
+        let entry = resolved.require_or(NOT_FOUND)?;
+        if !entry.inode.is_dir() {
+            return Err(refused(match layout {
+                Some(_) => format!("Attempt to set an erasure coding policy for a file {resolved}"),
+                None => format!("Cannot unset an erasure coding policy on a file {resolved}"),
+            }));
+        }
+        // MapReduce asks for replication on every staging directory. In older formats, everything
+        // is replicated already.
+        if self.state.format.version < ERASURE_FORMAT {
+            return Ok(Response::Done);
+        }
+        if layout.is_none() && entry.inode.extras().layout.is_none() {
+            let message = format!("No erasure coding policy explicitly set on {resolved}");
+            return Err(invalid(message).thrown_as(JavaException::NoEcPolicySet));
+        }
+        let inode = entry.id;
+        drop(resolved);
+        self.edit(context, EditOp::SetFileLayout { inode, layout });
+        Ok(Response::Done)
+    }
+}
+
+/// The list of policies.
+impl Namesystem {
+    pub(super) fn add_ec_policies(
+        &mut self,
+        context: Context<'_>,
+        specs: &[PolicySpec],
+    ) -> Result<Response, Fault> {
+        self.checker(context.caller).superuser()?;
+        self.require_erasure_format()?;
+        check_count(specs.len())?;
+        let results = specs
+            .iter()
+            .map(|spec| match self.add_ec_policy(context, spec) {
+                Ok(policy) => AddedPolicy::Added { policy },
+                Err(message) => AddedPolicy::Rejected { message },
+            });
+        Ok(Response::PoliciesAdded {
+            results: results.collect(),
+        })
+    }
+
+    fn add_ec_policy(
+        &mut self,
+        context: Context<'_>,
+        spec: &PolicySpec,
+    ) -> Result<EcPolicy, String> {
+        let policies = &self.state.tree.ec_policies;
+        let ids = policies.iter().map(|it| it.policy.id().saturating_add(1));
+        let policy = parse(spec, ids.fold(*USER_IDS.start(), u8::max))?;
+        if let Some(existing) = policies.named(&policy.to_string()) {
+            return Ok(existing.policy);
+        }
+        if !USER_IDS.contains(&policy.id()) {
+            return Err(format!(
+                "Adding erasure coding policy failed because the number of policies stored in the \
+                 system already reached the threshold, which is {}",
+                USER_IDS.end()
+            ));
+        }
+        let info = PolicyInfo {
+            policy,
+            state: PolicyState::Disabled,
+        };
+        // A retry finds the policy in the list, so it does not need the retry cache.
+        self.edit(context.without_call(), EditOp::PutPolicy { info });
+        Ok(policy)
+    }
+
+    pub(super) fn set_policy_state(
+        &mut self,
+        context: Context<'_>,
+        name: &str,
+        state: PolicyState,
+    ) -> Result<Response, Fault> {
+        self.checker(context.caller).superuser()?;
+        self.require_erasure_format()?;
+        let Some(old) = self.state.tree.ec_policies.named(name) else {
+            return Err(illegal(format!("The policy name {name} does not exist")));
+        };
+        if state == PolicyState::Removed && !USER_IDS.contains(&old.policy.id()) {
+            return Err(illegal(format!(
+                "System erasure coding policy {name} cannot be removed"
+            )));
+        }
+        // As in HDFS, only enabling a removed policy brings it back.
+        let stays_removed = old.state == PolicyState::Removed && state == PolicyState::Disabled;
+        if state != old.state && !stays_removed {
+            let info = PolicyInfo { state, ..old };
+            self.edit(context, EditOp::PutPolicy { info });
+        }
+        Ok(Response::Done)
+    }
+
+    pub(super) fn check_ec_topology(
+        &self,
+        caller: &Caller,
+        requested: &[String],
+    ) -> Result<Response, Fault> {
+        self.checker(caller).superuser()?;
+        check_count(requested.len())?;
+        let known = &self.state.tree.ec_policies;
+        let mut policies = Vec::new();
+        for name in requested {
+            let missing = || {
+                illegal(format!(
+                    "The given erasure coding policy {name} does not exist."
+                ))
+            };
+            policies.push(known.named(name).ok_or_else(missing)?.policy);
+        }
+        if policies.is_empty() {
+            policies = known.enabled();
+        }
+        let (is_supported, message) = assess_topology(&policies, self.blocks.topology());
+        Ok(Response::Topology {
+            is_supported,
+            message,
+        })
+    }
+}
+
+/// Returns whether groups with these policies can survive the loss of a rack, and an explanation.
+fn assess_topology(policies: &[EcPolicy], (datanodes, racks): (usize, usize)) -> (bool, String) {
+    if policies.is_empty() {
+        return (true, "No erasure coding policy is given.".into());
+    }
+    let names = names(policies);
+    let most = |needs: fn(EcPolicy) -> u8| policies.iter().copied().map(needs).fold(0, u8::max);
+    for (what, available, needed) in [
+        ("DataNodes", datanodes, most(EcPolicy::width)),
+        ("racks", racks, most(|it| it.width().div_ceil(it.parity()))),
+    ] {
+        if available < usize::from(needed) {
+            let message = format!(
+                "{needed} {what} are required for the erasure coding policies: {names}. The \
+                 number of {what} is only {available}."
+            );
+            return (false, message);
+        }
+    }
+    (
+        true,
+        format!("The cluster setup can support EC policies: {names}"),
+    )
+}
+
+fn parse(spec: &PolicySpec, id: u8) -> Result<EcPolicy, String> {
+    let PolicySpec {
+        data,
+        parity,
+        cell_size,
+        ..
+    } = *spec;
+    let Some(codec) = Codec::ALL
+        .into_iter()
+        .find(|it| it.hdfs_name() == spec.codec)
+    else {
+        return Err(format!("Codec name {} is not supported", spec.codec));
+    };
+    let width = data.saturating_add(parity);
+    if width > u32::from(GROUP_WIDTH_MAX) {
+        return Err(format!(
+            "Number of data and parity blocks in an EC group {width} should not exceed maximum \
+             {GROUP_WIDTH_MAX}"
+        ));
+    }
+    if cell_size > CELL_SIZE_MAX {
+        return Err(format!(
+            "Cell size {cell_size} should not exceed maximum {CELL_SIZE_MAX} bytes"
+        ));
+    }
+    EcPolicy::new(id, codec, data as u8, parity as u8, cell_size).ok_or_else(|| {
+        format!(
+            "Cannot use {data} data blocks, {parity} parity blocks and cell size {cell_size}: all \
+             must be positive, the cell size must be a multiple of 1024, and xor supports only \
+             one parity block"
+        )
+    })
+}
+
+fn check_count(count: usize) -> Result<(), Fault> {
+    if count > POLICIES_PER_CALL {
+        return Err(invalid(format!(
+            "a call may list at most {POLICIES_PER_CALL} erasure coding policies, but this one \
+             lists {count}"
+        )));
+    }
+    Ok(())
+}
+
+fn names(policies: &[EcPolicy]) -> String {
+    let names: Vec<_> = policies.iter().map(ToString::to_string).collect();
+    names.join(", ")
+}

@@ -1,0 +1,107 @@
+//! The DataNodes that a writer sends a block to: a pipeline, or one DataNode per member of a group.
+
+use super::{OpenFile, Preferences, located};
+use crate::namesystem::Namesystem;
+use crate::ops::locations::with_group;
+use alloc::format;
+use alloc::vec::Vec;
+use hadal_blocks::{BlockManager, PlacementRequest};
+use hadal_proto::client::{LocatedBlock, ReplicaTarget};
+use hadal_proto::edit::PipelineMember;
+use hadal_proto::erasure::{EcPolicy, LocatedMember};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{Block, BlockId};
+
+/// The `nodes` and `members` fields of a request. The file's policy determines which one applies.
+pub(crate) type ReportedTargets = (Vec<ReplicaTarget>, Vec<LocatedMember>);
+
+pub(crate) enum Targets {
+    Pipeline(Vec<ReplicaTarget>),
+    Group(EcPolicy, Vec<LocatedMember>),
+}
+
+impl Targets {
+    pub(crate) fn new(policy: Option<EcPolicy>, (nodes, members): ReportedTargets) -> Self {
+        match policy {
+            None => Self::Pipeline(nodes),
+            Some(policy) => Self::Group(policy, members),
+        }
+    }
+
+    /// Returns the form that edits and leases record.
+    pub(crate) fn to_members(&self, blocks: &BlockManager) -> Vec<PipelineMember> {
+        match self {
+            Self::Pipeline(nodes) => blocks.pipeline_members(nodes),
+            Self::Group(policy, members) => blocks.group_pipeline(*policy, members),
+        }
+    }
+
+    /// Returns whether a writer that has only these targets can complete the block.
+    pub(super) fn are_sufficient(&self) -> bool {
+        match self {
+            Self::Pipeline(nodes) => !nodes.is_empty(),
+            Self::Group(policy, members) => members.len() > usize::from(policy.data()),
+        }
+    }
+
+    pub(super) fn into_located(self, block: Block, offset: u64) -> LocatedBlock {
+        match self {
+            Self::Pipeline(nodes) => located(block, offset, nodes),
+            Self::Group(policy, members) => {
+                with_group(located(block, offset, Vec::new()), policy, members)
+            }
+        }
+    }
+}
+
+impl Namesystem {
+    pub(super) fn choose_targets(
+        &mut self,
+        path: &str,
+        open: &OpenFile,
+        preferences: Preferences<'_>,
+    ) -> Result<Targets, Fault> {
+        let storage_policy = self.state.tree.storage_policy(open.inode);
+        let request = PlacementRequest {
+            count: usize::from(open.replication),
+            block_size: open.block_size,
+            writer_host: preferences.writer_host,
+            existing: &[],
+            exclude: preferences.exclude,
+            favored: preferences.favored,
+            policy: storage_policy.unwrap_or_default(),
+            existing_types: &[],
+        };
+        let chosen = match open.policy {
+            None => self.blocks.choose_targets(&request).map(Targets::Pipeline),
+            Some(policy) => {
+                let members = self.blocks.choose_group_targets(policy, &request);
+                members.map(|members| Targets::Group(policy, members))
+            }
+        };
+        chosen.map_err(|error| {
+            let class = if error.is_transient() {
+                FaultClass::Retry
+            } else {
+                FaultClass::NoDatanodes
+            };
+            Fault::new(class, format!("File {path} {error}"))
+        })
+    }
+
+    /// Returns the recorded targets of a file's last block, except those that have failed since.
+    pub(super) fn usable_targets(&self, open: &OpenFile, last: BlockId) -> Targets {
+        let Some(policy) = open.policy else {
+            return Targets::Pipeline(self.blocks.usable_pipeline(last));
+        };
+        // If the group was placed twice, the newer target for an index comes first.
+        let members = (0..policy.width()).filter_map(|index| {
+            let usable = self.blocks.usable_pipeline(last.internal(index));
+            Some(LocatedMember {
+                index,
+                target: usable.into_iter().next()?,
+            })
+        });
+        Targets::Group(policy, members.collect())
+    }
+}

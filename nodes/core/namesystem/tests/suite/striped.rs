@@ -1,0 +1,255 @@
+//! Writing, recovering and locating striped files.
+
+use crate::datanode::{
+    NO, Node, YES, add, append, assert_replays, complete, expect_block, locate, new_stamp,
+    recoveries, recovery_result, truncate, with_length, written,
+};
+use crate::ec_policies::{set_policy, set_state};
+use crate::quotas::{set_replication, space_quota, summary};
+use crate::snapshots::{take_snapshot, throws};
+use crate::support::{World, locations, reload};
+use hadal_proto::FaultClass;
+use hadal_proto::JavaException::{HadoopIllegalArgument, SpaceQuota};
+use hadal_proto::client::Request;
+use hadal_proto::datanode::ChangeKind;
+use hadal_proto::erasure::{BlockGroup, ERASURE_FORMAT, EcPolicy, LocatedMember, PolicyState};
+use hadal_types::{Block, FormatVersion, InodeId};
+
+/// RS-3-2.
+const POLICY: EcPolicy = EcPolicy::SYSTEM[1];
+const CELL: u64 = POLICY.cell_size();
+const STRIPE: u64 = POLICY.stripe_size();
+const BLOCK_SIZE: u64 = 2 * CELL;
+
+/// Five DataNodes, and a directory `/d` whose files are striped.
+fn cluster() -> (World, Vec<Node>) {
+    let mut world = World::new();
+    let nodes = (1..=5).map(|id| Node::register(id, &mut world)).collect();
+    world.mkdirs("/d");
+    world.ok(set_state(&POLICY.to_string(), PolicyState::Enabled));
+    world.ok(set_policy("/d", &POLICY.to_string()));
+    (world, nodes)
+}
+
+/// An open file with one group.
+struct Writer {
+    inode: InodeId,
+    block: Block,
+    members: Vec<LocatedMember>,
+}
+
+impl Writer {
+    fn create(world: &mut World, path: &str) -> Self {
+        let mut request = crate::support::create(path);
+        if let Request::Create {
+            block_size,
+            replication,
+            ..
+        } = &mut request
+        {
+            (*block_size, *replication) = (BLOCK_SIZE, 3);
+        }
+        world.ok(request);
+        let inode = world.stat(path).unwrap().inode;
+        Self::add_group(world, inode)
+    }
+
+    fn add_group(world: &mut World, inode: InodeId) -> Self {
+        let located = expect_block(world.ok(add("", inode, None)));
+        Self {
+            inode,
+            block: located.block,
+            members: located.group.unwrap().members,
+        }
+    }
+
+    /// Reports the first `count` members of a group with `length` data bytes as finalized.
+    fn store(&self, world: &mut World, nodes: &mut [Node], length: u64, count: usize) -> Block {
+        let group = BlockGroup::striped(with_length(self.block, length), POLICY);
+        for (index, member) in group.members().take(count) {
+            let datanode = self.members[usize::from(index)].target.datanode;
+            nodes[datanode.0 as usize - 1].reports(world, ChangeKind::Received, member);
+        }
+        group.block
+    }
+
+    fn close(&self, world: &mut World, nodes: &mut [Node], length: u64) {
+        let last = self.store(world, nodes, length, 5);
+        assert_eq!(world.ok(complete("", self.inode, Some(last))), YES);
+    }
+}
+
+/// Restarts from an image, with DataNodes that have reported nothing.
+fn restart(world: &World) -> World {
+    let mut next = World::standby(reload(&world.ns));
+    next.activate(2);
+    for id in 1..=5 {
+        Node::register_without_report(id, &mut next);
+    }
+    next
+}
+
+#[test]
+fn striped_file_closes_only_once_it_has_redundancy() {
+    let (mut world, mut nodes) = cluster();
+    let writer = Writer::create(&mut world, "/d/f");
+    for (count, expected) in [(3, NO), (4, YES)] {
+        let last = writer.store(&mut world, &mut nodes, 2 * STRIPE, count);
+        assert_eq!(world.ok(complete("", writer.inode, Some(last))), expected);
+    }
+    let status = world.stat("/d/f").unwrap();
+    assert_eq!((status.length, status.replication), (2 * STRIPE, 1));
+    assert_replays(&world);
+
+    let request = Request::ListCorruptFileBlocks {
+        path: "/d".into(),
+        cookie: 0,
+    };
+    let response = restart(&world).ok(request);
+    assert!(format!("{response:?}").contains("/d/f"), "{response:?}");
+}
+
+#[test]
+fn members_keep_their_indices_across_retries_and_restarts() {
+    let (mut world, _) = cluster();
+    let Writer {
+        inode,
+        block,
+        mut members,
+    } = Writer::create(&mut world, "/d/f");
+    assert_eq!(Writer::add_group(&mut world, inode).members, members);
+
+    members.remove(1);
+    let generation_stamp = new_stamp(&mut world, "", inode, block);
+    world.ok(Request::UpdatePipeline {
+        path: String::new(),
+        inode,
+        old: block,
+        new: Block {
+            generation_stamp,
+            ..block
+        },
+        nodes: Vec::new(),
+        members: members.clone(),
+    });
+    assert_eq!(
+        Writer::add_group(&mut restart(&world), inode).members,
+        members
+    );
+}
+
+#[test]
+fn readers_and_snapshots_see_only_whole_stripes_of_an_open_group() {
+    let (mut world, mut nodes) = cluster();
+    let writer = Writer::create(&mut world, "/d/f");
+    assert_eq!(locate(&mut world, "/d/f", 0, 1).last_block(), None);
+    world.ok(Request::Fsync {
+        path: String::new(),
+        inode: writer.inode,
+        last_block_length: Some(STRIPE + 5),
+    });
+    let open = locate(&mut world, "/d/f", 0, 1);
+    assert_eq!(open.file_length, STRIPE);
+    assert!(open.under_construction && !open.blocks[0].under_construction);
+
+    take_snapshot(&mut world, "/d", "s");
+    writer.close(&mut world, &mut nodes, 2 * STRIPE);
+    let captured = locate(&mut world, "/d/.snapshot/s/f", 0, 1)
+        .blocks
+        .remove(0);
+    assert_eq!(captured.block.length, STRIPE);
+    assert_eq!(captured.group.unwrap().group.block.length, 2 * STRIPE);
+    assert_replays(&world);
+}
+
+#[test]
+fn lease_recovery_keeps_the_safe_length_or_drops_the_group() {
+    for (length, groups) in [(STRIPE, 1), (0, 0)] {
+        let (mut world, mut nodes) = cluster();
+        Writer::create(&mut world, "/d/f").store(&mut world, &mut nodes, STRIPE, 5);
+        assert_eq!(
+            world.ok(Request::RecoverLease {
+                path: "/d/f".into()
+            }),
+            NO
+        );
+        let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+        nodes[primary]
+            .ask(&mut world, recovery_result(&work, length))
+            .unwrap();
+        let file = locate(&mut world, "/d/f", 0, 1);
+        assert_eq!(
+            (file.file_length, file.blocks.len(), file.under_construction),
+            (length, groups, false)
+        );
+        assert_replays(&world);
+    }
+}
+
+#[test]
+fn quota_counts_parity_and_reserves_a_full_group() {
+    let (mut world, mut nodes) = cluster();
+    world.ok(space_quota("/d", 5 * BLOCK_SIZE));
+    let writer = Writer::create(&mut world, "/d/f");
+    assert_eq!(summary(&mut world, "/d").space_consumed, 5 * BLOCK_SIZE);
+    writer.close(&mut world, &mut nodes, CELL + 7);
+    take_snapshot(&mut world, "/d", "s");
+    for path in ["/d", "/d/.snapshot/s"] {
+        let total = summary(&mut world, path);
+        assert_eq!(
+            (total.space_consumed, total.ec_policy),
+            (3 * CELL + 7, Some(POLICY))
+        );
+    }
+    world.ok(append("/d/f", true));
+    throws(&mut world, add("", writer.inode, None), SpaceQuota);
+    world.ns.view().verify().unwrap();
+}
+
+#[test]
+fn striped_file_changes_only_by_gaining_groups() {
+    let (mut world, mut nodes) = cluster();
+    let writer = Writer::create(&mut world, "/d/f");
+    writer.close(&mut world, &mut nodes, 100);
+    for request in [append("/d/f", false), truncate("/d/f", 0)] {
+        assert_eq!(world.fails(request).0, FaultClass::Unsupported);
+    }
+    assert_eq!(world.ok(set_replication("/d/f", 2)), NO);
+    world.ok(append("/d/f", true));
+    let Writer { inode, block, .. } = Writer::add_group(&mut world, writer.inode);
+    world.ok(Request::AbandonBlock {
+        path: String::new(),
+        inode,
+        block,
+    });
+    Writer::add_group(&mut world, inode).close(&mut world, &mut nodes, 20);
+
+    Writer::create(&mut world, "/d/same").close(&mut world, &mut nodes, 3);
+    world.ok(set_policy("/d", "replication"));
+    written(&mut world, &mut nodes[..3], "/d/plain", &[1]);
+    let concat = |source: &str| Request::Concat {
+        target: "/d/f".into(),
+        sources: vec![source.into()],
+    };
+    throws(&mut world, concat("/d/plain"), HadoopIllegalArgument);
+    world.ok(concat("/d/same"));
+    assert_eq!(world.stat("/d/f").unwrap().length, 123);
+    world.ns.view().verify().unwrap();
+    assert_replays(&world);
+}
+
+#[test]
+fn older_client_cannot_open_a_striped_file() {
+    let (mut world, _) = cluster();
+    for (path, is_usable) in [("/plain", true), ("/d/striped", false)] {
+        world.touch(path);
+        for request in [locations(path), append(path, true)] {
+            let response = world.ok(request);
+            assert_eq!(response.check_usable_in(ERASURE_FORMAT), Ok(()));
+            assert_eq!(
+                response.check_usable_in(FormatVersion(3)).is_ok(),
+                is_usable
+            );
+        }
+    }
+}
