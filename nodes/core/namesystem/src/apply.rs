@@ -94,6 +94,16 @@ impl State {
                 self.change(*inode, |state| state.apply_to_file(op, time_ms, effects));
                 self.tree.prune_closed(*inode, effects);
             }
+            EditOp::SetConversionRule { inode, rule } => self.change(*inode, |state| {
+                state
+                    .tree
+                    .update_extras(*inode, |extras| extras.conversion = *rule);
+            }),
+            EditOp::RecordVerification { .. }
+            | EditOp::BeginConversion { .. }
+            | EditOp::FinishConversion { .. }
+            | EditOp::BeginRestore { .. }
+            | EditOp::DissolveGroup { .. } => self.apply_to_groups(op, effects),
             EditOp::AllocateStamp { .. }
             | EditOp::ReassignLease { .. }
             | EditOp::BeginAppend { .. } => {
@@ -585,6 +595,7 @@ impl State {
             );
             let before = self.tree.own_usage(*source);
             let replication_differs = self.replication_of(*source) != replication;
+            self.tree.move_groups(*source, target, effects);
             let mut file = self.tree.file_mut(*source);
             let is_open = file.read().is_open;
             assert!(
@@ -637,7 +648,7 @@ impl State {
         self.counters.inode = id;
     }
 
-    fn claim_generation_stamp(&mut self, generation_stamp: GenerationStamp) {
+    pub(crate) fn claim_generation_stamp(&mut self, generation_stamp: GenerationStamp) {
         assert_eq!(
             generation_stamp,
             self.counters.generation_stamp.next(),

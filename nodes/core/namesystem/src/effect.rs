@@ -1,5 +1,6 @@
 //! The effects of applied edits on the block manager.
 
+use crate::groups::{GroupEffect, Groups};
 use crate::inode_page::InodeRef;
 use crate::lease::{Leases, NAMENODE_HOLDER, is_namenode};
 use alloc::vec::Vec;
@@ -41,6 +42,8 @@ pub(crate) enum Effect {
     LeaseRevoked { inode: InodeId },
     /// A deleted inode that a snapshot retains now inherits from one of its former parents.
     Reparented { inode: InodeId },
+    /// A converted group or a verification record changed.
+    Group(GroupEffect),
     /// Blocks were moved to another file.
     Moved {
         blocks: Vec<BlockId>,
@@ -55,14 +58,14 @@ pub(crate) struct Cleanup<'a> {
 }
 
 impl Cleanup<'_> {
-    /// Reports a removed file's blocks as removed, and drops its lease, if any.
-    pub(crate) fn removed(&mut self, id: InodeId, inode: InodeRef<'_>) {
+    /// Releases a removed file's blocks, and drops its lease, if any.
+    pub(crate) fn removed(&mut self, id: InodeId, inode: InodeRef<'_>, groups: &mut Groups) {
         let Some(file) = inode.file() else {
             return;
         };
-        let blocks = file.blocks.iter().map(|block| block.id);
-        self.effects
-            .extend(blocks.map(|block| Effect::Removed { block }));
+        for block in file.blocks.iter() {
+            groups.release(block.id, self.effects);
+        }
         if file.is_open {
             self.leases.remove(id).expect("an open file has a lease");
         }
@@ -112,6 +115,7 @@ pub(crate) fn forward(
             // The policy walk updates the blocks later.
             Effect::Reparented { .. } => {}
             Effect::Removed { block } => removed.push(block),
+            Effect::Group(effect) => effect.forward(txid, blocks),
             Effect::Replication { block, replication } => {
                 blocks.replication_changed(txid, &[block], replication);
             }

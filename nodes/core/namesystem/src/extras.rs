@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use hadal_proto::client::{AclEntry, XAttr};
-use hadal_proto::erasure::{EcPolicy, FileLayout};
+use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
 use hadal_proto::quota::Quota;
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::wire_struct;
@@ -24,6 +24,8 @@ wire_struct! {
         pub quota: Option<Box<Quota>>,
         /// A directory's own erasure coding setting, or the policy of a striped file.
         @since(4, None) pub layout: Option<FileLayout>,
+        /// The directory's own rule for converting cold files to erasure coding.
+        @since(4, None) pub conversion: Option<ConversionRule>,
     }
 }
 
@@ -60,4 +62,5 @@ pub(crate) static NO_EXTRAS: Extras = Extras {
     storage_policy: None,
     quota: None,
     layout: None,
+    conversion: None,
 };

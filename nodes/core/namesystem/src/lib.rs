@@ -48,6 +48,7 @@ mod ec_policies;
 mod effect;
 mod extras;
 mod feed;
+mod groups;
 mod history;
 mod holders;
 mod image;

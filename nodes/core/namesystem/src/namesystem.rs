@@ -8,12 +8,13 @@ use crate::committed_view::CommittedView;
 use crate::config::NamesystemConfig;
 use crate::context::Context;
 use crate::effect::{Effect, forward};
+use crate::groups::GroupSync;
 use crate::history::History;
 use crate::holders::Holders;
 use crate::image::Loaded;
 use crate::lease::Leases;
 use crate::lease_monitor::LeaseMonitor;
-use crate::ops::{HeldRecoveries, TrashEmptier};
+use crate::ops::{Conversions, HeldRecoveries, TrashEmptier};
 use crate::output::{Event, Output};
 use crate::path::Resolved;
 use crate::policy_walk::PolicyWalk;
@@ -45,6 +46,8 @@ pub struct Namesystem {
     pub(crate) lease_monitor: LeaseMonitor,
     pub(crate) held_recoveries: HeldRecoveries,
     pub(crate) trash: TrashEmptier,
+    pub(crate) conversions: Conversions,
+    pub(crate) group_sync: GroupSync,
     pub(crate) upgrade: UpgradeProgress,
     /// Used only on a standby or observer.
     pub(crate) standby_reads: StandbyReads,
@@ -99,6 +102,7 @@ impl Namesystem {
             staged.add_to(&mut namesystem.blocks);
         }
         namesystem.last_checkpoint = namesystem.applied();
+        namesystem.stage_groups();
         namesystem.update_block_counters();
         namesystem.update_block_history();
         namesystem
@@ -135,6 +139,8 @@ impl Namesystem {
             lease_monitor: LeaseMonitor::new(),
             held_recoveries: HeldRecoveries::default(),
             trash: TrashEmptier::default(),
+            conversions: Conversions::default(),
+            group_sync: GroupSync::default(),
             upgrade,
             standby_reads: StandbyReads::default(),
             effects: Vec::new(),
@@ -161,6 +167,7 @@ impl Namesystem {
 
     /// Enters the standby state once the image is loaded. DataNodes may report from this point on.
     pub fn begin(&mut self, now: Tick) {
+        self.load_groups();
         self.ha = HaState::Standby;
         self.blocks.become_standby(now, self.ha);
         self.blocks.begin(now);
@@ -212,6 +219,7 @@ impl Namesystem {
             "edits must be replayed without gaps"
         );
         self.state.leases.set_now(now);
+        self.load_groups();
         let edit = &*planted_replay(edit);
         self.policy_walk.before_edit(&self.state.tree, &edit.op);
         self.state.apply(edit, &mut self.effects);
@@ -430,6 +438,9 @@ impl Namesystem {
         self.finish_walks(now, wall_ms);
         self.empty_trash(now, wall_ms);
         self.reclaim(now, wall_ms);
+        self.journal_group_edits(now, wall_ms);
+        self.resume_held_calls(now, wall_ms);
+        self.sweep_rules(now, wall_ms);
         if self.lease_monitor.next_check <= now {
             let pause_ms = self.check_leases(now, wall_ms);
             self.lease_monitor.next_check = now.after_ms(pause_ms);
@@ -451,6 +462,9 @@ impl Namesystem {
             self.trash_timeout(),
             self.walks.poll_timeout(),
             self.reclaim_timeout(),
+            self.group_sync.next_turn,
+            self.conversions.held.poll_timeout(),
+            self.rule_sweep_timeout(),
         ]
         .into_iter()
         .flatten()
@@ -514,6 +528,7 @@ impl Namesystem {
             };
         }
         self.walks.edited(&edit.op);
+        self.conversions.held.after_edit(&self.effects);
         self.policy_walk.after_edit(&self.state.tree, &self.effects);
         forward(&mut self.effects, txid, &mut self.blocks, |inode| {
             self.lease_monitor.add(inode)

@@ -6,6 +6,7 @@ mod admin;
 mod append;
 mod attributes;
 mod concat;
+mod conversion;
 mod create;
 mod default_state;
 mod discard;
@@ -27,6 +28,7 @@ mod truncate;
 mod write;
 mod xattr;
 
+pub(crate) use conversion::Conversions;
 pub(crate) use held_recoveries::HeldRecoveries;
 pub(crate) use locations::is_unlocated;
 pub(crate) use trash::TrashEmptier;
@@ -54,7 +56,7 @@ const DATANODE_LIST_MAX: usize = 2_000;
 
 impl Namesystem {
     /// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
-    /// ([`crate::walks`]).
+    /// ([`crate::walks`]) or wait for a converted group to be restored.
     pub(crate) fn begin_call(
         &mut self,
         context: Context<'_>,
@@ -89,10 +91,20 @@ impl Namesystem {
                 };
                 self.rename(context, from, to, options, checked)
             }
+            Request::Append {
+                path,
+                new_block,
+                writer_host,
+            } => self.append(context, path, *new_block, *writer_host),
+            Request::Truncate { path, length } => self.truncate(context, path, *length),
             _ => return Ok(self.dispatch(context, request)?),
         };
         match progress? {
             Progress::Done(response) => Ok(response),
+            Progress::Restoring(group) => Err(CallError::Restoring {
+                request: Box::new(request),
+                group,
+            }),
             Progress::Unfinished(task) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
                 request,
                 task,
@@ -253,12 +265,16 @@ impl Namesystem {
             Request::ListCorruptFileBlocks { path, cookie } => {
                 self.list_corrupt_file_blocks(context.caller, &path, cookie)
             }
-            Request::Append {
+            Request::SetConversionRule {
                 path,
-                new_block,
-                writer_host,
-            } => self.append(context, &path, new_block, writer_host),
-            Request::Truncate { path, length } => self.truncate(context, &path, length),
+                policy,
+                after_ms,
+            } => self.set_conversion_rule(context, &path, policy.as_deref(), after_ms),
+            Request::Convert {
+                path,
+                policy,
+                start_after,
+            } => self.convert(context, &path, policy.as_deref(), &start_after),
             Request::Concat { target, sources } => self.concat(context, &target, &sources),
             Request::Discard { path, inode, last } => self.discard(context, &path, inode, last),
             Request::GetAclStatus { path } => self
@@ -354,9 +370,11 @@ impl Namesystem {
             Request::GetContentSummary { .. }
             | Request::GetListing { .. }
             | Request::GetQuotaUsage { .. }
+            | Request::Append { .. }
+            | Request::Truncate { .. }
             | Request::Delete { .. }
             | Request::Rename { .. } => {
-                unreachable!("calls that may need a walk are handled in begin_call")
+                unreachable!("calls that may have to wait are handled in begin_call")
             }
         }
     }

@@ -187,6 +187,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::SetTimes { .. }
         | EditOp::SetReplication { .. }
         | EditOp::Concat { .. }
+        | EditOp::SetConversionRule { .. }
         | EditOp::SetQuota { .. }
         | EditOp::SetStoragePolicy { .. }
         | EditOp::SetSnapshottable { .. }
@@ -194,12 +195,18 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::RenameSnapshot { .. }
         | EditOp::DeleteSnapshot { .. }
         | EditOp::Outcome => Outcome::Applied,
+        // A call that causes one of these edits can safely run again.
+        EditOp::BeginConversion { .. }
+        | EditOp::BeginRestore { .. }
+        | EditOp::DissolveGroup { .. } => return None,
         // These edits never result from a client call.
         EditOp::StartSegment { .. }
         | EditOp::EndSegment
         | EditOp::ReassignLease { .. }
         | EditOp::BeginAppend { .. }
         | EditOp::Reclaim { .. }
+        | EditOp::RecordVerification { .. }
+        | EditOp::FinishConversion { .. }
         | EditOp::StaleMetadata { .. }
         | EditOp::KeepOlder { .. }
         | EditOp::StartUpgrade

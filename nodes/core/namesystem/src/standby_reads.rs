@@ -172,6 +172,7 @@ impl Namesystem {
         let mut outcome = match self.begin_call(context, call.request, None) {
             Ok(response) => Ok(response),
             Err(CallError::Fault(fault)) => Err(fault),
+            Err(CallError::Restoring { .. }) => unreachable!("a read changes no block"),
             Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
                 let pending = PendingCall {

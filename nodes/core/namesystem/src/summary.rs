@@ -151,6 +151,8 @@ fn visit(
                     length,
                     ..replicas
                 };
+            let encoded = checker.tree.groups.encoded_in(file);
+            *total = *total - encoded.savings(file.replication).under(policy);
         }
         return Ok(None);
     }

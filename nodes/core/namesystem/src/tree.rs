@@ -6,6 +6,7 @@ use crate::children::{Children, Position};
 use crate::ec_policies::EcPolicies;
 use crate::effect::Effect;
 use crate::extras::{Extras, NO_EXTRAS};
+use crate::groups::Groups;
 use crate::inode::{Body, FileRef, Inode};
 use crate::inode_page::{FileMut, InodeMut, InodePage, InodeRef, text};
 use crate::owners::Owners;
@@ -75,6 +76,9 @@ pub(crate) struct Tree {
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
     pub(crate) counters: UsageCounters,
+    pub(crate) groups: Groups,
+    /// The directories that have a conversion rule.
+    pub(crate) conversion_rules: RedBlackTreeSetSync<InodeId>,
     /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
 }
@@ -181,6 +185,11 @@ impl Tree {
         let old = self.expect_inode(id).shared_extras().cloned();
         self.features.add(old.as_ref(), -1);
         self.features.add(extras.as_ref(), 1);
+        if extras.as_ref().is_some_and(|it| it.conversion.is_some()) {
+            self.conversion_rules.insert_mut(id);
+        } else if old.is_some_and(|it| it.conversion.is_some()) {
+            self.conversion_rules.remove_mut(&id);
+        }
         self.get_mut(id).set_extras(extras);
     }
 
@@ -500,7 +509,7 @@ impl Tree {
 
     /// Computes the tree's heap usage in bytes by walking it. Excludes allocator overhead.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let mut total = 0;
+        let mut total = self.groups.heap_bytes;
         let mut from = Some(0);
         while let Some((base, page)) = from.and_then(|from| self.next_page(from)) {
             let children = page.inodes().filter_map(|(_, inode)| inode.children());
@@ -528,6 +537,7 @@ impl Tree {
         u64::try_from(extrapolated)
             .unwrap_or(u64::MAX)
             .saturating_add(8 * inodes)
+            .saturating_add(self.groups.heap_bytes as u64)
     }
 }
 

@@ -107,6 +107,7 @@ impl Namesystem {
                     self.blocks.leave_safe_mode(now);
                 }
                 self.reject_in_safe_mode("start")?;
+                self.cancel_encoding(wall_ms);
                 self.internal_edit(wall_ms, EditOp::StartUpgrade);
                 self.upgrade_status()
             }

@@ -105,6 +105,12 @@ impl View {
                 return Err(format!("{block} does not match the layout of its file"));
             }
         }
+        if !tree.groups_match_files() {
+            return Err("a converted group does not match the blocks of its file".into());
+        }
+        if tree.has_leaked_verification() {
+            return Err("a verification record has outlived its group".into());
+        }
         let mut blocks = BTreeSet::new();
         if let Some(block) = self.blocks().find(|block| !blocks.insert(block.id)) {
             return Err(format!("{block} has two owners"));

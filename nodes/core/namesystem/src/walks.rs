@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
-use hadal_types::{HaState, InodeId, Tick, TxId};
+use hadal_types::{BlockId, HaState, InodeId, Tick, TxId};
 
 /// Maximum number of concurrent client walks, each for a different user. More would take cores away
 /// from the NameNode itself.
@@ -47,6 +47,8 @@ pub(crate) enum Progress {
     Done(Response),
     /// Finishing inline would block other calls for too long.
     Unfinished(Task),
+    /// The operation must run again once this converted group has been dissolved.
+    Restoring(BlockId),
 }
 
 /// The reason a call did not produce a response.
@@ -55,6 +57,11 @@ pub(crate) enum CallError {
     Fault(Fault),
     /// The call needs a walk.
     Unfinished(Box<UnfinishedCall>),
+    /// See [`Progress::Restoring`].
+    Restoring {
+        request: Box<Request>,
+        group: BlockId,
+    },
 }
 
 /// A request that needs a walk, along with its progress so far.

@@ -3,15 +3,16 @@
 use super::records::{Reader, put_inode};
 use super::{ImageError, Section};
 use crate::extras::Extras;
+use crate::groups::ConvertedGroup;
 use crate::inode_page::{InodeRef, SavedInode};
 use crate::snapshot::{FormerEntry, RetainedBlock, Snapshot, SnapshotId, Sweep, Version};
 use crate::tree::Tree;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_proto::erasure::PolicyInfo;
+use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::{Input, Output, Wire, wire_enum};
-use hadal_types::{FormatVersion, InodeId, U48};
+use hadal_types::{Block, FormatVersion, InodeId, U48};
 
 wire_enum! {
     /// One fact about an inode. A record is the inode ID followed by the fact, both in the wire
@@ -32,6 +33,8 @@ wire_enum! {
         9 => Retained { sweep: Option<Sweep> },
         /// Stored for the root, for each erasure coding policy that was added or changed.
         @since(4) 10 => Policy { info: PolicyInfo },
+        @since(4) 15 => Converted { converted: ConvertedGroup },
+        @since(4) 16 => Verification { group: Block, verification: Verification },
     }
 }
 
@@ -41,6 +44,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.snapshots.next_id > 0
         || tree.snapshots.is_allowed_anywhere()
         || tree.ec_policies.edited().next().is_some()
+        || !tree.groups.is_empty()
 }
 
 /// Encodes records, and starts a new chunk whenever the current one is full.
@@ -84,6 +88,25 @@ impl<'a> FeatureWriter<'a> {
 
     /// Appends all records for one inode. Most inodes have none.
     pub(crate) fn put_inode(&mut self, id: InodeId, inode: InodeRef<'a>) {
+        self.put_attributes_and_snapshots(id, inode);
+        let tree = self.tree;
+        if tree.groups.is_empty() {
+            return;
+        }
+        for converted in tree.groups_of(id) {
+            let converted = ConvertedGroup::clone(converted);
+            self.put(id, &Fact::Converted { converted });
+        }
+        for record in tree.verifications_of(id) {
+            let fact = Fact::Verification {
+                group: record.group,
+                verification: Verification::clone(&record.verification),
+            };
+            self.put(id, &fact);
+        }
+    }
+
+    fn put_attributes_and_snapshots(&mut self, id: InodeId, inode: InodeRef<'a>) {
         if let Some(extras) = inode.shared_extras() {
             match self.last_extras.replace(extras) == Some(extras) {
                 true => self.put(id, &Fact::SameExtras),
@@ -222,6 +245,17 @@ pub(super) fn load(
             } if !is_dir && block.block.length.max(block.block.generation_stamp.0) <= U48::MAX => {
                 snapshots.add_block(id, block, is_copy_source);
                 tree.counts.blocks += 1;
+            }
+            Fact::Converted { converted }
+                if converted.inode == id && tree.groups.can_insert(&converted) =>
+            {
+                tree.groups.insert(Arc::new(converted));
+            }
+            Fact::Verification {
+                group,
+                verification,
+            } if group.id.is_grouped() => {
+                tree.groups.record(group, Arc::new(verification));
             }
             Fact::Retained { sweep } => {
                 snapshots.set_retained(id, parent, true);

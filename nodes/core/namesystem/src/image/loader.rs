@@ -450,6 +450,9 @@ impl ImageLoader {
         self.tree
             .check_snapshot_records()
             .map_err(|(_, what)| features::malformed(what))?;
+        if !self.tree.groups_match_files() {
+            return Err(features::malformed("converted group"));
+        }
         // The root and the tops of deleted subtrees are not listed in any directory.
         let mut detached_count = header.detached.len() as u64;
         for (parent, id) in self.tree.snapshots.retained() {

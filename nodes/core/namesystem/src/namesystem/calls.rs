@@ -103,6 +103,15 @@ impl Namesystem {
                 };
                 return self.begin_walk(pending, unfinished.task, rounds);
             }
+            Err(CallError::Restoring { request, group }) => {
+                let request = *request;
+                let pending = PendingCall {
+                    ticket,
+                    caller: caller.clone(),
+                    call: ClientCall { request, ..call },
+                };
+                return self.hold_for_restore(now, pending, group);
+            }
         };
         if skip_barrier {
             return self.barrier.send(ticket, Answer::Client(outcome));
@@ -166,7 +175,7 @@ impl Namesystem {
         match response {
             Ok(response) => Some(Ok(Reply { txid, response })),
             Err(CallError::Fault(fault)) => Some(Err(fault)),
-            Err(CallError::Unfinished(_)) => None,
+            Err(CallError::Unfinished(_) | CallError::Restoring { .. }) => None,
         }
     }
 
@@ -311,6 +320,7 @@ impl Namesystem {
             self.barrier.send(ticket, Answer::Datanode(answer));
             self.journal_newer_history(wall_ms);
         }
+        self.journal_group_edits(now, wall_ms);
         self.drain_block_events();
     }
 

@@ -73,6 +73,7 @@ impl Namesystem {
             self.barrier
                 .send(ticket, Answer::Client(Err(retry_fault.clone())));
         }
+        self.abandon_conversions(&retry_fault);
         for (ticket, answer) in self.walks.abandon(&retry_fault) {
             count += 1;
             self.barrier.send(ticket, answer);

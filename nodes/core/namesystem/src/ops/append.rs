@@ -5,6 +5,7 @@ use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::permission::{Access, Intent, WRITE};
 use crate::status::inode_status;
+use crate::walks::Progress;
 use alloc::boxed::Box;
 use alloc::format;
 use core::net::IpAddr;
@@ -20,7 +21,7 @@ impl Namesystem {
         path: &str,
         new_block: bool,
         writer_host: Option<IpAddr>,
-    ) -> Result<Response, Fault> {
+    ) -> Result<Progress, Fault> {
         let inode = self.check_append(context, path)?;
         if !new_block && self.state.tree.striping(inode).is_some() {
             let message = "Append on EC file without new block is not supported. Use NEW_BLOCK \
@@ -38,7 +39,9 @@ impl Namesystem {
             .file()
             .expect("the inode was checked to be a file");
         let (last, block_size) = (file.blocks.last(), file.block_size);
-        if let Some(last) = last {
+        let group = last.and_then(|last| self.converted_group_of(last.id));
+        // A converted block needs no live replica unless it is reopened.
+        if let Some(last) = last.filter(|_| group.is_none()) {
             self.check_last_block_replication(path, last)?;
         }
         // A rollback restores blocks to their state at the start of the upgrade, so blocks that
@@ -48,6 +51,13 @@ impl Namesystem {
         let reopened = last.filter(|last| !new_block && can_reopen(last));
         if let Some(last) = reopened {
             self.check_file_growth(inode, block_size - last.length, 0)?;
+            if let Some(group) = group {
+                self.check_restore_quota(group)?;
+                if !self.restore_group(context.wall_ms, group) {
+                    return Ok(Progress::Restoring(group));
+                }
+                self.check_last_block_replication(path, last)?;
+            }
         }
         let located = reopened.and_then(|block| self.blocks.locate(block.id, writer_host));
         let mut replicas = located.map(|block| block.locations).unwrap_or_default();
@@ -68,7 +78,8 @@ impl Namesystem {
             },
         );
         let reopened = reopened.map_or(BlockId(0), |block| block.id);
-        Ok(self.append_response(inode, reopened, writer_host))
+        let response = self.append_response(inode, reopened, writer_host);
+        Ok(Progress::Done(response))
     }
 
     /// Resolves the file to append to, running the checks in the same order as HDFS.

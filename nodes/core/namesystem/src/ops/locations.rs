@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Range;
+use hadal_blocks::ConversionPhase;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
@@ -64,7 +65,22 @@ impl Namesystem {
             return Err(self.safe_mode_fault(&format!("Zero blocklocations for {path}")));
         }
         locations.is_readable = is_readable;
+        if !opens {
+            self.add_converted_groups(&mut locations);
+        }
         Ok(Response::Locations { locations })
+    }
+
+    /// Adds the group of each block that depends on parity, for tools such as fsck. Until a group is
+    /// encoded, its blocks are ordinary replicated blocks.
+    fn add_converted_groups(&self, locations: &mut LocatedBlocks) {
+        for located in locations.blocks.iter_mut().chain(&mut locations.tail) {
+            if let Some(converted) = self.state.tree.groups.containing(located.block.id)
+                && converted.phase != ConversionPhase::Encoding
+            {
+                located.group = self.blocks.locate_group(converted.id()).map(Box::new);
+            }
+        }
     }
 
     /// Locates all blocks of a file.

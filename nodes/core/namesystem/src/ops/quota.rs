@@ -13,7 +13,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::quota::{Quota, TypeQuota};
 use hadal_proto::storage::StorageType;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::InodeId;
+use hadal_types::{BlockId, InodeId};
 
 /// Setting quotas.
 impl Namesystem {
@@ -127,7 +127,8 @@ impl Namesystem {
             return Ok(());
         };
         let old = tree.replication_of(file, tree.expect_file(file));
-        let bytes = tree.own_usage(file).live.space() / u64::from(old.max(1));
+        let replicated = tree.own_usage(file).live.space() - tree.groups.encoded(file).stored;
+        let bytes = replicated / u64::from(old.max(1));
         let growth = Amount::replicas(bytes, replication) - Amount::replicas(bytes, old);
         check_growth(tree, file, NO_PARENT, growth)
     }
@@ -149,7 +150,22 @@ impl Namesystem {
         let bytes = tree.striping(target).map_or(old.length, |_| old.space());
         let new = Amount::replicas(bytes, replication).under(inode.extras().storage_policy);
         let parent = InodeId(inode.parent());
+        let new = sources.iter().fold(new, |new, it| {
+            let savings = tree.groups.encoded(*it).savings(replication);
+            new - savings.under(inode.extras().storage_policy)
+        });
         check_growth(tree, parent, NO_PARENT, new - old)
+    }
+
+    /// Checks that a converted group's data may be stored as replicas again.
+    pub(super) fn check_restore_quota(&mut self, group: BlockId) -> Result<(), Fault> {
+        let Some(tree) = self.tree_with_quotas() else {
+            return Ok(());
+        };
+        let converted = tree.groups.get(group).expect("the group exists");
+        let (file, encoded) = (converted.inode, converted.encoded());
+        let replication = tree.replication_of(file, tree.expect_file(file));
+        check_growth(tree, file, NO_PARENT, encoded.savings(replication))
     }
 
     pub(super) fn check_rename_quota(

@@ -13,6 +13,7 @@ use crate::lease::TRUNCATE_HOLDER;
 use crate::namesystem::Namesystem;
 use crate::output::Event;
 use crate::permission::{Access, Intent, WRITE};
+use crate::walks::Progress;
 use alloc::format;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
@@ -25,7 +26,7 @@ impl Namesystem {
         context: Context<'_>,
         path: &str,
         length: u64,
-    ) -> Result<Response, Fault> {
+    ) -> Result<Progress, Fault> {
         let inode = self.check_truncate(context, path)?;
         let current_length = |namesystem: &Self| {
             let entry = namesystem
@@ -43,12 +44,12 @@ impl Namesystem {
         if self.state.leases.holder(inode) == Some(TRUNCATE_HOLDER)
             && current_length(self) == length
         {
-            return Ok(Response::Flag { value: false });
+            return Ok(Progress::Done(Response::Flag { value: false }));
         }
         self.recover_for(context, path, inode, RecoverLeaseOp::Truncate)?;
         let old = current_length(self);
         if length == old {
-            return Ok(Response::Flag { value: true });
+            return Ok(Progress::Done(Response::Flag { value: true }));
         }
         if length > old {
             return Err(illegal(format!(
@@ -83,6 +84,12 @@ impl Namesystem {
                 .map(|(_, it)| it.length)
                 .sum();
             self.check_file_growth(inode, file.block_size, freed)?;
+            // Quotas do not limit this restore, or a full directory could not shorten its files.
+            if let Some(group) = self.converted_group_of(block.id)
+                && !self.restore_group(context.wall_ms, group)
+            {
+                return Ok(Progress::Restoring(group));
+            }
         }
         let txid = self.edit(
             context,
@@ -111,9 +118,9 @@ impl Namesystem {
                 });
             }
         }
-        Ok(Response::Flag {
+        Ok(Progress::Done(Response::Flag {
             value: recovering.is_none(),
-        })
+        }))
     }
 
     fn check_truncate(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {

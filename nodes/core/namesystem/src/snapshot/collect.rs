@@ -306,6 +306,16 @@ impl Tree {
         self.charge_change(id, before);
     }
 
+    /// Frees the retained blocks of a closed file that no snapshot contains anymore.
+    pub(crate) fn free_retained_blocks(&mut self, id: InodeId, effects: &mut Vec<Effect>) {
+        for retained in self
+            .snapshots
+            .update(id, |past| core::mem::take(&mut past.blocks))
+        {
+            self.free_block(retained.block, effects);
+        }
+    }
+
     /// Drops the blocks and the replication factor that a deleted file got after its last snapshot.
     fn drop_final_state(&mut self, id: InodeId, effects: &mut Vec<Effect>) {
         let Some(past) = self.snapshots.past(id) else {

@@ -80,7 +80,7 @@ impl Tree {
 
     pub(crate) fn free_block(&mut self, block: Block, effects: &mut Vec<Effect>) {
         self.counts.blocks -= 1;
-        effects.push(Effect::Removed { block: block.id });
+        self.groups.release(block.id, effects);
     }
 
     /// Returns the deleted directories that are waiting for [`Self::reclaim`].
@@ -192,7 +192,10 @@ impl Tree {
                 self.counts.blocks -= blocks;
             }
         }
-        cleanup.removed(InodeId(id), inode);
+        cleanup.removed(InodeId(id), inode, &mut self.groups);
+        if inode.is_dir() && inode.extras().conversion.is_some() {
+            self.conversion_rules.remove_mut(&InodeId(id));
+        }
         self.features.add(inode.shared_extras(), -1);
         self.counters.forget(InodeId(id), inode.is_dir());
         *remaining = remaining.saturating_sub(1 + blocks);

@@ -110,6 +110,16 @@ impl Tree {
             length,
             ..Amount::replicas(bytes, self.replication_of(id, file))
         };
+        let amount = match self.groups.has_converted(id) {
+            true => {
+                amount
+                    - self
+                        .groups
+                        .encoded(id)
+                        .savings(self.replication_of(id, file))
+            }
+            false => amount,
+        };
         Usage {
             live: amount.under(inode.extras().storage_policy),
             weight: 1 + file.blocks.len() as u64,

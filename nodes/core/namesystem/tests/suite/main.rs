@@ -6,6 +6,7 @@ mod append;
 mod barrier;
 mod bounds;
 mod concat;
+mod conversion;
 mod datanode;
 mod ec_policies;
 mod feed;

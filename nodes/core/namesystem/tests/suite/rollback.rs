@@ -14,7 +14,7 @@ use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction};
 use hadal_types::{Block, Tick};
 
 /// Starts an upgrade, and returns it along with the rollback view.
-fn prepare(world: &mut World) -> (OpenUpgrade, View) {
+pub(crate) fn prepare(world: &mut World) -> (OpenUpgrade, View) {
     let action = UpgradeAction::Prepare;
     let request = admin::Request::RollingUpgrade { action };
     world.ns.handle_admin(world.now, world.wall_ms, 77, request);

@@ -1,0 +1,150 @@
+//! The operations that convert replicated files to erasure coding in place, and back.
+//!
+//! * [`page`] divides a subtree into pages of files.
+//! * [`encode`] chooses the groups, and limits how many are encoded at a time.
+//! * [`restore`] undoes conversions, and holds the calls that have to wait for that.
+//! * [`sweep`] applies the directories' rules in the background.
+
+mod encode;
+mod page;
+mod restore;
+mod sweep;
+
+use super::refused;
+use crate::context::Context;
+use crate::namesystem::Namesystem;
+use crate::path::Resolved;
+use crate::permission::{EXECUTE, Intent, READ, WRITE};
+use crate::tree::Tree;
+use alloc::format;
+use alloc::vec::Vec;
+use hadal_proto::Fault;
+use hadal_proto::client::{PATH_DEPTH_MAX, Response};
+use hadal_proto::edit::EditOp;
+use hadal_proto::erasure::{ConversionPage, ConversionRule, EcPolicy};
+use hadal_types::{BlockId, InodeId, Tick};
+use page::FilePage;
+
+/// Maximum number of groups that one page starts to encode or restore.
+const GROUPS_PER_PAGE: usize = 128;
+
+const NOT_FOUND: &str = "Path not found: ";
+
+/// The active NameNode's bookkeeping for conversions. None of it has to survive a failover.
+#[derive(Default)]
+pub(crate) struct Conversions {
+    /// The groups that count toward the limit on concurrent encoding, and until when they count.
+    slots: Vec<(BlockId, Tick)>,
+    pub(crate) held: restore::HeldCalls,
+    sweep: sweep::RuleSweep,
+}
+
+impl Tree {
+    /// Returns the nearest directory at or above an inode that has a rule, along with the rule.
+    fn conversion_rule(&self, id: InodeId) -> Option<(InodeId, ConversionRule)> {
+        if self.conversion_rules.is_empty() {
+            return None;
+        }
+        let mut ancestors = self.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
+        ancestors.find_map(|id| Some((id, self.inode(id.0)?.extras().conversion?)))
+    }
+
+    /// Returns whether a file has been unmodified for as long as `rule` requires.
+    fn is_cold(&self, file: InodeId, rule: ConversionRule, wall_ms: u64) -> bool {
+        wall_ms.saturating_sub(self.expect_inode(file).modified_ms()) >= rule.after_ms
+    }
+}
+
+impl Resolved<'_> {
+    /// Returns the rule of the deepest directory on the path that has one.
+    pub(crate) fn conversion_rule(&self) -> Option<ConversionRule> {
+        let mut entries = self.entries.iter().rev();
+        entries.find_map(|entry| entry.inode.extras().conversion)
+    }
+}
+
+impl Namesystem {
+    /// Sets a directory's rule, or removes it if `policy` is `None`.
+    pub(super) fn set_conversion_rule(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        policy: Option<&str>,
+        after_ms: u64,
+    ) -> Result<Response, Fault> {
+        let directory = self
+            .resolve_writable(context.caller, path)?
+            .require_directory()?;
+        let (inode, old) = (directory.id, directory.inode.extras().conversion);
+        let policy = policy.map(|name| self.enabled_policy(name)).transpose()?;
+        let rule = policy.map(|policy| ConversionRule { policy, after_ms });
+        if rule.or(old).is_some() {
+            self.edit(context, EditOp::SetConversionRule { inode, rule });
+            self.conversions.sweep.request_pass();
+        } else if let Some((ancestor, _)) = self.state.tree.conversion_rule(inode) {
+            return Err(refused(format!(
+                "{path} has no conversion rule of its own; it inherits the rule of {}",
+                self.state.tree.path_of(ancestor)
+            )));
+        }
+        Ok(Response::Done)
+    }
+
+    /// Works on one page of the files under `path`. Its edits are not tied to the call, because a
+    /// retry can simply run again.
+    pub(super) fn convert(
+        &mut self,
+        context: Context<'_>,
+        path: &str,
+        policy: Option<&str>,
+        start_after: &str,
+    ) -> Result<Response, Fault> {
+        let (FilePage { files, next }, policy) =
+            self.check_convert(context, path, policy, start_after)?;
+        let progress = match policy {
+            Some(policy) => self.encode_on_demand(context, &files, policy)?,
+            None => self.restore_files(context.wall_ms, &files)?,
+        };
+        let page = ConversionPage { next, ..progress };
+        Ok(Response::Conversion { page })
+    }
+
+    /// Requires the same permissions as listing the page's directories and setting the replication
+    /// factor of its files.
+    fn check_convert(
+        &self,
+        context: Context<'_>,
+        path: &str,
+        policy: Option<&str>,
+        start_after: &str,
+    ) -> Result<(FilePage, Option<EcPolicy>), Fault> {
+        let checker = self.checker(context.caller);
+        let resolved = checker.resolve(path, Intent::Write)?;
+        let top = resolved.require_or(NOT_FOUND)?;
+        let inherited = resolved.conversion_rule().map(|rule| rule.policy);
+        let policy = match (policy, inherited.or(resolved.ec_policy())) {
+            (None, _) => None,
+            (Some(""), Some(inherited)) => Some(inherited),
+            (Some(name), _) => Some(self.enabled_policy(name)?),
+        };
+        if policy.is_some() && self.state.format.upgrade.is_some() {
+            return Err(refused(format!(
+                "Cannot convert {resolved} during a rolling upgrade, because a rollback would need \
+                 the replicas; finalize the upgrade first (hadal dfsadmin -rollingUpgrade finalize)"
+            )));
+        }
+        let budget = self.config.inodes_per_step;
+        let page = FilePage::read::<Fault>(checker.tree, top, start_after, budget, |entry| {
+            if !checker.is_exempt() {
+                let access = if entry.inode.is_dir() {
+                    READ | EXECUTE
+                } else {
+                    WRITE
+                };
+                checker.require_access(entry, access)?;
+            }
+            Ok(true)
+        })?;
+        Ok((page, policy))
+    }
+}

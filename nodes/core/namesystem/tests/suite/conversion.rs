@@ -1,0 +1,353 @@
+//! Tests of converting replicated files to erasure coding in place, and back.
+
+use crate::datanode::{
+    BLOCK, NO, Node, YES, append, assert_replays, cluster, locate, truncate, written,
+};
+use crate::quotas::{space_quota, summary};
+use crate::rollback::prepare;
+use crate::snapshots::{delete_snapshot, take_snapshot};
+use crate::support::{World, delete, reload, root};
+use hadal_blocks::ConversionPhase::{self, Encoded, Encoding, Restoring};
+use hadal_namesystem::Caller;
+use hadal_proto::FaultClass;
+use hadal_proto::client::{ReplicaTarget, Request, Response};
+use hadal_proto::datanode::{Action, ChangeKind, Request as FromNode};
+use hadal_proto::erasure::{Fingerprint, GroupOutcome, GroupWork, PolicyState, Verification};
+use hadal_types::{Block, DatanodeUuid};
+
+const POLICY: &str = "XOR-2-1-1024k";
+const HOUR_MS: u64 = 3_600_000;
+
+fn convert(path: &str, policy: Option<&str>, start_after: &str) -> Request {
+    Request::Convert {
+        path: path.into(),
+        policy: policy.map(String::from),
+        start_after: start_after.into(),
+    }
+}
+
+fn set_rule(path: &str, policy: Option<&str>, after_ms: u64) -> Request {
+    Request::SetConversionRule {
+        path: path.into(),
+        policy: policy.map(String::from),
+        after_ms,
+    }
+}
+
+/// A NameNode with three DataNodes that execute its commands on request.
+struct Cluster {
+    world: World,
+    nodes: Vec<Node>,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let (mut world, nodes) = cluster();
+        world.ok(Request::SetPolicyState {
+            policy: POLICY.into(),
+            state: PolicyState::Enabled,
+        });
+        Self { world, nodes }
+    }
+
+    fn write(&mut self, path: &str, lengths: &[u64]) -> Vec<Block> {
+        written(&mut self.world, &mut self.nodes, path, lengths).1
+    }
+
+    fn write_encoded(&mut self, path: &str, lengths: &[u64]) -> Vec<Block> {
+        let blocks = self.write(path, lengths);
+        self.pass(path, Some(POLICY));
+        self.work(90);
+        assert_eq!(
+            self.pass(path, Some(POLICY)),
+            [lengths.iter().sum::<u64>(), 0, 0]
+        );
+        blocks
+    }
+
+    /// Requests every page once, and returns the bytes that are done, pending and skipped.
+    fn pass(&mut self, path: &str, policy: Option<&str>) -> [u64; 3] {
+        let (mut sum, mut next) = ([0; 3], Some(String::new()));
+        while let Some(cursor) = next {
+            let Response::Conversion { page } = self.world.ok(convert(path, policy, &cursor))
+            else {
+                panic!("expected a conversion page");
+            };
+            sum = [
+                sum[0] + page.done,
+                sum[1] + page.pending,
+                sum[2] + page.skipped,
+            ];
+            next = page.next;
+        }
+        sum
+    }
+
+    fn work(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            for node in 0..self.nodes.len() {
+                for command in self.nodes[node].send_heartbeat(&mut self.world) {
+                    self.execute(node, command.action);
+                }
+            }
+            self.world.advance(1_000);
+        }
+    }
+
+    fn execute(&mut self, node: usize, action: Action) {
+        match action {
+            Action::Invalidate { blocks } => {
+                for block in blocks {
+                    self.nodes[node].reports(&mut self.world, ChangeKind::Deleted, block);
+                }
+            }
+            Action::Transfer { work } => {
+                for transfer in work {
+                    for target in &transfer.targets {
+                        self.store(target, transfer.block);
+                    }
+                }
+            }
+            Action::ProcessGroup { work } => self.process(node, &work),
+            _ => {}
+        }
+    }
+
+    fn store(&mut self, target: &ReplicaTarget, block: Block) {
+        let node = &mut self.nodes[target.datanode.0 as usize - 1];
+        node.reports(&mut self.world, ChangeKind::Received, block);
+    }
+
+    fn process(&mut self, node: usize, work: &GroupWork) {
+        let group = &work.sources.group;
+        for member in &work.targets {
+            self.store(&member.target, group.member(member.index));
+        }
+        let fingerprint = Fingerprint {
+            crc: 7,
+            bytes_per_checksum: 512,
+            writer_crc: None,
+        };
+        let verification = Verification {
+            fingerprints: vec![Some(fingerprint); 3],
+        };
+        let request = FromNode::GroupProcessed {
+            uuid: DatanodeUuid(self.nodes[node].id),
+            group: group.block.id,
+            attempt: work.attempt,
+            outcome: match work.targets.is_empty() {
+                true => GroupOutcome::Checked { verification },
+                false => GroupOutcome::Rebuilt,
+            },
+            corrupt: Vec::new(),
+        };
+        self.nodes[node].ask(&mut self.world, request).unwrap();
+    }
+
+    /// Checks the groups' phases and the space used, and that a restart would preserve both.
+    #[track_caller]
+    fn check(&mut self, phases: &[ConversionPhase], space: u64) {
+        // A quota gives the root a usage counter, which `verify` compares with a recount.
+        self.world.ok(space_quota("/", 1 << 40));
+        let view = self.world.ns.view();
+        assert_eq!(
+            Vec::from_iter(view.converted_groups().map(|it| it.2)),
+            phases
+        );
+        assert_eq!(summary(&mut self.world, "/").space_consumed, space);
+        view.verify().unwrap();
+        assert_replays(&self.world);
+    }
+
+    fn replicas(&self, block: Block) -> Option<u16> {
+        self.world.ns.blocks().stored(block.id).map(|it| it.live)
+    }
+}
+
+#[test]
+fn conversion_saves_space_and_can_be_undone() {
+    let mut cluster = Cluster::new();
+    let blocks = cluster.write("/d/a/f", &[BLOCK; 4]);
+    cluster.write("/d/b/c/g", &[BLOCK; 2]);
+    cluster.write("/d/open", &[BLOCK]);
+    cluster.world.ok(append("/d/open", true));
+    let status = cluster.world.stat("/d/a/f");
+    assert_eq!(cluster.pass("/d", Some(POLICY)), [0, 6 * BLOCK, BLOCK]);
+    cluster.check(&[Encoding; 3], 21 * BLOCK);
+    cluster.work(90);
+    cluster.check(&[Encoded; 3], 12 * BLOCK);
+    assert_eq!(cluster.replicas(blocks[0]), Some(1));
+    assert_eq!(cluster.world.stat("/d/a/f"), status);
+
+    cluster.world.ok(space_quota("/d", 12 * BLOCK));
+    assert_eq!(
+        cluster.world.fails(convert("/d/a/f", None, "")).0,
+        FaultClass::QuotaExceeded
+    );
+    cluster.world.ok(space_quota("/d", 21 * BLOCK));
+    assert_eq!(cluster.pass("/d", None), [BLOCK, 6 * BLOCK, 0]);
+    cluster.check(&[Restoring; 3], 21 * BLOCK);
+    cluster.work(40);
+    cluster.check(&[], 21 * BLOCK);
+    assert_eq!(cluster.replicas(blocks[0]), Some(3));
+}
+
+#[test]
+fn conversion_needs_a_gain_enough_datanodes_and_write_access() {
+    let mut cluster = Cluster::new();
+    cluster.write("/small", &[BLOCK]);
+    assert_eq!(cluster.pass("/small", Some("")), [0, 0, BLOCK]);
+    cluster.write("/large", &[BLOCK; 6]);
+    let (_, message) = cluster.world.fails(convert("/large", Some(""), ""));
+    assert!(message.contains("needs 9 DataNodes"), "{message}");
+    let alice = Caller::user("alice", &[]);
+    let denied = cluster
+        .world
+        .call_as(&alice, 2, convert("/", Some(POLICY), ""));
+    assert_eq!(denied.unwrap_err().class, FaultClass::AccessDenied);
+    cluster.check(&[], 21 * BLOCK);
+}
+
+#[test]
+fn groups_with_missing_blocks_do_not_hold_up_others() {
+    let mut cluster = Cluster::new();
+    let blocks = cluster.write("/a", &[BLOCK; 60]);
+    cluster.pass("/a", Some(POLICY));
+    let started = cluster.world.ns.view().converted_groups().count();
+    assert!(started < 30, "every group was started at once");
+    for node in &mut cluster.nodes {
+        for block in &blocks {
+            node.reports(&mut cluster.world, ChangeKind::Deleted, *block);
+        }
+    }
+    cluster.write_encoded("/b", &[BLOCK; 2]);
+    assert_eq!(cluster.pass("/", Some(POLICY)), [2 * BLOCK, 0, 60 * BLOCK]);
+}
+
+#[test]
+fn append_waits_until_its_block_is_replicated_again() {
+    let mut cluster = Cluster::new();
+    cluster.write_encoded("/f", &[BLOCK, BLOCK, BLOCK, 100]);
+    cluster.world.ok(set_rule("/", Some(POLICY), 0));
+    let ticket = cluster.world.send(&root(), 2, 1, append("/f", false));
+    assert!(cluster.world.answer(ticket).is_none());
+    cluster.work(40);
+    let response = cluster.world.answer(ticket).unwrap().unwrap().response;
+    let Response::Appended { reopened, .. } = response else {
+        panic!("{response:?}");
+    };
+    assert_eq!(reopened.unwrap().locations.len(), 3);
+    cluster.check(&[Encoded], 9 * BLOCK);
+}
+
+#[test]
+fn held_call_can_be_retried_after_a_timeout_or_a_failover() {
+    let mut cluster = Cluster::new();
+    cluster.write_encoded("/f", &[BLOCK; 2]);
+    let world = &mut cluster.world;
+    let ticket = world.send(&root(), 2, 1, truncate("/f", 1));
+    world.advance(60_000);
+    assert_eq!(
+        world.answer(ticket).unwrap().unwrap_err().class,
+        FaultClass::Busy
+    );
+    let ticket = world.send(&root(), 2, 1, truncate("/f", 1));
+    assert_eq!(world.stat("/f").unwrap().length, 2 * BLOCK);
+    assert!(!world.ns.become_standby(world.now));
+    world.pump();
+    assert_eq!(
+        world.answer(ticket).unwrap().unwrap_err().class,
+        FaultClass::Retry
+    );
+}
+
+#[test]
+fn calls_that_change_no_encoded_block_do_not_wait() {
+    let mut cluster = Cluster::new();
+    let blocks = cluster.write_encoded("/f", &[BLOCK; 2]);
+    for node in &mut cluster.nodes {
+        node.reports(&mut cluster.world, ChangeKind::Deleted, blocks[1]);
+    }
+    cluster.world.ok(append("/f", false));
+    cluster.write("/g", &[BLOCK; 2]);
+    cluster.pass("/g", Some(POLICY));
+    assert_eq!(cluster.world.ok(truncate("/g", 1)), NO);
+    cluster.check(&[Encoded], 6 * BLOCK);
+}
+
+#[test]
+fn removed_block_is_kept_until_the_rest_of_its_group_is_replicated() {
+    let mut cluster = Cluster::new();
+    let blocks = cluster.write_encoded("/f", &[BLOCK; 4]);
+    cluster.check(&[Encoded; 2], 6 * BLOCK);
+    assert_eq!(cluster.world.ok(truncate("/f", BLOCK)), YES);
+    cluster.check(&[Restoring], 3 * BLOCK);
+    assert_eq!(cluster.replicas(blocks[1]), Some(1));
+    assert!(
+        reload(&cluster.world.ns)
+            .blocks()
+            .stored(blocks[1].id)
+            .is_some()
+    );
+    cluster.work(40);
+    cluster.check(&[], 3 * BLOCK);
+    let replicas = Vec::from_iter(blocks.iter().map(|it| cluster.replicas(*it)));
+    assert_eq!(replicas, [Some(3), None, None, None]);
+}
+
+#[test]
+fn groups_follow_their_blocks_through_concat_and_snapshots() {
+    let mut cluster = Cluster::new();
+    let mut blocks = cluster.write_encoded("/d/f", &[BLOCK; 2]);
+    blocks.extend(cluster.write_encoded("/d/g", &[BLOCK; 2]));
+    cluster.world.ok(space_quota("/d", 6 * BLOCK));
+    cluster.world.ok(Request::Concat {
+        target: "/d/f".into(),
+        sources: vec!["/d/g".into()],
+    });
+    take_snapshot(&mut cluster.world, "/d", "s");
+    cluster.world.ok(truncate("/d/f", BLOCK));
+    cluster.world.ok(delete("/d/f", false));
+    cluster.check(&[Encoded; 2], 6 * BLOCK);
+    let path = "/d/.snapshot/s/f";
+    let located = locate(&mut cluster.world, path, 0, u64::MAX).blocks;
+    assert_eq!(Vec::from_iter(located.iter().map(|it| it.block)), blocks);
+    assert_eq!(summary(&mut cluster.world, path).space_consumed, 6 * BLOCK);
+    cluster.world.ok(delete_snapshot("/d", "s"));
+    cluster.work(5);
+    cluster.check(&[], 0);
+    assert!(blocks.iter().all(|it| cluster.replicas(*it).is_none()));
+}
+
+#[test]
+fn nearest_rule_decides_when_a_file_is_converted() {
+    let mut cluster = Cluster::new();
+    cluster.write("/d/hot/f", &[BLOCK; 2]);
+    cluster.write("/d/logs/f", &[BLOCK; 2]);
+    cluster.world.ok(set_rule("/d/hot", Some(POLICY), HOUR_MS));
+    cluster.world.ok(set_rule("/d", Some(POLICY), 20_000));
+    cluster.work(10);
+    cluster.check(&[], 12 * BLOCK);
+    cluster.work(100);
+    cluster.check(&[Encoded], 9 * BLOCK);
+    let (_, message) = cluster.world.fails(convert("/d/logs/f", None, ""));
+    assert!(message.contains("-unsetConversion -path /d)"), "{message}");
+    cluster.world.ok(set_rule("/d", None, 0));
+    cluster.pass("/d", None);
+    cluster.work(40);
+    cluster.check(&[], 12 * BLOCK);
+}
+
+#[test]
+fn no_replicas_are_dropped_during_a_rolling_upgrade() {
+    let mut cluster = Cluster::new();
+    let blocks = cluster.write("/f", &[BLOCK; 2]);
+    cluster.pass("/f", Some(POLICY));
+    prepare(&mut cluster.world);
+    cluster.world.ok(set_rule("/", Some(POLICY), 0));
+    let (_, message) = cluster.world.fails(convert("/f", Some(POLICY), ""));
+    assert!(message.contains("rolling upgrade"), "{message}");
+    cluster.work(90);
+    cluster.check(&[], 6 * BLOCK);
+    assert_eq!(cluster.replicas(blocks[0]), Some(3));
+}
