@@ -17,13 +17,17 @@ public class FileSystemCalls extends Program {
   private static final Path ROOT = new Path("/calls");
 
   /** Every file consists of this pattern, repeated. */
-  private final byte[] pattern = new byte[1 << 20];
+  private static final byte[] PATTERN = new byte[1 << 20];
+
+  static {
+    new Random(1).nextBytes(PATTERN);
+  }
+
   private final List<FileSystem> clients = new ArrayList<>();
   /** The size of the largest file written so far. The "pread" workload reads from that file. */
   private long largest;
 
   FileSystemCalls() throws IOException {
-    new Random(1).nextBytes(pattern);
     while (clients.size() < CLIENTS) {
       clients.add(FileSystem.newInstance(new Configuration()));
     }
@@ -36,11 +40,11 @@ public class FileSystemCalls extends Program {
   @Override
   double run(Workload workload) throws Exception {
     long bytes = workload.bytes();
-    byte[][] buffers = new byte[workload.threads()][(int) Math.min(bytes, pattern.length)];
+    byte[][] buffers = new byte[workload.threads()][(int) Math.min(bytes, PATTERN.length)];
     return switch (workload.operation()) {
       case "write" -> {
         largest = Math.max(largest, bytes);
-        yield inParallel(workload, (thread, index) -> write(fs(thread), file(bytes, index), bytes));
+        yield inParallel(workload, (thread, index) -> fill(fs(thread).create(file(bytes, index)), bytes));
       }
       case "read" -> inParallel(workload, (thread, index) -> read(fs(thread), file(bytes, index), bytes, buffers[thread]));
       case "pread" -> readAtRandom(workload, buffers);
@@ -68,22 +72,23 @@ public class FileSystemCalls extends Program {
     return new Path(ROOT, kind + "/" + index / ENTRIES_PER_DIRECTORY + "/" + index);
   }
 
-  private static void check(boolean condition, String message) throws IOException {
+  static void check(boolean condition, String message) throws IOException {
     if (!condition) {
       throw new IOException(message);
     }
   }
 
-  private void write(FileSystem fs, Path path, long bytes) throws IOException {
-    try (FSDataOutputStream out = fs.create(path)) {
+  /** Writes a new file's content and closes it. */
+  static void fill(FSDataOutputStream out, long bytes) throws IOException {
+    try (out) {
       while (out.getPos() < bytes) {
-        out.write(pattern, 0, (int) Math.min(pattern.length, bytes - out.getPos()));
+        out.write(PATTERN, 0, (int) Math.min(PATTERN.length, bytes - out.getPos()));
       }
     }
   }
 
   /** Checks only the first byte of each read, because the client is CPU-bound and already verifies checksums. */
-  private void read(FileSystem fs, Path path, long bytes, byte[] buffer) throws IOException {
+  static void read(FileSystem fs, Path path, long bytes, byte[] buffer) throws IOException {
     try (FSDataInputStream in = fs.open(path)) {
       for (long at = 0; at < bytes; at = in.getPos()) {
         check(in.read(buffer) > 0 && buffer[0] == expected(at), "wrong data");
@@ -91,8 +96,8 @@ public class FileSystemCalls extends Program {
     }
   }
 
-  private byte expected(long position) {
-    return pattern[(int) (position % pattern.length)];
+  private static byte expected(long position) {
+    return PATTERN[(int) (position % PATTERN.length)];
   }
 
   private double readAtRandom(Workload workload, byte[][] buffers) throws Exception {
@@ -119,7 +124,7 @@ public class FileSystemCalls extends Program {
     boolean sync = workload.operation().equals("hsync");
     double seconds = inParallel(workload, (thread, index) -> {
       FSDataOutputStream log = logs.get(thread);
-      log.write(pattern, 0, (int) workload.bytes());
+      log.write(PATTERN, 0, (int) workload.bytes());
       if (sync) {
         log.hsync();
       } else {

@@ -10,6 +10,7 @@ mod block_reports;
 mod java;
 mod plan;
 mod results;
+pub mod striped;
 
 pub use results::{Results, Table};
 
@@ -39,6 +40,17 @@ struct System {
 }
 
 impl System {
+    fn of_hadal(cluster: HostedCluster<'_>, dir: &Path) -> Result<Self> {
+        let conf = dir.join("conf");
+        let write_conf = ["client-config", "--hadoop", "--shared-memory", "--dir"];
+        finish(cluster.hadal(Host::FIRST).args(write_conf).arg(&conf))?;
+        Ok(Self {
+            dir: dir.into(),
+            conf,
+            servers: cluster.servers,
+        })
+    }
+
     fn pids(&self) -> Vec<i32> {
         self.servers.iter().map(Process::pid).collect()
     }
@@ -54,17 +66,18 @@ impl System {
 pub fn run(settings: &Settings, mut keep: impl FnMut(Table) -> Result<()>) -> Result<()> {
     let java = Java::new()?;
     for setup in plan::setups(&settings.operations, settings.mtu)? {
-        let dir = tempfile::tempdir_in(&settings.dir)?;
-        run_setup(
-            &setup,
-            &java,
-            &std::path::absolute(dir.path())?,
-            settings,
-            &mut keep,
-        )
-        .with_context(|| format!("the logs are in {}", dir.keep().display()))?;
+        in_scratch_dir(settings, |dir| {
+            run_setup(&setup, &java, dir, settings, &mut keep)
+        })?;
     }
     Ok(())
+}
+
+/// Runs `work` in a new directory, which is kept only if `work` fails.
+fn in_scratch_dir<T>(settings: &Settings, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    let dir = tempfile::tempdir_in(&settings.dir)?;
+    work(&std::path::absolute(dir.path())?)
+        .with_context(|| format!("the logs are in {}", dir.keep().display()))
 }
 
 fn run_setup(
@@ -75,9 +88,17 @@ fn run_setup(
     keep: &mut impl FnMut(Table) -> Result<()>,
 ) -> Result<()> {
     let hosts = Hosts::create(setup.mtu)?;
+    let hadal_dir = dir.join("hadal");
+    let cluster = HostedCluster::start(&hosts, &binary()?, &hadal_dir)?;
     let systems = [
-        start_hadal(&hosts, &dir.join("hadal"))?,
-        apache::start(&hosts, java, &dir.join("hdfs"), setup.is_hdfs_encrypted)?,
+        System::of_hadal(cluster, &hadal_dir)?,
+        apache::start(
+            &hosts,
+            java,
+            &dir.join("hdfs"),
+            setup.is_hdfs_encrypted,
+            &[],
+        )?,
     ];
     for section in &setup.sections {
         let start = |system| java.start(section.program, &hosts, section.host, system);
@@ -91,20 +112,6 @@ fn run_setup(
         keep(block_reports::run(settings, java, &hosts, &systems[1])?)?;
     }
     Ok(())
-}
-
-fn start_hadal(hosts: &Hosts, dir: &Path) -> Result<System> {
-    let (cluster, conf) = (
-        HostedCluster::start(hosts, &binary()?, dir)?,
-        dir.join("conf"),
-    );
-    let write_conf = ["client-config", "--hadoop", "--shared-memory", "--dir"];
-    finish(cluster.hadal(Host::FIRST).args(write_conf).arg(&conf))?;
-    Ok(System {
-        dir: dir.into(),
-        conf,
-        servers: cluster.servers,
-    })
 }
 
 fn run_section(

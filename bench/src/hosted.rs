@@ -11,16 +11,28 @@ pub(crate) struct HostedCluster<'a> {
     hosts: &'a Hosts,
     binary: PathBuf,
     dir: PathBuf,
+    overrides: &'a [(&'a str, &'a str)],
     pub(crate) servers: Vec<Process>,
 }
 
 impl<'a> HostedCluster<'a> {
     /// Formats and starts a cluster in `dir`, and waits for its DataNodes.
     pub(crate) fn start(hosts: &'a Hosts, binary: &Path, dir: &Path) -> Result<Self> {
+        Self::start_with(hosts, binary, dir, &[])
+    }
+
+    /// Like [`Self::start`], with settings given as `HADAL_SECTION__KEY` environment variables.
+    pub(crate) fn start_with(
+        hosts: &'a Hosts,
+        binary: &Path,
+        dir: &Path,
+        overrides: &'a [(&'a str, &'a str)],
+    ) -> Result<Self> {
         let mut cluster = Self {
             hosts,
             binary: binary.into(),
             dir: dir.into(),
+            overrides,
             servers: Vec::new(),
         };
         fs::create_dir_all(dir)?;
@@ -30,18 +42,20 @@ impl<'a> HostedCluster<'a> {
             cluster.config(Host::CLIENT),
             settings(hosts, dir, Host::FIRST),
         )?;
-        for host in Host::SERVERS {
+        for &host in hosts.datanodes {
             fs::create_dir_all(dir.join(format!("dn{}", host.0)))?;
             fs::write(cluster.config(host), settings(hosts, dir, host))?;
+        }
+        for host in Host::SERVERS {
             cluster.start_node(host, "journalnode", &format!("jn{}", host.0))?;
         }
         cluster.start_node(Host::FIRST, "namenode", "nn1")?;
-        for host in Host::SERVERS {
+        for &host in hosts.datanodes {
             cluster.start_node(host, "datanode", &format!("dn{}", host.0))?;
         }
         retry(
             cluster.hadal(Host::CLIENT).args(["dfsadmin", "-report"]),
-            &all_datanodes(),
+            &all_datanodes(hosts),
         )?;
         Ok(cluster)
     }
@@ -50,6 +64,7 @@ impl<'a> HostedCluster<'a> {
     pub(crate) fn hadal(&self, host: Host) -> Command {
         let mut command = self.hosts.command(host, &self.binary);
         command.env("HADAL_CONFIG", self.config(host));
+        command.envs(self.overrides.iter().copied());
         command
     }
 

@@ -27,10 +27,6 @@ impl Host {
     /// The namespace that holds the bridge. It has no address.
     pub(crate) const SWITCH: Self = Self(0);
 
-    fn all() -> impl Iterator<Item = Self> {
-        Self::SERVERS.into_iter().chain([Self::CLIENT])
-    }
-
     pub(crate) fn ip(self) -> Ipv4Addr {
         Ipv4Addr::new(10, 99, 0, self.0)
     }
@@ -51,10 +47,16 @@ pub(crate) struct Hosts {
     /// The directory for Unix sockets. HDFS rejects paths under a world-writable directory such as
     /// `/tmp`.
     sockets: tempfile::TempDir,
+    /// The hosts that run a DataNode for each system. They include [`Host::SERVERS`].
+    pub(crate) datanodes: &'static [Host],
 }
 
 impl Hosts {
     pub(crate) fn create(mtu: u16) -> Result<Self> {
+        Self::with_datanodes(mtu, &Host::SERVERS)
+    }
+
+    pub(crate) fn with_datanodes(mtu: u16, datanodes: &'static [Host]) -> Result<Self> {
         ensure!(
             rustix::process::geteuid().is_root(),
             "creating network namespaces requires root"
@@ -63,6 +65,7 @@ impl Hosts {
             sockets: tempfile::Builder::new()
                 .prefix("hadal-bench")
                 .tempdir_in("/run")?,
+            datanodes,
         };
         let ip = |line: String| finish(Command::new("ip").args(line.split(' '))).map(drop);
         let (switch, system_info) = (Host::SWITCH.namespace(), nix::sys::utsname::uname()?);
@@ -70,7 +73,7 @@ impl Hosts {
         ip(format!(
             "-n {switch} link add switch mtu {mtu} up type bridge"
         ))?;
-        for host in Host::all() {
+        for host in hosts.all() {
             let (name, port) = (host.namespace(), format!("port{}", host.0));
             ip(format!("netns add {name}"))?;
             ip(format!(
@@ -82,7 +85,7 @@ impl Hosts {
             // HDFS must be able to resolve its DataNodes, and Java must be able to resolve the
             // machine's hostname.
             let mut names = String::from("127.0.0.1 localhost\n");
-            for other in Host::all() {
+            for other in hosts.all() {
                 let alias = if other == host {
                     system_info.nodename().to_string_lossy()
                 } else {
@@ -94,6 +97,10 @@ impl Hosts {
             fs::write(host.etc().join("hosts"), names)?;
         }
         Ok(hosts)
+    }
+
+    fn all(&self) -> impl Iterator<Item = Host> {
+        self.datanodes.iter().copied().chain([Host::CLIENT])
     }
 
     /// Builds a command that runs `program` on a host. The environment makes Hadoop clients run as
@@ -133,7 +140,7 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        for host in Host::all().chain([Host::SWITCH]) {
+        for host in self.all().chain([Host::SWITCH]) {
             // Ignore errors, because setup may have failed partway through.
             drop(finish(Command::new("ip").args([
                 "netns",
@@ -203,6 +210,6 @@ pub(crate) fn retry(command: &mut Command, expected_output: &str) -> Result<()> 
 
 /// Returns the text that `dfsadmin -report` prints once all DataNodes are up. The text is the same
 /// in both systems.
-pub(crate) fn all_datanodes() -> String {
-    format!("Live datanodes ({})", Host::SERVERS.len())
+pub(crate) fn all_datanodes(hosts: &Hosts) -> String {
+    format!("Live datanodes ({})", hosts.datanodes.len())
 }

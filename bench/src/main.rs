@@ -4,6 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
 use hadal_bench::environment::Environment;
+use hadal_bench::hdfs::striped;
 use hadal_bench::report::{BenchmarkResult, DOCUMENT_VERSION, Document};
 use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
@@ -124,8 +125,8 @@ struct Options {
     /// Also plot the result as an SVG chart.
     #[arg(long, global = true, value_name = "FILE.svg")]
     plot: Option<PathBuf>,
-    /// Number of measured runs per row, after one warm-up run.
-    #[arg(long, global = true, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..))]
+    /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`.
+    #[arg(long, global = true, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     runs: u16,
     /// Duration of each timed run, in seconds.
     #[arg(long, global = true, default_value_t = 2.0)]
@@ -200,6 +201,14 @@ struct Options {
 
 fn size(text: &str) -> Result<u64, String> {
     parse_bytes(text).map_err(|error| error.to_string())
+}
+
+impl Arguments {
+    /// A median needs three runs. Rounds against HDFS are so slow that a subset may use fewer.
+    fn has_enough_runs(&self) -> bool {
+        let is_comparison = matches!(self.benchmark, BenchCommand::Hdfs { .. });
+        self.options.runs >= 3 || (is_comparison && !self.options.op.is_empty())
+    }
 }
 
 impl Options {
@@ -337,7 +346,7 @@ fn run_benchmarks(
 }
 
 fn run_hdfs(options: &Options, command: String) -> Result<ExitCode> {
-    let settings = options.settings()?;
+    let mut settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
     print_environment(&environment);
     let mut results = hdfs::Results {
@@ -345,15 +354,30 @@ fn run_hdfs(options: &Options, command: String) -> Result<ExitCode> {
         environment,
         tables: Vec::new(),
     };
-    hdfs::run(&settings, |table| {
+    let is_full_run = settings.operations.is_empty() && settings.mtu.is_none();
+    let names_striped = settings
+        .operations
+        .iter()
+        .any(|it| it == striped::OPERATION);
+    settings.operations.retain(|it| it != striped::OPERATION);
+    if !names_striped || !settings.operations.is_empty() {
+        hdfs::run(&settings, |table| {
+            println!("{table}");
+            results.tables.push(table);
+            // A partial run must not overwrite the published page.
+            if is_full_run {
+                results.save(&options.out)?;
+            }
+            Ok(())
+        })?;
+    }
+    if is_full_run || names_striped {
+        let table = striped::run(&settings)?;
         println!("{table}");
-        results.tables.push(table);
-        // A partial run must not overwrite the published page.
-        if settings.operations.is_empty() && settings.mtu.is_none() {
-            results.save(&options.out)?;
-        }
-        Ok(())
-    })?;
+        let page = striped::page(&results.command, &results.environment, &table);
+        std::fs::create_dir_all(&options.out)?;
+        std::fs::write(options.out.join(striped::PAGE), page)?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -437,6 +461,7 @@ fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
 }
 
 fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
+    ensure!(arguments.has_enough_runs(), "--runs must be at least 3");
     match &arguments.benchmark {
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
@@ -511,7 +536,12 @@ mod tests {
 
     #[test]
     fn fewer_than_three_runs_are_rejected() {
-        assert!(parse("disk --runs 2").is_err());
+        assert!(!parse("disk --runs 2").unwrap().has_enough_runs());
+        assert!(
+            parse("hdfs --op striped --runs 1")
+                .unwrap()
+                .has_enough_runs()
+        );
         assert_eq!(
             parse("disk --runs 5 --bytes 64MiB").unwrap().options.bytes,
             Some(64 << 20)

@@ -9,7 +9,13 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Stdio;
 
-pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) -> Result<System> {
+pub(super) fn start(
+    hosts: &Hosts,
+    java: &Java,
+    dir: &Path,
+    is_encrypted: bool,
+    overrides: &[(&'static str, &str)],
+) -> Result<System> {
     let conf = dir.join("conf");
     // The daemons fail to start unless their web UI directories exist.
     for page in ["hdfs", "datanode", "journal", "static"] {
@@ -20,10 +26,13 @@ pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) 
         ("hadoop.tmp.dir", dir.display().to_string()),
     ];
     fs::write(conf.join("core-site.xml"), xml(&core))?;
-    fs::write(
-        conf.join("hdfs-site.xml"),
-        xml(&hdfs_site(hosts, is_encrypted)),
-    )?;
+    let mut site = hdfs_site(hosts, is_encrypted);
+    site.extend(
+        overrides
+            .iter()
+            .map(|&(name, value)| (name, value.to_owned())),
+    );
+    fs::write(conf.join("hdfs-site.xml"), xml(&site))?;
     let hdfs = |host, class: &str, arguments: &[&str]| -> Result<_> {
         let mut command = java.hdfs(hosts, host, &conf)?;
         command
@@ -71,7 +80,7 @@ pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) 
         "",
     )?;
     servers.push(node(Host::FIRST, "nn", namenode, name_dir, id.into())?);
-    for host in Host::SERVERS {
+    for &host in hosts.datanodes {
         let socket = format!("dfs.domain.socket.path={}", hosts.socket("hdfs", host));
         servers.push(node(
             host,
@@ -96,7 +105,7 @@ pub(super) fn start(hosts: &Hosts, java: &Java, dir: &Path, is_encrypted: bool) 
     )?;
     retry(
         &mut hdfs(Host::CLIENT, "tools.DFSAdmin", &["-report"])?,
-        &all_datanodes(),
+        &all_datanodes(hosts),
     )?;
     Ok(System {
         dir: dir.into(),

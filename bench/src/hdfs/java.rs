@@ -49,6 +49,11 @@ pub(super) const BLOCK_REPORTS: Source = Source {
     ..CALLS
 };
 
+pub(super) const STRIPED_FILES: Source = Source {
+    class: "StripedFiles",
+    ..CALLS
+};
+
 /// Like [`CALLS`], but with an older client that can do short-circuit reads. Short-circuit reads
 /// need `NativeIO`, which Hadoop 3.4 and later cannot initialize from [`NATIVE_JAR`]. The newer
 /// clients also crash the JVM if a DataNode offers shared memory.
@@ -152,7 +157,7 @@ impl Java {
         let libraries = self.libraries(source)?;
         let mut compiler = Command::new("javac");
         compiler
-            .args(["-proc:none", "-cp"])
+            .args(["-proc:none", "-sourcepath", ".", "-cp"])
             .arg(libraries.join("*"))
             .arg("-d")
             .arg(&libraries);

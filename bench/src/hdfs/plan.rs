@@ -23,7 +23,7 @@ pub(super) struct Workload {
 }
 
 impl Workload {
-    const fn new(
+    pub(super) const fn new(
         name: &'static str,
         operation: &'static str,
         threads: usize,
@@ -157,8 +157,9 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
     {
         let known: Vec<_> = all.iter().map(|workload| workload.name).collect();
         bail!(
-            "unknown workload in --op {unknown}; valid workloads are {}",
-            known.join(", ")
+            "unknown workload in --op {unknown}; valid workloads are {}, {}",
+            known.join(", "),
+            super::striped::OPERATION
         );
     }
     let is_named =

@@ -39,7 +39,7 @@ pub(super) struct Comparison {
 }
 
 fn median_of(values: impl IntoIterator<Item = f64>) -> f64 {
-    median(&values.into_iter().collect::<Vec<_>>()).expect("there are at least three runs")
+    median(&values.into_iter().collect::<Vec<_>>()).expect("there is at least one run")
 }
 
 impl Comparison {
