@@ -20,7 +20,7 @@ abstract class Case {
   static final int MIB = 1 << 20;
 
   /** Long enough for a busy machine, and well below the 630 s after which a DataNode is declared dead. */
-  private static final long TIMEOUT_SECONDS = 300;
+  private static final long TIMEOUT_SECONDS = Long.getLong("timeout", 300);
 
   interface Action {
     void run() throws Exception;

@@ -346,7 +346,7 @@ final class Calls {
         (namenode, path) -> namenode.setReplication(path, replication)));
   }
 
-  /** Sets the only erasure coding policy that Hadal accepts. */
+  /** Sets the only erasure coding policy that works with a single DataNode. */
   private Call setErasureCodingPolicy() {
     // HDFS stores the policy, so its snapshot diffs would report a change.
     if (random.uses(Feature.SNAPSHOTS)) {
