@@ -48,6 +48,7 @@ public final class HadalCluster {
     ALL.add(this);
     Files.createDirectories(dir);
     writeGroupFile();
+    admitOnly(List.of());
     start(JOURNALNODE);
     Commands.run(BINARY, "namenode", "-format", "-nonInteractive", "--id", NAMENODE, "--config", writeConfig(NAMENODE));
     start(NAMENODE);
@@ -109,6 +110,11 @@ public final class HadalCluster {
   /** Sets the configuration for nodes started after this call, as TOML values keyed by {@code section.key}. */
   public void configure(Map<String, String> settings) {
     this.settings = settings;
+  }
+
+  /** Rewrites the list of DataNodes that the NameNode accepts. An empty list admits all of them. */
+  public void admitOnly(List<String> nodes) throws IOException {
+    Files.move(Files.write(dir.resolve("hosts.new"), nodes), dir.resolve("hosts"), StandardCopyOption.ATOMIC_MOVE);
   }
 
   public void setRack(String node, String rack) {
@@ -224,6 +230,7 @@ public final class HadalCluster {
     config.put("tls.dir", Settings.quote(System.getProperty("suites.tls")));
     config.put("tls.name", Settings.quote(System.getProperty("user.name")));
     config.putIfAbsent("hadoop.domain_socket", Settings.quote(""));
+    config.putIfAbsent("namenode.hosts", Settings.quote(dir.resolve("hosts")));
     config.put("audit.dir", Settings.quote(dir));
     if (role(node).equals("datanode")) {
       config.put("datanode.dirs", Settings.list(volumes(node)));

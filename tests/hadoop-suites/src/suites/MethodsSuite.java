@@ -20,6 +20,7 @@ import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.hdfs.MiniDFSCluster;
 import org.apache.hadoop.hdfs.protocol.DatanodeID;
+import org.apache.hadoop.hdfs.protocol.ErasureCodingPolicy;
 import org.apache.hadoop.hdfs.protocol.ExtendedBlock;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
 import org.apache.hadoop.hdfs.protocol.proto.ClientDatanodeProtocolProtos.ClientDatanodeProtocolService;
@@ -33,6 +34,7 @@ import org.apache.hadoop.hdfs.web.resources.GetOpParam;
 import org.apache.hadoop.hdfs.web.resources.HttpOpParam;
 import org.apache.hadoop.hdfs.web.resources.PostOpParam;
 import org.apache.hadoop.hdfs.web.resources.PutOpParam;
+import org.apache.hadoop.io.erasurecode.ECSchema;
 import org.apache.hadoop.ipc.ProtobufRpcEngine2;
 import org.apache.hadoop.ipc.RPC;
 import org.apache.hadoop.security.UserGroupInformation;
@@ -46,6 +48,8 @@ import suites.Result.Outcome;
  */
 final class MethodsSuite {
   private static final int FILE_LENGTH = 512;
+  private static final String DEFAULT_POLICY = "RS-6-3-1024k";
+  private static final ErasureCodingPolicy USER_POLICY = new ErasureCodingPolicy(new ECSchema("rs", 4, 2), 1 << 16);
   private static final Set<String> NEED_OPEN_FILE = Set.of("addBlock", "abandonBlock", "complete", "fsync",
       "getAdditionalDatanode", "updateBlockForPipeline", "updatePipeline", "getReplicaVisibleLength");
   private static final Set<String> OPTIONAL_FIELDS_TO_SET =
@@ -99,6 +103,12 @@ final class MethodsSuite {
     }
     if (call.matches("(?i)(get|list|remove)xattrs?")) {
       fs.setXAttr(new Path(dir, "f"), "user.x", new byte[1]);
+    }
+    if (call.matches("(?i).*(ErasureCoding|EC)Policy")) {
+      // An earlier call may have disabled or removed these policies.
+      fs.enableErasureCodingPolicy(DEFAULT_POLICY);
+      fs.addErasureCodingPolicies(new ErasureCodingPolicy[] {USER_POLICY});
+      fs.setErasureCodingPolicy(new Path(dir), DEFAULT_POLICY);
     }
   }
 
@@ -204,6 +214,7 @@ final class MethodsSuite {
       case "snapshotNewName" -> "y";
       case "toSnapshot" -> "";
       case "policyName" -> "HOT";
+      case "ecPolicyName" -> USER_POLICY.getName();
       default -> "x";
     };
   }
@@ -259,7 +270,7 @@ final class MethodsSuite {
       case "SETQUOTABYSTORAGETYPE" -> "&storagetype=SSD&storagespacequota=100";
       case "SETACL", "MODIFYACLENTRIES" -> "&aclspec=user::rwx,group::r--,other::r--";
       case "REMOVEACLENTRIES" -> "&aclspec=user:x:";
-      default -> op.endsWith("ECPOLICY") ? "&ecpolicy=RS-6-3-1024k" : "";
+      default -> op.endsWith("ECPOLICY") ? "&ecpolicy=" + DEFAULT_POLICY : "";
     };
   }
 }

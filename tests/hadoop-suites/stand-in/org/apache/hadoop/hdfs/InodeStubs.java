@@ -44,6 +44,8 @@ final class InodeStubs {
         .on("getQuotaCounts", args -> limits(path))
         .on("getStoragePolicyID", args -> nameNode.getFileInfo(path).getStoragePolicy())
         .on("isUnderConstruction", args -> !nameNode.isFileClosed(path))
+        .on("isStriped", args -> status.isErasureCoded())
+        .on("getErasureCodingPolicyID", args -> status.isErasureCoded() ? status.getErasureCodingPolicy().getId() : (byte) 0)
         .on("isSymlink", args -> false)
         .on("computeQuotaUsage", args -> usage(path))
         .on("getFeature", args -> feature(path, (Class<?>) args[0]))

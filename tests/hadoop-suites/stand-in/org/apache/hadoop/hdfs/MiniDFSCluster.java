@@ -21,6 +21,7 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.IntStream;
 import javax.net.SocketFactory;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
@@ -29,9 +30,11 @@ import org.apache.hadoop.fs.StorageType;
 import org.apache.hadoop.hdfs.client.impl.LeaseRenewer;
 import org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
+import org.apache.hadoop.hdfs.protocol.DatanodeID;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.DatanodeReportType;
 import org.apache.hadoop.hdfs.protocol.HdfsConstants.SafeModeAction;
 import org.apache.hadoop.hdfs.protocol.HdfsFileStatus;
+import org.apache.hadoop.hdfs.protocol.SystemErasureCodingPolicies;
 import org.apache.hadoop.hdfs.server.common.HdfsServerConstants.StartupOption;
 import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.FSNamesystem;
@@ -260,6 +263,8 @@ public class MiniDFSCluster implements AutoCloseable {
           && !root.hasAcl()
           && !root.isSnapshotEnabled()
           && root.getStoragePolicy() == 0
+          && admin.getErasureCodingPolicy("/") == null
+          && hasDefaultEcPolicies()
           && admin.listXAttrs("/").isEmpty()
           && quota.getQuota() == Long.MAX_VALUE
           && quota.getSpaceQuota() < 0
@@ -271,6 +276,11 @@ public class MiniDFSCluster implements AutoCloseable {
     } catch (IOException e) {
       return false;
     }
+  }
+
+  private boolean hasDefaultEcPolicies() throws IOException {
+    return Arrays.stream(admin.getErasureCodingPolicies()).allMatch(info -> info.getPolicy().isSystemPolicy()
+        && info.isEnabled() == (info.getPolicy().getId() == SystemErasureCodingPolicies.RS_6_3_POLICY_ID));
   }
 
   ClientProtocol connect(UserGroupInformation user) throws IOException {
@@ -476,6 +486,20 @@ public class MiniDFSCluster implements AutoCloseable {
     }
     await(dataNode.node + " to exit", () -> !hadal.isRunning(dataNode.node));
     return stopDataNode(index);
+  }
+
+  /** The NameNode considers a DataNode dead as soon as it is left off the include list, however briefly. */
+  public void setDataNodeDead(DatanodeID dead) throws IOException {
+    reusable = false;
+    hadal.admitOnly(IntStream.rangeClosed(1, HadalCluster.MAX_DATANODES)
+        .filter(number -> number > dataNodesCreated || hadal.port("dn" + number) != dead.getXferPort())
+        .mapToObj(number -> "dn" + number)
+        .toList());
+    admin.refreshNodes();
+    await(dead + " to be dead", () -> Arrays.stream(admin.getDatanodeReport(DatanodeReportType.LIVE))
+        .noneMatch(report -> report.getXferPort() == dead.getXferPort()));
+    hadal.admitOnly(List.of());
+    admin.refreshNodes();
   }
 
   public void shutdownDataNode(int index) {

@@ -200,6 +200,7 @@ final class ServerStubs {
         .on("getDatanodeUuid", args -> report(port).getDatanodeUuid())
         .on("getDatanodeHostname", args -> report(port).getHostName())
         .on("getIpcPort", args -> report(port).getIpcPort())
+        .on("getInfoPort", args -> cluster.hadal.httpPort(node))
         .on("getXferPort", args -> port)
         .on("getXferAddress", args -> new InetSocketAddress("127.0.0.1", port))
         .on("getDisplayName", args -> "127.0.0.1:" + port)
