@@ -515,6 +515,14 @@ impl LocatedBlocks {
         self.tail.as_mut().or(self.blocks.last_mut())
     }
 
+    /// Adapts the response to a lookup at `offset` for Hadoop clients. They assume that an open block
+    /// ends at its recorded length, so past that length they expect it only as the last block.
+    pub fn end_at_recorded_length(&mut self, offset: u64) {
+        if offset >= self.file_length && self.file_length > 0 && self.tail.is_none() {
+            self.tail = self.blocks.pop();
+        }
+    }
+
     /// Iterates over every block in the response, including [`Self::tail`].
     pub fn all_mut(&mut self) -> impl Iterator<Item = &mut LocatedBlock> {
         self.blocks.iter_mut().chain(&mut self.tail)

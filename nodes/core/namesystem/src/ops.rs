@@ -36,11 +36,10 @@ pub(crate) use trash::TrashEmptier;
 use crate::acl::AclChange;
 use crate::caller::Caller;
 use crate::context::Context;
-use crate::ec_policies::EcPolicies;
 use crate::namesystem::Namesystem;
 use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
-use crate::tree::Entry;
+use crate::tree::{Entry, Tree};
 use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
 use alloc::boxed::Box;
 use alloc::format;
@@ -401,7 +400,7 @@ impl Namesystem {
             (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
             (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
                 block: self.first_block_for_retry(context, file.inode, request),
-                status: Box::new(created_status(time_ms, *file, &self.state.tree.ec_policies)),
+                status: Box::new(created_status(&self.state.tree, time_ms, *file)),
             }),
             (Retry::Appended, Outcome::Block { inode, block, .. }) => {
                 let Request::Append { writer_host, .. } = request else {
@@ -478,8 +477,9 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Builds a new file's status from its create edit.
-pub(crate) fn created_status(time_ms: u64, file: CreatedFile, policies: &EcPolicies) -> FileStatus {
+/// Builds a new file's status from its create edit. The storage policy may be inherited, so it
+/// comes from the tree.
+pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> FileStatus {
     FileStatus {
         name: file.name,
         inode: file.inode,
@@ -498,8 +498,8 @@ pub(crate) fn created_status(time_ms: u64, file: CreatedFile, policies: &EcPolic
         locations: None,
 
         is_snapshottable: false,
-        storage_policy: None,
-        ec_policy: file.ec_policy.and_then(|id| policies.with_id(id)),
+        storage_policy: tree.storage_policy(file.inode),
+        ec_policy: file.ec_policy.and_then(|id| tree.ec_policies.with_id(id)),
     }
 }
 

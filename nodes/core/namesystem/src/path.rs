@@ -45,6 +45,15 @@ pub(crate) fn has_reserved_prefix(path: &str) -> bool {
     names.next() == Some(RESERVED) && matches!(names.next(), Some(INODES | RAW))
 }
 
+/// Fails if a path is exactly `/.reserved`, which cannot be modified. As in HDFS, other spellings
+/// are simply not found.
+pub(crate) fn check_not_reserved(path: &str) -> Result<(), Fault> {
+    match path.strip_prefix('/') {
+        Some(RESERVED) => Err(invalid_path(path)),
+        _ => Ok(()),
+    }
+}
+
 /// Checks the length of a path that `operation` is about to create.
 pub(crate) fn check_length(operation: &str, path: &str) -> Result<(), Fault> {
     if path.is_empty() {
@@ -347,14 +356,6 @@ impl<'a> Resolved<'a> {
     /// Returns the path of the target's parent.
     pub(crate) fn parent_path(&self) -> String {
         self.prefix(self.components.len().saturating_sub(1))
-    }
-
-    /// Fails if the path is `/.reserved`, which cannot be modified.
-    pub(crate) fn reject_reserved(&self) -> Result<(), Fault> {
-        match self.is_reserved() {
-            true => Err(invalid_path(self)),
-            false => Ok(()),
-        }
     }
 
     /// Checks that the component at `depth` is a valid name for a new inode.

@@ -163,11 +163,7 @@ impl<E: Sockets> RpcCall<'_, E> {
             reader_host: Some(self.session.host),
         });
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);
-        // Hadoop clients assume that an open block ends at its recorded length. For reads past that
-        // length, they expect to find the block in `lastBlock`.
-        if offset >= file.file_length && file.file_length > 0 && file.tail.is_none() {
-            file.tail = file.blocks.pop();
-        }
+        file.end_at_recorded_length(offset);
         response(&GetBlockLocationsResponseProto {
             locations: Some(LocatedBlocksProto::new(&file)),
         })

@@ -308,7 +308,11 @@ async fn locations(
             )
         }
     };
-    Ok(dfs
+    let mut located = dfs
         .locations_for(&admitted.path, offset, length, admitted.peer)
-        .await?)
+        .await?;
+    if range.is_none() {
+        located.end_at_recorded_length(offset);
+    }
+    Ok(located)
 }

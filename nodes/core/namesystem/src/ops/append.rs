@@ -49,9 +49,10 @@ impl Namesystem {
         let can_reopen =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && can_reopen(last));
-        if let Some(last) = reopened {
-            self.check_file_growth(inode, block_size - last.length, 0)?;
-            if let Some(group) = group {
+        // As in HDFS, this applies even if the last block stays closed. A new one would not fit either.
+        if let Some(last) = last {
+            self.check_file_growth(inode, block_size.saturating_sub(last.length), 0)?;
+            if let Some(group) = group.filter(|_| reopened.is_some()) {
                 self.check_restore_quota(group)?;
                 if !self.restore_group(context.wall_ms, group) {
                     return Ok(Progress::Restoring(group));

@@ -4,6 +4,7 @@ use super::invalid;
 use crate::context::Context;
 use crate::inode::PERMISSION_MASK;
 use crate::namesystem::Namesystem;
+use crate::path::check_not_reserved;
 use crate::permission::{Access, Intent, WRITE};
 use alloc::format;
 use alloc::string::ToString;
@@ -16,9 +17,8 @@ impl Namesystem {
     /// Resolves a path to an inode and checks that the caller owns it.
     fn resolve_owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
         let checker = self.checker(context.caller);
-        let resolved = checker.resolve(path, Intent::Write)?;
-        resolved.reject_reserved()?;
-        checker.check(&resolved, Access::OWNER)?;
+        check_not_reserved(path)?;
+        let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
         Ok(resolved.require_or("Directory/File does not exist ")?.id)
     }
 

@@ -112,11 +112,7 @@ impl Namesystem {
             None
         };
         Ok(Response::Created {
-            status: Box::new(created_status(
-                edit.time_ms,
-                *file,
-                &self.state.tree.ec_policies,
-            )),
+            status: Box::new(created_status(&self.state.tree, edit.time_ms, *file)),
             block,
         })
     }

@@ -153,7 +153,11 @@ impl Namesystem {
             }))
         };
         if resolved.is_reserved() {
-            let status = |name| reserved_status(name, 0o770, &self.config.supergroup);
+            let status = |name| FileStatus {
+                modified_ms: self.config.info.created_ms,
+                accessed_ms: self.config.info.created_ms,
+                ..reserved_status(name, 0o770, &self.config.supergroup)
+            };
             return single_page(vec![status(INODES), status(RAW)], false);
         }
         if resolved.name() == SNAPSHOT_DIR {

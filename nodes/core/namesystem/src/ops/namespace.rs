@@ -3,7 +3,7 @@
 use crate::acl::inherit;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::{Resolved, check_length};
+use crate::path::{Resolved, check_length, check_not_reserved};
 use crate::permission::{Access, Checker, Intent, denied};
 use crate::tree::Entry;
 use crate::walk::{Task, Walker};
@@ -171,9 +171,8 @@ impl Namesystem {
         let not_deleted = Ok(Progress::Done(Response::Flag { value: false }));
         let (inode, op) = {
             let checker = self.checker(context.caller);
-            let resolved = checker.resolve(path, Intent::Write)?;
-            resolved.reject_reserved()?;
-            checker.check(&resolved, Access::REMOVE)?;
+            check_not_reserved(path)?;
+            let resolved = checker.resolve_for(path, Intent::Write, Access::REMOVE)?;
             let Some(target) = resolved.target() else {
                 return not_deleted;
             };

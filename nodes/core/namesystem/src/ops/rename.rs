@@ -6,11 +6,12 @@ use super::refused;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, invalid_path};
-use crate::permission::{Access, Intent};
+use crate::permission::{Access, Checker, Intent};
 use crate::tree::Entry;
 use crate::walks::{CheckedSubtree, Progress};
 use alloc::format;
 use alloc::string::{String, ToString};
+use core::ops::ControlFlow;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
@@ -42,7 +43,7 @@ impl Namesystem {
         options: Options,
         checked: Option<CheckedSubtree>,
     ) -> Result<Progress, Fault> {
-        let plan = {
+        let (moved, plan) = {
             let checker = self.checker(context.caller);
             let (source, target) = self.resolve_rename(context, from, to)?;
             checker.check(&source, Access::REMOVE)?;
@@ -54,18 +55,14 @@ impl Namesystem {
             }
             checker.check(&target, Access::ADD)?;
             let moved = movable(&source)?;
-            if source.components == target.components {
-                let message = format!("The source {source} and destination {target} are the same");
-                return Err(Fault::new(FaultClass::AlreadyExists, message));
-            }
-            reject_reserved(&target)?;
-            let parent = new_parent(&source, &target, options.overwrite)?;
-            // Overwriting removes the target, so the sticky bit applies. HDFS does not check it
-            // here.
-            checker.check(&target, Access::REMOVE)?;
-            plan_rename(moved, parent, &target)?
+            (
+                moved.id,
+                plan_rename2(&checker, &source, &target, options.overwrite),
+            )
         };
-        self.finish_rename(context, plan)?;
+        // HDFS reports the source's snapshots before any problem with the destination.
+        let moves_snapshottable = self.require_no_snapshots(moved)?;
+        self.finish_rename(context, plan?, moves_snapshottable)?;
         Ok(Progress::Done(Response::Done))
     }
 
@@ -77,7 +74,7 @@ impl Namesystem {
         to: &str,
     ) -> Result<Response, Fault> {
         let respond = |value| Ok(Response::Flag { value });
-        let plan = {
+        let (moved, plan) = {
             let checker = self.checker(context.caller);
             let (source, mut target) = self.resolve_rename(context, from, to)?;
             checker.check(&source, Access::REMOVE)?;
@@ -89,28 +86,32 @@ impl Namesystem {
             let Ok(moved) = movable(&source) else {
                 return respond(false);
             };
-            if source.components == target.components {
-                return respond(true);
-            }
-            reject_reserved(&target)?;
-            let Ok(parent) = new_parent(&source, &target, false) else {
-                return respond(false);
-            };
-            plan_rename(moved, parent, &target)?
+            (moved.id, plan_move(&source, &target))
         };
-        self.finish_rename(context, plan)?;
+        let moves_snapshottable = self.require_no_snapshots(moved)?;
+        match plan? {
+            ControlFlow::Continue(plan) => {
+                self.finish_rename(context, plan, moves_snapshottable)?
+            }
+            ControlFlow::Break(value) => return respond(value),
+        }
         respond(true)
     }
 
     /// Checks the rules for snapshots and quotas, and applies the rename.
-    fn finish_rename(&mut self, context: Context<'_>, plan: Plan) -> Result<(), Fault> {
+    fn finish_rename(
+        &mut self,
+        context: Context<'_>,
+        plan: Plan,
+        moves_snapshottable: bool,
+    ) -> Result<(), Fault> {
         let Plan {
             inode,
             to_parent,
             to_name,
             replaced,
         } = plan;
-        self.check_snapshots_for_rename(inode, to_parent, replaced)?;
+        self.check_snapshots_for_rename(inode, moves_snapshottable, to_parent, replaced)?;
         // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
         if context.raw_client_id != ClientId::default() {
             self.check_rename_quota(inode, to_parent, replaced)?;
@@ -150,6 +151,39 @@ fn movable<'a>(source: &Resolved<'a>) -> Result<Entry<'a>, Fault> {
         let message = format!("rename source {source} is not found.");
         Fault::new(FaultClass::NotFound, message)
     })
+}
+
+/// Checks the destination of `rename2`. The source must be [`movable`].
+fn plan_rename2(
+    checker: &Checker<'_>,
+    source: &Resolved<'_>,
+    target: &Resolved<'_>,
+    overwrite: bool,
+) -> Result<Plan, Fault> {
+    if source.components[..] == target.components[..] {
+        let message = format!("The source {source} and destination {target} are the same");
+        return Err(Fault::new(FaultClass::AlreadyExists, message));
+    }
+    reject_reserved(target)?;
+    let parent = new_parent(source, target, overwrite)?;
+    // Overwriting removes the target, so the sticky bit applies. HDFS does not check it here.
+    checker.check(target, Access::REMOVE)?;
+    plan_rename(source.last(), parent, target)
+}
+
+/// Checks the destination of the original `rename`. Breaks with the call's result if nothing moves.
+fn plan_move(
+    source: &Resolved<'_>,
+    target: &Resolved<'_>,
+) -> Result<ControlFlow<bool, Plan>, Fault> {
+    if source.components[..] == target.components[..] {
+        return Ok(ControlFlow::Break(true));
+    }
+    reject_reserved(target)?;
+    let Ok(parent) = new_parent(source, target, false) else {
+        return Ok(ControlFlow::Break(false));
+    };
+    plan_rename(source.last(), parent, target).map(ControlFlow::Continue)
 }
 
 fn reject_reserved(target: &Resolved<'_>) -> Result<(), Fault> {

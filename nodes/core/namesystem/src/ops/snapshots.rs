@@ -36,7 +36,10 @@ impl Namesystem {
         context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        let inode = self.resolve_as_superuser(context.caller, path)?.id;
+        let inode = self
+            .resolve_as_superuser(context.caller, path)
+            .map_err(expose_file_in_path)?
+            .id;
         if self.state.tree.snapshots.is_allowed(inode) {
             return Ok(Response::Done);
         }
@@ -65,7 +68,10 @@ impl Namesystem {
         context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        let inode = self.resolve_as_superuser(context.caller, path)?.id;
+        let inode = self
+            .resolve_as_superuser(context.caller, path)
+            .map_err(expose_file_in_path)?
+            .id;
         let snapshots = &self.state.tree.snapshots;
         if snapshots.count_of(inode) > 0 {
             return Err(snapshot_fault(format!(
@@ -130,6 +136,7 @@ impl Namesystem {
         // HDFS accepts names here that no path can reach, such as `..`. We check them as on creation.
         let checked = match to.contains('/') {
             true => Err(illegal("Snapshot name cannot contain \"/\"".into())),
+            false if to == SNAPSHOT_DIR => check_component(&to, || path.into()),
             false => check_name(&to, path),
         };
         let inode = self.resolve_own_snapshots(context, path, checked)?;
@@ -215,10 +222,10 @@ impl Namesystem {
     pub(super) fn check_snapshots_for_rename(
         &mut self,
         moved: InodeId,
+        moves_snapshottable: bool,
         to_parent: InodeId,
         replaced: Option<InodeId>,
     ) -> Result<(), Fault> {
-        let moves_snapshottable = self.require_no_snapshots(moved)?;
         if let Some(replaced) = replaced {
             self.require_no_snapshots(replaced)?;
         }
@@ -262,9 +269,10 @@ impl Namesystem {
 
     pub(super) fn list_snapshots(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
         let tree = &self.state.tree;
-        let resolved =
-            self.checker(caller)
-                .resolve_for(path, Intent::Read, Access::target(READ))?;
+        let resolved = self
+            .checker(caller)
+            .resolve_for(path, Intent::Read, Access::target(READ))
+            .map_err(expose_file_in_path)?;
         let snapshots = tree.snapshots.list(require_snapshot_dir(&resolved)?, "");
         let snapshots = snapshots.map(|it| SnapshotStatus {
             id: it.id,
@@ -284,15 +292,27 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let (tree, checker) = (&self.state.tree, self.checker(caller));
         let resolved = checker.resolve(path, Intent::Read)?;
-        let top = resolved.require_directory()?.id;
+        // A caller who cannot enter the directory must not learn what changed in it, or even which
+        // snapshots it has. The comparison checks each subdirectory that it visits.
+        for name in names {
+            let state = format!("{path}/{SNAPSHOT_DIR}/{name}");
+            self.checker(caller)
+                .resolve_for(&state, Intent::Read, Access::target(READ))?;
+        }
+        // HDFS looks for the snapshottable directory before it reports a missing target.
+        let nearest = match resolved.target().or(resolved.parent()) {
+            Some(entry) => entry.id,
+            None => resolved.require_directory()?.id,
+        };
         let root = self
-            .snapshottable_above(top)
-            .or(resolved.is_root().then_some(top));
+            .snapshottable_above(nearest)
+            .or((nearest == InodeId::ROOT).then_some(nearest));
         let Some(root) = root.filter(|_| resolved.snapshot().is_none()) else {
             return Err(snapshot_fault(format!(
                 "The path {resolved} is neither snapshottable nor under a snapshot root!"
             )));
         };
+        let top = resolved.require_directory()?.id;
         let find = |name: &str| {
             if name.is_empty() {
                 return Ok(None);
@@ -371,8 +391,19 @@ pub(super) fn created(directory: &str, name: &str) -> Response {
     Response::SnapshotCreated { path }
 }
 
+/// Most calls report a file in the middle of a path as an `AccessControlException`. Those that
+/// allow, disallow and list snapshots throw the underlying `ParentNotDirectoryException`.
+fn expose_file_in_path(mut fault: Fault) -> Fault {
+    if fault.class == FaultClass::ParentNotDirectory
+        && fault.exception == Some(JavaException::AccessControl)
+    {
+        fault.exception = None;
+    }
+    fault
+}
+
 fn check_name(name: &str, directory: &str) -> Result<(), Fault> {
-    if matches!(name, "." | "..") || name.contains([':', '/']) {
+    if matches!(name, "." | ".." | SNAPSHOT_DIR) || name.contains([':', '/']) {
         return Err(invalid_path(format!("Invalid snapshot name: {name}")));
     }
     check_component(name, || directory.into())

@@ -8,7 +8,7 @@ use crate::support::{World, create, delete, mkdirs, rename};
 use hadal_proto::JavaException::{NameQuota, PathIsNotDirectory, SpaceQuota, TypeQuota};
 use hadal_proto::client::QuotaChange::{Keep, Set};
 use hadal_proto::client::{ContentSummary, Request, Response};
-use hadal_proto::storage::StorageType;
+use hadal_proto::storage::{StoragePolicy, StorageType};
 
 pub(crate) fn name_quota(path: &str, limit: u64) -> Request {
     Request::SetQuota {
@@ -72,6 +72,7 @@ fn open_block_counts_at_full_size() {
         throws(&mut world, append("/d/f", false), SpaceQuota),
         "The DiskSpace quota of /d is exceeded: quota = 2048 B = 2 KB but diskspace consumed = 3072 B = 3 KB"
     );
+    throws(&mut world, append("/d/f", true), SpaceQuota);
     throws(&mut world, add("/d/g", inode, None), SpaceQuota);
     throws(&mut world, set_replication("/d/f", 5), SpaceQuota);
     world.ok(set_replication("/d/f", 4));
@@ -126,6 +127,19 @@ fn renamed_file_counts_toward_the_types_of_its_new_policy() {
         throws(&mut world, rename("/g", "/d/g", false), TypeQuota),
         "Quota by storage type : SSD on path : /d is exceeded. quota = 1 KB but space consumed = 2 KB"
     );
+}
+
+#[test]
+fn create_reports_the_inherited_policy() {
+    let mut world = World::new();
+    world.ok(Request::SetStoragePolicy {
+        path: "/".into(),
+        policy: "COLD".into(),
+    });
+    let Response::Created { status, .. } = world.ok(create("/f")) else {
+        panic!("expected the new file's status");
+    };
+    assert_eq!(status.storage_policy, Some(StoragePolicy::Cold));
 }
 
 #[test]

@@ -36,6 +36,15 @@ fn rename_snapshot(path: &str, from: &str, to: &str) -> Request {
     }
 }
 
+fn diff(path: &str, from: &str) -> Request {
+    Request::GetSnapshotDiff {
+        path: path.into(),
+        from: from.into(),
+        to: String::new(),
+        start_after: String::new(),
+    }
+}
+
 pub(crate) fn take_snapshot(world: &mut World, path: &str, name: &str) {
     world.ok(allow(path));
     world.ok(create_snapshot(path, name));
@@ -101,12 +110,48 @@ fn invalid_snapshot_calls_get_hdfs_messages() {
         ),
         (delete("/p", true), has_snapshots),
         (rename("/p", "/q", false), has_snapshots),
+        (rename("/p", "/p", true), has_snapshots),
+        (
+            Request::Move {
+                from: "/p".into(),
+                to: "/missing/q".into(),
+            },
+            has_snapshots,
+        ),
+        (diff("/p/missing", "s0"), "is neither snapshottable nor"),
     ] {
         let message = throws(&mut world, request, JavaException::Snapshot);
         assert!(message.contains(expected), "{message}");
     }
     let request = rename_snapshot("/p/d", "s0", "a/b");
     throws(&mut world, request, JavaException::HadoopIllegalArgument);
+    let request = rename_snapshot("/p/d", "s0", ".snapshot");
+    throws(&mut world, request, JavaException::HadoopIllegalArgument);
+    let request = create_snapshot("/p/d", ".snapshot");
+    throws(&mut world, request, JavaException::InvalidPath);
+    world.touch("/f");
+    throws(&mut world, diff("/f", "s0"), JavaException::AccessControl);
+    let fault = world.call(allow("/f/d")).unwrap_err();
+    assert_eq!(
+        (fault.class, fault.exception),
+        (FaultClass::ParentNotDirectory, None)
+    );
+}
+
+#[test]
+fn diff_reveals_nothing_about_a_directory_that_the_caller_cannot_enter() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    world.ok(Request::SetPermission {
+        path: "/d".into(),
+        permission: 0o744,
+    });
+    take_snapshot(&mut world, "/d", "s");
+    world.touch("/d/secret");
+    for from in ["s", "missing", ""] {
+        let outcome = world.call_as(&Caller::user("alice", &[]), 2, diff("/d", from));
+        assert_eq!(outcome.unwrap_err().class, FaultClass::AccessDenied);
+    }
 }
 
 #[test]
@@ -249,14 +294,8 @@ fn diff_does_not_reveal_a_directory_that_was_private_in_the_snapshot() {
     take_snapshot(&mut world, "/d", "s");
     world.ok(delete("/d/private/x/secret", false));
     world.ok(rename("/d/private/x", "/d/x", false));
-    let diff = Request::GetSnapshotDiff {
-        path: "/d/x".into(),
-        from: "s".into(),
-        to: String::new(),
-        start_after: String::new(),
-    };
     let fault = world
-        .call_as(&Caller::user("alice", &[]), 2, diff)
+        .call_as(&Caller::user("alice", &[]), 2, diff("/d/x", "s"))
         .unwrap_err();
     assert_eq!(fault.class, FaultClass::AccessDenied);
 }
