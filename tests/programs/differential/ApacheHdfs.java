@@ -30,6 +30,7 @@ final class ApacheHdfs {
     conf.set("dfs.datanode.http.address", "127.0.0.1:0");
     conf.set("dfs.datanode.hostname", "127.0.0.1");
     conf.setBoolean("dfs.namenode.redundancy.considerLoad", false);
+    conf.setInt("dfs.namenode.quota.init-threads", 1);
     // Block recovery starts on a heartbeat.
     conf.set("dfs.heartbeat.interval", "100ms");
     // Matches `hadal dev`.

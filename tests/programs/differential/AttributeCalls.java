@@ -1,7 +1,9 @@
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.EnumSet;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.TreeSet;
 import java.util.stream.Stream;
 import org.apache.hadoop.fs.FileSystem;
@@ -76,10 +78,13 @@ record AttributeCalls(Calls calls, Arguments random) {
     int count = many ? ENTRIES_MAX - 5 + random.below(7) : random.oneOf(0, 1, 1, 1, 2, 2, 3, 4);
     int defaultPercent = random.oneOf(0, 0, 50, 100);
     List<AclEntry> entries = new ArrayList<>();
+    // Duplicates get the same action, because HDFS keeps whichever one its binary search finds.
+    Map<String, String> actions = new HashMap<>();
     for (int i = 0; i < count; i++) {
       String scope = random.percent(defaultPercent) ? "default:" : "";
       String subject = many ? "user:u" + i : subject();
-      entries.add(AclEntry.parseAclEntry(scope + subject + (withAction ? ":" + action() : ""), withAction));
+      String suffix = withAction ? ":" + actions.computeIfAbsent(scope + subject, key -> action()) : "";
+      entries.add(AclEntry.parseAclEntry(scope + subject + suffix, withAction));
     }
     return entries;
   }

@@ -31,6 +31,11 @@ record Call(Route route, String method, boolean mutates, String user, List<?> ar
     return targets().stream().map(Target::text).anyMatch(Tree::isInSnapshot);
   }
 
+  /** Returns whether a path argument, as the client spells it, matches a regular expression. */
+  boolean hasPath(String regex) {
+    return targets().stream().anyMatch(target -> target.text().matches(regex));
+  }
+
   private List<Target> targets() {
     List<Target> targets = new ArrayList<>();
     for (Object argument : arguments) {

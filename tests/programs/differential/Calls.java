@@ -69,7 +69,7 @@ final class Calls {
 
   Call next() {
     Call call = null;
-    while (call == null || isMangledByHttpServer(call)) {
+    while (call == null || isMangledByHttpServer(call) || isMisresolvedByHdfs(call)) {
       route = random.percent(45) ? Call.Route.DFS
           : random.percent(35) ? Call.Route.WEB : Call.Route.RPC;
       user = random.user();
@@ -83,6 +83,18 @@ final class Calls {
   private static boolean isMangledByHttpServer(Call call) {
     return call.route() == Call.Route.WEB && call.arguments().stream()
         .anyMatch(argument -> argument instanceof Target target && target.text().matches(".*(;.*|/\\.\\.(/.*)?)"));
+  }
+
+  private static boolean isMisresolvedByHdfs(Call call) {
+    return switch (call.method()) {
+      // Unlike all other calls, these do not expand the reserved prefixes.
+      case "allowSnapshot", "disallowSnapshot", "getSnapshotListing" -> call.hasPath("/+\\.reserved/.*");
+      // An extra slash gets a reserved path past the check that should reject it.
+      case "concat" -> call.route() == Call.Route.RPC && call.hasPath("(//\\.reserved/|/\\.reserved//).*");
+      // HDFS ignores the snapshot in the path. Hadal rejects such a path.
+      case "getSnapshotDiffReport", "getSnapshotDiffReportListing" -> call.hasPath(".*/\\.snapshot/.+");
+      default -> false;
+    };
   }
 
   /** Creates a few directories and files with various owners and modes, as a sequence's starting state. */

@@ -46,7 +46,10 @@ final class Cluster {
   /** The features that the current sequence uses. */
   Set<Feature> features = Set.of();
 
-  /** Recomputes the quota usage. HDFS's counters can drift, which must not affect later calls. */
+  /**
+   * Recomputes the quota usage, as a restart would. HDFS's counters drift: they miss policy changes,
+   * and appends and truncates charge DISK for files that have no policy. Hadal is never recounted.
+   */
   Callable<?> recount = () -> null;
 
   DFSInotifyEventInputStream events;
@@ -86,6 +89,7 @@ final class Cluster {
 
   /** Reads the namespace again, and abandons the streams whose file is no longer open. */
   void refresh() throws Exception {
+    recount.call();
     tree = Tree.read(this);
     for (int key : List.copyOf(streams.keySet())) {
       if (!tree.isOpen(((DFSOutputStream) streams.get(key).getWrappedStream()).getFileId())) {
@@ -120,7 +124,6 @@ final class Cluster {
       // The root had no policy.
     }
     resetAttributes("/");
-    recount.call();
     stepByTime.clear();
     step = 0;
   }

@@ -6,6 +6,8 @@ import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.SortedSet;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.hadoop.conf.Configuration;
@@ -154,7 +156,8 @@ public final class Differential {
       System.out.printf(
           "seed %d step %d: %s -> %s, %s%n", seed, hdfs.step, call, expected.kind(), actual.kind());
     }
-    boolean deliberate = isDeliberate(call, expected, actual);
+    boolean lostFile = losesOverwrittenFile(call, before, expected);
+    boolean deliberate = lostFile && !actual.denied() || isDeliberate(call, expected, actual);
     String difference = deliberate ? null : difference(expected, actual);
     if (difference != null) {
       report(call, before, difference, expected.contrast(actual), actual.contrast(expected));
@@ -167,9 +170,10 @@ public final class Differential {
     SortedSet<String> paths = refreshTrees();
     findings.countTree();
     boolean explained = deliberate
-        ? expected.failed() != actual.failed()
+        ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
-    if (!paths.isEmpty() && !explained) {
+    if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, paths)
+        && !isChargeForMovedInode(call, paths)) {
       String path = paths.last();
       Fields wanted = hdfs.tree.fields(path);
       Fields found = hadal.tree.fields(path);
@@ -198,7 +202,7 @@ public final class Differential {
     return kinds.isEmpty() ? null : "results differ in " + kinds;
   }
 
-  /** Recognizes the deliberate differences from HDFS that CHANGELOG.md lists. */
+  /** Recognizes the deliberate differences from HDFS that CHANGELOG.md and the handbook list. */
   private static boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
     return switch (call.method()) {
       // Hadal waits briefly for the recovery. The files must still be equal once both are closed.
@@ -213,8 +217,53 @@ public final class Differential {
       // HDFS cannot append to a block that was written with a different checksum chunk size.
       case "append" -> expected.failed() && expected.message().startsWith("All datanodes")
           && !actual.failed();
+      // HDFS's error reveals the path of an inode that the user cannot reach.
+      case "read", "pread", "getBlockLocations", "getFileChecksum" -> call.hasPath("/+\\.reserved/.*")
+          && expected.kind().equals("FileNotFoundException") && actual.says("access=EXECUTE");
+      // HDFS reuses the check for a recursive delete, so it applies the sticky bit to a read.
+      case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
+      case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
+          expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
+              // HDFS compares a directory with a state in which it did not exist.
+              || !expected.failed() && actual.says("Directory does not exist in snapshot");
       default -> false;
     };
+  }
+
+  /** HDFS's WebHDFS updates the access time whenever it looks up blocks, even to redirect an append. */
+  private boolean isLookupCountedAsAccess(Call call, SortedSet<String> paths) {
+    return Set.of("web.append", "web.getBlockLocations").contains(call.name()) && paths.size() == 1
+        && hdfs.tree.fields(paths.first()).differences(hadal.tree.fields(paths.first())).equals(Set.of("atime"));
+  }
+
+  /** Hadal charges a moved inode's old parent under the policy at the time of the move. HDFS uses the current one. */
+  private boolean isChargeForMovedInode(Call call, SortedSet<String> paths) {
+    return call.method().matches("(un)?setStoragePolicy|rename2?") && hdfs.tree.hasMovedSinceSnapshot()
+        && paths.stream().flatMap(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).stream())
+            .allMatch(StorageCalls.TYPES.stream().map(Enum::name).toList()::contains);
+  }
+
+  /** HDFS deletes a file that it overwrites before it checks the name quota. Hadal never loses the file. */
+  private static boolean losesOverwrittenFile(Call call, Tree before, Outcome expected) {
+    return call.method().equals("create") && expected.says("The NameSpace quota")
+        && "file".equals(before.fields(call.paths().get(0)).get("type"));
+  }
+
+  /**
+   * HDFS refuses a diff if any directory in the subtree is unreadable. Hadal checks only those that
+   * it compares, so its answer must not mention the directory that HDFS objects to.
+   */
+  private static boolean revealsNothingUnreadable(Call call, Outcome expected, Outcome actual) {
+    Matcher denial = Pattern.compile("access=READ, inode=\"([^\"]*)\"").matcher(String.valueOf(expected.message()));
+    if (!denial.find()) {
+      return false;
+    }
+    if (actual.failed() || "0".equals(actual.fields().get("count"))) {
+      return true;
+    }
+    String top = Tree.child(call.paths().get(0), "");
+    return denial.group(1).startsWith(top) && !denial.group(1).equals(top)
+        && !actual.fields().mentions("./" + denial.group(1).substring(top.length()));
   }
 
   private void report(Call call, Tree before, String difference, String expected, String actual) {
@@ -261,8 +310,6 @@ public final class Differential {
       hdfs.resetAttributes(path);
       hadal.resetAttributes(path);
     }
-    hdfs.recount.call();
-    hadal.recount.call();
     return refreshTrees().isEmpty();
   }
 }

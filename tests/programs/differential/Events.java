@@ -67,7 +67,7 @@ final class Events {
       for (Event event : read(cluster)) {
         if (event instanceof Event.CreateEvent create) {
           lines.add("create " + create.getiNodeType() + " " + create.getPath());
-        } else if (event instanceof Event.RenameEvent rename) {
+        } else if (event instanceof Event.RenameEvent rename && !rename.getSrcPath().equals(rename.getDstPath())) {
           lines.add("rename " + rename.getSrcPath() + " " + rename.getDstPath());
         } else if (event instanceof Event.UnlinkEvent unlink) {
           lines.add("unlink " + unlink.getPath());

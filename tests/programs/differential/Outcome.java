@@ -9,13 +9,20 @@ record Outcome(Fields fields, String exception, String message) {
       "java.lang.ArrayIndexOutOfBoundsException",
       "java.lang.AssertionError",
       "java.lang.NullPointerException",
+      "java.lang.StringIndexOutOfBoundsException",
       // WebHDFS on a DataNode wraps some of the NameNode's errors twice, which loses their class.
       RemoteException.class.getName());
 
   static Outcome of(Call call, Cluster cluster) {
     try {
       Fields fields = Fields.of(cluster, call.body().run(cluster));
-      return new Outcome(call.involvesSnapshot() ? fields.inSnapshot() : fields, null, null);
+      if (call.involvesSnapshot()) {
+        fields.inSnapshot().removeDirectoryTimes();
+      }
+      if (cluster.tree.hasOpenFileWithPolicy("/")) {
+        fields.removeSummedTypeUsage();
+      }
+      return new Outcome(fields, null, null);
     } catch (Exception e) {
       return new Outcome(null, className(e), String.valueOf(e.getMessage()).split("\n")[0]);
     }
@@ -31,6 +38,10 @@ record Outcome(Fields fields, String exception, String message) {
 
   boolean denied() {
     return kind().equals("AccessControlException");
+  }
+
+  boolean says(String text) {
+    return failed() && message.contains(text);
   }
 
   boolean crashed() {

@@ -33,7 +33,9 @@ record StorageCalls(Calls calls, Arguments random) {
   }
 
   private Call setTypeQuota() {
-    return quota(calls.target(Arguments.Kind.DIRECTORY), KEEP, space(), random.pick(TYPES));
+    long space = space();
+    // When asked to keep a type quota, HDFS overwrites it with the directory's space quota.
+    return space == KEEP ? null : quota(calls.target(Arguments.Kind.DIRECTORY), KEEP, space, random.pick(TYPES));
   }
 
   private Call setInvalidQuota() {

@@ -68,6 +68,20 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     return !paths(entry -> entry.status.getFileId() == inode && entry.isOpen()).isEmpty();
   }
 
+  boolean hasOpenFileWithPolicy(String directory) {
+    return paths(entry -> entry.isOpen() && entry.status.getStoragePolicy() != 0).stream()
+        .anyMatch(path -> path.startsWith(child(directory, "")));
+  }
+
+  /** Returns whether any inode appears at different locations in different states. */
+  boolean hasMovedSinceSnapshot() {
+    Map<Long, String> locations = new TreeMap<>();
+    return entries.keySet().stream().anyMatch(path -> {
+      String location = child(path, "").replaceFirst("/\\.snapshot/[^/]+", "");
+      return !locations.computeIfAbsent(entries.get(path).status.getFileId(), id -> location).equals(location);
+    });
+  }
+
   /** The entry at a path, or the value "absent". */
   Fields fields(String path) {
     Entry entry = entries.get(path);
@@ -104,6 +118,9 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     }
     if (isInSnapshot(path)) {
       fields.inSnapshot();
+      if (!path.matches(".*/\\.snapshot/[^/]+")) {
+        fields.removeDirectoryTimes();
+      }
     } else if (status.isDirectory() && cluster.features.contains(Feature.QUOTAS)) {
       fields.addUsage(namenode.getQuotaUsage(path));
     }
@@ -118,6 +135,9 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     if (status.isDirectory() && status.getChildrenNum() != 0) {
       for (HdfsFileStatus child : children(namenode, path)) {
         add(cluster, child(path, child.getLocalName()), child);
+      }
+      if (hasOpenFileWithPolicy(path)) {
+        fields.removeSummedTypeUsage();
       }
     }
   }
