@@ -1,5 +1,6 @@
 //! Computes the fingerprints of internal blocks, and queues them for the active NameNode.
 
+use crate::crc_math::CRC32C;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,32 +14,6 @@ use hadal_types::{Tick, WriterCrc};
 const QUEUED_MAX: usize = 16_384;
 const BATCH_MAX: usize = 256;
 const RETRY_MS: u64 = 500;
-
-/// The CRC32C polynomial. As in the CRCs, the highest bit is the constant term.
-const POLYNOMIAL: u32 = 0x82f6_3b78;
-const ONE: u32 = 1 << 31;
-
-fn multiply(left: u32, mut right: u32) -> u32 {
-    let mut product = 0;
-    for bit in (0..32u32).rev() {
-        product ^= right * ((left >> bit) & 1);
-        right = (right >> 1) ^ (POLYNOMIAL * (right & 1));
-    }
-    product
-}
-
-/// Returns the factor for which `crc(a + b) = crc(a) * factor ^ crc(b)`, given the length of `b`.
-fn shift_factor(mut bytes: u64) -> u32 {
-    let (mut factor, mut square) = (ONE, ONE >> 8);
-    while bytes > 0 {
-        if bytes & 1 == 1 {
-            factor = multiply(factor, square);
-        }
-        square = multiply(square, square);
-        bytes >>= 1;
-    }
-    factor
-}
 
 /// Derives the CRC32C of a block from the checksums of its chunks, without reading the data.
 #[derive(Debug)]
@@ -59,9 +34,9 @@ impl RunningCrc {
     #[must_use]
     pub fn new(bytes_per_checksum: u32) -> Self {
         assert!(bytes_per_checksum > 0, "chunks cannot be empty");
-        let factor = shift_factor(bytes_per_checksum.into());
+        let factor = CRC32C.shift_factor(bytes_per_checksum.into());
         let products = array::from_fn(|nibble| {
-            array::from_fn(|value| multiply((value as u32) << (4 * nibble), factor))
+            array::from_fn(|value| CRC32C.multiply((value as u32) << (4 * nibble), factor))
         });
         Self {
             bytes_per_checksum,
@@ -96,7 +71,7 @@ impl RunningCrc {
                     sum ^ row[(self.crc >> (4 * nibble)) as usize % 16]
                 })
             } else {
-                multiply(self.crc, shift_factor(bytes))
+                CRC32C.multiply(self.crc, CRC32C.shift_factor(bytes))
             };
             self.crc = shifted ^ u32::from_le_bytes(*checksums.next()?);
             if bytes == room {
@@ -185,7 +160,7 @@ pub(crate) mod tests {
 
     pub(crate) fn crc32c(data: &[u8]) -> u32 {
         !data.iter().fold(u32::MAX, |crc, byte| {
-            multiply(crc ^ u32::from(*byte), ONE >> 8)
+            CRC32C.multiply(crc ^ u32::from(*byte), CRC32C.shift_factor(1))
         })
     }
 

@@ -9,6 +9,7 @@ mod ack_tracker;
 pub mod actor;
 pub mod background;
 pub mod cell_crcs;
+mod crc_math;
 mod error_reports;
 pub mod fingerprints;
 pub mod group;
