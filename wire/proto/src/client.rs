@@ -8,8 +8,9 @@ pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 pub use crate::block_token::BlockToken;
 use crate::codec::NotInVersion;
+pub use crate::erasure::REPLICATION_POLICY;
 use crate::erasure::{
-    AddedPolicy, ConversionPage, ConversionRule, ERASURE_FORMAT, EcPolicy, GroupStats,
+    AddedPolicy, ConversionPage, ConversionRule, ERASURE_FORMAT, EcPolicy, FileLayout, GroupStats,
     LocatedGroup, PolicyInfo,
 };
 use crate::feed::EventPage;
@@ -38,9 +39,6 @@ pub const PATH_DEPTH_MAX: usize = 1000;
 /// The maximum number of files in one `RenewLease`. A client with more open files splits them
 /// across several calls, so that each call stays short.
 pub const RENEWED_FILES_MAX: usize = 1000;
-
-/// HDFS's name for the erasure coding policy that means plain replication.
-pub const REPLICATION_POLICY: &str = "replication";
 
 /// The protocol between clients and NameNodes.
 pub struct ClientProtocol;
@@ -404,8 +402,8 @@ wire_struct! {
         @since(3, Vec::new()) pub types: Vec<TypeUsage>,
         /// The part of the totals above that exists only in snapshots.
         @since(3, SnapshotUsage::default()) pub in_snapshots: SnapshotUsage,
-        /// The path's own [`FileStatus::ec_policy`].
-        @since(4, None) pub ec_policy: Option<EcPolicy>,
+        /// How the file is stored, or the setting that applies to the directory.
+        @since(4, None) pub layout: Option<FileLayout>,
     }
 }
 

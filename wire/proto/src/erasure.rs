@@ -17,7 +17,9 @@ pub use messages::{
     AddedPolicy, ConversionPage, ConversionRule, GroupOutcome, GroupStats, GroupWork,
     ReplicaFingerprint,
 };
-pub use policy::{Codec, EcPolicy, FileLayout, PolicyInfo, PolicySpec, PolicyState};
+pub use policy::{
+    Codec, EcPolicy, FileLayout, PolicyInfo, PolicySpec, PolicyState, REPLICATION_POLICY,
+};
 
 use hadal_types::FormatVersion;
 

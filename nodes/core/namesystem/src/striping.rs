@@ -58,6 +58,15 @@ impl Resolved<'_> {
             .ec_policy_under(self.inherited_ec_policy())
     }
 
+    /// Like [`Self::ec_policy`], but also shows whether a directory was explicitly set to replication.
+    pub(crate) fn layout(&self) -> Option<hadal_proto::erasure::FileLayout> {
+        let last = self.last().inode;
+        let mut ancestors = self.ancestors().iter().rev().filter(|_| last.is_dir());
+        last.extras()
+            .layout
+            .or_else(|| ancestors.find_map(|it| it.inode.extras().layout))
+    }
+
     /// Returns the policy that a new file at this path would get.
     pub(crate) fn inherited_ec_policy(&self) -> Option<EcPolicy> {
         // The count does not include the earlier versions of inodes that snapshots show.

@@ -14,7 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
-use hadal_proto::erasure::EcPolicy;
+use hadal_proto::erasure::FileLayout;
 use hadal_proto::quota::{Quota, SnapshotUsage, TypeUsage};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::InodeId;
@@ -32,7 +32,7 @@ pub(crate) struct SummaryWalk {
     snapshot: Option<Snapshot>,
     usage: Usage,
     quota: Quota,
-    ec_policy: Option<EcPolicy>,
+    layout: Option<FileLayout>,
     stack: Vec<Cursor>,
 }
 
@@ -53,7 +53,7 @@ impl SummaryWalk {
             snapshot: path.snapshot().cloned(),
             usage,
             quota,
-            ec_policy: path.ec_policy(),
+            layout: path.layout(),
             stack: Vec::new(),
         };
         let cursor = visit(checker, path.snapshot(), top, policy, &mut walk.usage.live)?;
@@ -117,7 +117,7 @@ impl SummaryWalk {
             space_consumed: total.space(),
             quota: self.quota.names,
             space_quota: self.quota.space,
-            ec_policy: self.ec_policy,
+            layout: self.layout,
             types: StorageType::ALL.map(of_type).into(),
             in_snapshots: SnapshotUsage {
                 directories: retained.directories,

@@ -426,7 +426,7 @@ mod tests {
             space_quota: None,
             in_snapshots: Default::default(),
             types: Vec::new(),
-            ec_policy: None,
+            layout: None,
         };
         let common_fields = [
             ("quota", "integer"),

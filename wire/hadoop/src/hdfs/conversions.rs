@@ -414,7 +414,7 @@ impl ContentSummaryProto {
 #[must_use]
 pub fn erasure_coding_label(summary: &ContentSummary) -> String {
     let is_file = summary.directories == 0;
-    match summary.ec_policy {
+    match summary.layout {
         Some(policy) => policy.to_string(),
         None if is_file => "Replicated".into(),
         None => String::new(),

@@ -79,8 +79,8 @@ wire_struct! {
         pub done: u64,
         /// The bytes that are being worked on or are waiting for their turn.
         pub pending: u64,
-        /// The bytes that stay as they are, because they are in striped or open files, or because
-        /// converting them would save no space.
+        /// The bytes that stay as they are, because they are in striped, open or damaged files, or
+        /// because converting them would save no space.
         pub skipped: u64,
         /// The cursor for the next page, or `None` if this is the last page.
         pub next: Option<String>,

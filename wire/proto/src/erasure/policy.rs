@@ -6,6 +6,9 @@ use alloc::string::String;
 use core::fmt;
 use hadal_types::GROUP_WIDTH_MAX;
 
+/// HDFS's name for the erasure coding policy that means plain replication.
+pub const REPLICATION_POLICY: &str = "replication";
+
 wire_enum! {
     /// The code that computes parity.
     #[derive(Copy)]
@@ -175,6 +178,16 @@ wire_enum! {
         0 => Replicated,
         /// As striped groups.
         1 => Striped { policy: EcPolicy },
+    }
+}
+
+/// Displays the name of the policy.
+impl fmt::Display for FileLayout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Replicated => f.write_str(REPLICATION_POLICY),
+            Self::Striped { policy } => policy.fmt(f),
+        }
     }
 }
 

@@ -87,7 +87,7 @@ fn to_json(summary: &ContentSummary, path: &str) -> Value {
         "space_consumed": summary.space_consumed,
         "quota": summary.quota,
         "space_quota": summary.space_quota,
-        "ec_policy": summary.ec_policy.map(|policy| policy.to_string()),
+        "ec_policy": summary.layout.map(|policy| policy.to_string()),
         "storage_types": types,
         "in_snapshots": {
             "directories": summary.in_snapshots.directories,
@@ -166,7 +166,7 @@ impl Columns {
             text += &aligned(TYPE_WIDTHS, quota_cells(quota, used));
         }
         if self.ec_policy {
-            let name = summary.ec_policy.map(|policy| format!("EC:{policy}"));
+            let name = summary.layout.map(|policy| format!("EC:{policy}"));
             text += &aligned(POLICY_WIDTHS, [name.as_deref().unwrap_or(REPLICATED)]);
         }
         if self.snapshots {
@@ -197,7 +197,7 @@ mod tests {
             space_consumed: 4608,
             quota: Some(4),
             space_quota: None,
-            ec_policy: None,
+            layout: None,
             types: vec![TypeUsage {
                 storage_type: StorageType::Ssd,
                 consumed: 30,

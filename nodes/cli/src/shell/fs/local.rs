@@ -196,7 +196,7 @@ pub(super) fn summary(root: &Path) -> io::Result<ContentSummary> {
         space_quota: None,
         in_snapshots: Default::default(),
         types: Vec::new(),
-        ec_policy: None,
+        layout: None,
     })
 }
 

@@ -131,6 +131,8 @@ impl Namesystem {
             Fault::new(FaultClass::NotFound, message)
         })?;
         let tree = &self.state.tree;
+        // A file lists its groups, not their internal blocks.
+        let block = block.split().map_or(block, |(group, _)| group);
         Ok(Response::BlockOf {
             path: tree.path_in(stored.inode, tree.snapshot_with_block(stored.inode, block)),
         })

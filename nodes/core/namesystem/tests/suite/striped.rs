@@ -197,8 +197,11 @@ fn quota_counts_parity_and_reserves_a_full_group() {
     for path in ["/d", "/d/.snapshot/s"] {
         let total = summary(&mut world, path);
         assert_eq!(
-            (total.space_consumed, total.ec_policy),
-            (3 * CELL + 7, Some(POLICY))
+            (total.space_consumed, total.layout),
+            (
+                3 * CELL + 7,
+                Some(hadal_proto::erasure::FileLayout::Striped { policy: POLICY })
+            )
         );
     }
     world.ok(append("/d/f", true));

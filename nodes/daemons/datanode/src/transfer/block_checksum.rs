@@ -4,7 +4,7 @@
 //! from the stored CRCs.
 
 use crate::error::fault_of;
-use crate::group::DecodedRead;
+use crate::group::{DecodedRead, may_be_converted};
 use crate::shard::Shard;
 use bytes::Bytes;
 use hadal_env::{DiskHealth, Env};
@@ -36,7 +36,7 @@ pub(crate) async fn block_checksum<E: Env>(
     // This reads the whole replica, so count it as a read stream.
     let _count = shard.count_stream()?;
     // A missing internal block is decoded by the DataNode that computes the group's checksum.
-    if shard.store()?.get(block.id).is_none() && !block.id.is_grouped() {
+    if may_be_converted(shard, block) {
         return Box::pin(decoded_checksum(shard, block, kind)).await;
     }
     shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;

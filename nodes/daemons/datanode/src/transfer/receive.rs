@@ -135,7 +135,8 @@ async fn receive_block<E: Env>(
         .map_err(PipelineError::here)?;
     // Calls from front ends carry this DataNode's own identity.
     let is_first = caller.role != Role::Datanode || caller.name == shard.config.name;
-    let is_only_node = is_first && header.targets.is_empty();
+    // A striped writer can do without any one of its DataNodes.
+    let is_only_node = is_first && header.targets.is_empty() && !header.block.id.is_grouped();
     if let WriteStage::CloseRecovery { old, length } = header.stage {
         return close_recovery(shard, header, is_only_node, old, length, acks).await;
     }
