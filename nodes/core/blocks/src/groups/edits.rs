@@ -98,6 +98,12 @@ impl BlockManager {
             PartitionCommand::Reopen { .. } => {
                 unreachable!("the striped group {id} cannot be reopened")
             }
+            PartitionCommand::Commit { block } | PartitionCommand::Complete { block }
+                if group.is_complete() && group.layout.block != block && !self.is_active() =>
+            {
+                self.undo_completion(block);
+                return self.apply_to_group(command);
+            }
             _ if group.is_complete() => {}
             PartitionCommand::Update { .. } if self.entry(id).is_some_and(Entry::is_final) => {}
             PartitionCommand::Update { block } => {
@@ -118,6 +124,29 @@ impl BlockManager {
             }
         }
         true
+    }
+
+    /// Puts a group back under construction as `block`. An active NameNode completes a file's last
+    /// group without an edit, so its successor may recover the group with another stamp and length.
+    fn undo_completion(&mut self, block: Block) {
+        let Some(inode) = self.entry(block.id).map(Entry::inode) else {
+            unreachable!("the first member of {block} always has an entry")
+        };
+        self.update_group(block.id, |group| {
+            group.kind = Kind::Striped { is_complete: false };
+            group.layout.block = block;
+            group.live = Indices::default();
+        });
+        for block in self.internal_blocks(block.id) {
+            self.apply_to_entry(match self.entry(block.id) {
+                Some(_) => PartitionCommand::Reopen { block },
+                None => PartitionCommand::Allocate {
+                    block,
+                    inode,
+                    replication: MEMBER,
+                },
+            });
+        }
     }
 
     fn move_group(&mut self, id: BlockId, inode: InodeId) {

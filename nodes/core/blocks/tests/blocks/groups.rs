@@ -359,3 +359,20 @@ fn conversion_keeps_one_replica_per_datanode_and_can_be_undone() {
         assert_eq!((w.safe(), w.m.group_stats()), ((3, 3), Default::default()));
     }
 }
+
+#[test]
+fn former_active_accepts_the_recovery_of_a_group_that_it_had_completed() {
+    let mut w = World::active(config(), &[RACK; 5]);
+    let mut group = w.striped_on(10 << 20, &[0, 1, 2]);
+    w.m.become_standby(w.now, HaState::Standby);
+    group.block.generation_stamp = GenerationStamp(w.new_stamp());
+    group.block.length = 9 << 20;
+    for (index, member) in group.members() {
+        w.received(index.into(), member);
+    }
+    let txid = w.next_txid();
+    w.m.completed(txid, group.block);
+    w.m.become_active(w.now, Epoch(9));
+    assert_eq!(w.m.stored(group.block.id).unwrap().block, group.block);
+    assert_eq!(w.holders(&group), [0, 1, 2, 3, 4]);
+}
