@@ -1,12 +1,12 @@
 //! Collects the fingerprints of members, and proposes the edits that follow from a group's state.
 
-use super::{ConversionPhase, Kind};
+use super::ConversionPhase;
 use crate::BlockManager;
 use alloc::sync::Arc;
 use hadal_proto::client::BadReplica;
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::{Fingerprint, ReplicaFingerprint, Verification};
-use hadal_types::{Block, BlockId, DatanodeUuid, Planted};
+use hadal_types::{Block, BlockId, DatanodeUuid, Planted, partition_of};
 
 impl BlockManager {
     /// Sets the journaled fingerprints of a group. They apply only while the group has the
@@ -114,12 +114,7 @@ impl BlockManager {
 
     fn conversion_edit(&self, id: BlockId) -> Option<EditOp> {
         let group = self.groups.table.get(&id)?;
-        let Kind::Converted {
-            phase, replication, ..
-        } = group.kind
-        else {
-            return None;
-        };
+        let phase = group.phase()?;
         let survey = self.survey(group);
         match phase {
             ConversionPhase::Encoding => {
@@ -135,14 +130,20 @@ impl BlockManager {
                     .topology()
                     .0
                     .max(usize::from(group.layout.policy.parity()) + 1);
-                let wanted = usize::from(replication).min(reachable);
+                // Replicas in maintenance are not replaced, so it would be futile to wait for that.
+                let wanted = |block: BlockId| {
+                    let partition = &self.partitions[partition_of(block)];
+                    self.entry(block).map_or(reachable, |entry| {
+                        partition.wanted(entry, &self.view()).clamp(1, reachable)
+                    })
+                };
                 let mut data = survey.members.iter().filter(|it| !it.is_managed);
                 let is_ready = data.all(|it| {
                     it.replicas
                         .iter()
                         .filter(|it| self.nodes.is_dependable(**it))
                         .count()
-                        >= wanted
+                        >= wanted(it.block.id)
                 });
                 (is_ready || Planted::DropParityEarly.is_on())
                     .then_some(EditOp::DissolveGroup { group: id })

@@ -376,3 +376,20 @@ fn former_active_accepts_the_recovery_of_a_group_that_it_had_completed() {
     assert_eq!(w.m.stored(group.block.id).unwrap().block, group.block);
     assert_eq!(w.holders(&group), [0, 1, 2, 3, 4]);
 }
+
+#[test]
+fn restore_finishes_while_a_holder_is_in_maintenance() {
+    let mut w = World::active(config(), &[RACK; 5]);
+    let group = BlockGroup {
+        converted: (0..3).map(|_| w.stored_on(3, &[0, 1, 2])).collect(),
+        block: w.next_group(300),
+        policy: RS_3_2,
+    };
+    let txid = w.next_txid();
+    w.m.converted(txid, &group, INODE, ConversionPhase::Encoding);
+    w.settle();
+    set_maintenance(&mut w, &[("dn0", None)]);
+    w.m.set_conversion_phase(txid, group.block.id, ConversionPhase::Restoring);
+    w.settle();
+    assert_eq!(w.m.group_stats().converted, 0);
+}
