@@ -93,6 +93,14 @@ impl StoragePolicy {
         }
     }
 
+    /// Returns the policy if it applies to the members of erasure coding groups. As in HDFS, one that
+    /// treats the first replica differently does not.
+    #[must_use]
+    pub fn for_groups(self) -> Option<Self> {
+        let (first, others) = self.types();
+        (first == others).then_some(self)
+    }
+
     /// Parses HDFS's name for a policy, ignoring case.
     #[must_use]
     pub fn from_hdfs_name(name: &str) -> Option<Self> {

@@ -91,7 +91,7 @@ pub(crate) struct EncodedBytes {
 impl EncodedBytes {
     /// Returns how much more space the data would use as replicas.
     pub(crate) fn savings(self, replication: u16) -> Amount {
-        Amount::replicas(self.data, replication) - Amount::replicas(self.stored, 1)
+        Amount::replicas(self.data, replication) - Amount::in_groups(self.stored)
     }
 }
 

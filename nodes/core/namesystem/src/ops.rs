@@ -39,6 +39,7 @@ use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
+use crate::status::without_unused_policy;
 use crate::tree::{Entry, Tree};
 use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
 use alloc::boxed::Box;
@@ -480,7 +481,7 @@ fn check_datanode_lists(request: &Request) -> Result<(), Fault> {
 /// Builds a new file's status from its create edit. The storage policy may be inherited, so it
 /// comes from the tree.
 pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> FileStatus {
-    FileStatus {
+    without_unused_policy(FileStatus {
         name: file.name,
         inode: file.inode,
         is_dir: false,
@@ -500,7 +501,7 @@ pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> Fi
         is_snapshottable: false,
         storage_policy: tree.storage_policy(file.inode),
         ec_policy: file.ec_policy.and_then(|id| tree.ec_policies.with_id(id)),
-    }
+    })
 }
 
 pub(crate) fn unsupported(feature: &str) -> Fault {

@@ -11,18 +11,27 @@ use hadal_types::InodeId;
 
 /// Returns the status of a path's target, if it exists.
 pub(crate) fn target_status(resolved: &Resolved<'_>) -> Option<FileStatus> {
-    Some(status_in(
+    Some(without_unused_policy(status_in(
         resolved.tree,
         resolved.target()?,
         resolved.snapshot(),
         resolved.storage_policy(),
         resolved.inherited_ec_policy(),
-    ))
+    )))
 }
 
 /// Returns the current status of an inode, without an inherited erasure coding policy.
 pub(crate) fn inode_status(tree: &Tree, id: InodeId) -> FileStatus {
-    status_in(tree, tree.expect(id), None, tree.storage_policy(id), None)
+    let status = status_in(tree, tree.expect(id), None, tree.storage_policy(id), None);
+    without_unused_policy(status)
+}
+
+/// Hides a storage policy that a striped file ignores. As in HDFS, listings still show it.
+pub(crate) fn without_unused_policy(mut status: FileStatus) -> FileStatus {
+    if !status.is_dir && status.ec_policy.is_some() {
+        status.storage_policy = status.storage_policy.and_then(StoragePolicy::for_groups);
+    }
+    status
 }
 
 /// Returns the status of an entry that was found in `snapshot`, or in the current tree.

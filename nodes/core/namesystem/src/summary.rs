@@ -144,7 +144,7 @@ fn visit(
             let length = file.blocks.length();
             let ec_policy = entry.inode.extras().ec_policy();
             let stored = file.blocks.iter().map(|it| stored_bytes(ec_policy, it));
-            let replicas = Amount::replicas(stored.sum(), file.replication).under(policy);
+            let replicas = Amount::in_file(stored.sum(), file.replication, ec_policy).under(policy);
             *total = *total
                 + Amount {
                     files: 1,

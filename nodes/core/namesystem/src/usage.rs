@@ -10,6 +10,7 @@ pub(crate) use counters::UsageCounters;
 use crate::children::hash_of;
 use crate::inode_page::InodeRef;
 use core::ops::{Add, Neg, Sub};
+use hadal_proto::erasure::EcPolicy;
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_proto::wire_struct;
 
@@ -30,6 +31,8 @@ wire_struct! {
         pub ssd: u64,
         pub disk: u64,
         pub archive: u64,
+        /// Like `first_replicas`, but for the members of erasure coding groups.
+        @since(4, 0) pub members: u64,
     }
 }
 
@@ -51,6 +54,22 @@ impl Amount {
         }
     }
 
+    /// The space for `bytes` in the members of erasure coding groups.
+    pub(crate) fn in_groups(bytes: u64) -> Self {
+        Self {
+            members: bytes,
+            ..Self::default()
+        }
+    }
+
+    /// The space for `bytes` of a file. If the file is striped, they must include the parity.
+    pub(crate) fn in_file(bytes: u64, replication: u16, striping: Option<EcPolicy>) -> Self {
+        match striping {
+            Some(_) => Self::in_groups(bytes),
+            None => Self::replicas(bytes, replication),
+        }
+    }
+
     pub(crate) fn names(&self) -> u64 {
         self.directories.wrapping_add(self.files)
     }
@@ -60,6 +79,7 @@ impl Amount {
         let parts = [
             self.first_replicas,
             self.other_replicas,
+            self.members,
             self.ssd,
             self.disk,
             self.archive,
@@ -84,7 +104,11 @@ impl Amount {
         if let Some((first, other)) = policy.map(StoragePolicy::types) {
             let first = (first, core::mem::take(&mut self.first_replicas));
             let other = (other, core::mem::take(&mut self.other_replicas));
-            for (storage_type, bytes) in [first, other] {
+            let for_groups = policy
+                .and_then(StoragePolicy::for_groups)
+                .unwrap_or_default();
+            let members = (for_groups.types().0, core::mem::take(&mut self.members));
+            for (storage_type, bytes) in [first, other, members] {
                 let total = self.type_mut(storage_type);
                 *total = total.wrapping_add(bytes);
             }
@@ -102,6 +126,7 @@ impl Amount {
             ssd: op(self.ssd, other.ssd),
             disk: op(self.disk, other.disk),
             archive: op(self.archive, other.archive),
+            members: op(self.members, other.members),
         }
     }
 }

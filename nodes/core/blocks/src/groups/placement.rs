@@ -1,7 +1,7 @@
 //! Chooses DataNodes for the members of a group: one each, on as many racks as possible.
 
 use super::review::CopyReason;
-use super::survey::{Member, Survey, group_policy};
+use super::survey::{Member, Survey};
 use crate::storage_types::{Demand, Purpose};
 use crate::{BlockManager, NotEnoughTargets, PlacementRequest};
 use alloc::collections::BTreeSet;
@@ -28,7 +28,7 @@ impl BlockManager {
             .collect();
         let demand = Demand::single(
             request.block_size,
-            group_policy(request.policy),
+            request.policy.for_groups().unwrap_or_default(),
             Purpose::Create,
         );
         let mut storages = Vec::new();

@@ -147,17 +147,6 @@ impl Registry {
     }
 }
 
-/// Returns the storage policy that applies to the members of a file's groups. As in HDFS, a policy
-/// that treats the first replica differently does not apply.
-pub(super) fn group_policy(policy: StoragePolicy) -> StoragePolicy {
-    let (first, others) = policy.types();
-    if first == others {
-        policy
-    } else {
-        StoragePolicy::default()
-    }
-}
-
 impl BlockManager {
     pub(super) fn survey(&self, group: &Group) -> Survey {
         let (layout, nodes) = (&group.layout, &self.nodes);
@@ -184,7 +173,9 @@ impl BlockManager {
         let mut survey = Survey {
             members: members.collect(),
             needed: layout.needed(),
-            policy: group_policy(policy.unwrap_or_default()),
+            policy: policy
+                .and_then(StoragePolicy::for_groups)
+                .unwrap_or_default(),
         };
         for at in 0..survey.members.len() {
             survey.assign(at, nodes, &mut Vec::new());

@@ -110,12 +110,12 @@ impl Namesystem {
             return Ok(());
         };
         let replication = tree.replication_of(file, tree.expect_file(file));
-        check_growth(
-            tree,
-            file,
-            NO_PARENT,
-            Amount::replicas(added.saturating_sub(freed), replication),
-        )
+        let growth = Amount::in_file(
+            added.saturating_sub(freed),
+            replication,
+            tree.striping(file),
+        );
+        check_growth(tree, file, NO_PARENT, growth)
     }
 
     pub(super) fn check_replication_quota(
@@ -148,7 +148,8 @@ impl Namesystem {
         let inode = tree.expect_inode(target);
         let replication = tree.replication_of(target, tree.expect_file(target));
         let bytes = tree.striping(target).map_or(old.length, |_| old.space());
-        let new = Amount::replicas(bytes, replication).under(inode.extras().storage_policy);
+        let new = Amount::in_file(bytes, replication, tree.striping(target))
+            .under(inode.extras().storage_policy);
         let parent = InodeId(inode.parent());
         let new = sources.iter().fold(new, |new, it| {
             let savings = tree.groups.encoded(*it).savings(replication);

@@ -108,7 +108,7 @@ impl Tree {
         let amount = Amount {
             files: 1,
             length,
-            ..Amount::replicas(bytes, self.replication_of(id, file))
+            ..Amount::in_file(bytes, self.replication_of(id, file), policy)
         };
         let amount = match self.groups.has_converted(id) {
             true => {

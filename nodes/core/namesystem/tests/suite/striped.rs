@@ -13,6 +13,7 @@ use hadal_proto::JavaException::{HadoopIllegalArgument, SpaceQuota};
 use hadal_proto::client::Request;
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::erasure::{BlockGroup, ERASURE_FORMAT, EcPolicy, LocatedMember, PolicyState};
+use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::{Block, FormatVersion, InodeId};
 
 /// RS-3-2.
@@ -254,5 +255,25 @@ fn older_client_cannot_open_a_striped_file() {
                 is_usable
             );
         }
+    }
+}
+
+#[test]
+fn striped_file_ignores_policies_that_mix_storage_types() {
+    let (mut world, mut nodes) = cluster();
+    Writer::create(&mut world, "/d/f").close(&mut world, &mut nodes, STRIPE);
+    for (name, shown, storage_type) in [
+        ("ONE_SSD", None, StorageType::Disk),
+        ("WARM", None, StorageType::Disk),
+        ("ALL_SSD", Some(StoragePolicy::AllSsd), StorageType::Ssd),
+    ] {
+        world.ok(Request::SetStoragePolicy {
+            path: "/d".into(),
+            policy: name.into(),
+        });
+        assert_eq!(world.stat("/d/f").unwrap().storage_policy, shown);
+        let mut types = summary(&mut world, "/d").types.into_iter();
+        let used = types.find(|it| it.consumed > 0).unwrap();
+        assert_eq!((used.storage_type, used.consumed), (storage_type, 5 * CELL));
     }
 }
