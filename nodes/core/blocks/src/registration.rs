@@ -63,7 +63,14 @@ impl BlockManager {
         let was_alive = known.is_some_and(|node| self.nodes.node(node).alive);
         let has_moved =
             known.is_some_and(|node| self.nodes.node(node).address != registration.address);
+        let old_rack = known
+            .filter(|_| was_alive)
+            .map(|node| self.nodes.node(node).rack);
         let node = self.nodes.enter(self.now, origin, registration);
+        if old_rack != Some(self.nodes.node(node).rack) && self.nodes.racks.len() > 1 {
+            // Groups that crowd a rack are not queued while they have nowhere better to go.
+            self.review_all_groups();
+        }
         let (epoch, max_forgotten_sequence) = (self.epoch, self.nodes.max_forgotten_sequence);
         let entry = self.nodes.node_mut(node);
         entry.incremental = 0;

@@ -393,3 +393,14 @@ fn restore_finishes_while_a_holder_is_in_maintenance() {
     w.settle();
     assert_eq!(w.m.group_stats().converted, 0);
 }
+
+#[test]
+fn group_spreads_to_a_rack_that_is_added_later() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    w.dns[5].rack = "/new".into();
+    w.register(5);
+    w.report(5, &[]);
+    w.settle();
+    assert!(w.holders(&group).contains(&5));
+}
