@@ -13,8 +13,8 @@
 //! * `start`: starts the shards and their tasks.
 //! * `frontends`: accepts streams over QUIC and from the Hadoop front ends.
 //! * `service`: the block pool service, which talks to the NameNodes and manages the volumes.
-//! * `transfer` and `group`: the data path. `transfer` receives, serves, copies, and recovers
-//!   blocks, and `group` rebuilds, checks, and decodes the members of erasure coding groups.
+//! * `transfer`: the data path, which receives, serves, copies, and recovers blocks. It also
+//!   rebuilds, checks, and decodes the members of erasure coding groups.
 //! * `shard`: one thread's replica store, scanners, and other state.
 //! * `volumes`: inspects the data directories, and records known volumes and restart metadata.
 //! * `common`: the counters, budgets, health, and block token keys that all shards share.
@@ -26,7 +26,6 @@ mod common;
 mod config;
 mod error;
 mod frontends;
-mod group;
 mod service;
 mod shard;
 mod start;

@@ -1,9 +1,8 @@
 //! Executes NameNode commands.
 
 use super::{ActorSlot, BlockPoolService, trash};
-use crate::group;
 use crate::shard::{Shard, VolumeDisk, scanner};
-use crate::transfer::{copy, recovery};
+use crate::transfer::{copy, group, recovery};
 use futures_util::StreamExt;
 use futures_util::lock::Mutex;
 use hadal_blockpool::Admission;

@@ -2,8 +2,8 @@
 
 use super::info::datanode_info;
 use super::{BlockPoolService, fingerprints};
-use crate::group::serve_own_member;
 use crate::shard::notice::Notice;
+use crate::transfer::group::serve_own_member;
 use crate::transfer::truncate_copy::read_source;
 use hadal_env::Env;
 use hadal_proto::datanode::ChangeKind;

@@ -3,8 +3,8 @@
 //! replica store uses its own CRC settings, so the checksum is computed from the data rather than
 //! from the stored CRCs.
 
+use super::group::{DecodedRead, may_be_converted};
 use crate::error::fault_of;
-use crate::group::{DecodedRead, may_be_converted};
 use crate::shard::Shard;
 use bytes::Bytes;
 use hadal_env::{DiskHealth, Env};

@@ -2,11 +2,11 @@
 //! and block recovery.
 
 use super::block_checksum::block_checksum;
+use super::group::converted_length;
 use super::group_checksum::group_checksum;
 use super::{copy, recovery};
 use crate::common::tokens::{check_pipeline, require_datanode, require_operator};
 use crate::error::fault_of;
-use crate::group::converted_length;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;

@@ -3,8 +3,8 @@
 //! decoded.
 
 use super::block_checksum::{block_checksum, decoded_checksum};
+use super::group::locate;
 use super::recovery::{call, is_local};
-use crate::group::locate;
 use crate::shard::Shard;
 use bytes::Bytes;
 use futures_util::future::join_all;

@@ -5,6 +5,7 @@ pub(crate) mod calls;
 pub(crate) mod closing;
 pub(crate) mod copy;
 pub(crate) mod downstream;
+pub(crate) mod group;
 pub(crate) mod group_checksum;
 pub(crate) mod incoming;
 pub(crate) mod kept_stamp;

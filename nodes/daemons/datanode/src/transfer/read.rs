@@ -1,10 +1,10 @@
 //! Serves reads. Checksums and data are sent exactly as stored on disk, and the reader verifies
 //! them. A converted block that is not stored here is relayed or decoded instead.
 
+use super::group::{DecodedRead, may_be_converted};
 use crate::common::CounterGuard;
 use crate::common::tokens::require_datanode;
 use crate::error::fault_of;
-use crate::group::{DecodedRead, may_be_converted};
 use crate::shard::{Shard, VolumeDisk, scanner};
 use bytes::Bytes;
 use hadal_blockpool::WorkClass;
