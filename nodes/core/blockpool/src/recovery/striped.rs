@@ -2,7 +2,10 @@
 //!
 //! The group keeps the whole stripes that at least k members have, which is HDFS's *safe length*.
 //! If the NameNode has recorded a greater length that can still be decoded, the group keeps that
-//! instead. Replica states do not matter, because members are written independently.
+//! instead.
+//!
+//! A partial last stripe can also have k full cells, counting its parity. HDFS then extends the file
+//! with zeros. Here, once the writer is known to have ended the group, a stripe must be proven whole.
 //!
 //! No member is truncated below its share of the chosen length, so an interrupted attempt leaves
 //! enough for the next attempt to choose the same length.
@@ -12,6 +15,7 @@ use alloc::vec::Vec;
 use hadal_proto::datanode::RecoveryWork;
 use hadal_proto::erasure::{EcPolicy, LocatedGroup};
 use hadal_proto::transfer::ReplicaInfo;
+use hadal_types::ReplicaState;
 
 /// Returns `None` if the outcome depends on members that did not respond. The recovery is then
 /// retried until they respond or the NameNode declares them dead and excludes them.
@@ -47,8 +51,20 @@ pub(super) fn plan(
         work.block.length
     };
 
-    let length = recoverable_length(policy, recorded, known);
-    if length < recoverable_length(policy, recorded, possible) {
+    // A replica with a newer stamp may have been finalized by an earlier attempt instead.
+    let writer_ended = !recorded.is_multiple_of(policy.stripe_size())
+        || replicas.iter().any(|(_, it)| {
+            it.state == ReplicaState::Finalized
+                && it.block.generation_stamp == work.block.generation_stamp
+        });
+    let stripes_max = if writer_ended {
+        proven_stripes(policy, known)
+    } else {
+        u64::MAX
+    };
+
+    let length = recoverable_length(policy, recorded, stripes_max, known);
+    if length < recoverable_length(policy, recorded, stripes_max, possible) {
         return None;
     }
     let participants = replicas
@@ -62,11 +78,24 @@ pub(super) fn plan(
     })
 }
 
-fn recoverable_length(policy: EcPolicy, recorded: u64, length_of: impl Fn(u8) -> u64) -> u64 {
+/// Counts the stripes whose last data cell is full, or that are followed by more bytes.
+fn proven_stripes(policy: EcPolicy, length_of: impl Fn(u8) -> u64) -> u64 {
+    let longest = (0..policy.width()).map(&length_of).fold(0, u64::max);
+    length_of(policy.data() - 1).max(longest.saturating_sub(1)) / policy.cell_size()
+}
+
+fn recoverable_length(
+    policy: EcPolicy,
+    recorded: u64,
+    stripes_max: u64,
+    length_of: impl Fn(u8) -> u64,
+) -> u64 {
     let mut lengths: Vec<u64> = (0..policy.width()).map(&length_of).collect();
     lengths.sort_unstable();
     let stripes = lengths[usize::from(policy.parity())] / policy.cell_size();
-    let safe = stripes.saturating_mul(policy.stripe_size());
+    let safe = stripes
+        .min(stripes_max)
+        .saturating_mul(policy.stripe_size());
     if is_decodable(policy, recorded, |index, share| length_of(index) >= share) {
         safe.max(recorded)
     } else {
@@ -170,6 +199,19 @@ mod tests {
             Some((0, vec![])),
             "the parity includes later bytes"
         );
+    }
+
+    #[test]
+    fn partial_last_stripe_is_not_extended_with_zeros() {
+        for written in [CELL, 4 * CELL + 9, 6 * CELL - 1, 6 * CELL] {
+            let lengths = [0, 1, 2, 3, 4].map(|index| RS_3_2.internal_length(written, index));
+            assert_eq!(recover(written, lengths).unwrap().0, written);
+            // The writer died before it could tell the NameNode the length.
+            let (work, mut responses) = group(0, &lengths);
+            responses[0] = replica(ReplicaState::Finalized, lengths[0]);
+            let whole = written - written % RS_3_2.stripe_size();
+            assert_eq!(plan(&work, &responses).unwrap().length, whole);
+        }
     }
 
     #[test]
