@@ -13,7 +13,7 @@
 //!   it was signed, and only once** ([`Verifier::admit_new`]). A client that has closed a file
 //!   cannot add replicas to it.
 //! * **A striped group's token covers all of its internal blocks.** It can create each one only on
-//!   the DataNode chosen for that index, but for as long as the token is valid.
+//!   the DataNode chosen for that index, but for as long as the group is open.
 //! * **A token does not specify the block pool.** A DataNode accepts keys only from the NameNodes
 //!   of its own pool.
 //!

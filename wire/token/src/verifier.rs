@@ -135,6 +135,18 @@ impl Verifier {
         Ok(())
     }
 
+    /// Returns whether the token is so recent that this DataNode would remember its use.
+    #[must_use]
+    pub fn is_fresh(&self, now: Tick, token: &BlockToken) -> bool {
+        let age_ms = Content::parse(token).and_then(|content| {
+            let key = self.keys.get(&content.key)?;
+            Some(content.left_ms.saturating_sub(key.end.ms_since(now)))
+        });
+        age_ms
+            .zip(self.created.as_ref())
+            .is_some_and(|(age_ms, created)| !created.is_too_old(now, age_ms))
+    }
+
     /// Checks that the token allows creating a replica on this DataNode, and marks it as used. The
     /// token must already have passed [`Self::verify`].
     ///
@@ -149,15 +161,14 @@ impl Verifier {
         datanode: &str,
     ) -> Result<(), Refusal> {
         let content = Content::parse(token).ok_or(Refusal::Forged)?;
-        let key = self.keys.get(&content.key).ok_or(Refusal::UnknownKey)?;
+        let is_fresh = self.is_fresh(now, token);
         let created = self.created.as_mut().ok_or(Refusal::UnknownKey)?;
         if !content.may_create_on(block, datanode) {
             return Err(Refusal::WrongDatanode);
         }
-        let age_ms = content.left_ms.saturating_sub(key.end.ms_since(now));
         // A striped writer creates an internal block only once it has bytes for it, which may be
-        // hours later. A replica that is recreated with other bytes contradicts its fingerprint.
-        if !block.is_grouped() && created.is_too_old(now, age_ms) {
+        // hours later. The caller must then check that the group is still open.
+        if !block.is_grouped() && !is_fresh {
             return Err(Refusal::TooOld);
         }
         if !created.insert(now, block) {
@@ -297,6 +308,7 @@ mod tests {
         let token = signer.sign_new_group(at(1), "ann", (group, GenerationStamp(5)), members);
         // The writer is slow.
         let now = at(2 * CREATE_MS);
+        assert!(verifier.is_fresh(at(2), &token) && !verifier.is_fresh(now, &token));
         let verify = |block| verifier.verify(now, &token, block, WRITE, None);
         assert_eq!(verify(group.internal(15)), Ok(()));
         for other in [BLOCK, BlockId(8).to_group()] {

@@ -52,6 +52,14 @@ impl Keys {
         verifier.verify(now, token, block, access, user)
     }
 
+    /// See [`Verifier::is_fresh`]. Always true if tokens are disabled.
+    pub(crate) fn is_fresh(&self, now: Tick, token: &BlockToken) -> bool {
+        self.0.as_ref().is_none_or(|verifier| {
+            let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
+            verifier.is_fresh(now, token)
+        })
+    }
+
     /// Rejects the creation of a replica if the token is not fresh or was not issued for the
     /// DataNode `name`. The token must already have passed [`Self::check`].
     pub(crate) fn admit_new(

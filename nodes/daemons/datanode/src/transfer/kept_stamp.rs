@@ -89,7 +89,7 @@ pub(crate) async fn confirm<E: Env>(
 
 /// Calls the active NameNode, retrying across a failover. The retry has to happen here, because the
 /// Go client cannot recover from a failed pipeline setup.
-async fn call_active<E: Env>(
+pub(super) async fn call_active<E: Env>(
     shard: &Shard<E>,
     request: Request,
 ) -> Result<Response, PipelineError> {

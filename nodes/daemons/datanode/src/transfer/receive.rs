@@ -11,8 +11,8 @@ use super::downstream::{NextNode, forget_downstream, open_downstream, unless_iso
 use super::incoming::{
     discard_copy, earlier_attempt, is_copy, join_pipeline, keep_for_recovery, open_with_timeout,
 };
-use super::kept_stamp;
 use super::upstream::{AckSink, FrameSource};
+use super::{group, kept_stamp};
 use crate::common::CounterGuard;
 use crate::common::tokens::{check_pipeline, require_datanode};
 use crate::error::fault_of;
@@ -226,6 +226,9 @@ async fn admit<E: Env>(
         check_pipeline(id, &header.targets)?;
         if header.stage == WriteStage::Create && earlier_attempt(shard, header.block).is_none() {
             shard.admit_new(token, id)?;
+            if id.is_grouped() && !shard.common.keys.is_fresh(shard.env.now(), token) {
+                Box::pin(group::require_open(shard, id)).await?;
+            }
         }
     }
     let stream = shard.count_stream()?;

@@ -12,6 +12,7 @@ pub(crate) use decoded::{DecodedRead, converted_length, may_be_converted};
 pub(crate) use source::serve_own_member;
 pub(crate) use work::{home_of, process};
 
+use super::kept_stamp::call_active;
 use crate::shard::Shard;
 use hadal_env::Env;
 use hadal_proto::datanode::{Request, Response};
@@ -37,6 +38,17 @@ pub(crate) async fn locate<E: Env>(
         } => Ok(Some((*located, verification))),
         _ => Ok(None),
     }
+}
+
+/// Rejects a client's attempt to create a member of a complete group. The fingerprint is no defense
+/// against that, because other bytes with the same CRC are easy to find.
+pub(super) async fn require_open<E: Env>(shard: &Shard<E>, member: BlockId) -> Result<(), Fault> {
+    let response = call_active(shard, Request::LocateGroup { member }).await;
+    if let Response::Group { .. } = response.map_err(|error| error.fault)? {
+        let message = format!("cannot create {member}: its group is no longer being written");
+        return Err(Fault::new(FaultClass::InvalidToken, message));
+    }
+    Ok(())
 }
 
 fn retry(reason: impl ToString) -> Fault {
