@@ -4,6 +4,7 @@ use crate::{Geometry, StoreError};
 use hadal_env::DiskHealth;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, StorageUuid, WriterCrc};
 use std::path::PathBuf;
+use store_record::checksum::crc32c;
 
 /// A snapshot of one entry in the replica map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -183,6 +184,13 @@ impl ReadPart {
         let checksums = self.checksums.chunks_exact(4);
         checksums.map(|crc| u32::from_le_bytes(crc.try_into().expect("slice is 4 bytes long")))
     }
+}
+
+/// Computes [`ReadPart::checksums`] for data that starts at a chunk boundary.
+#[must_use]
+pub fn checksums_of(data: &[u8], chunk: usize) -> bytes::Bytes {
+    let chunks = data.chunks(chunk);
+    chunks.flat_map(|it| crc32c(it).to_le_bytes()).collect()
 }
 
 /// Cumulative counters since startup.

@@ -40,7 +40,7 @@ mod volume;
 pub use error::StoreError;
 pub use info::{
     CorruptReplica, Deleted, LocalReplicaFile, ReadPart, RecoveryInfo, ReplicaInfo, StartupReport,
-    StoreCounters, VerifyOutcome, VolumeStatus,
+    StoreCounters, VerifyOutcome, VolumeStatus, checksums_of,
 };
 pub use layout::geometry::Geometry;
 pub use layout::identity::VolumeIdentity;

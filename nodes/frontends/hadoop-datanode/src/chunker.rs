@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use hadal_hadoop::transfer::{DataChecksum, Packet};
 use hadal_proto::{Fault, FaultClass};
+use store_replica::checksums_of;
 
 /// The maximum amount of data in one frame.
 const FRAME_BYTES: usize = 1 << 20;
@@ -129,13 +130,6 @@ fn to_little_endian(checksums: &[u8]) -> Bytes {
             sum.try_into().expect("each checksum is four bytes long"),
         ));
     }
-    out.freeze()
-}
-
-fn checksums_of(data: &[u8], chunk: usize) -> Bytes {
-    let chunks = data.chunks(chunk);
-    let mut out = BytesMut::with_capacity(chunks.len() * 4);
-    chunks.for_each(|chunk| out.put_u32_le(crc32c::crc32c(chunk)));
     out.freeze()
 }
 

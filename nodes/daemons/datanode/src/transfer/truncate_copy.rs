@@ -18,8 +18,7 @@ use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass, transfer};
 use hadal_types::{Block, GenerationStamp, ReplicaState};
 use std::rc::Rc;
-use store_record::checksum::crc32c;
-use store_replica::{CreateSpec, ReadPart, ReplicaWriter, StoreError};
+use store_replica::{CreateSpec, ReadPart, ReplicaWriter, StoreError, checksums_of};
 
 type PartReceiver = Receiver<Result<SourcePart, Fault>>;
 
@@ -156,12 +155,11 @@ async fn send_parts<E: Env>(
         // The reader returns whole chunks, so the last one may need a new checksum.
         let length = (block.length - part.offset).min(part.data.len() as u64);
         let data = &part.data[..length as usize];
-        let chunks = data.chunks(source.bytes_per_checksum as usize);
         SourcePart {
             source,
             // Release the disk buffer, because the writer may be waiting for one.
             data: Bytes::copy_from_slice(data),
-            checksums: chunks.flat_map(|it| crc32c(it).to_le_bytes()).collect(),
+            checksums: checksums_of(data, source.bytes_per_checksum as usize).into(),
         }
     };
     while let Some(part) = step(shard, block, reader.next_verified()).await? {

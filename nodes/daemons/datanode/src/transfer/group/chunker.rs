@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use hadal_blockpool::fingerprints::RunningCrc;
 use std::ops::Range;
-use store_record::checksum::crc32c;
-use store_replica::ReadPart;
+use store_replica::{ReadPart, checksums_of};
 
 /// Divides a range of a block into parts that consist of whole chunks.
 pub(super) struct Chunker {
@@ -40,8 +39,7 @@ impl Chunker {
         if data.is_empty() {
             return None;
         }
-        let chunks = data.chunks(self.chunk);
-        let checksums: Bytes = chunks.flat_map(|it| crc32c(it).to_le_bytes()).collect();
+        let checksums = checksums_of(&data, self.chunk);
         self.running.add(offset, data.len() as u64, &checksums);
         self.remaining.start += data.len() as u64;
         Some(ReadPart {
@@ -55,6 +53,7 @@ impl Chunker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use store_record::checksum::crc32c;
 
     #[test]
     fn only_the_last_part_has_a_partial_chunk() {
