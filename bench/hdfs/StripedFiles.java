@@ -16,8 +16,8 @@ import org.apache.hadoop.hdfs.protocol.HdfsConstants.DatanodeReportType;
 import org.apache.hadoop.hdfs.protocol.LocatedStripedBlock;
 
 /**
- * The steps of the comparison of striped files. There are `count` files, and each is one full block group of `bytes` bytes.
- * Some steps are queries, which print their answer in place of a duration.
+ * The steps of the comparison of striped files. There are `count` files, and each is one full block
+ * group of `bytes` bytes. Some steps are queries, which print their answer in place of a duration.
  */
 public class StripedFiles extends Program {
   private static final String POLICY = "RS-3-2-1024k";
@@ -68,7 +68,9 @@ public class StripedFiles extends Program {
     };
   }
 
-  /** Chooses the DataNode with the most data blocks, and returns the last byte of its IP address. */
+  /**
+   * Chooses the DataNode with the most data blocks, and returns the last byte of its IP address.
+   */
   private int chooseVictim(List<Path> files) throws IOException {
     Map<String, List<Path>> withAnyBlock = new HashMap<>(), withDataBlock = new HashMap<>();
     for (Path file : files) {

@@ -73,8 +73,8 @@ impl Contender {
         self.program.run(&workload)
     }
 
-    /// Measures `work`, which processes `bytes` bytes, and scales the costs to one GiB. Placement is
-    /// random, so the two systems do not lose the same number of blocks.
+    /// Measures `work`, which processes `bytes` bytes, and scales the costs to one GiB. Placement
+    /// is random, so the two systems do not lose the same number of blocks.
     fn per_gib(
         &mut self,
         bytes: f64,

@@ -29,8 +29,9 @@ import org.apache.hadoop.io.erasurecode.ErasureCoderOptions;
 import org.apache.hadoop.io.erasurecode.rawcoder.RSLegacyRawEncoder;
 
 /**
- * Tests erasure coding with Hadoop's Java client, hdfs-native, the Go client and Hadal's CLI, on six DataNodes. Unlike the
- * other cases, some of these assert guarantees that HDFS lacks. Without arguments, all cases run.
+ * Tests erasure coding with Hadoop's Java client, hdfs-native, the Go client and Hadal's CLI, on
+ * six DataNodes. Unlike the other cases, some of these assert guarantees that HDFS lacks. Without
+ * arguments, all cases run.
  */
 public final class Erasure extends Case {
   private static final String RS_3_2 = "RS-3-2-1024k";
@@ -102,7 +103,8 @@ public final class Erasure extends Case {
       }
     }
     shell(HADAL + "-D client.block_size=" + blockSize() + " dfs -put erasure/files " + DIR + "/hadal");
-    // hdfs-native computes Reed-Solomon parity whatever the codec, so Hadal must repair its XOR files.
+    // hdfs-native computes Reed-Solomon parity whatever the codec, so Hadal must repair its XOR
+    // files.
     shell(NATIVE + "put erasure/files " + DIR + "/native " + blockSize());
     awaitVerified(files.keySet());
     checkWithJava(files);
@@ -112,7 +114,8 @@ public final class Erasure extends Case {
 
     Path sample = new Path(DIR, "java/" + longest);
     degrade(sample);
-    // These reads start while the NameNode still lists the DataNodes, and the later ones after it has stopped.
+    // These reads start while the NameNode still lists the DataNodes, and the later ones after it
+    // has stopped.
     checkCat(HADAL + "dfs -cat", sample, longest);
     checkWithJava(files);
     awaitDead();
@@ -289,7 +292,10 @@ public final class Erasure extends Case {
     }
   }
 
-  /** Writes one stripe with another codec's parity. The CRCs are valid, because the client computes them afterward. */
+  /**
+   * Writes one stripe with another codec's parity. The CRCs are valid, because the client computes
+   * them afterward.
+   */
   private static void writeWithForgedParity() throws Exception {
     usePolicy(RS_3_2);
     try (FSDataOutputStream out = createStriped(fs, FILE)) {
@@ -300,7 +306,9 @@ public final class Erasure extends Case {
     }
   }
 
-  /** Waits until the DataNodes have the queued packets. On a striped file, `hflush` does nothing. */
+  /**
+   * Waits until the DataNodes have the queued packets. On a striped file, `hflush` does nothing.
+   */
   private static void awaitAcknowledged(FSDataOutputStream out) throws Exception {
     Method flush = DFSStripedOutputStream.class.getDeclaredMethod("flushAllInternals");
     flush.setAccessible(true);
@@ -412,7 +420,10 @@ public final class Erasure extends Case {
     return holders;
   }
 
-  /** Makes readers of a file's first group depend on all of its parity. Safe mode prevents reconstruction. */
+  /**
+   * Makes readers of a file's first group depend on all of its parity. Safe mode prevents
+   * reconstruction.
+   */
   private static void degrade(Path file) throws Exception {
     fs.setSafeMode(SafeModeAction.ENTER);
     killHolders(file, policy.getNumParityUnits());

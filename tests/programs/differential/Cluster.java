@@ -47,8 +47,9 @@ final class Cluster {
   Set<Feature> features = Set.of();
 
   /**
-   * Recomputes the quota usage, as a restart would. HDFS's counters drift: they miss policy changes,
-   * and appends and truncates charge DISK for files that have no policy. Hadal is never recounted.
+   * Recomputes the quota usage, as a restart would. HDFS's counters drift: they miss policy
+   * changes, and appends and truncates charge DISK for files that have no policy. Hadal is never
+   * recounted.
    */
   Callable<?> recount = () -> null;
 

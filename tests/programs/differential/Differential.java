@@ -230,20 +230,28 @@ public final class Differential {
     };
   }
 
-  /** HDFS's WebHDFS updates the access time whenever it looks up blocks, even to redirect an append. */
+  /**
+   * HDFS's WebHDFS updates the access time whenever it looks up blocks, even to redirect an append.
+   */
   private boolean isLookupCountedAsAccess(Call call, SortedSet<String> paths) {
     return Set.of("web.append", "web.getBlockLocations").contains(call.name()) && paths.size() == 1
         && hdfs.tree.fields(paths.first()).differences(hadal.tree.fields(paths.first())).equals(Set.of("atime"));
   }
 
-  /** Hadal charges a moved inode's old parent under the policy at the time of the move. HDFS uses the current one. */
+  /**
+   * Hadal charges a moved inode's old parent under the policy at the time of the move. HDFS uses
+   * the current one.
+   */
   private boolean isChargeForMovedInode(Call call, SortedSet<String> paths) {
     return call.method().matches("(un)?setStoragePolicy|rename2?") && hdfs.tree.hasMovedSinceSnapshot()
         && paths.stream().flatMap(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).stream())
             .allMatch(StorageCalls.TYPES.stream().map(Enum::name).toList()::contains);
   }
 
-  /** HDFS deletes a file that it overwrites before it checks the name quota. Hadal never loses the file. */
+  /**
+   * HDFS deletes a file that it overwrites before it checks the name quota. Hadal never loses the
+   * file.
+   */
   private static boolean losesOverwrittenFile(Call call, Tree before, Outcome expected) {
     return call.method().equals("create") && expected.says("The NameSpace quota")
         && "file".equals(before.fields(call.paths().get(0)).get("type"));

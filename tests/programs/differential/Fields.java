@@ -29,7 +29,9 @@ import org.apache.hadoop.hdfs.protocol.SnapshottableDirectoryStatus;
 final class Fields {
   private final Map<String, String> values = new LinkedHashMap<>();
 
-  /** Whether this is a usage that HDFS adds up from the files instead of reading its quota counters. */
+  /**
+   * Whether this is a usage that HDFS adds up from the files instead of reading its quota counters.
+   */
   private boolean isSummed;
 
   /** Converts any return value to fields. */
@@ -211,7 +213,7 @@ final class Fields {
       add("snapshotFiles", summary.getSnapshotFileCount());
       add("snapshotDirectories", summary.getSnapshotDirectoryCount());
       add("snapshotSpace", summary.getSnapshotSpaceConsumed());
-      // Hadal accepts the policy "replication" without storing it (CHANGELOG.md).
+      // Treat the policy "replication" as equivalent to having no policy.
       add("ecPolicy", String.valueOf(summary.getErasureCodingPolicy()).replace("replication", ""));
     }
   }

@@ -273,7 +273,7 @@ pub struct LocatedBlocksProto {
     /// length.
     #[prost(bool, required, tag = "5")]
     pub is_last_block_complete: bool,
-    /// The policy of a striped file. Clients choose their reader by it.
+    /// The policy of a striped file. Clients use it to choose a reader.
     #[prost(message, optional, boxed, tag = "7")]
     pub ec_policy: Option<Box<EcPolicyProto>>,
 }
@@ -343,7 +343,7 @@ pub struct HdfsFileStatusProto {
     /// The storage policy ID, or 0 if neither this path nor an ancestor has a policy.
     #[prost(uint32, optional, tag = "16")]
     pub storage_policy: Option<u32>,
-    /// The erasure coding policy. Clients choose their writer by it.
+    /// The erasure coding policy. Clients use it to choose a writer.
     #[prost(message, optional, boxed, tag = "17")]
     pub ec_policy: Option<Box<EcPolicyProto>>,
     /// A bit mask of 1 (has an ACL), 4 (is erasure-coded) and 8 (allows snapshots). Absent if zero.

@@ -191,8 +191,8 @@ wire_enum! {
         },
         /// Response to `GetXAttrs` and `ListXAttrs`.
         @since(3) 24 => XAttrs { xattrs: Vec<XAttr> },
-        /// Response to `GetErasureCodingPolicy` if the path has a policy or a conversion rule, either
-        /// of which may be inherited. Otherwise, the response is `Done`.
+        /// Response to `GetErasureCodingPolicy` if the path has a policy or a conversion rule,
+        /// either of which may be inherited. Otherwise, the response is `Done`.
         @since(4) 40 => ErasureCoding { policy: Option<EcPolicy>, conversion: Option<ConversionRule> },
         /// Response to `ListErasureCodingPolicies`, sorted by name.
         @since(4) 41 => ErasureCodingPolicies { policies: Vec<PolicyInfo> },
@@ -513,8 +513,9 @@ impl LocatedBlocks {
         self.tail.as_mut().or(self.blocks.last_mut())
     }
 
-    /// Adapts the response to a lookup at `offset` for Hadoop clients. They assume that an open block
-    /// ends at its recorded length, so past that length they expect it only as the last block.
+    /// Adapts the response to a lookup at `offset` for Hadoop clients. They assume that an open
+    /// block ends at its recorded length, so past that length they expect it only as the last
+    /// block.
     pub fn end_at_recorded_length(&mut self, offset: u64) {
         if offset >= self.file_length && self.file_length > 0 && self.tail.is_none() {
             self.tail = self.blocks.pop();

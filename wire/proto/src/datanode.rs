@@ -69,7 +69,7 @@ wire_enum! {
             nodes: Vec<ReplicaTarget>,
             /// Whether to drop the block because nothing could be recovered.
             delete: bool,
-            /// Replaces `nodes` for a striped group, whose `length` is its data bytes.
+            /// Replaces `nodes` for a striped group, in which case `length` excludes parity.
             @since(4, Vec::new()) members: Vec<LocatedMember>,
         },
         /// Reports that a transfer requested by [`Action::Transfer`] failed and will not be

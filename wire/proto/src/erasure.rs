@@ -1,7 +1,7 @@
-//! Erasure coding: policies, the layout of groups, and the messages about them.
+//! Erasure coding: policies, group layouts and related messages.
 //!
 //! A *group* has k data blocks and m parity blocks, which are its *members*. Any k members
-//! determine the others. There are two kinds of groups:
+//! are enough to reconstruct the others. There are two kinds of groups:
 //!
 //! * A *striped* group is HDFS's block group. Clients spread a file's bytes over the data blocks,
 //!   and compute the parity themselves.

@@ -162,8 +162,8 @@ impl Dispatch {
         let Move { source, target, .. } = next;
         self.levels.shift(source, target, next.block.length);
         self.running.insert(next.block.id, next);
-        // The internal blocks of a group share a serial number, so two of them cannot be sent to the
-        // same target at once.
+        // The internal blocks of a group share a serial number, so two of them cannot be sent to
+        // the same target at once.
         self.moved.insert(next.block.id.serial());
         Some(next)
     }

@@ -47,9 +47,9 @@ impl RunningCrc {
         }
     }
 
-    /// Adds a packet of `length` bytes, which has a little-endian CRC32C for its part of each chunk.
-    /// The packet must continue the previous one or resend its partial last chunk. Otherwise, the
-    /// CRC becomes unknown.
+    /// Adds a packet of `length` bytes, which has a little-endian CRC32C for its part of each
+    /// chunk. The packet must continue the previous one or resend its partial last chunk.
+    /// Otherwise, the CRC becomes unknown.
     pub fn add(&mut self, offset: u64, length: u64, checksums: &[u8]) {
         self.length = self.extend(offset, offset.saturating_add(length), checksums);
     }

@@ -32,7 +32,7 @@ pub struct BlockConfig {
     /// A block recovery that has not finished within this time can be restarted with a different
     /// primary.
     pub recovery_timeout_ms: u64,
-    /// How long after a striped group is written its parity is checked.
+    /// The delay between completing a striped group and checking its parity.
     pub parity_check_delay_ms: u64,
     /// The block size that counts as one full transfer against the transfer limits. A smaller block
     /// counts proportionally less, down to a minimum of one sixteenth, because it takes many

@@ -153,7 +153,7 @@ impl BlockManager {
         }
     }
 
-    /// Tells a DataNode to verify its replica of a block, unless too many are waiting for that.
+    /// Tells a DataNode to verify its replica of a block, unless too many scans are pending.
     pub(crate) fn request_scan(&mut self, node: u32, block: Block) {
         let suspects = &mut self.nodes.node_mut(node).suspects;
         if suspects.len() < SUSPECTS_MAX {

@@ -13,7 +13,7 @@ pub const REPLICAS_MAX: u8 = 250;
 /// Maximum number of storages. An entry stores each storage index in three bytes.
 pub(crate) const STORAGES_MAX: usize = NO_IMAGE_INDEX as usize;
 
-/// The replication factor of a block whose erasure coding group decides which replicas it needs.
+/// A sentinel replication factor for blocks whose replicas are managed by an erasure coding group.
 pub(crate) const MEMBER: u16 = 0;
 /// Marks an unused slot in the list stored by [`Entry::set_image_indices`].
 const NO_IMAGE_INDEX: u32 = 0xff_ffff;

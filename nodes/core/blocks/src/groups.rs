@@ -3,7 +3,7 @@
 //! Every member of a group has an ordinary entry in its partition, so reports, digests and
 //! deletions need no special cases. A member's entry has no replication factor, though, and its
 //! partition makes no decisions about it. The partition only reports that the member has changed.
-//! [`review`] then looks at the whole group, and [`repair`] sends out the work that it needs.
+//! [`review`] then looks at the whole group, and [`repair`] schedules the work that it needs.
 
 mod edits;
 mod locate;
@@ -24,14 +24,14 @@ use hadal_proto::wire_enum;
 use hadal_types::{Block, BlockId, Tick};
 
 wire_enum! {
-    /// What protects the data blocks of a converted group.
+    /// The phase of a converted group, which determines how its data blocks are protected.
     #[derive(Copy)]
     pub enum ConversionPhase {
-        /// Their replicas do, while the parity is being built and verified.
+        /// Replicas protect the data while the parity is being built and verified.
         0 => Encoding,
-        /// The parity does. Every member has one replica.
+        /// Parity protects the data. Every member has one replica.
         1 => Encoded,
-        /// The parity does, until the replicas have been restored.
+        /// Parity protects the data until the replicas have been restored.
         2 => Restoring,
     }
 }
@@ -123,7 +123,7 @@ impl Group {
         self.is_complete() && !self.is_converting() && self.layout.block.length > 0
     }
 
-    /// Returns the member that stands for the group in the replication queues.
+    /// Returns the member that represents the group in the replication queues.
     fn representative(&self) -> BlockId {
         self.layout.block.id.internal(self.layout.policy.data())
     }
@@ -197,7 +197,7 @@ pub(crate) struct Groups {
     pub(crate) hidden_entries: u64,
     /// The groups to review.
     changed: BTreeSet<BlockId>,
-    /// The next ID in a review of all groups.
+    /// The next group to visit in a full scan.
     scan: Option<BlockId>,
     /// The groups that may need an edit.
     to_journal: BTreeSet<BlockId>,
@@ -233,7 +233,7 @@ impl Groups {
         (self.table.len() * size_of::<(BlockId, Group)>() + converted) * 3 / 2
     }
 
-    /// Adds a group to the counters if `sign` is 1, or takes it out of them if `sign` is -1.
+    /// Adds a group to the counters if `sign` is 1, or subtracts it if `sign` is -1.
     fn count(&mut self, id: BlockId, sign: i64, totals: &mut Counters) {
         let Some(group) = self.table.get(&id) else {
             return;
@@ -282,7 +282,7 @@ impl BlockManager {
         self.groups.count(id, 1, &mut self.totals);
     }
 
-    /// Returns the counters for erasure coding. As for blocks, damage is counted only on an active
+    /// Returns the counters for erasure coding. As with blocks, damage is counted only on an active
     /// NameNode that has left startup safe mode.
     #[must_use]
     pub fn group_stats(&self) -> GroupStats {

@@ -244,8 +244,8 @@ impl BlockManager {
         self.in_pipeline_order(writers, selection.storages)
     }
 
-    /// Picks a storage on a DataNode that has none of the `siblings` storages, on a rack that has as
-    /// few of them as possible.
+    /// Picks a storage on a DataNode that has none of the `siblings` storages, on a rack that has
+    /// as few of them as possible.
     pub(crate) fn place_apart(
         &self,
         demand: Demand,
@@ -288,7 +288,7 @@ impl BlockManager {
                         &selection,
                     )
                 };
-                // A busy node is better than a crowded rack, but a stale one is probably down.
+                // A busy node is better than a crowded rack, but a stale node is probably down.
                 match pick(true).or_else(|| pick(false)) {
                     Some((node, storage)) if self.nodes.node(node).stale => {
                         stale = stale.or(Some(storage))

@@ -217,7 +217,7 @@ impl BlockManager {
                     .take(budget)
                     .map(|entry| entry.key)
                     .collect();
-                // Groups have a scan of their own, which visits each group once.
+                // Groups have their own scan, which visits each group once.
                 for key in &keys {
                     if partition
                         .table

@@ -58,7 +58,8 @@ impl Resolved<'_> {
             .ec_policy_under(self.inherited_ec_policy())
     }
 
-    /// Like [`Self::ec_policy`], but also shows whether a directory was explicitly set to replication.
+    /// Like [`Self::ec_policy`], but also shows whether a directory was explicitly set to
+    /// replication.
     pub(crate) fn layout(&self) -> Option<hadal_proto::erasure::FileLayout> {
         let last = self.last().inode;
         let mut ancestors = self.ancestors().iter().rev().filter(|_| last.is_dir());

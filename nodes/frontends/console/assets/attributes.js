@@ -1,5 +1,6 @@
-// The parts of the file browser that show ACLs, extended attributes, storage policies, erasure coding, quotas and snapshots.
-// `get(path, op, params)` runs a WebHDFS operation and returns its JSON response.
+// The parts of the file browser that show ACLs, extended attributes, storage policies, erasure
+// coding, quotas and snapshots. `get(path, op, params)` runs a WebHDFS operation and returns its
+// JSON response.
 
 import { bar, el, fact } from './dom.js';
 import { bytes, count, date, plural } from './format.js';

@@ -35,7 +35,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_millis(50);
 const FAVORED_MAX: usize = 16;
 const FAVORED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How the client names of `colinmarc/hdfs` begin. That client does not support striping.
+/// The client name prefix of `colinmarc/hdfs`. That client does not support striping.
 const GO_CLIENT_PREFIX: &str = "go-hdfs-";
 
 /// Resolves favored nodes given as `host:port`. They are only a hint, so nodes that cannot be

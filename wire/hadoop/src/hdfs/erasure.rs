@@ -41,7 +41,7 @@ pub struct EcPolicyProto {
     /// The policy name, such as `RS-4-2-64k`.
     #[prost(string, optional, tag = "1")]
     pub name: Option<String>,
-    /// The code that computes the parity.
+    /// The codec and the numbers of data and parity blocks.
     #[prost(message, optional, tag = "2")]
     pub schema: Option<EcSchemaProto>,
     /// The cell size, in bytes.

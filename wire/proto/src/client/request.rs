@@ -457,7 +457,7 @@ calls! {
         audit = Audit::always("setConversionRule").with_ownership(), cost = Small;
 
     /// Starts converting one page of the files under `path`, and returns their progress. The
-    /// caller repeats the pages until no bytes are pending.
+    /// caller iterates over all pages repeatedly until no bytes are pending.
     @since(4) 105 => Convert {
         path: String,
         /// The name of the policy, or `None` to convert back to replicas. An empty name selects

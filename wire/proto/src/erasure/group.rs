@@ -10,9 +10,9 @@ wire_struct! {
     /// Defines the members of a group. An empty data block is not stored. For coding, every data
     /// block is padded with zeros to the length of the parity blocks.
     pub struct BlockGroup {
-        /// The group's ID, the generation stamp of its internal blocks, and its data bytes.
+        /// The group's ID, the generation stamp of its internal blocks, and its data length.
         pub block: Block,
-        /// The code. A converted group does not use the cell size.
+        /// The policy. A converted group does not use the cell size.
         pub policy: EcPolicy,
         /// The data blocks of a converted group, of which there are at most k. Empty for a striped
         /// group, whose data blocks are internal blocks.
@@ -77,7 +77,7 @@ impl BlockGroup {
             .count()
     }
 
-    /// Returns the bytes in one replica of every member.
+    /// Returns the total length of all members, including parity.
     #[must_use]
     pub fn stored_bytes(&self) -> u64 {
         self.members()
@@ -86,7 +86,7 @@ impl BlockGroup {
 }
 
 wire_struct! {
-    /// What a rebuilt replica must have in common with the original.
+    /// A member's CRC and checksum settings, which a rebuilt replica must reproduce.
     #[derive(Copy)]
     pub struct Fingerprint {
         /// The CRC32C of the whole block.
@@ -100,7 +100,7 @@ wire_struct! {
 
 wire_struct! {
     /// What is known about the contents of a group. Data blocks are correct by definition, so
-    /// their fingerprints are recorded as soon as they are written. Those of parity blocks are
+    /// their fingerprints are recorded as soon as they are written. Parity fingerprints are
     /// recorded only after the parity has been checked.
     #[derive(Default)]
     pub struct Verification {
@@ -124,7 +124,7 @@ impl Verification {
 }
 
 wire_struct! {
-    /// A replica of a member, or the place for one.
+    /// A replica of a member, or the target for a new one.
     pub struct LocatedMember {
         /// The member's index in its group.
         pub index: u8,
@@ -141,7 +141,7 @@ wire_enum! {
         0 => Unverified,
         /// The parity has been checked against the data.
         1 => Verified,
-        /// A data block is lost, and nothing could confirm that a replacement is correct. The
+        /// A data block is lost, and there is no way to verify a replacement. The
         /// remaining members are replicated instead.
         2 => Unverifiable,
         /// A data block is lost, and the parity is known to decode to the wrong bytes. Readers are
@@ -155,7 +155,7 @@ wire_enum! {
 wire_struct! {
     /// A group and the locations of its members.
     pub struct LocatedGroup {
-        /// The definition of the members.
+        /// The group's layout.
         pub group: BlockGroup,
         /// The good replicas, sorted by index, and best first if a member has several. For an open
         /// group, these are the writer's targets.

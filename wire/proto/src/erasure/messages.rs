@@ -1,4 +1,4 @@
-//! Requests, results and statistics that concern groups.
+//! Requests, results and statistics for groups.
 
 use super::group::{Fingerprint, LocatedGroup, LocatedMember, Verification};
 use super::policy::EcPolicy;
@@ -14,7 +14,7 @@ wire_struct! {
         pub attempt: u64,
         /// The group and the replicas to read.
         pub sources: LocatedGroup,
-        /// What the sources and the rebuilt members must match.
+        /// The fingerprints that the sources and the rebuilt members must match.
         pub verification: Verification,
         /// The members to rebuild, and where to store them. The first target is the DataNode that
         /// does the work. If there are no targets, the DataNode checks the parity.
@@ -30,8 +30,8 @@ wire_enum! {
         /// The parity was compared with the data. `verification` has the fingerprints of the data
         /// blocks and of the stored parity blocks that match them.
         1 => Checked { verification: Verification },
-        /// A data block is missing, and every way to decode it contradicts its fingerprint or the
-        /// other parity. Nothing was stored.
+        /// A data block is missing, and no choice of sources gives a result that matches its
+        /// fingerprint or the remaining parity. Nothing was stored.
         2 => Inconsistent,
         /// The work could not be done. `culprit` is the source or target that failed, if any.
         3 => Failed { culprit: Option<DatanodeUuid> },
@@ -53,7 +53,7 @@ wire_struct! {
 wire_enum! {
     /// The result of adding one policy.
     pub enum AddedPolicy {
-        /// The policy was added, or existed already.
+        /// The policy was added, or already existed.
         0 => Added { policy: EcPolicy },
         /// The policy is invalid, or there are too many policies.
         1 => Rejected { message: String },
@@ -64,7 +64,7 @@ wire_struct! {
     /// Makes the NameNode convert the replicated files under a directory once they are cold.
     #[derive(Copy)]
     pub struct ConversionRule {
-        /// The code to use.
+        /// The policy to convert the files with.
         pub policy: EcPolicy,
         /// How long a file must have been unmodified, in milliseconds.
         pub after_ms: u64,
@@ -72,15 +72,16 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// The progress of converting part of a subtree, or of undoing that. Sizes are data bytes.
+    /// The progress of converting or restoring part of a subtree. Sizes exclude parity and extra
+    /// replicas.
     #[derive(Default)]
     pub struct ConversionPage {
-        /// The bytes that are stored as requested.
+        /// The bytes that already have the requested layout.
         pub done: u64,
-        /// The bytes that are being worked on or are waiting for their turn.
+        /// The bytes that are in progress or queued.
         pub pending: u64,
-        /// The bytes that stay as they are, because they are in striped, open or damaged files, or
-        /// because converting them would save no space.
+        /// The bytes that are left unchanged, because they are in striped, open or damaged files,
+        /// or because converting them would save no space.
         pub skipped: u64,
         /// The cursor for the next page, or `None` if this is the last page.
         pub next: Option<String>,
@@ -106,7 +107,7 @@ wire_struct! {
         pub missing: u64,
         /// Groups with a corrupt replica.
         pub corrupt: u64,
-        /// Groups whose members should move to other DataNodes or racks.
+        /// Groups whose members should move to other racks.
         pub badly_distributed: u64,
         /// Complete groups whose parity has not been checked yet.
         pub unverified: u64,

@@ -10,7 +10,7 @@ use hadal_types::GROUP_WIDTH_MAX;
 pub const REPLICATION_POLICY: &str = "replication";
 
 wire_enum! {
-    /// The code that computes parity.
+    /// The algorithm that computes parity.
     #[derive(Copy)]
     pub enum Codec {
         /// Reed-Solomon with a Cauchy matrix, as in ISA-L.
@@ -68,7 +68,7 @@ impl EcPolicy {
     }
 
     /// Returns `None` unless there are data and parity blocks, they fit in a group, the codec can
-    /// compute that many, and the cell size is a positive multiple of 1024 bytes.
+    /// compute that many parity blocks, and the cell size is a positive multiple of 1024 bytes.
     #[must_use]
     pub fn new(id: u8, codec: Codec, data: u8, parity: u8, cell_size: u32) -> Option<Self> {
         let is_valid = data.min(parity) > 0
@@ -91,7 +91,7 @@ impl EcPolicy {
         self.id
     }
 
-    /// The code that computes the parity.
+    /// The algorithm that computes the parity.
     #[must_use]
     pub const fn codec(self) -> Codec {
         self.codec
@@ -208,7 +208,7 @@ wire_struct! {
     /// An entry in the namespace's list of policies.
     #[derive(Copy)]
     pub struct PolicyInfo {
-        /// The code and cell size.
+        /// The schema and cell size.
         pub policy: EcPolicy,
         /// Whether the policy can be chosen.
         pub state: PolicyState,

@@ -1,4 +1,4 @@
-//! Chooses sources, and judges what was computed from them.
+//! Chooses sources, and validates the results computed from them.
 
 use super::pass::Pass;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -250,7 +250,7 @@ impl Plan {
         is_accepted
     }
 
-    /// Judges a pass that has covered the whole group, given the fingerprint of each source in
+    /// Evaluates a pass that has covered the whole group, given the fingerprint of each source in
     /// order and the CRC of each output by index. Returns `None` if another pass is needed. The
     /// outputs may be finalized only if the outcome is `Rebuilt`.
     pub fn conclude(

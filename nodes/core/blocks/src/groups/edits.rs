@@ -280,7 +280,8 @@ impl BlockManager {
         false
     }
 
-    /// Hands the data blocks over to their group or back to their partitions, as the phase demands.
+    /// Transfers control of the data blocks to their group or back to their partitions, depending
+    /// on the phase.
     fn update_data_blocks(&mut self, id: BlockId) {
         let Some(group) = self.groups.table.get(&id) else {
             return;

@@ -1,4 +1,4 @@
-//! Answers questions about groups from readers, writers and operators.
+//! Group lookups for readers, writers and operators.
 
 use super::{ConversionPhase, Kind};
 use crate::{BlockManager, StoredBlock};
@@ -100,7 +100,7 @@ impl BlockManager {
         }
     }
 
-    /// Returns the entries behind a block of a file: its own, or those of a striped group.
+    /// Returns the IDs of a block's entries. A striped group has one per member.
     pub(crate) fn entries_of(&self, block: BlockId) -> impl Iterator<Item = BlockId> {
         let width = self
             .groups
@@ -109,8 +109,8 @@ impl BlockManager {
         (0..width).map(move |index| block.internal(index))
     }
 
-    /// Turns the record of a striped group's first member, which shares the group's ID, into that
-    /// of the group.
+    /// Turns the record of a striped group's first member, which shares the group's ID, into a
+    /// record for the whole group.
     pub(crate) fn as_stored_group(&self, stored: StoredBlock) -> StoredBlock {
         self.groups
             .striped(stored.block.id)
@@ -123,7 +123,7 @@ impl BlockManager {
     }
 
     /// Returns whether a writer may move on from a block. A striped group must be able to survive
-    /// the loss of a DataNode, whereas HDFS is content if it can be decoded.
+    /// the loss of a DataNode, whereas HDFS requires only that it can be decoded.
     #[must_use]
     pub fn has_redundancy(&self, block: BlockId) -> bool {
         let survives_loss = self.groups.striped(block).is_none_or(|group| {
@@ -137,7 +137,7 @@ impl BlockManager {
         self.is_complete(block) && (survives_loss || Planted::CloseWithoutRedundancy.is_on())
     }
 
-    /// Returns whether a member's entry stands for a block of a file that cannot be read.
+    /// Returns whether a member's entry should be listed as a missing block.
     pub(crate) fn is_missing_member(&self, block: BlockId) -> bool {
         let group = self.groups.containing(block).filter(|it| it.is_missing());
         group.is_some_and(|group| match (group.kind, group.layout.index_of(block)) {

@@ -45,7 +45,7 @@ impl BlockManager {
                 ..self.refusal(request, &storages)
             });
         }
-        // Stale DataNodes are probably down. They get the parity, which is cheaper to do without.
+        // Stale DataNodes are probably down. Give them parity, which normal reads do not need.
         storages.sort_by_key(|storage| self.nodes.owner(*storage).stale);
         for storage in &storages {
             self.nodes.note_scheduled(*storage, request.block_size);
@@ -83,7 +83,7 @@ impl BlockManager {
         (racks.clone().count(), racks.collect::<BTreeSet<_>>().len())
     }
 
-    /// Chooses a storage for a new replica of a member, apart from the `siblings` storages.
+    /// Chooses a storage for a new replica of a member, avoiding the DataNodes of `siblings`.
     pub(super) fn member_target(
         &self,
         group: BlockId,

@@ -1,4 +1,4 @@
-//! Sends out the work that groups need: rebuilding members, copying them and checking parity.
+//! Schedules the work that groups need: rebuilding members, copying them and checking parity.
 
 use super::Indices;
 use super::review::CopyReason;
@@ -35,7 +35,7 @@ impl BlockManager {
             return false;
         };
         let progress = self.groups.progress.get(&id);
-        // One thing at a time, so that two members are never sent to the same DataNode.
+        // Run one job at a time, so that two members are never sent to the same DataNode.
         let is_busy = self.groups.jobs.contains_key(&id)
             || survey
                 .members
@@ -80,8 +80,9 @@ impl BlockManager {
             let target = self
                 .member_target(id, block.id, demand, &taken)
                 .or_else(|| {
-                    // The only free DataNode may be the one with the corrupt replica, which is deleted
-                    // only once it has been replaced. Rebuild next to a sibling, and move back later.
+                    // The only free DataNode may be the one with the corrupt replica, which is
+                    // deleted only once it has been replaced. Rebuild on another member's DataNode,
+                    // and move the new replica later.
                     self.entry(block.id).filter(|entry| entry.has_corrupt())?;
                     self.member_target(id, block.id, demand, &chosen)
                 });
@@ -201,7 +202,7 @@ impl BlockManager {
         true
     }
 
-    /// Frees the windows that a group's job uses, and returns its targets.
+    /// Releases the transfer windows that a group's job uses, and returns its targets.
     pub(super) fn end_job(&mut self, id: BlockId) -> Vec<(u8, u32)> {
         let Some(job) = self.groups.jobs.remove(&id) else {
             return Vec::new();
@@ -212,7 +213,7 @@ impl BlockManager {
         job.targets
     }
 
-    /// Gives up on some jobs. Their groups are still queued, so a later round tries again.
+    /// Abandons the matching jobs. Their groups are still queued, so a later round tries again.
     pub(crate) fn abandon_jobs(&mut self, is_abandoned: impl Fn(&Pending, &View<'_>) -> bool) {
         let view = self.view();
         let jobs = self
@@ -286,7 +287,7 @@ impl BlockManager {
         self.continue_soon(id);
     }
 
-    /// Keeps a member from being rebuilt again while its target's report is on the way.
+    /// Keeps a member from being rebuilt again while its target's report is in flight.
     fn expect_report(&mut self, block: BlockId, storage: u32) {
         if self
             .entry(block)

@@ -29,7 +29,8 @@ pub(super) enum CopyReason {
 }
 
 impl BlockManager {
-    /// Handles any change to a member's entry. `hint` is the balancer's, as for replicated blocks.
+    /// Handles any change to a member's entry. `hint` is the DataNode whose replica the balancer
+    /// wants deleted.
     pub(crate) fn member_changed(&mut self, block: BlockId, hint: Option<u32>) {
         let Some(group) = self.groups.containing(block) else {
             return;
@@ -109,7 +110,7 @@ impl BlockManager {
         }
     }
 
-    /// Deletes the replicas that a group can do without, and updates its place in the queues.
+    /// Deletes a group's excess replicas, and updates its place in the queues.
     /// Returns the survey if the group is queued.
     pub(super) fn review_group(&mut self, id: BlockId) -> Option<Survey> {
         let survey = self.survey(self.groups.table.get(&id).filter(|it| it.is_complete())?);
@@ -157,7 +158,7 @@ impl BlockManager {
         let health = group.health(live);
         let repair = (live.len() < survey.members.len()).then(|| {
             match live.len().checked_sub(survey.needed) {
-                // The replicated data blocks of a group do not report their return, so keep looking.
+                // The group is not notified when a replicated data block returns, so keep polling.
                 None if group.is_converting() => UPKEEP,
                 None => NO_LIVE,
                 Some(0) => HIGHEST,
@@ -216,7 +217,7 @@ impl BlockManager {
             .then_some(CopyReason::StorageType)
     }
 
-    /// Deletes the replicas other than the keepers. Returns whether any deletion has to wait.
+    /// Deletes all replicas except the keepers. Returns whether any deletion has to wait.
     fn delete_excess_members(&mut self, survey: &Survey) -> bool {
         let nodes = &self.nodes;
         let mut excess: Vec<(BlockId, u32)> = Vec::new();
@@ -244,8 +245,8 @@ impl BlockManager {
                     .and_then(|it| Some((it.block.id, it.keeper?))),
             );
         }
-        // Parity that was found to be wrong looks like a duplicate after a failover. If that replica
-        // became the keeper, a scan reveals it.
+        // Parity that was found to be wrong looks like a duplicate after a failover. If that
+        // replica became the keeper, a scan reveals it.
         for member in survey.members[survey.needed..]
             .iter()
             .filter(|it| it.replicas.len() > 1)

@@ -45,7 +45,7 @@ impl Survey {
         self.having(|_| true)
     }
 
-    /// Returns the storages of the replicas that the members other than `index` keep.
+    /// Returns the keepers of all members except `index`.
     pub(super) fn siblings(&self, index: u8) -> impl Iterator<Item = u32> {
         self.members
             .iter()
@@ -53,8 +53,8 @@ impl Survey {
             .filter_map(|it| it.keeper)
     }
 
-    /// Returns by how many members `rack` would exceed what the group can afford to lose, if the
-    /// member at `index` were on it.
+    /// Returns how far `rack` would be over its limit if it held the member at `index`. The limit
+    /// is the number of members that the group can afford to lose.
     pub(super) fn crowding(&self, index: u8, rack: u32, nodes: &Registry) -> usize {
         let others = self
             .siblings(index)
@@ -139,7 +139,8 @@ impl Registry {
         self.is_usable(storage) && !self.is_unreadable(storage) && !self.owner(storage).is_leaving()
     }
 
-    /// Returns whether the replicas on a storage may justify deleting others.
+    /// Returns whether a storage is reliable enough that other copies of its replicas can be
+    /// deleted.
     pub(super) fn is_dependable(&self, storage: u32) -> bool {
         self.is_serving(storage)
             && !self.storage(storage).content_stale

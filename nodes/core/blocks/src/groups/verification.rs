@@ -48,7 +48,7 @@ impl BlockManager {
                     }],
                 );
             }
-            // A client computed the parity, so only a check can vouch for that.
+            // A client computed the parity, so it is not trusted until it has been checked.
             None if index < group.layout.policy.data() => {
                 self.learn_fingerprint(id, index, block, fingerprint);
             }
@@ -56,7 +56,7 @@ impl BlockManager {
         }
     }
 
-    /// Notes a fingerprint for the next edit. Returns whether it was unknown.
+    /// Queues a fingerprint for the next edit. Returns whether it is new.
     pub(super) fn learn_fingerprint(
         &mut self,
         id: BlockId,
@@ -124,8 +124,8 @@ impl BlockManager {
             }
             ConversionPhase::Encoded => None,
             ConversionPhase::Restoring => {
-                // The replication factor may exceed the size of the cluster. Even then, the replicas
-                // must tolerate as many failures as the parity did.
+                // The replication factor may exceed the size of the cluster. Even then, the
+                // replicas must tolerate as many failures as the parity did.
                 let reachable = self
                     .topology()
                     .0

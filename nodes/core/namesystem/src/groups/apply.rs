@@ -1,4 +1,4 @@
-//! The part of [`crate::apply`] that handles the edits of groups.
+//! The part of [`crate::apply`] that handles group edits.
 
 use super::{ConvertedGroup, GroupEffect, Groups};
 use crate::effect::Effect;

@@ -1,4 +1,4 @@
-//! Keeps the block manager and the tables of groups in step. The block manager learns about groups
+//! Keeps the block manager and the group tables in sync. The block manager learns about groups
 //! from images and edits, and proposes edits as DataNodes finish their work.
 
 use super::ConvertedGroup;
@@ -57,7 +57,7 @@ impl GroupEffect {
     }
 }
 
-/// The work that is left between the tables and the block manager.
+/// Pending synchronization between the tables and the block manager.
 #[derive(Default)]
 pub(crate) struct GroupSync {
     /// Whether the block manager has yet to learn about the image's groups.
@@ -98,7 +98,7 @@ impl Namesystem {
         }
     }
 
-    /// Returns whether this NameNode may write edits of groups that no client has asked for.
+    /// Returns whether this NameNode may write group edits that no client has asked for.
     pub(crate) fn may_edit_groups(&self) -> bool {
         self.ha == HaState::Active
             && !self.blocks.in_safe_mode()

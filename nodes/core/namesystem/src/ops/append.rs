@@ -49,7 +49,8 @@ impl Namesystem {
         let can_reopen =
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         let reopened = last.filter(|last| !new_block && can_reopen(last));
-        // As in HDFS, this applies even if the last block stays closed. A new one would not fit either.
+        // As in HDFS, this applies even if the last block stays closed. A new one would not fit
+        // either.
         if let Some(last) = last {
             self.check_file_growth(inode, block_size.saturating_sub(last.length), 0)?;
             if let Some(group) = group.filter(|_| reopened.is_some()) {

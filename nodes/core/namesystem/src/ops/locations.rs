@@ -71,8 +71,8 @@ impl Namesystem {
         Ok(Response::Locations { locations })
     }
 
-    /// Adds the group of each block that depends on parity, for tools such as fsck. Until a group is
-    /// encoded, its blocks are ordinary replicated blocks.
+    /// Adds the group of each block that depends on parity, for tools such as fsck. Until a group
+    /// is encoded, its blocks are ordinary replicated blocks.
     fn add_converted_groups(&self, locations: &mut LocatedBlocks) {
         for located in locations.blocks.iter_mut().chain(&mut locations.tail) {
             if let Some(converted) = self.state.tree.groups.containing(located.block.id)

@@ -16,8 +16,8 @@ pub(crate) fn begin(info: &ReplicaInfo) -> Option<Box<RunningCrc>> {
     is_grouped.then(|| Box::new(RunningCrc::new(info.bytes_per_checksum)))
 }
 
-/// Like [`store_replica::ReplicaStore::verify_paced`], but also reports the fingerprint of an intact
-/// internal block.
+/// Like [`store_replica::ReplicaStore::verify_paced`], but also reports the fingerprint of an
+/// intact internal block.
 pub(super) async fn verify<E: Env>(
     shard: &Shard<E>,
     id: BlockId,

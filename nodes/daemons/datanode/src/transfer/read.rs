@@ -189,8 +189,8 @@ async fn next_in_background<E: Env>(
     if reader.range().is_empty() {
         return Ok(None);
     }
-    // Each part queues as a new task, so that streams take turns. If every source favored its oldest
-    // stream, each group could be held up by a different source.
+    // Each part queues as a new task, so that streams take turns. If every source favored its
+    // oldest stream, each group could be held up by a different source.
     let task = shard.begin_background(class, storage);
     task.turn(&shard.env).await;
     let part = guarded(shard, block, reader.next()).await;

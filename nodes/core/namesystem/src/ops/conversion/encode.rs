@@ -21,7 +21,7 @@ const SLOT_TIMEOUT_MS: u64 = 600_000;
 /// With this many unfinished groups per slot, each new group replaces the oldest one.
 const UNFINISHED_PER_SLOT: usize = 4;
 
-/// What converting some files involves.
+/// The work needed to convert a set of files.
 #[derive(Default)]
 pub(super) struct Plan {
     progress: ConversionPage,

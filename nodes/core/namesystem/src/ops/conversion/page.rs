@@ -45,7 +45,7 @@ impl FilePage {
                 let child = name.and_then(|name| tree.child(entry.inode, name));
                 directory = child.filter(|it| it.inode.is_dir());
             }
-            // If the cursor led into a directory that is gone, the rest of it means nothing.
+            // If the cursor led into a directory that is gone, ignore its remaining components.
             cursor = names("");
             let Some((last_name, entries)) = levels.last_mut() else {
                 return Ok(page);

@@ -1,5 +1,5 @@
-//! Applies conversion rules. The active NameNode periodically makes a pass over the directories that
-//! have a rule, one page of files per step.
+//! Applies conversion rules. The active NameNode periodically makes a pass over the directories
+//! that have a rule, one page of files per step.
 
 use super::page::FilePage;
 use crate::namesystem::Namesystem;

@@ -51,8 +51,8 @@ fn index_of(group: &BlockGroup, block: Block) -> Option<u8> {
     (group.member(index).generation_stamp >= block.generation_stamp).then_some(index)
 }
 
-/// A read of any member of a group, widened to whole chunks. Its faults are never `Corrupt`, because
-/// a client would blame a replica on this DataNode.
+/// A read of any member of a group, widened to whole chunks. Its faults are never `Corrupt`,
+/// because a client would blame a replica on this DataNode.
 pub(crate) struct DecodedRead<E: Env> {
     shard: Rc<Shard<E>>,
     plan: Plan,

@@ -1,5 +1,5 @@
-//! Erasure coding: rebuilds members of a group, checks parity, and serves blocks that are not stored
-//! here. [`hadal_blockpool::group`] makes the decisions.
+//! Erasure coding: rebuilds members of a group, checks parity, and serves blocks that are not
+//! stored here. [`hadal_blockpool::group`] makes the decisions.
 
 mod chunker;
 mod decoded;

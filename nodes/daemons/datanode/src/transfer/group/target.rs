@@ -1,4 +1,5 @@
-//! Stores a rebuilt member. The replica is TEMPORARY, and therefore invisible, until it is finished.
+//! Stores a rebuilt member. The replica is TEMPORARY, and therefore invisible, until it is
+//! finished.
 
 use crate::error::fault_of;
 use crate::shard::{Shard, VolumeDisk};

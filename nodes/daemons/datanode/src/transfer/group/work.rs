@@ -151,7 +151,7 @@ impl<E: Env> Worker<'_, E> {
         let storage = work.targets.first().map(|it| it.target.storage);
         let steps = shard.begin_background(self.class, storage.unwrap_or_default());
         while !reads.is_finished() {
-            // A source may have to wait long for its turn. If it dies, the connection fails sooner.
+            // A source may wait a long time for its turn. If it dies, the connection fails sooner.
             let (range, inputs) = reads.read(shard, plan, shard.send_timeout_ms() / 2).await?;
             steps.turn(&shard.env).await;
             let outputs = reads.pass.step(range, inputs).into_iter();

@@ -133,7 +133,7 @@ impl Testbed {
         Ok(())
     }
 
-    /// Checks that the NameNodes agree, and that the namespace is consistent in itself.
+    /// Checks that the NameNodes agree, and that the namespace is internally consistent.
     pub(super) async fn check_namespace(&self) -> Checked {
         let env = self.world.env_of(self.cluster.admin);
         compare_digests(&self.world, &self.dfs, &self.namenodes(), &env).await;

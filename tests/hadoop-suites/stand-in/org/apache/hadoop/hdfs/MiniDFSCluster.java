@@ -488,7 +488,10 @@ public class MiniDFSCluster implements AutoCloseable {
     return stopDataNode(index);
   }
 
-  /** The NameNode considers a DataNode dead as soon as it is left off the include list, however briefly. */
+  /**
+   * The NameNode considers a DataNode dead as soon as it is left off the include list, however
+   * briefly.
+   */
   public void setDataNodeDead(DatanodeID dead) throws IOException {
     reusable = false;
     hadal.admitOnly(IntStream.rangeClosed(1, HadalCluster.MAX_DATANODES)
