@@ -126,6 +126,16 @@ impl Partition {
         view: &View<'_>,
         out: &mut alloc::vec::Vec<Effect>,
     ) {
+        // A writer's `complete` call can complete a block without an edit. If this NameNode was then
+        // deposed, its successor may have recovered the block with another stamp and length.
+        if !view.active
+            && self
+                .table
+                .get(key)
+                .is_some_and(|it| it.is_complete() && !it.matches(&block))
+        {
+            self.reopen(key, block, view, out);
+        }
         let before = self.counters_of(key, view);
         let Some(entry) = self.table.get_mut(key) else {
             return;

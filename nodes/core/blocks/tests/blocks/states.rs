@@ -205,3 +205,22 @@ fn replica_moved_between_storages_counts_once() {
         StorageUuid(77)
     );
 }
+
+#[test]
+fn former_active_accepts_the_recovery_of_a_block_that_it_had_completed() {
+    let mut w = World::active(config(), &["/r"]);
+    let open = w.allocate(1);
+    let (written, txid) = (
+        block(open.id.0, open.generation_stamp.0, 100),
+        w.next_txid(),
+    );
+    w.m.committed(txid, written);
+    w.received(0, written);
+    w.m.become_standby(w.now, hadal_types::HaState::Standby);
+
+    let recovered = block(open.id.0, w.new_stamp(), 100);
+    w.received(0, recovered);
+    w.m.completed(txid, recovered);
+    w.m.become_active(w.now, hadal_types::Epoch(9));
+    assert_eq!((w.live(open.id), w.m.stats().corrupt), (1, 0));
+}
