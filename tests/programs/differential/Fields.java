@@ -213,8 +213,7 @@ final class Fields {
       add("snapshotFiles", summary.getSnapshotFileCount());
       add("snapshotDirectories", summary.getSnapshotDirectoryCount());
       add("snapshotSpace", summary.getSnapshotSpaceConsumed());
-      // Treat the policy "replication" as equivalent to having no policy.
-      add("ecPolicy", String.valueOf(summary.getErasureCodingPolicy()).replace("replication", ""));
+      add("ecPolicy", String.valueOf(summary.getErasureCodingPolicy()));
     }
   }
 

@@ -276,6 +276,15 @@ impl BlockManager {
             .filter(|it| !it.is_empty())
         {
             selection.types = types;
+            // Every futile pick examines all DataNodes, so first find out whether any can succeed.
+            let loosest = Constraints {
+                healthy: false,
+                connected: true,
+                rack_max: usize::MAX,
+            };
+            if self.pick(Scope::Any, loosest, &selection).is_none() {
+                continue;
+            }
             for rack_max in emptiest + 1..=siblings.len() + 1 {
                 let pick = |healthy| {
                     self.pick(

@@ -32,8 +32,11 @@ pub(super) async fn run(
     bar.finish_and_clear();
     let ConversionPage { done, skipped, .. } = outcome?;
     let (state, reason) = match policy {
-        Some(_) => ("converted", "striped, open, or too small to save space"),
-        None => ("replicated", "striped or open"),
+        Some(_) => (
+            "converted",
+            "striped, open, damaged, or too small to save space",
+        ),
+        None => ("replicated", "striped, open or damaged"),
     };
     let mut text = format!("{path}: {} {state}", size(done));
     if skipped > 0 {

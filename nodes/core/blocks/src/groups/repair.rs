@@ -261,10 +261,7 @@ impl BlockManager {
             GroupOutcome::Inconsistent => {
                 let survey = self.survey(&self.groups.table[&id]);
                 // The missing data block may have come back in the meantime.
-                if survey.members[..survey.needed]
-                    .iter()
-                    .any(|it| it.replicas.is_empty())
-                {
+                if survey.lacks_data() {
                     self.update_group(id, |group| group.is_inconsistent = true);
                     self.event(BlockEvent::Inconsistent {
                         group: layout.block,

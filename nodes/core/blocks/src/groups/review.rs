@@ -114,6 +114,10 @@ impl BlockManager {
     /// Returns the survey if the group is queued.
     pub(super) fn review_group(&mut self, id: BlockId) -> Option<Survey> {
         let survey = self.survey(self.groups.table.get(&id).filter(|it| it.is_complete())?);
+        // The replicated data blocks of a converted group return without a call to `member_changed`.
+        if self.groups.table[&id].is_inconsistent && !survey.lacks_data() {
+            self.update_group(id, |group| group.is_inconsistent = false);
+        }
         let mut is_waiting = self.delete_excess_members(&survey);
         let mut has_corrupt = false;
         for member in survey.members.iter().filter(|it| it.is_managed) {
