@@ -5,17 +5,16 @@
 //! instead.
 //!
 //! A partial last stripe can also have k full cells, counting its parity. HDFS then extends the file
-//! with zeros. Here, once the writer is known to have ended the group, a stripe must be proven whole.
+//! with zeros. Here, a stripe is kept only if it is proven to be whole.
 //!
-//! No member is truncated below its share of the chosen length, so an interrupted attempt leaves
-//! enough for the next attempt to choose the same length.
+//! No member is truncated below its share of the chosen length. After an interrupted attempt, the
+//! next one chooses the same length, or one stripe less if the proof has been cut off.
 
 use super::{LocationResponse, Plan, participant};
 use alloc::vec::Vec;
 use hadal_proto::datanode::RecoveryWork;
 use hadal_proto::erasure::{EcPolicy, LocatedGroup};
 use hadal_proto::transfer::ReplicaInfo;
-use hadal_types::ReplicaState;
 
 /// Returns `None` if the outcome depends on members that did not respond. The recovery is then
 /// retried until they respond or the NameNode declares them dead and excludes them.
@@ -51,20 +50,8 @@ pub(super) fn plan(
         work.block.length
     };
 
-    // A replica with a newer stamp may have been finalized by an earlier attempt instead.
-    let writer_ended = !recorded.is_multiple_of(policy.stripe_size())
-        || replicas.iter().any(|(_, it)| {
-            it.state == ReplicaState::Finalized
-                && it.block.generation_stamp == work.block.generation_stamp
-        });
-    let stripes_max = if writer_ended {
-        proven_stripes(policy, known)
-    } else {
-        u64::MAX
-    };
-
-    let length = recoverable_length(policy, recorded, stripes_max, known);
-    if length < recoverable_length(policy, recorded, stripes_max, possible) {
+    let length = recoverable_length(policy, recorded, known);
+    if length < recoverable_length(policy, recorded, possible) {
         return None;
     }
     let participants = replicas
@@ -84,17 +71,12 @@ fn proven_stripes(policy: EcPolicy, length_of: impl Fn(u8) -> u64) -> u64 {
     length_of(policy.data() - 1).max(longest.saturating_sub(1)) / policy.cell_size()
 }
 
-fn recoverable_length(
-    policy: EcPolicy,
-    recorded: u64,
-    stripes_max: u64,
-    length_of: impl Fn(u8) -> u64,
-) -> u64 {
+fn recoverable_length(policy: EcPolicy, recorded: u64, length_of: impl Fn(u8) -> u64) -> u64 {
     let mut lengths: Vec<u64> = (0..policy.width()).map(&length_of).collect();
     lengths.sort_unstable();
     let stripes = lengths[usize::from(policy.parity())] / policy.cell_size();
     let safe = stripes
-        .min(stripes_max)
+        .min(proven_stripes(policy, &length_of))
         .saturating_mul(policy.stripe_size());
     if is_decodable(policy, recorded, |index, share| length_of(index) >= share) {
         safe.max(recorded)
@@ -207,10 +189,9 @@ mod tests {
             let lengths = [0, 1, 2, 3, 4].map(|index| RS_3_2.internal_length(written, index));
             assert_eq!(recover(written, lengths).unwrap().0, written);
             // The writer died before it could tell the NameNode the length.
-            let (work, mut responses) = group(0, &lengths);
-            responses[0] = replica(ReplicaState::Finalized, lengths[0]);
+
             let whole = written - written % RS_3_2.stripe_size();
-            assert_eq!(plan(&work, &responses).unwrap().length, whole);
+            assert_eq!(recover(0, lengths).unwrap().0, whole);
         }
     }
 
@@ -234,14 +215,14 @@ mod tests {
 
     #[test]
     fn interrupted_attempt_does_not_change_the_outcome() {
-        let mut lengths = [3 * CELL, 2 * CELL + 5, CELL, 2 * CELL + 1, ABSENT];
+        let mut lengths = [3 * CELL, CELL, 2 * CELL + 5, 2 * CELL + 1, ABSENT];
         let (work, responses) = group(0, &lengths);
         let plan = plan(&work, &responses).unwrap();
         let results = [Ok(StorageUuid(1)), Ok(StorageUuid(1)), Err("gone".into())];
         assert!(conclude(&work, &plan, &results).is_err());
         for participant in plan.participants {
             lengths[participant.location] = participant.new_length;
-            assert_eq!(recover(0, lengths), Some((6 * CELL, vec![0, 1, 3])));
+            assert_eq!(recover(0, lengths), Some((6 * CELL, vec![0, 2, 3])));
         }
     }
 }
