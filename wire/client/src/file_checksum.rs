@@ -2,9 +2,9 @@
 //! (`FileChecksumHelper` in HDFS).
 
 use crate::dfs::DistributedFileSystem;
-use crate::error::ClientError;
+use crate::error::{AttemptError, ClientError};
 use crate::snapshot::{is_snapshot_path, pinned_path};
-use hadal_env::{Expect, Runtime};
+use hadal_env::{Expect, Runtime, within};
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
 use hadal_proto::{Fault, FaultClass};
@@ -162,20 +162,20 @@ impl<R: Runtime> DistributedFileSystem<R> {
                 (request, block.locations.iter().collect())
             }
         };
+        // The DataNode reads the whole block, and may first have to give up on a member of its group.
+        let timeout_ms = self.shared.options.stream_timeout_ms.saturating_mul(4);
         let mut reason = "the block has no replicas".to_owned();
         for node in nodes {
             let Some(address) = node.address_for(block.block.id) else {
                 continue;
             };
             let expect = Expect::node(Role::Datanode, node.name.clone());
-            let response = match self.shared.peers.transfer(address, &expect).await {
-                Ok(client) => client
-                    .call(&request)
-                    .await
-                    .map_err(|error| error.to_string()),
-                Err(attempt) => Err(attempt.to_string()),
+            let query = async {
+                let client = self.shared.peers.transfer(address, &expect).await?;
+                Ok::<_, AttemptError>(client.call(&request).await?)
             };
-            match response {
+            let response = within(&self.shared.runtime, timeout_ms, query).await;
+            match response.unwrap_or_else(|| Err(AttemptError::Net("no response".into()))) {
                 Ok(Response::Checksum { checksum }) => return Ok(checksum),
                 Ok(other) => {
                     reason = format!("unexpected response {} from {}", other.name(), node.name)
