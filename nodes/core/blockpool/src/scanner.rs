@@ -150,15 +150,10 @@ impl BlockScanner {
     /// none.
     #[must_use]
     pub fn new(config: ScannerConfig, saved: Option<Cursor>, now: Tick, wall_ms: u64) -> Self {
-        let mut cursor = saved.unwrap_or(Cursor {
+        let cursor = saved.unwrap_or(Cursor {
             round_ms: wall_ms,
             after: None,
         });
-        // If the wall clock jumped backward, the round may appear to start far in the future. Never
-        // wait longer than one period.
-        if cursor.round_ms > wall_ms.saturating_add(config.period_ms) {
-            cursor.round_ms = wall_ms;
-        }
         Self {
             config,
             cursor,
@@ -219,9 +214,14 @@ impl BlockScanner {
         if now < self.next_read_at {
             return ScanStep::Wait(self.next_read_at);
         }
+        // If the wall clock jumped backward, the round may appear to start far in the future. Never
+        // wait longer than one period.
+        if self.cursor.round_ms > wall_ms.saturating_add(self.config.period_ms) {
+            self.cursor.round_ms = wall_ms;
+        }
         let until_start_ms = self.cursor.round_ms.saturating_sub(wall_ms);
         if until_start_ms > 0 {
-            return ScanStep::Wait(now.after_ms(until_start_ms.min(self.config.period_ms)));
+            return ScanStep::Wait(now.after_ms(until_start_ms));
         }
         ScanStep::After(self.cursor.after)
     }
