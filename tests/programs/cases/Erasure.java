@@ -254,7 +254,10 @@ public final class Erasure extends Case {
     awaitVerified(Set.of(FILE));
     killHolders(FILE, 3);
     awaitDead();
-    checkMentions(checkFails("reading a lost group", () -> read(fs, FILE)).getMessage(), "missing blocks");
+    // In a sequential read, Hadoop 3.5 retries on a stream that it has closed, and hits a null pointer.
+    try (var in = fs.open(FILE)) {
+      checkMentions(checkFails("reading a lost group", () -> in.readFully(0, new byte[STRIPE])).getMessage(), "missing blocks");
+    }
     checkMentions(failure(HADAL + "dfs -cat " + FILE + " >/dev/null"), FILE.toString());
     String report = failure(HADAL + "fsck " + DIR);
     checkMentions(report, FILE.toString());

@@ -37,7 +37,13 @@ fn start(seed: u64, datanodes: usize) -> Cluster {
 
 async fn first_group(scene: &Scene, path: &str) -> (LocatedBlock, Box<LocatedGroup>) {
     let located = scene.dfs.locations(path, 0, 1).await;
-    let mut block = located.expect("get the block locations").blocks.remove(0);
+    let located = located.expect("get the block locations");
+    let mut block = located
+        .blocks
+        .into_iter()
+        .chain(located.tail)
+        .next()
+        .expect("the file has a group");
     let group = block.group.take().expect("the block has a group");
     (block, group)
 }
@@ -153,8 +159,13 @@ fn corrupt_member_is_decoded_and_reported() {
         let mut file = scene.dfs.open("/f").await.expect("open the file");
         file.limit(STRIPE);
         assert!(file.read_to_end().await.expect("read the file") == data[..STRIPE as usize]);
-        let (_, located) = first_group(&scene, "/f").await;
-        assert!(located.members.iter().all(|it| it.index != 1));
+        for _ in 0..1_000 {
+            if first_group(&scene, "/f").await.0.corrupt_replicas == 1 {
+                return;
+            }
+            scene.wait(10).await;
+        }
+        panic!("the member was never marked as corrupt");
     });
 }
 

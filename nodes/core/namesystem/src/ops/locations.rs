@@ -111,6 +111,7 @@ impl Namesystem {
         reader_host: Option<IpAddr>,
     ) -> LocatedBlocks {
         let (ec_policy, is_file_open) = (self.state.tree.striping(inode), file.is_open);
+        let last = file.blocks.last();
         // No DataNode knows the length of an open group, so readers get what a snapshot would show.
         let file = ec_policy.map_or(file, |_| file.captured());
         let locate = |block: Block, offset, under_construction| {
@@ -142,6 +143,10 @@ impl Namesystem {
                 tail = Some(locate(block, start, is_open));
             }
             start = end;
+        }
+        // An open group with nothing to read yet still shows where it is being written.
+        if let Some(empty) = last.filter(|_| last != file.blocks.last()) {
+            tail = Some(locate(empty, start, false));
         }
         LocatedBlocks {
             pool: self.config.info.block_pool_id.clone(),

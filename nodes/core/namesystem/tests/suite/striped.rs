@@ -143,7 +143,8 @@ fn members_keep_their_indices_across_retries_and_restarts() {
 fn readers_and_snapshots_see_only_whole_stripes_of_an_open_group() {
     let (mut world, mut nodes) = cluster();
     let writer = Writer::create(&mut world, "/d/f");
-    assert_eq!(locate(&mut world, "/d/f", 0, 1).last_block(), None);
+    let open = locate(&mut world, "/d/f", 0, 1);
+    assert!(open.blocks.is_empty() && open.tail.is_some_and(|it| !it.locations.is_empty()));
     world.ok(Request::Fsync {
         path: String::new(),
         inode: writer.inode,
