@@ -106,6 +106,21 @@ impl BlockManager {
         found.filter(|storage| !self.nodes.owner(*storage).stale)
     }
 
+    /// Chooses a storage next to a sibling if the only free DataNode may be one with a corrupt
+    /// replica. That replica is deleted once it has been replaced, and the member then moves there.
+    pub(super) fn interim_target(
+        &self,
+        group: BlockId,
+        member: &Member,
+        demand: Demand,
+        taken: &[u32],
+    ) -> Option<u32> {
+        let is_replaced = member.replicas.iter().any(|it| self.nodes.is_serving(*it));
+        self.entry(member.block.id)
+            .filter(|entry| entry.has_corrupt() && !is_replaced)?;
+        self.member_target(group, member.block.id, demand, taken)
+    }
+
     /// Chooses where to copy a member. The target must be one that the next survey prefers, or the
     /// copy would be deleted as excess and made again.
     pub(super) fn copy_target(
@@ -126,7 +141,7 @@ impl BlockManager {
         let crowding =
             |storage| survey.crowding(member.index, self.nodes.rack_of(storage), &self.nodes);
         match reason {
-            CopyReason::Node => apart,
+            CopyReason::Node => apart.or_else(|| self.interim_target(group, member, demand, &[])),
             CopyReason::Mirror => {
                 apart.or_else(|| self.member_target(group, member.block.id, demand, &[]))
             }

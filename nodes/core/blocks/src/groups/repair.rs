@@ -79,13 +79,7 @@ impl BlockManager {
                 .collect();
             let target = self
                 .member_target(id, block.id, demand, &taken)
-                .or_else(|| {
-                    // The only free DataNode may be the one with the corrupt replica, which is
-                    // deleted only once it has been replaced. Rebuild on another member's DataNode,
-                    // and move the new replica later.
-                    self.entry(block.id).filter(|entry| entry.has_corrupt())?;
-                    self.member_target(id, block.id, demand, &chosen)
-                });
+                .or_else(|| self.interim_target(id, member, demand, &chosen));
             targets.extend(target.map(|storage| (member.index, storage)));
         }
         // The first target does the work, which saves a transfer.

@@ -404,3 +404,21 @@ fn group_spreads_to_a_rack_that_is_added_later() {
     w.settle();
     assert!(w.holders(&group).contains(&5));
 }
+
+/// Found by seed 0 of the simulator's `erasure` scenario.
+#[test]
+fn corrupt_replica_on_the_only_free_datanode_does_not_block_decommissioning() {
+    let mut w = World::active(config(), &[RACK; 6]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    w.exclude(&["dn4"]);
+    w.received(
+        5,
+        Block {
+            length: 1,
+            ..group.member(4)
+        },
+    );
+    w.settle();
+    assert_eq!(w.state(4), "decommissioned");
+    assert_eq!(BTreeSet::from_iter(w.holders(&group)).len(), 6);
+}
