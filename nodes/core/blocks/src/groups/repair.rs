@@ -12,7 +12,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::Action;
-use hadal_proto::erasure::{GroupHealth, GroupOutcome, GroupWork, LocatedGroup};
+use hadal_proto::erasure::{GroupHealth, GroupOutcome, GroupWork, LocatedGroup, Verification};
 use hadal_types::{BlockId, mix, partition_of};
 
 /// A rebuild or a parity check that a DataNode is working on.
@@ -21,6 +21,8 @@ pub(super) struct Job {
     attempt: u64,
     /// The job's share of the transfer windows. The worker counts as the source.
     pending: Pending,
+    /// What the worker was told to verify against.
+    verification: Option<Verification>,
     /// The index and the new storage of each member that is being rebuilt.
     targets: Vec<(u8, u32)>,
 }
@@ -168,6 +170,7 @@ impl BlockManager {
         // The result of an attempt in an earlier epoch may still arrive.
         self.groups.attempts = self.groups.attempts.max(self.epoch.0 << 32) + 1;
         let (attempt, group) = (self.groups.attempts, &self.groups.table[&id]);
+        let verification = group.verification().cloned();
         let work = Box::new(GroupWork {
             attempt,
             sources: LocatedGroup {
@@ -175,7 +178,7 @@ impl BlockManager {
                 members,
                 health: group.health(survey.live()),
             },
-            verification: group.verification().cloned().unwrap_or_default(),
+            verification: verification.clone().unwrap_or_default(),
             targets: targets
                 .iter()
                 .map(|(index, it)| self.located_member(*index, *it))
@@ -190,6 +193,7 @@ impl BlockManager {
             Job {
                 attempt,
                 pending,
+                verification,
                 targets,
             },
         );
@@ -230,9 +234,12 @@ impl BlockManager {
         mut corrupt: Vec<BadReplica>,
     ) {
         let job = self.groups.jobs.get(&id);
-        if job.is_none_or(|job| job.attempt != attempt || job.pending.source != Some(worker)) {
+        let Some(job) =
+            job.filter(|job| job.attempt == attempt && job.pending.source == Some(worker))
+        else {
             return;
-        }
+        };
+        let knew_fingerprints = job.verification.as_ref() == self.groups.table[&id].verification();
         let (targets, layout) = (self.end_job(id), self.groups.table[&id].layout.clone());
         corrupt.retain(|bad| layout.index_of(bad.block.id).is_some());
         self.report_bad_blocks(self.now, &corrupt);
@@ -255,7 +262,7 @@ impl BlockManager {
             GroupOutcome::Inconsistent => {
                 let survey = self.survey(&self.groups.table[&id]);
                 // The missing data block may have come back in the meantime.
-                if survey.lacks_data() {
+                if knew_fingerprints && survey.lacks_data() {
                     self.update_group(id, |group| group.is_inconsistent = true);
                     self.event(BlockEvent::Inconsistent {
                         group: layout.block,

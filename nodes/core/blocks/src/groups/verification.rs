@@ -12,7 +12,11 @@ impl BlockManager {
     /// Sets the journaled fingerprints of a group. They apply only while the group has the
     /// generation stamp and length of `group`.
     pub fn set_verification(&mut self, group: Block, verification: Arc<Verification>) {
-        self.update_group(group.id, |it| it.recorded = Some((group, verification)));
+        self.update_group(group.id, |it| {
+            it.recorded = Some((group, verification));
+            // A new fingerprint may reveal which parity is right.
+            it.is_inconsistent = false;
+        });
         if self.is_populated() {
             self.groups.changed.insert(group.id);
         }
