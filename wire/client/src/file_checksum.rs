@@ -83,15 +83,16 @@ impl<R: Runtime> DistributedFileSystem<R> {
     pub async fn file_checksum(&self, path: &str) -> Result<FileChecksum, ClientError> {
         // As in HDFS, this counts as an access to the file.
         let host = self.shared.namenodes.host();
-        let located = self.locate(path, 0, u64::MAX, host, true).await?;
+        let mut located = self.locate(path, 0, u64::MAX, host, true).await?;
         if located.under_construction {
             let message = format!("Fail to get checksum, since file {path} is under construction.");
             let fault = Fault::new(FaultClass::AlreadyBeingCreated, message);
             return Err(fault.thrown_as(hadal_proto::JavaException::Io).into());
         }
         let mut blocks = Vec::with_capacity(located.blocks.len());
-        for block in located.blocks.iter().filter(|it| it.block.length > 0) {
-            blocks.push(self.block_checksum(path, &located, block).await?);
+        located.blocks.retain(|it| it.block.length > 0);
+        for index in 0..located.blocks.len() {
+            blocks.push(self.block_checksum(path, &mut located, index).await?);
         }
         FileChecksum::from_blocks(&blocks).ok_or_else(|| {
             let message = format!(
@@ -106,27 +107,32 @@ impl<R: Runtime> DistributedFileSystem<R> {
     async fn block_checksum(
         &self,
         path: &str,
-        file: &LocatedBlocks,
-        block: &LocatedBlock,
+        file: &mut LocatedBlocks,
+        index: usize,
     ) -> Result<BlockChecksum, ClientError> {
-        let error = match self.query_replicas(path, &file.pool, block).await {
-            Ok(checksum) => return Ok(checksum),
-            Err(error) => error,
-        };
-        let pinned = pinned_path(path, file.inode);
-        let fresh = self.locations(&pinned, block.offset, 1).await?;
-        let mut expected = block.block;
-        // An append to the live file changes the generation stamp of a snapshot's block, but not
-        // the bytes that the snapshot contains.
-        if is_snapshot_path(path)
-            && let Some(current) = fresh.blocks.first()
+        let rest = &mut file.blocks[index..];
+        if let Ok(checksum) = self.query_replicas(path, &file.pool, &rest[0]).await {
+            return Ok(checksum);
+        }
+        // Refresh the later blocks too, or each of them could run into the same timeouts.
+        let fresh = self
+            .locations(&pinned_path(path, file.inode), rest[0].offset, u64::MAX)
+            .await?;
+        for (old, new) in rest
+            .iter_mut()
+            .zip(fresh.blocks.into_iter().filter(|it| it.block.length > 0))
         {
-            expected.generation_stamp = current.block.generation_stamp;
+            let mut expected = old.block;
+            // An append to the live file changes the generation stamp of a snapshot's block, but
+            // not the bytes that the snapshot contains.
+            if is_snapshot_path(path) {
+                expected.generation_stamp = new.block.generation_stamp;
+            }
+            if new.block == expected {
+                *old = new;
+            }
         }
-        match fresh.blocks.iter().find(|it| it.block == expected) {
-            Some(block) => self.query_replicas(path, &file.pool, block).await,
-            None => Err(error),
-        }
+        self.query_replicas(path, &file.pool, &rest[0]).await
     }
 
     /// Requests a block's checksum from each of its DataNodes in turn, until one returns it.
