@@ -175,20 +175,10 @@ impl LocatedBlockProto {
 impl LocatedBlocksProto {
     pub(super) fn striped(file: &LocatedBlocks, policy: EcPolicy) -> Self {
         let last = file.last_block();
-        let open = last.filter(|last| last.under_construction);
-        // A writer may report a length that ends within a stripe, although the parity covers the
-        // whole stripe. Readers would pad the data with zeros and decode the wrong bytes.
-        let hidden = open.map_or(0, |open| open.block.length % policy.stripe_size());
-        let convert = |block: &LocatedBlock| {
-            let mut proto = LocatedBlockProto::new(&file.pool, block);
-            if open.is_some_and(|open| open.block.id == block.block.id) {
-                proto.b.num_bytes = Some(block.block.length - hidden);
-            }
-            proto
-        };
+        let convert = |block: &LocatedBlock| LocatedBlockProto::new(&file.pool, block);
         let blocks = file.blocks.iter().map(convert);
         Self {
-            file_length: file.file_length - hidden,
+            file_length: file.file_length,
             // Java's binary search can mistake an empty group for the end of the previous one.
             blocks: blocks.filter(|it| it.b.num_bytes() > 0).collect(),
             under_construction: file.under_construction,
@@ -211,7 +201,7 @@ mod tests {
     const POLICY: EcPolicy = EcPolicy::SYSTEM[1];
 
     /// Returns a file with one group, in which index 1 is lost and index 2 has two replicas.
-    fn file(length: u64, under_construction: bool) -> LocatedBlocks {
+    fn file(length: u64) -> LocatedBlocks {
         let block = Block {
             id: BlockId(1).to_group(),
             generation_stamp: GenerationStamp(1001),
@@ -239,7 +229,7 @@ mod tests {
             offset: 0,
             locations: vec![member((0, 99)).target],
             corrupt: false,
-            under_construction,
+            under_construction: false,
             lacks_members: false,
             corrupt_replicas: 0,
             token: Default::default(),
@@ -249,7 +239,7 @@ mod tests {
             pool: BlockPoolId("BP-1".into()),
             inode: InodeId(9),
             file_length: length,
-            under_construction,
+            under_construction: false,
             blocks: vec![located],
             is_readable: true,
             tail: None,
@@ -272,9 +262,7 @@ mod tests {
 
     #[test]
     fn each_index_has_its_best_replica_and_a_token() {
-        let group = LocatedBlocksProto::new(&file(5 << 20, false))
-            .blocks
-            .remove(0);
+        let group = LocatedBlocksProto::new(&file(5 << 20)).blocks.remove(0);
         assert_eq!(group.b.to_string(), "BP-1:blk_-9223372036854775792_1001");
         assert_eq!(group.block_indices(), [0, 2, 4]);
         assert_eq!(ports(&group), [10, 20, 40]);
@@ -285,23 +273,11 @@ mod tests {
 
     #[test]
     fn converted_block_looks_replicated() {
-        let mut file = file(100, false);
+        let mut file = file(100);
         let located = &mut file.blocks[0];
         located.group.as_mut().unwrap().group.converted = vec![located.block];
         let block = LocatedBlockProto::new(&file.pool, located);
         assert_eq!(ports(&block), [99]);
         assert!(block.block_indices.is_none() && !block.block_token.is_group_token());
-    }
-
-    #[test]
-    fn readers_see_the_whole_stripes_of_an_open_group() {
-        let stripe = POLICY.stripe_size();
-        for (recorded, visible) in [(0, 0), (100, 0), (stripe, stripe), (stripe + 1, stripe)] {
-            let proto = LocatedBlocksProto::new(&file(recorded, true));
-            assert!(proto.is_last_block_complete);
-            assert_eq!(proto.file_length, visible);
-            assert_eq!(proto.blocks.len(), usize::from(visible > 0));
-            assert_eq!(proto.last_block.unwrap().b.num_bytes, Some(visible));
-        }
     }
 }
