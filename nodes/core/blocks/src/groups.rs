@@ -49,6 +49,10 @@ impl Indices {
         self.0 = self.0 & !(1 << index) | u16::from(is_included) << index;
     }
 
+    fn is_within(self, other: Self) -> bool {
+        self.0 & !other.0 == 0
+    }
+
     fn len(self) -> usize {
         self.0.count_ones() as usize
     }
@@ -81,8 +85,8 @@ struct Group {
     /// The nonempty members that have a live replica. Data blocks that are replicated do not report
     /// their changes, so this is accurate only if [`Self::relies_on_parity`].
     live: Indices,
-    /// See [`GroupHealth::Inconsistent`].
-    is_inconsistent: bool,
+    /// The members from which a rebuild failed, if the group is [`GroupHealth::Inconsistent`].
+    contradicting: Option<Indices>,
     has_corrupt: bool,
     is_badly_distributed: bool,
     /// The journaled fingerprints, and the version of the group that they describe.
@@ -95,7 +99,7 @@ impl Group {
             layout,
             kind,
             live: Indices::default(),
-            is_inconsistent: false,
+            contradicting: None,
             has_corrupt: false,
             is_badly_distributed: false,
             recorded: None,
@@ -160,7 +164,7 @@ impl Group {
         match available.len() {
             _ if !self.is_complete() => GroupHealth::Unverified,
             count if count < needed => GroupHealth::Lost,
-            _ if self.is_inconsistent => GroupHealth::Inconsistent,
+            _ if self.contradicting.is_some() => GroupHealth::Inconsistent,
             count if count == needed && lacks_unknown_data => GroupHealth::Unverifiable,
             _ if self.is_verified() => GroupHealth::Verified,
             _ => GroupHealth::Unverified,
@@ -168,7 +172,8 @@ impl Group {
     }
 
     fn is_missing(&self) -> bool {
-        self.relies_on_parity() && (self.is_inconsistent || self.live.len() < self.layout.needed())
+        self.relies_on_parity()
+            && (self.contradicting.is_some() || self.live.len() < self.layout.needed())
     }
 }
 

@@ -32,7 +32,7 @@ impl BlockManager {
             members.extend(targets.map(|target| LocatedMember { index, target }));
         }
         let health = group.health(members.iter().map(|it| it.index).collect());
-        if group.is_inconsistent {
+        if group.contradicting.is_some() {
             members.retain(|it| it.index < policy.data());
         }
         Some(LocatedGroup {
@@ -74,7 +74,7 @@ impl BlockManager {
             });
             located.corrupt_replicas = corrupt.flatten().count().try_into().unwrap_or(u16::MAX);
             located.corrupt =
-                !is_readable && (group.is_inconsistent || located.corrupt_replicas > 0);
+                !is_readable && (group.contradicting.is_some() || located.corrupt_replicas > 0);
             located.block = group.layout.block;
             located.locations = found.members.iter().map(|it| it.target.clone()).collect();
             located.group = Some(Box::new(found));
@@ -153,7 +153,7 @@ impl BlockManager {
         self.groups.containing(member).is_some_and(|group| {
             let survey = self.survey(group);
             group.is_complete()
-                && !group.is_inconsistent
+                && !group.contradicting.is_some()
                 && survey.having(|it| self.nodes.is_serving(it)).len() >= survey.needed
         })
     }

@@ -21,6 +21,7 @@ pub(super) struct Job {
     attempt: u64,
     /// The job's share of the transfer windows. The worker counts as the source.
     pending: Pending,
+    sources: Indices,
     /// What the worker was told to verify against.
     verification: Option<Verification>,
     /// The index and the new storage of each member that is being rebuilt.
@@ -59,9 +60,13 @@ impl BlockManager {
             && !self.nodes.owner(storage).stale
     }
 
+    pub(super) fn sources(&self, survey: &Survey) -> Indices {
+        survey.having(|it| self.is_source(it))
+    }
+
     /// Returns the members that can be read now, if they suffice to verify a decoded block.
     fn verifiable_sources(&self, id: BlockId, survey: &Survey) -> Option<Indices> {
-        let sources = survey.having(|it| self.is_source(it));
+        let sources = self.sources(survey);
         let health = self.groups.table[&id].health(sources);
         matches!(health, GroupHealth::Verified | GroupHealth::Unverified).then_some(sources)
     }
@@ -193,6 +198,7 @@ impl BlockManager {
             Job {
                 attempt,
                 pending,
+                sources: self.sources(survey),
                 verification,
                 targets,
             },
@@ -239,6 +245,7 @@ impl BlockManager {
         else {
             return;
         };
+        let sources = job.sources;
         let knew_fingerprints = job.verification.as_ref() == self.groups.table[&id].verification();
         let (targets, layout) = (self.end_job(id), self.groups.table[&id].layout.clone());
         corrupt.retain(|bad| layout.index_of(bad.block.id).is_some());
@@ -260,10 +267,8 @@ impl BlockManager {
                     > 0
             }
             GroupOutcome::Inconsistent => {
-                let survey = self.survey(&self.groups.table[&id]);
-                // The missing data block may have come back in the meantime.
-                if knew_fingerprints && survey.lacks_data() {
-                    self.update_group(id, |group| group.is_inconsistent = true);
+                if knew_fingerprints {
+                    self.update_group(id, |group| group.contradicting = Some(sources));
                     self.event(BlockEvent::Inconsistent {
                         group: layout.block,
                     });

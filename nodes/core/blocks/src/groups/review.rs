@@ -46,8 +46,10 @@ impl BlockManager {
         if is_live != group.live.contains(index) {
             self.update_group(id, |group| {
                 group.live.set(index, is_live);
-                // Another source may reveal which parity is right.
-                group.is_inconsistent &= !is_live;
+                // A standby does no reviews, so it would otherwise never notice.
+                group
+                    .contradicting
+                    .take_if(|tried| is_live && !tried.contains(index));
             });
         }
         let group = &self.groups.table[&id];
@@ -114,9 +116,11 @@ impl BlockManager {
     /// Returns the survey if the group is queued.
     pub(super) fn review_group(&mut self, id: BlockId) -> Option<Survey> {
         let survey = self.survey(self.groups.table.get(&id).filter(|it| it.is_complete())?);
-        // The replicated data blocks of a converted group return without a call to `member_changed`.
-        if self.groups.table[&id].is_inconsistent && !survey.lacks_data() {
-            self.update_group(id, |group| group.is_inconsistent = false);
+        // Another source may be the missing block, or may reveal which parity is right.
+        if let Some(tried) = self.groups.table[&id].contradicting
+            && !self.sources(&survey).is_within(tried)
+        {
+            self.update_group(id, |group| group.contradicting = None);
         }
         let mut is_waiting = self.delete_excess_members(&survey);
         let mut has_corrupt = false;

@@ -41,12 +41,6 @@ impl Survey {
         members.map(|it| it.index).collect()
     }
 
-    pub(super) fn lacks_data(&self) -> bool {
-        self.members[..self.needed]
-            .iter()
-            .any(|it| it.replicas.is_empty())
-    }
-
     pub(super) fn live(&self) -> Indices {
         self.having(|_| true)
     }

@@ -15,7 +15,7 @@ impl BlockManager {
         self.update_group(group.id, |it| {
             it.recorded = Some((group, verification));
             // A new fingerprint may reveal which parity is right.
-            it.is_inconsistent = false;
+            it.contradicting = None;
         });
         if self.is_populated() {
             self.groups.changed.insert(group.id);
