@@ -1,6 +1,9 @@
 package suites;
 
+import java.io.FileDescriptor;
+import java.io.FileOutputStream;
 import java.io.IOException;
+import java.io.PrintStream;
 import java.io.UncheckedIOException;
 import java.lang.ProcessBuilder.Redirect;
 import java.nio.file.Files;
@@ -19,6 +22,8 @@ import java.util.concurrent.TimeUnit;
 
 /** Hadal processes on this host: one JournalNode, one NameNode, and DataNodes dn1, dn2 and so on. */
 public final class HadalCluster {
+  /** Bypasses {@code System.err}, which some tests capture and expect to stay empty. */
+  private static final PrintStream LOG = new PrintStream(new FileOutputStream(FileDescriptor.err), true);
   public static final String NAMENODE = "nn1";
   public static final int MAX_DATANODES = 16;
   private static final String JOURNALNODE = "jn1";
@@ -148,7 +153,7 @@ public final class HadalCluster {
         BINARY, role(node), "--id", node, "--config", writeConfig(node).toString());
     Files.createDirectories(log(node).getParent());
     command.redirectErrorStream(true).redirectOutput(Redirect.appendTo(log(node).toFile()));
-    System.err.println("Starting " + log(node));
+    LOG.println("Starting " + log(node));
     processes.put(node, CompletableFuture.supplyAsync(() -> {
       try {
         return command.start();

@@ -238,7 +238,7 @@ public final class Runner {
     List<String> hadalSettings = new ArrayList<>(classes.getOrDefault(selection.className(), List.of()));
     hadalSettings.addAll(settings);
     List<String> command = new ArrayList<>(List.of(
-        "java", "-ea", "-Xmx1g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+        "java", "-ea", "-Xmx3g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
         "-Djava.net.preferIPv4Stack=true",
         "-Djava.io.tmpdir=" + scratch,
         "-Dlog4j.configuration=" + SOURCE.resolve("log4j.properties").toUri(),
