@@ -436,7 +436,7 @@ calls! {
 
     /// Enables, disables or removes a policy.
     @since(4) 102 => SetPolicyState { policy: String, state: PolicyState }
-    where kind = mutation("Cannot change erasure coding policy", Retry::Done), paths = [],
+    where kind = mutation("Cannot remove erasure coding policy", Retry::Done), paths = [],
         audit = Audit::always(match state {
             PolicyState::Enabled => "enableErasureCodingPolicy",
             PolicyState::Disabled => "disableErasureCodingPolicy",

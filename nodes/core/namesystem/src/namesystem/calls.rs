@@ -12,6 +12,7 @@ use core::cell::OnceCell;
 use core::net::SocketAddr;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Kind, Reply, Request, Response};
+use hadal_proto::erasure::PolicyState;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
 use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
@@ -235,6 +236,18 @@ impl Namesystem {
                 return Ok(Reply { txid, response });
             }
             if self.blocks.in_safe_mode() {
+                // HDFS has a separate call, and a separate message, for each state.
+                let refusal = match &request {
+                    Request::SetPolicyState {
+                        state: PolicyState::Enabled,
+                        ..
+                    } => "Cannot enable erasure coding policy",
+                    Request::SetPolicyState {
+                        state: PolicyState::Disabled,
+                        ..
+                    } => "Cannot disable erasure coding policy",
+                    _ => refusal,
+                };
                 let mut paths = request.paths().into_iter();
                 let path = paths.find_map(|path| path.single()).unwrap_or_default();
                 return Err(self.safe_mode_fault(&format!("{refusal}{path}")).into());
