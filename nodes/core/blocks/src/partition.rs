@@ -335,6 +335,7 @@ impl Partition {
         let mut obsolete = ObsoleteReplicas::new();
         if let Some(entry) = entry
             && entry.state() == BlockState::Committed
+            && !self.is_recovering(key)
             && self.live(entry) >= usize::from(view.config.min_replication)
         {
             out.push(Effect::Completed {

@@ -117,6 +117,14 @@ impl Open {
 }
 
 impl Partition {
+    /// Returns whether a block recovery has been started. Late reports must not complete the block
+    /// then, because the recovery may already be changing its replicas.
+    pub(crate) fn is_recovering(&self, key: u64) -> bool {
+        self.open
+            .get(&key)
+            .is_some_and(|open| open.recovery.is_some())
+    }
+
     /// Sets the block's final length and generation stamp. Replicas that were reported as FINALIZED
     /// with matching values become good replicas.
     pub(crate) fn commit(

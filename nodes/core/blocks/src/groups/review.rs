@@ -54,7 +54,11 @@ impl BlockManager {
         }
         let group = &self.groups.table[&id];
         // Replicas are live only once the group has been committed.
-        if is_live && group.layout.is_striped() && group.live.len() >= group.layout.needed() {
+        if is_live
+            && group.layout.is_striped()
+            && group.live.len() >= group.layout.needed()
+            && !self.partitions[partition_of(id)].is_recovering(mix(id))
+        {
             self.complete_group(id);
             let is_new = self
                 .groups

@@ -422,3 +422,28 @@ fn corrupt_replica_on_the_only_free_datanode_does_not_block_decommissioning() {
     assert_eq!(w.state(4), "decommissioned");
     assert_eq!(BTreeSet::from_iter(w.holders(&group)).len(), 6);
 }
+
+/// Found by seed 772 of the simulator's `erasure` scenario.
+#[test]
+fn late_report_does_not_complete_a_group_or_block_that_is_being_recovered() {
+    let mut w = World::active(config(), &[RACK; 5]);
+    let group = w.striped_on(10 << 20, &[0, 1]);
+    let (replicated, txid) = (
+        Block {
+            length: 100,
+            ..w.allocate(1)
+        },
+        w.next_txid(),
+    );
+    w.change_now(2, ChangeKind::Receiving, replicated);
+    w.m.committed(txid, replicated);
+    for (id, late) in [
+        (group.block.id, group.member(2)),
+        (replicated.id, replicated),
+    ] {
+        let stamp = GenerationStamp(w.new_stamp());
+        w.m.start_recovery(w.now, txid, id, stamp, None).unwrap();
+        w.received(2, late);
+        assert_eq!(w.m.check_recovery(id, stamp), Ok(()));
+    }
+}
