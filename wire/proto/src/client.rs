@@ -424,6 +424,8 @@ wire_struct! {
         pub rack: String,
         /// The kind of device behind the storage.
         @since(3, StorageType::Disk) pub storage_type: StorageType,
+        /// The port of the DataNode's HTTP server, or 0 if it has none.
+        @since(4, 0) pub http_port: u16,
     }
 }
 

@@ -241,6 +241,14 @@ wire_struct! {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HttpAddress(pub Option<SocketAddr>);
 
+impl HttpAddress {
+    /// Returns the port, or 0 if there is no HTTP server.
+    #[must_use]
+    pub fn port(self) -> u16 {
+        self.0.map_or(0, |address| address.port())
+    }
+}
+
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |address| address.fmt(f))

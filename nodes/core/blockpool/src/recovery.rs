@@ -405,6 +405,7 @@ mod tests {
             shards: 1,
             rack: "/r".into(),
             storage_type: Default::default(),
+            http_port: 0,
         };
         RecoveryWork {
             block: block(5, 0),

@@ -256,6 +256,7 @@ impl Registry {
             shards: node.shards,
             rack: self.racks[node.rack as usize].clone(),
             storage_type: self.type_of(storage),
+            http_port: node.http_address.port(),
         }
     }
 

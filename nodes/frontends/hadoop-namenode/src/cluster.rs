@@ -319,9 +319,8 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64) -> DatanodeInfoProto {
         shards: node.shards,
         rack: node.rack.clone(),
         storage_type: Default::default(),
+        http_port: node.http_address.port(),
     });
-    let http = node.http_address.0;
-    info.id.info_port = http.map_or(0, |http| http.port().into());
     let sum = |part: fn(&StorageReport) -> u64| node.storages.iter().map(part).sum::<u64>();
     let (capacity, used, remaining) = (
         sum(|storage| storage.capacity),

@@ -358,6 +358,7 @@ mod tests {
             shards: 1,
             rack: "/r1".into(),
             storage_type: Default::default(),
+            http_port: 0,
         };
         let block = LocatedBlock {
             block: Block {

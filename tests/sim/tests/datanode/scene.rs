@@ -485,6 +485,7 @@ impl Scene {
             shards: 1,
             rack: "/default-rack".into(),
             storage_type: Default::default(),
+            http_port: 0,
         }
     }
 

@@ -18,6 +18,7 @@ fn node(number: u128) -> ReplicaTarget {
         shards: 1,
         rack: String::new(),
         storage_type: Default::default(),
+        http_port: 0,
     }
 }
 

@@ -120,7 +120,7 @@ impl DatanodeIdProto {
             ip_addr: ip,
             datanode_uuid,
             xfer_port: port,
-            info_port: 0,
+            info_port: target.http_port.into(),
             ipc_port: port,
         }
     }
@@ -155,6 +155,7 @@ impl DatanodeIdProto {
             shards,
             rack: String::new(),
             storage_type: Default::default(),
+            http_port: 0,
         })
     }
 }
@@ -489,6 +490,7 @@ mod tests {
             shards,
             rack: "/default-rack".into(),
             storage_type: Default::default(),
+            http_port: 0,
         }
     }
 

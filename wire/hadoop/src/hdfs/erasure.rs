@@ -217,6 +217,7 @@ mod tests {
                 shards: 1,
                 rack: String::new(),
                 storage_type: Default::default(),
+                http_port: 0,
             },
         };
         let group = LocatedGroup {

@@ -106,6 +106,7 @@ fn move_target(node: &DatanodeStatus, storage_type: StorageType) -> ReplicaTarge
         shards: node.shards,
         rack: node.rack.clone(),
         storage_type,
+        http_port: 0,
     }
 }
 

@@ -341,6 +341,7 @@ pub(super) mod tests {
                     shards: 1,
                     rack: "/default-rack".into(),
                     storage_type: Default::default(),
+                    http_port: 0,
                 })
                 .collect(),
             corrupt,

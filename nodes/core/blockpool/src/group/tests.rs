@@ -47,6 +47,7 @@ fn member(index: u8) -> LocatedMember {
         shards: 1,
         rack: "/rack".into(),
         storage_type: Default::default(),
+        http_port: 0,
     };
     LocatedMember { index, target }
 }

@@ -313,6 +313,7 @@ fn abandon_fsync_and_pipeline_updates() {
         shards: 1,
         rack: "/default-rack".into(),
         storage_type: Default::default(),
+        http_port: 0,
     }];
     let extended = expect_block(world.ok(Request::GetAdditionalDatanode {
         path: "/f".into(),
