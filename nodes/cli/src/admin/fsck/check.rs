@@ -146,10 +146,14 @@ impl FileCheck {
         }
     }
 
-    /// Returns the policy of a striped file, or that of a file's first converted block.
+    /// Returns the policy of a striped file, or the weakest one among a file's converted blocks.
     pub(super) fn ec_policy(&self) -> Option<EcPolicy> {
-        let first = self.blocks.iter().find_map(BlockCheck::group);
-        self.striping.or(first.map(|located| located.group.policy))
+        let policies = self
+            .blocks
+            .iter()
+            .filter_map(|it| Some(it.group()?.group.policy));
+        self.striping
+            .or(policies.min_by_key(|policy| policy.parity()))
     }
 
     /// Iterates over the blocks, keeping those of one converted group together.

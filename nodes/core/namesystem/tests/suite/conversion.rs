@@ -351,3 +351,14 @@ fn no_replicas_are_dropped_during_a_rolling_upgrade() {
     cluster.check(&[], 6 * BLOCK);
     assert_eq!(cluster.replicas(blocks[0]), Some(3));
 }
+
+#[test]
+fn converting_with_another_policy_is_refused() {
+    let mut cluster = Cluster::new();
+    cluster.write_encoded("/f", &[BLOCK; 2]);
+    let (_, message) = cluster.world.fails(convert("/f", Some("RS-6-3-1024k"), ""));
+    assert!(
+        message.contains("already converted with XOR-2-1"),
+        "{message}"
+    );
+}

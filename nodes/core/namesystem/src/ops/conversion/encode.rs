@@ -36,6 +36,15 @@ impl Namesystem {
         files: &[InodeId],
         policy: EcPolicy,
     ) -> Result<ConversionPage, Fault> {
+        for file in files {
+            if let Some(existing) = self.converted_with(*file).find(|it| *it != policy) {
+                let path = self.state.tree.path_of(*file);
+                return Err(refused(format!(
+                    "{path} is already converted with {existing}; to use {policy} instead, undo \
+                     the conversion first (hadal ec -convert {path} -undo)"
+                )));
+            }
+        }
         let plan = self.plan_conversion(files, policy);
         let (datanodes, _) = self.blocks.topology();
         for (inode, group) in &plan.groups {
@@ -55,9 +64,19 @@ impl Namesystem {
     pub(super) fn plan_conversion(&self, files: &[InodeId], policy: EcPolicy) -> Plan {
         let mut plan = Plan::default();
         for file in files {
+            // A file is only as safe as its weakest group, so a rule never mixes policies.
+            let policy = self.converted_with(*file).next().unwrap_or(policy);
             self.plan_file(*file, policy, &mut plan);
         }
         plan
+    }
+
+    /// Iterates over the policies of a file's groups, except those that are being restored.
+    fn converted_with(&self, file: InodeId) -> impl Iterator<Item = EcPolicy> {
+        let groups = self.state.tree.groups_of(file);
+        groups
+            .filter(|it| it.phase != ConversionPhase::Restoring)
+            .map(|it| it.group.policy)
     }
 
     fn plan_file(&self, inode: InodeId, policy: EcPolicy, plan: &mut Plan) {
