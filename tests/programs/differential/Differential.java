@@ -173,7 +173,7 @@ public final class Differential {
         ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
     if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, paths)
-        && !isChargeForMovedInode(call, paths)) {
+        && !isChargeForMovedInode(call, paths) && !leavesParentsBehind(call, before, expected, paths)) {
       String path = paths.last();
       Fields wanted = hdfs.tree.fields(path);
       Fields found = hadal.tree.fields(path);
@@ -224,6 +224,7 @@ public final class Differential {
       case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
+              || skipsCheckOfCurrentState(call, expected, actual)
               // HDFS compares a directory with a state in which it did not exist.
               || !expected.failed() && actual.says("Directory does not exist in snapshot");
       default -> false;
@@ -272,6 +273,27 @@ public final class Differential {
     String top = Tree.child(call.paths().get(0), "");
     return denial.group(1).startsWith(top) && !denial.group(1).equals(top)
         && !actual.fields().mentions("./" + denial.group(1).substring(top.length()));
+  }
+
+  /** HDFS creates a file's missing parents before it looks up the storage policy. */
+  private boolean leavesParentsBehind(Call call, Tree before, Outcome expected, SortedSet<String> paths) {
+    return call.method().equals("create") && expected.says("Cannot find a block policy")
+        && paths.stream().anyMatch(path -> !before.entries().containsKey(path))
+        && paths.stream().allMatch(path -> call.paths().get(0).startsWith(Tree.child(path, ""))
+            && before.fields(path).differences(hadal.tree.fields(path)).isEmpty());
+  }
+
+  /**
+   * For the current state, HDFS's RPC checks the path {@code .snapshot/}, which has no inode, so it
+   * requires only EXECUTE. Its WebHDFS checks the directory itself, so it requires only READ.
+   */
+  private static boolean skipsCheckOfCurrentState(Call call, Outcome expected, Outcome actual) {
+    boolean from = call.arguments().contains("from=");
+    boolean to = call.arguments().contains("to=");
+    String inode = ", inode=\"" + call.paths().get(0) + '"';
+    return call.route() == Call.Route.WEB
+        ? from && to && !expected.denied() && actual.says("access=EXECUTE" + inode)
+        : from != to && !expected.failed() && actual.says("access=READ" + inode);
   }
 
   private void report(Call call, Tree before, String difference, String expected, String actual) {
