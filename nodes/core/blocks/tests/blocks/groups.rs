@@ -447,3 +447,39 @@ fn late_report_does_not_complete_a_group_or_block_that_is_being_recovered() {
         assert_eq!(w.m.check_recovery(id, stamp), Ok(()));
     }
 }
+
+/// Found by seeds 40 and 149 of the simulator's `erasure` scenario.
+#[test]
+fn inconsistent_group_is_retried_with_a_new_fingerprint_or_source() {
+    for learns_fingerprint in [true, false] {
+        let mut w = World::active(config(), &[RACK; 6]);
+        let group = w.striped_on(10 << 20, &[0, 1, 2, 3, 4]);
+        w.deleted(0, group.member(0));
+        w.run_due();
+        w.round();
+        for dn in [0, 5] {
+            for action in w.execute(dn) {
+                if let Action::ProcessGroup { work } = action {
+                    let request = Request::GroupProcessed {
+                        uuid: w.dns[dn].uuid,
+                        group: group.block.id,
+                        attempt: work.attempt,
+                        outcome: GroupOutcome::Inconsistent,
+                        corrupt: Vec::new(),
+                    };
+                    w.call(dn, request).unwrap();
+                }
+            }
+        }
+        assert_eq!(w.holders(&group), [1, 2], "readers must not get the parity");
+
+        if learns_fingerprint {
+            let fingerprints = vec![Some(fingerprint(1))];
+            w.m.set_verification(group.block, Verification { fingerprints }.into());
+        } else {
+            w.received(0, group.member(0));
+        }
+        w.settle();
+        assert_eq!(w.health(&group), GroupHealth::Verified);
+    }
+}
