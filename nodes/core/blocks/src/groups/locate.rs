@@ -153,7 +153,7 @@ impl BlockManager {
         self.groups.containing(member).is_some_and(|group| {
             let survey = self.survey(group);
             group.is_complete()
-                && !group.contradicting.is_some()
+                && group.contradicting.is_none()
                 && survey.having(|it| self.nodes.is_serving(it)).len() >= survey.needed
         })
     }
