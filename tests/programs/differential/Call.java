@@ -27,6 +27,12 @@ record Call(Route route, String method, boolean mutates, String user, List<?> ar
     return targets().stream().map(Target::plain).toList();
   }
 
+  /** Returns the value of the argument {@code name=value}. */
+  String named(String name) {
+    return arguments.stream().map(String::valueOf).filter(text -> text.startsWith(name + "="))
+        .findFirst().orElseThrow().substring(name.length() + 1);
+  }
+
   boolean involvesSnapshot() {
     return targets().stream().map(Target::text).anyMatch(Tree::isInSnapshot);
   }

@@ -203,7 +203,7 @@ public final class Differential {
   }
 
   /** Recognizes the deliberate differences from HDFS that CHANGELOG.md and the handbook list. */
-  private static boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
+  private boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
     return switch (call.method()) {
       // Hadal waits briefly for the recovery. The files must still be equal once both are closed.
       case "recoverLease" -> expected.kind().equals("false") && actual.kind().equals("true");
@@ -224,7 +224,7 @@ public final class Differential {
       case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
-              || skipsCheckOfCurrentState(call, expected, actual)
+              || skipsCheckOfCurrentState(call, expected, actual) || listsUnchangedDirectory(call, expected, actual)
               // HDFS compares a directory with a state in which it did not exist.
               || !expected.failed() && actual.says("Directory does not exist in snapshot");
       default -> false;
@@ -294,6 +294,21 @@ public final class Differential {
     return call.route() == Call.Route.WEB
         ? from && to && !expected.denied() && actual.says("access=EXECUTE" + inode)
         : from != to && !expected.failed() && actual.says("access=READ" + inode);
+  }
+
+  /**
+   * After a no-op metadata change between two snapshots, HDFS compares the directory with its
+   * current inode. A later change then adds an M entry to the diff between those snapshots.
+   */
+  private boolean listsUnchangedDirectory(Call call, Outcome expected, Outcome actual) {
+    if (expected.failed() || actual.failed()) {
+      return false;
+    }
+    Set<String> unchanged = hdfs.tree.unchangedDirectories(call.paths().get(0), call.named("from"), call.named("to"));
+    List<String> found = actual.fields().items();
+    List<String> wanted = new ArrayList<>(expected.fields().items());
+    return wanted.removeIf(line -> !found.contains(line) && line.startsWith("M\t")
+        && unchanged.contains(line.substring(2))) && wanted.equals(found);
   }
 
   private void report(Call call, Tree before, String difference, String expected, String actual) {

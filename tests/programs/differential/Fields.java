@@ -113,6 +113,11 @@ final class Fields {
     return values.get(name);
   }
 
+  /** For a list of plain values, returns them in order. */
+  List<String> items() {
+    return values.keySet().stream().filter(name -> name.endsWith(".value")).map(this::get).toList();
+  }
+
   /** Returns the names of the fields whose values differ. */
   Set<String> differences(Fields other) {
     Set<String> names = new LinkedHashSet<>(values.keySet());

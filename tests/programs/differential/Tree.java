@@ -2,6 +2,7 @@ import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.SortedMap;
 import java.util.SortedSet;
 import java.util.TreeMap;
@@ -80,6 +81,52 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
       String location = child(path, "").replaceFirst("/\\.snapshot/[^/]+", "");
       return !locations.computeIfAbsent(entries.get(path).status.getFileId(), id -> location).equals(location);
     });
+  }
+
+  /**
+   * The directories at or below {@code top} that have the same metadata and entries in two snapshots.
+   * Paths are relative, as in a snapshot diff. A renamed directory appears under both of its paths.
+   */
+  Set<String> unchangedDirectories(String top, String from, String to) {
+    Set<String> unchanged = new TreeSet<>();
+    Map<Long, String> others = directoriesInSnapshot(top, to);
+    directoriesInSnapshot(top, from).forEach((id, path) -> {
+      String other = others.get(id);
+      if (other != null && childIds(path).equals(childIds(other))
+          && Set.of("name", "mtime").containsAll(fields(path).differences(fields(other)))) {
+        unchanged.add("." + path.substring(inSnapshot(top, from).length()));
+        unchanged.add("." + other.substring(inSnapshot(top, to).length()));
+      }
+    });
+    return unchanged;
+  }
+
+  private Map<Long, String> directoriesInSnapshot(String top, String snapshot) {
+    String prefix = inSnapshot(top, snapshot) + "/";
+    Map<Long, String> directories = new TreeMap<>();
+    paths(entry -> entry.status.isDirectory()).stream()
+        .filter(path -> (path + "/").startsWith(prefix))
+        .forEach(path -> directories.put(entries.get(path).status.getFileId(), path));
+    return directories;
+  }
+
+  /** The location of a path in a snapshot of its nearest snapshottable directory. */
+  private String inSnapshot(String path, String snapshot) {
+    String root = path;
+    while (!root.isEmpty() && !snapshots.containsKey(root)) {
+      root = root.substring(0, root.lastIndexOf('/'));
+    }
+    return child(root, ".snapshot/" + snapshot) + path.substring(root.length());
+  }
+
+  private Map<String, Long> childIds(String directory) {
+    Map<String, Long> ids = new TreeMap<>();
+    entries.forEach((path, entry) -> {
+      if (path.equals(child(directory, entry.status.getLocalName()))) {
+        ids.put(entry.status.getLocalName(), entry.status.getFileId());
+      }
+    });
+    return ids;
   }
 
   /** The entry at a path, or the value "absent". */
