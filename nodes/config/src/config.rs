@@ -1,6 +1,7 @@
 //! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
+use crate::security::Security;
 use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
 use hadal_env::Address;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ sections! {
         pub datanode: Datanode,
         /// Access for Hadoop clients.
         pub hadoop: Hadoop,
+        /// Kerberos authentication, delegation tokens and encryption for Hadoop clients.
+        pub security: Security,
         /// Each node's web UI, metrics and health endpoint.
         pub console: Console,
         /// Clients on this host.
@@ -395,7 +398,7 @@ section! {
     pub struct Hadoop {
         /// Whether NameNodes and DataNodes also serve the Hadoop protocols. A node serves `hdfs://`
         /// over TCP, using the same port number as for QUIC, and serves WebHDFS on its HTTP port.
-        /// As in HDFS without Kerberos, nodes trust the user name that a client sends.
+        /// Unless `security.kerberos` is on, nodes trust the user name that a client sends.
         pub enabled: bool = true,
         /// The address that the Hadoop RPC and WebHDFS servers listen on. To accept clients from
         /// other hosts, use `0.0.0.0` or an address that they can reach.
@@ -410,7 +413,8 @@ section! {
         pub host_names: Vec<String> = Vec::new(),
         /// Users that clients can act as. If empty, all users are allowed.
         pub users: Vec<String> = Vec::new(),
-        /// Whether clients on other hosts can act as the superuser.
+        /// Whether unauthenticated clients on other hosts can act as the superuser. Has no effect
+        /// if `security.kerberos` is on.
         pub remote_superuser: bool = false,
         /// Services, such as Hive, that can impersonate other users (`hadoop.proxyuser.*`). Each
         /// entry gives the service's `name`, the `hosts` (addresses, networks or host names) that

@@ -6,6 +6,7 @@ pub mod config;
 mod declare;
 mod federation;
 mod load;
+pub mod security;
 mod settings;
 mod units;
 

@@ -1,0 +1,97 @@
+//! The `[security]` section.
+
+use crate::declare::{Form, SectionText, SettingText, choice, section};
+use crate::units::Duration;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+section! {
+    /// Kerberos authentication, delegation tokens and encryption for Hadoop clients.
+    pub struct Security {
+        /// Require a Kerberos ticket or a token from every user who has no certificate
+        /// (`hadoop.security.authentication`). Must be the same on all hosts.
+        pub kerberos: bool = false,
+        /// The Kerberos configuration file. If empty, `KRB5_CONFIG` or `/etc/krb5.conf` is used.
+        pub krb5_conf: PathBuf = PathBuf::new(),
+        /// The NameNodes' principal. `_HOST` stands for each NameNode's full host name, and the
+        /// realm can be omitted if it is the default realm (`dfs.namenode.kerberos.principal`).
+        pub namenode_principal: String = "nn/_HOST".into(),
+        /// The keytab for `namenode_principal` (`dfs.namenode.keytab.file`). It is read at every
+        /// login, so keys can be replaced without a restart.
+        pub keytab: PathBuf = "/etc/hadal/hadal.keytab".into(),
+        /// The principal for WebHDFS and the web UI. `*` accepts every `HTTP` principal in the
+        /// keytab (`dfs.web.authentication.kerberos.principal`).
+        pub http_principal: String = "HTTP/_HOST".into(),
+        /// The keytab for `http_principal`. If empty, `keytab` is used
+        /// (`dfs.web.authentication.kerberos.keytab`).
+        pub http_keytab: PathBuf = PathBuf::new(),
+        /// Rules that map principals to user names. The first rule that matches wins, and a
+        /// principal that matches none is rejected (`hadoop.security.auth_to_local`).
+        pub auth_to_local: Vec<String> = vec!["DEFAULT".into()],
+        /// The protection levels that Hadoop RPC clients can choose from: `authentication`,
+        /// `integrity` and `privacy` (`hadoop.rpc.protection`).
+        pub rpc_protection: Vec<Protection> = vec![Protection::Authentication],
+        /// Accept unprotected RPC requests on a connection that negotiated `integrity` or
+        /// `privacy`, as HDFS does. The Go client needs this, but it lets an attacker on the
+        /// network inject calls.
+        pub allow_unwrapped_rpc: bool = false,
+        /// The protection levels for Hadoop clients' block transfers when `kerberos` is on
+        /// (`dfs.data.transfer.protection`). If empty, clients skip SASL and present only their
+        /// block tokens.
+        pub data_transfer_protection: Vec<Protection> = vec![Protection::Authentication],
+        /// Make Hadoop clients encrypt block transfers, whatever their own settings are. Overrides
+        /// `data_transfer_protection`, and must be the same on all hosts
+        /// (`dfs.encrypt.data.transfer`).
+        pub encrypt_data_transfer: bool = false,
+        /// The ciphers offered for `privacy` when a client logs in with a token. DIGEST-MD5, the
+        /// mechanism that Hadoop uses for tokens, has only weak ones. Java and hdfs-native use
+        /// `3des`, and the Go client needs `rc4`.
+        pub weak_ciphers: Vec<WeakCipher> = vec![WeakCipher::TripleDes, WeakCipher::Rc4],
+        /// Reject clients that would encrypt block data with a weak cipher instead of AES
+        /// (`dfs.encrypt.data.transfer.cipher.suites`).
+        pub require_aes: bool = false,
+        /// A delegation token expires unless it is renewed this often
+        /// (`dfs.namenode.delegation.token.renew-interval`).
+        pub token_renew_interval: Duration = Duration(DAY_MS),
+        /// A delegation token cannot be renewed beyond this age
+        /// (`dfs.namenode.delegation.token.max-lifetime`).
+        pub token_max_lifetime: Duration = Duration(7 * DAY_MS),
+        /// How often the key that signs delegation tokens is replaced
+        /// (`dfs.namenode.delegation.key.update-interval`).
+        pub token_key_interval: Duration = Duration(DAY_MS),
+        /// Serve HTTPS instead of HTTP on every node's HTTP port (`dfs.http.policy`). Must be the
+        /// same on all hosts.
+        pub https: bool = false,
+        /// A PEM file with the certificate chain for HTTPS. If empty, the node's own certificate is
+        /// used.
+        pub https_certificate: PathBuf = PathBuf::new(),
+        /// A PEM file with the private key for `https_certificate`.
+        pub https_key: PathBuf = PathBuf::new(),
+        /// Serve `/metrics` without authentication when `kerberos` is on.
+        pub open_metrics: bool = false,
+    }
+}
+
+choice! {
+    /// How a connection is protected after the login.
+    pub enum Protection {
+        /// Messages are not protected.
+        Authentication = "authentication",
+        /// Messages are signed.
+        Integrity = "integrity",
+        /// Messages are encrypted.
+        Privacy = "privacy",
+    }
+}
+
+choice! {
+    /// A cipher of the DIGEST-MD5 mechanism.
+    pub enum WeakCipher {
+        /// Two-key Triple DES.
+        TripleDes = "3des",
+        /// RC4 with a 128-bit key.
+        Rc4 = "rc4",
+    }
+}
