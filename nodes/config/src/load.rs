@@ -154,6 +154,10 @@ pub fn load(
             .map_err(|error| describe(&section, &values, &origins, &error))?;
     }
     config.cluster.check().map_err(ConfigError::Value)?;
+    config
+        .security
+        .check(config.cluster.block_tokens, config.hadoop.enabled)
+        .map_err(ConfigError::Value)?;
     Ok(Loaded { config, origins })
 }
 

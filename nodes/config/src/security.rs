@@ -3,7 +3,7 @@
 use crate::declare::{Form, SectionText, SettingText, choice, section};
 use crate::units::Duration;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -71,6 +71,56 @@ section! {
         pub https_key: PathBuf = PathBuf::new(),
         /// Serve `/metrics` without authentication when `kerberos` is on.
         pub open_metrics: bool = false,
+    }
+}
+
+impl Security {
+    /// Returns `keytab`, or `security.keytab` if `keytab` is empty.
+    #[must_use]
+    pub fn keytab_or_default<'a>(&'a self, keytab: &'a Path) -> &'a Path {
+        if keytab.as_os_str().is_empty() {
+            &self.keytab
+        } else {
+            keytab
+        }
+    }
+
+    /// Rejects combinations that would lock users out or leave data open.
+    pub(crate) fn check(&self, block_tokens: bool, hadoop_enabled: bool) -> Result<(), String> {
+        let levels = [&self.rpc_protection, &self.data_transfer_protection];
+        let offers_privacy = self.encrypt_data_transfer
+            || levels
+                .iter()
+                .any(|levels| levels.contains(&Protection::Privacy));
+        let is_protected = levels
+            .into_iter()
+            .flatten()
+            .any(|level| *level != Protection::Authentication);
+        let intervals = [
+            self.token_renew_interval,
+            self.token_max_lifetime,
+            self.token_key_interval,
+        ];
+        let problem = if (self.kerberos || self.encrypt_data_transfer) && !block_tokens {
+            "security.kerberos and security.encrypt_data_transfer need cluster.block_tokens = true, because DataNodes would otherwise serve anyone"
+        } else if self.kerberos && !hadoop_enabled {
+            "security.kerberos needs hadoop.enabled = true, because users present their tickets on the Hadoop RPC port"
+        } else if is_protected && !self.kerberos {
+            "security.rpc_protection and security.data_transfer_protection need security.kerberos = true"
+        } else if self.rpc_protection.is_empty() {
+            "security.rpc_protection is empty: list at least one of authentication, integrity and privacy"
+        } else if offers_privacy && self.weak_ciphers.is_empty() {
+            "security.weak_ciphers is empty, but Hadoop clients need one to negotiate privacy, even with AES: allow 3des, and set security.require_aes"
+        } else if intervals.contains(&Duration(0)) {
+            "security.token_renew_interval, token_max_lifetime and token_key_interval must be greater than 0"
+        } else if self.https_certificate.as_os_str().is_empty()
+            != self.https_key.as_os_str().is_empty()
+        {
+            "set both security.https_certificate and security.https_key, or neither"
+        } else {
+            return Ok(());
+        };
+        Err(problem.into())
     }
 }
 
