@@ -8,6 +8,8 @@ use hadal_namenode::{NamenodePeer, fetch_image};
 use hadal_quic::host;
 use hadal_shard::{ShardOptions, run_on_this_thread};
 use serde_json::json;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// Downloads the image, keeping the file name that it has on the NameNode. The image is verified
@@ -26,6 +28,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     // to the same destination.
     let staging = tempfile::Builder::new()
         .prefix(".fetchImage.")
+        .permissions(Permissions::from_mode(0o700))
         .tempdir_in(dir)
         .with_context(|| format!("cannot write to {}", dir.display()))?;
     let into = staging.path().to_owned();
@@ -53,7 +56,10 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
     };
     let name = hadal_namenode::image_name(image.txid);
     let path = dir.join(&name);
-    std::fs::rename(staging.path().join(&name), &path)
+    let staged = staging.path().join(&name);
+    // An image contains the keys for delegation tokens.
+    std::fs::set_permissions(&staged, Permissions::from_mode(0o600))
+        .and_then(|()| std::fs::rename(&staged, &path))
         .with_context(|| format!("cannot create {}", path.display()))?;
     if operator.console.json {
         operator.console.json(&json!({
