@@ -61,6 +61,11 @@ section! {
         /// How often the key that signs delegation tokens is replaced
         /// (`dfs.namenode.delegation.key.update-interval`).
         pub token_key_interval: Duration = Duration(DAY_MS),
+        /// The maximum number of delegation tokens that one user can own. An expired token counts
+        /// for another hour.
+        pub max_tokens_per_user: u32 = 100_000,
+        /// The maximum number of delegation tokens in a namespace.
+        pub max_tokens: u32 = 1_000_000,
         /// Serve HTTPS instead of HTTP on every node's HTTP port (`dfs.http.policy`). Must be the
         /// same on all hosts.
         pub https: bool = false,

@@ -15,7 +15,7 @@ use hadal_namenode::{
     Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, NamenodeConfig, Refreshes,
     Start, StartFrontEnd, Threads,
 };
-use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
 use hadal_quic::QuicNet;
 use hadal_shard::{Resources, ShardEnv, ShardOptions};
@@ -128,6 +128,14 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         protected_directories: protected.collect::<Result<_>>()?,
         protect_subdirectories: section.protect_subdirectories,
         proxy_users: proxy_users.collect(),
+        kerberos: config.security.kerberos,
+        tokens: TokenConfig {
+            renew_interval_ms: config.security.token_renew_interval.0,
+            max_lifetime_ms: config.security.token_max_lifetime.0,
+            key_interval_ms: config.security.token_key_interval.0,
+            max_per_user: config.security.max_tokens_per_user as usize,
+            max_total: config.security.max_tokens as usize,
+        },
         access_time_precision_ms: section.access_time_precision.0,
         trash_interval_ms: section.trash_interval.0.map(|interval| interval.0),
         trash_checkpoint_ms: section.trash_checkpoint_interval.0,

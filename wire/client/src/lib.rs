@@ -45,6 +45,7 @@ mod async_read;
 mod async_write;
 mod background;
 mod checksum;
+mod delegation;
 mod dfs;
 mod erasure;
 mod error;
@@ -85,6 +86,7 @@ pub use hadal_proto::client::{
     AclEntry, AclKind, ContentSummary, FileStatus, FsStats, LocatedBlock, LocatedBlocks, OpenFile,
     ProxiedUser, ServerDefaults, XAttr,
 };
+pub use hadal_proto::delegation::{DelegationToken, KeySecret, TokenHolder, TokenIdentifier};
 pub use hadal_proto::erasure::{
     AddedPolicy, Codec, ConversionPage, ConversionRule, EcPolicy, PolicyInfo, PolicySpec,
     PolicyState,

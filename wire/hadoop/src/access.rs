@@ -1,6 +1,6 @@
 //! Access control. Without Kerberos, Hadoop's protocols trust the user name that a client sends.
 
-pub use hadal_proto::client::HadoopProtocol;
+pub use hadal_proto::client::{HadoopProtocol, Login};
 use hadal_proto::client::{ProxiedClient, ProxiedUser};
 pub use ipnet::IpNet;
 use std::collections::BTreeSet;
@@ -97,6 +97,22 @@ impl Access {
         user: &str,
         real_user: Option<&str>,
     ) -> Result<ProxiedUser, Refusal> {
+        self.admit_authenticated(client, protocol, user, real_user, Login::Simple)
+    }
+
+    /// Like [`Self::admit`], but records how the client logged in. A client that proved its
+    /// identity may act as the superuser from any host.
+    ///
+    /// # Errors
+    /// Returns a [`Refusal`] if the client is rejected.
+    pub fn admit_authenticated(
+        &self,
+        client: Origin,
+        protocol: HadoopProtocol,
+        user: &str,
+        real_user: Option<&str>,
+        login: Login,
+    ) -> Result<ProxiedUser, Refusal> {
         let peer = client.address;
         if !may_connect(&self.networks, peer) {
             return Err(Refusal::Address(peer));
@@ -115,11 +131,12 @@ impl Access {
         }
         Ok(ProxiedUser {
             name: user.to_owned(),
-            may_be_superuser: self.remote_superuser || client.is_here,
+            may_be_superuser: login != Login::Simple || self.remote_superuser || client.is_here,
             client: Some(ProxiedClient {
                 address: peer,
                 protocol,
                 real_user: real_user.map(str::to_owned),
+                login,
             }),
         })
     }
@@ -188,6 +205,14 @@ mod tests {
         assert!(!admit(&access, "10.0.0.1", "hdfs").unwrap().may_be_superuser);
         access.remote_superuser = true;
         assert!(admit(&access, "10.0.0.1", "hdfs").unwrap().may_be_superuser);
+    }
+
+    #[test]
+    fn authenticated_superuser_connects_from_any_host() {
+        let (origin, rpc) = (Origin::unknown(), HadoopProtocol::Rpc);
+        let user =
+            Access::default().admit_authenticated(origin, rpc, "hdfs", None, Login::Kerberos);
+        assert!(user.unwrap().may_be_superuser);
     }
 
     #[test]

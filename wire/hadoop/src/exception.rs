@@ -33,6 +33,8 @@ pub const INVALID_PATH: &str = "org.apache.hadoop.fs.InvalidPathException";
 pub const SAFE_MODE: &str = "org.apache.hadoop.hdfs.server.namenode.SafeModeException";
 /// The client is not allowed to connect.
 pub const AUTHORIZATION: &str = "org.apache.hadoop.security.authorize.AuthorizationException";
+/// A token is forged, expired or cancelled.
+pub const INVALID_TOKEN: &str = "org.apache.hadoop.security.token.SecretManager$InvalidToken";
 /// The Go client tried to create a striped file. This is not a real class: that client prints only
 /// the class name, so the name has to explain the error.
 pub const CLIENT_CANNOT_STRIPE: &str = "hadal.ClientDoesNotSupportErasureCodingException";
@@ -80,6 +82,7 @@ fn name(exception: JavaException) -> &'static str {
             "org.apache.hadoop.hdfs.protocol.SnapshotAccessControlException"
         }
         JavaException::SafeMode => SAFE_MODE,
+        JavaException::InvalidToken => INVALID_TOKEN,
     }
 }
 
@@ -114,7 +117,7 @@ fn default_class(fault: &Fault) -> &'static str {
         FaultClass::QuotaExceeded => "org.apache.hadoop.hdfs.protocol.QuotaExceededException",
         FaultClass::Unsupported => UNSUPPORTED,
         FaultClass::Forbidden => AUTHORIZATION,
-        FaultClass::InvalidToken => "org.apache.hadoop.security.token.SecretManager$InvalidToken",
+        FaultClass::InvalidToken => INVALID_TOKEN,
         FaultClass::Corrupt => "org.apache.hadoop.fs.ChecksumException",
         FaultClass::NoDatanodes
         | FaultClass::UnregisteredNode

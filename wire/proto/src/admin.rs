@@ -535,6 +535,8 @@ wire_struct! {
         @since(3, false) pub is_checking_policies: bool,
         /// The counters for erasure coding.
         @since(4, GroupStats::default()) pub groups: GroupStats,
+        /// The number of delegation tokens, including those that expired within the last hour.
+        @since(5, 0) pub delegation_tokens: u64,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

@@ -33,9 +33,21 @@ impl Wire for BlockToken {
     }
 }
 
-/// The secret part of a [`BlockKey`]. `Debug` hides it.
+/// A secret key, or a password derived from one. `Debug` hides it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeySecret(pub [u8; 32]);
+
+impl KeySecret {
+    /// Generates a secret. `random` must return cryptographically secure random bits.
+    #[must_use]
+    pub fn generate(mut random: impl FnMut() -> u64) -> Self {
+        let mut secret = [0; 32];
+        for part in secret.chunks_exact_mut(8) {
+            part.copy_from_slice(&random().to_le_bytes());
+        }
+        Self(secret)
+    }
+}
 
 impl fmt::Debug for KeySecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

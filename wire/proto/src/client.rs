@@ -8,6 +8,7 @@ pub use table::{Audit, Cost, Kind, Paths, Retry};
 
 pub use crate::block_token::BlockToken;
 use crate::codec::NotInVersion;
+use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
 pub use crate::erasure::REPLICATION_POLICY;
 use crate::erasure::{
     AddedPolicy, ConversionPage, ConversionRule, ERASURE_FORMAT, EcPolicy, FileLayout, GroupStats,
@@ -15,7 +16,7 @@ use crate::erasure::{
 };
 use crate::feed::EventPage;
 use crate::protocol::{Protocol, ProtocolId};
-pub use crate::proxied_user::{HadoopProtocol, ProxiedClient, ProxiedUser};
+pub use crate::proxied_user::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
 use crate::quota::{SnapshotUsage, TypeUsage};
 use crate::snapshot::{DiffPage, SnapshotStatus, SnapshottableDirectory};
 use crate::storage::{StoragePolicy, StorageType};
@@ -191,6 +192,14 @@ wire_enum! {
         },
         /// Response to `GetXAttrs` and `ListXAttrs`.
         @since(3) 24 => XAttrs { xattrs: Vec<XAttr> },
+        /// Response to `GetDelegationToken`. As in HDFS, there is no token if Kerberos is off.
+        @since(5) 45 => DelegationToken { token: Option<DelegationToken> },
+        /// Response to `RenewDelegationToken`, in milliseconds since the Unix epoch.
+        @since(5) 46 => TokenRenewed { expires_ms: u64 },
+        /// Response to `VerifyDelegationToken`.
+        @since(5) 47 => TokenHolder { holder: TokenHolder },
+        /// Response to `LookUpDelegationToken`.
+        @since(5) 48 => TokenSecret { holder: TokenHolder, password: KeySecret },
         /// Response to `GetErasureCodingPolicy` if the path has a policy or a conversion rule,
         /// either of which may be inherited. Otherwise, the response is `Done`.
         @since(4) 40 => ErasureCoding { policy: Option<EcPolicy>, conversion: Option<ConversionRule> },

@@ -7,11 +7,13 @@
 //! so replay needs no clock, randomness or permission checks.
 
 use crate::client::{AclEntry, XAttr};
+use crate::delegation::{TokenHolder, TokenIdentifier, TokenKey};
 use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInfo, Verification};
 use crate::feed::Subject;
 use crate::quota::Quota;
 use crate::storage::StoragePolicy;
 use crate::{wire_enum, wire_struct};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::{
@@ -215,6 +217,14 @@ wire_enum! {
         @since(4) 66 => BeginRestore { group: BlockId },
         /// Removes a converted group and its parity. Its data blocks must be replicated.
         @since(4) 67 => DissolveGroup { group: BlockId },
+        /// Replaces the key for new delegation tokens. Older keys are kept while tokens use them.
+        @since(5) 70 => AddTokenKey { key: TokenKey },
+        /// Issues a delegation token.
+        @since(5) 71 => IssueToken { identifier: Box<TokenIdentifier>, holder: TokenHolder },
+        /// Sets a delegation token's expiry time, in milliseconds since the Unix epoch.
+        @since(5) 72 => RenewToken { sequence: u32, expires_ms: u64 },
+        /// Removes delegation tokens that were cancelled or have expired.
+        @since(5) 73 => RemoveTokens { sequences: Vec<u32> },
         /// Attaches a note to the namespace. This edit exists only in the next format version, for
         /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

@@ -128,6 +128,8 @@ wire_enum! {
         @since(3) 15 => TypeQuota,
         /// `NoECPolicySetException`.
         @since(4) 21 => NoEcPolicySet,
+        /// `SecretManager.InvalidToken`, for a delegation token.
+        @since(5) 22 => InvalidToken,
     }
 }
 

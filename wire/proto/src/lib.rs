@@ -17,6 +17,7 @@ mod block_token;
 pub mod client;
 pub mod codec;
 pub mod datanode;
+pub mod delegation;
 pub mod edit;
 pub mod election;
 pub mod erasure;

@@ -20,7 +20,7 @@ wire_struct! {
 }
 
 wire_struct! {
-    /// The client of a [`ProxiedUser`], for the audit log.
+    /// The client of a [`ProxiedUser`], for access checks and the audit log.
     pub struct ProxiedClient {
         /// The address that the client connected from.
         pub address: IpAddr,
@@ -29,6 +29,21 @@ wire_struct! {
         /// The service that is impersonating the user, such as Hive (HDFS: the real user of a proxy
         /// user).
         pub real_user: Option<String>,
+        /// How the client proved its identity. With a `real_user`, this describes that service.
+        @since(5, Login::Simple) pub login: Login,
+    }
+}
+
+wire_enum! {
+    /// How a Hadoop client authenticated.
+    #[derive(Copy)]
+    pub enum Login {
+        /// The client only stated a user name.
+        0 => Simple,
+        /// The client presented a Kerberos ticket.
+        1 => Kerberos,
+        /// The client presented a delegation token. Its calls fail once that token is cancelled.
+        2 => Token { sequence: u32 },
     }
 }
 

@@ -2,7 +2,7 @@
 //! versions.
 
 use bytes::Bytes;
-use hadal_proto::client::{ClientCall, Request};
+use hadal_proto::client::{ClientCall, HadoopProtocol, Login, ProxiedClient, Request};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::{
     Fault, FaultClass, JavaException, Wire, decode, decode_versioned, encode, encode_versioned,
@@ -42,6 +42,19 @@ fn older_peer_gets_a_fault_without_its_newer_exception() {
     let received = |version| decode::<Fault>(encode(&fault, version), version).unwrap();
     assert_eq!(received(FormatVersion(2)), plain);
     assert_eq!(received(FormatVersion(3)), fault);
+}
+
+#[test]
+fn client_of_an_older_node_counts_as_unauthenticated() {
+    let client = ProxiedClient {
+        address: [10, 0, 0, 1].into(),
+        protocol: HadoopProtocol::Rpc,
+        real_user: None,
+        login: Login::Kerberos,
+    };
+    let received = |version| decode::<ProxiedClient>(encode(&client, version), version).unwrap();
+    assert_eq!(received(FormatVersion(4)).login, Login::Simple);
+    assert_eq!(received(FormatVersion(5)), client);
 }
 
 /// Hadal 0.2.0 writes these bytes to disk and sends them to peers. They were derived from the

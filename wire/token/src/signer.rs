@@ -29,10 +29,7 @@ struct Key {
 impl Key {
     fn new(since: Tick, random: &mut impl FnMut() -> u64) -> Self {
         let id = random();
-        let mut secret = KeySecret([0; 32]);
-        for part in secret.0.chunks_exact_mut(8) {
-            part.copy_from_slice(&random().to_le_bytes());
-        }
+        let secret = KeySecret::generate(random);
         Self {
             id,
             secret,

@@ -93,6 +93,10 @@ faults! {
     ForgetLeasesOnReplay,
     /// Replay skips edits that set permissions, owners, times and replication.
     ForgetAttributesOnReplay,
+    /// Replay skips edits that cancel delegation tokens.
+    ForgetCancellationsOnReplay,
+    /// A replaced key is dropped even though delegation tokens still use it.
+    DropTokenKeysEarly,
     /// An inode changes without its old state being saved for the snapshots that contain it.
     SkipSnapshotCopy,
     /// Deleting a file frees its blocks, even if a snapshot contains the file.

@@ -5,6 +5,7 @@
 //! that exist in both systems. The fields come from Hadal's edits, which refer to inodes where HDFS
 //! uses paths.
 
+mod delegation;
 mod erasure;
 
 use super::{ViewerFiles, quota_limit, xattr_name, xml_value};
@@ -149,6 +150,7 @@ macro_rules! render_as_numbers {
 
 render_as_numbers! {
     u16: |number| u64::from(*number),
+    u32: |number| u64::from(*number),
     u64: |number| *number,
     InodeId: |inode| inode.0,
     GenerationStamp: |stamp| stamp.0,
@@ -328,6 +330,10 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         FinishConversion "OP_FINISH_CONVERSION" { group "BLOCK_ID" }
         BeginRestore "OP_BEGIN_RESTORE" { group "BLOCK_ID" }
         DissolveGroup "OP_DISSOLVE_GROUP" { group "BLOCK_ID" }
+        AddTokenKey "OP_UPDATE_MASTER_KEY" { key "DELEGATION_KEY" }
+        IssueToken "OP_GET_DELEGATION_TOKEN" { identifier "DELEGATION_TOKEN_IDENTIFIER", holder "HOLDER" }
+        RenewToken "OP_RENEW_DELEGATION_TOKEN" { sequence "SEQUENCE_NUMBER", expires_ms "EXPIRY_TIME" }
+        RemoveTokens "OP_CANCEL_DELEGATION_TOKEN" { sequences "SEQUENCE_NUMBER" }
         #[cfg(debug_assertions)]
         Note "OP_NOTE" { text "TEXT" }
     };

@@ -40,6 +40,10 @@ impl State {
         match op {
             EditOp::EndSegment | EditOp::Outcome => {}
             EditOp::PutPolicy { info } => self.tree.ec_policies.put(*info),
+            EditOp::AddTokenKey { .. }
+            | EditOp::IssueToken { .. }
+            | EditOp::RenewToken { .. }
+            | EditOp::RemoveTokens { .. } => self.tree.tokens.apply(op),
             EditOp::StartSegment { .. }
             | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }

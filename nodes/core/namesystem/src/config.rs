@@ -51,6 +51,10 @@ pub struct NamesystemConfig {
     pub protect_subdirectories: bool,
     /// Services that may impersonate other users (`hadoop.proxyuser.*`).
     pub proxy_users: Vec<ProxyUser>,
+    /// Whether Hadoop clients must authenticate. This also enables delegation tokens.
+    pub kerberos: bool,
+    /// Lifetimes and limits for delegation tokens.
+    pub tokens: TokenConfig,
     /// The access time precision in milliseconds (`dfs.namenode.accesstime.precision`). Opening a
     /// file updates its access time only if the stored time is older than this. 0 disables updates.
     pub access_time_precision_ms: u64,
@@ -111,6 +115,34 @@ pub struct NamesystemConfig {
     pub inodes_per_step: u64,
 }
 
+/// Settings for delegation tokens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TokenConfig {
+    /// How long a token is valid after it is issued or renewed, in milliseconds.
+    pub renew_interval_ms: u64,
+    /// The age beyond which a token cannot be renewed, in milliseconds.
+    pub max_lifetime_ms: u64,
+    /// How long a key is used for new tokens, in milliseconds.
+    pub key_interval_ms: u64,
+    /// Maximum number of tokens that one user can own.
+    pub max_per_user: usize,
+    /// Maximum number of tokens in the namespace.
+    pub max_total: usize,
+}
+
+impl Default for TokenConfig {
+    fn default() -> Self {
+        const DAY_MS: u64 = 24 * 3_600_000;
+        Self {
+            renew_interval_ms: DAY_MS,
+            max_lifetime_ms: 7 * DAY_MS,
+            key_interval_ms: DAY_MS,
+            max_per_user: 100_000,
+            max_total: 1_000_000,
+        }
+    }
+}
+
 impl Default for NamesystemConfig {
     fn default() -> Self {
         Self {
@@ -130,6 +162,8 @@ impl Default for NamesystemConfig {
             protected_directories: BTreeSet::new(),
             protect_subdirectories: false,
             proxy_users: Vec::new(),
+            kerberos: false,
+            tokens: TokenConfig::default(),
             access_time_precision_ms: 3_600_000,
             trash_interval_ms: None,
             trash_checkpoint_ms: 3_600_000,

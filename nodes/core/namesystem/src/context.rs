@@ -2,6 +2,7 @@
 
 use crate::caller::Caller;
 use core::cell::OnceCell;
+use hadal_proto::client::{ProxiedClient, ProxiedUser};
 use hadal_types::{CallId, ClientId, Tick};
 
 /// The information every operation needs: the caller, the current time, and the call ID.
@@ -10,6 +11,8 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Tick,
     pub(crate) wall_ms: u64,
     pub(crate) caller: &'a Caller,
+    /// Set if a node is making the call on the caller's behalf.
+    pub(crate) proxied: Option<&'a ProxiedUser>,
     /// Caches the result of [`Self::client`]. `None` if there is no client.
     holder: Option<&'a OnceCell<ClientId>>,
     /// The ID the client chose for itself.
@@ -31,10 +34,20 @@ impl<'a> Context<'a> {
             now,
             wall_ms,
             caller,
+            proxied: None,
             holder: Some(holder),
             raw_client_id: client,
             call,
         }
+    }
+
+    pub(crate) fn with_proxied(self, proxied: Option<&'a ProxiedUser>) -> Self {
+        Self { proxied, ..self }
+    }
+
+    /// Returns the Hadoop client that made the call, if any.
+    pub(crate) fn proxied_client(&self) -> Option<&'a ProxiedClient> {
+        self.proxied?.client.as_ref()
     }
 
     /// Returns the client ID used by leases and the retry cache (see [`Caller::holder`]). The ID is

@@ -1,5 +1,4 @@
-//! Determines the privileges of users who connect over Hadoop protocols, where clients assert their
-//! own identity.
+//! Determines the privileges of users who connect over Hadoop protocols.
 
 use crate::caller::Caller;
 use crate::config::NamesystemConfig;
@@ -8,7 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
-use hadal_proto::client::ProxiedUser;
+use hadal_proto::client::{Login, ProxiedUser};
 use hadal_proto::{Fault, FaultClass};
 use ipnet::IpNet;
 
@@ -49,16 +48,26 @@ impl NamesystemConfig {
     ///
     /// # Errors
     /// Returns `Forbidden` if no rule allows the service to impersonate the user, and
-    /// `AccessDenied` if the superuser connects from a host that is not allowed.
+    /// `AccessDenied` if the superuser connects from a host that is not allowed or if Kerberos is
+    /// on and the client did not authenticate.
     pub fn effective_caller<'a>(
         &self,
         caller: &'a Caller,
         proxied: Option<&ProxiedUser>,
     ) -> Result<Cow<'a, Caller>, Fault> {
-        if let Some(client) = proxied.and_then(|user| user.client.as_ref())
-            && let Some(service) = &client.real_user
-        {
-            self.check_impersonation(service, client.address, caller)?;
+        if let Some(client) = proxied.and_then(|user| user.client.as_ref()) {
+            match (client.login, &client.real_user) {
+                // One misconfigured DataNode must not open the namespace to everyone.
+                (Login::Simple, _) if self.kerberos => {
+                    let message =
+                        "SIMPLE authentication is not enabled; set security.kerberos on every node";
+                    return Err(Fault::new(FaultClass::AccessDenied, message));
+                }
+                // Impersonation was checked when the token was issued. The tasks that use the
+                // token do not run on the service's hosts.
+                (Login::Token { .. }, _) | (_, None) => {}
+                (_, Some(service)) => self.check_impersonation(service, client.address, caller)?,
+            }
         }
         if proxied.is_none_or(|user| user.may_be_superuser) {
             return Ok(Cow::Borrowed(caller));

@@ -22,6 +22,7 @@
 //! 6. To write a checkpoint, take a [`Namesystem::view`] and run [`ImageSource`] on any thread.
 //!    Then run [`LocationSource`] one chunk at a time.
 //! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.
+//! 8. Call [`Namesystem::supply_token_secret`] before passing in a `GetDelegationToken` call.
 //!
 //! Every mutation is a single [`hadal_proto::edit::Edit`]. The active, the standby and startup
 //! replay all apply edits with the same function, and nothing else modifies the tree.
@@ -76,6 +77,7 @@ mod stats;
 mod status;
 mod striping;
 mod summary;
+mod tokens;
 mod tree;
 mod upgrade;
 mod usage;
@@ -87,7 +89,7 @@ pub use caller::Caller;
 pub use checkpointer::{
     CheckpointCommand, CheckpointConfig, Checkpointer, ImageRejection, UploadOutcome,
 };
-pub use config::NamesystemConfig;
+pub use config::{NamesystemConfig, TokenConfig};
 pub use extras::Extras;
 pub use image::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, ImagePiece, ImageSource, Loaded, LocationSource,

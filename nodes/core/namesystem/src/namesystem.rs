@@ -14,7 +14,7 @@ use crate::holders::Holders;
 use crate::image::Loaded;
 use crate::lease::Leases;
 use crate::lease_monitor::LeaseMonitor;
-use crate::ops::{Conversions, HeldRecoveries, TrashEmptier};
+use crate::ops::{Conversions, HeldRecoveries, TokenUpkeep, TrashEmptier};
 use crate::output::{Event, Output};
 use crate::path::Resolved;
 use crate::policy_walk::PolicyWalk;
@@ -46,6 +46,7 @@ pub struct Namesystem {
     pub(crate) lease_monitor: LeaseMonitor,
     pub(crate) held_recoveries: HeldRecoveries,
     pub(crate) trash: TrashEmptier,
+    pub(crate) token_upkeep: TokenUpkeep,
     pub(crate) conversions: Conversions,
     pub(crate) group_sync: GroupSync,
     pub(crate) upgrade: UpgradeProgress,
@@ -139,6 +140,7 @@ impl Namesystem {
             lease_monitor: LeaseMonitor::new(),
             held_recoveries: HeldRecoveries::default(),
             trash: TrashEmptier::default(),
+            token_upkeep: TokenUpkeep::default(),
             conversions: Conversions::default(),
             group_sync: GroupSync::default(),
             upgrade,
@@ -283,18 +285,19 @@ impl Namesystem {
 
 /// Returns the edit to replay, which is unchanged unless the simulator injected a fault.
 fn planted_replay(edit: &Edit) -> Cow<'_, Edit> {
-    match edit.op {
+    let is_skipped = match edit.op {
         EditOp::SetPermission { .. }
         | EditOp::SetOwner { .. }
         | EditOp::SetTimes { .. }
-        | EditOp::SetReplication { .. }
-            if Planted::ForgetAttributesOnReplay.is_on() =>
-        {
-            let op = EditOp::Outcome;
-            Cow::Owned(Edit { op, ..edit.clone() })
-        }
-        _ => Cow::Borrowed(edit),
+        | EditOp::SetReplication { .. } => Planted::ForgetAttributesOnReplay.is_on(),
+        EditOp::RemoveTokens { .. } => Planted::ForgetCancellationsOnReplay.is_on(),
+        _ => false,
+    };
+    if is_skipped {
+        let op = EditOp::Outcome;
+        return Cow::Owned(Edit { op, ..edit.clone() });
     }
+    Cow::Borrowed(edit)
 }
 
 /// Getters.
@@ -441,6 +444,7 @@ impl Namesystem {
         self.journal_group_edits(now, wall_ms);
         self.resume_held_calls(now, wall_ms);
         self.sweep_rules(now, wall_ms);
+        self.sweep_tokens(now, wall_ms);
         if self.lease_monitor.next_check <= now {
             let pause_ms = self.check_leases(now, wall_ms);
             self.lease_monitor.next_check = now.after_ms(pause_ms);
@@ -465,6 +469,7 @@ impl Namesystem {
             self.group_sync.next_turn,
             self.conversions.held.poll_timeout(),
             self.rule_sweep_timeout(),
+            self.token_sweep_timeout(),
         ]
         .into_iter()
         .flatten()

@@ -9,6 +9,7 @@ mod concat;
 mod conversion;
 mod create;
 mod default_state;
+mod delegation;
 mod discard;
 mod ec_policy;
 mod held_recoveries;
@@ -29,6 +30,7 @@ mod write;
 mod xattr;
 
 pub(crate) use conversion::Conversions;
+pub(crate) use delegation::TokenUpkeep;
 pub(crate) use held_recoveries::HeldRecoveries;
 pub(crate) use locations::is_unlocated;
 pub(crate) use trash::TrashEmptier;
@@ -342,6 +344,19 @@ impl Namesystem {
                 self.set_erasure_coding(context, &path, None)
             }
             Request::GetEncryptionZone { path } => self.get_encryption_zone(caller, &path),
+            Request::GetDelegationToken {
+                owner,
+                real_user,
+                renewer,
+            } => self.issue_token(context, owner, real_user, renewer),
+            Request::RenewDelegationToken { token } => self.renew_token(context, &token),
+            Request::CancelDelegationToken { token } => {
+                self.cancel_token(context, &token.identifier)
+            }
+            Request::VerifyDelegationToken { token } => self.verify_token(context.wall_ms, &token),
+            Request::LookUpDelegationToken { identifier } => {
+                self.look_up_token(context.wall_ms, &identifier)
+            }
             Request::AllowSnapshot { path } => self.allow_snapshot(context, &path),
             Request::DisallowSnapshot { path } => self.disallow_snapshot(context, &path),
             Request::CreateSnapshot { path, name } => self.create_snapshot(context, &path, &name),
@@ -415,6 +430,7 @@ impl Namesystem {
             (Retry::NewStamp, Outcome::Stamp(stamp)) => {
                 self.respond_to_new_stamp_retry(context, stamp, request)
             }
+            (Retry::Token, Outcome::Token(sequence)) => self.issued_token(context, sequence),
             (Retry::Snapshot, Outcome::Applied) => {
                 let Request::CreateSnapshot { path, name } = request else {
                     return Err(reused_call_id(request));

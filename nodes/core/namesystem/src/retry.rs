@@ -60,6 +60,8 @@ pub(crate) enum Outcome {
     },
     /// A generation stamp was allocated.
     Stamp(GenerationStamp),
+    /// A delegation token with this sequence number was issued.
+    Token(u32),
 }
 
 /// A file's attributes at the time it was created.
@@ -162,6 +164,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
             generation_stamp: block.map_or(GenerationStamp(0), |block| block.generation_stamp),
         },
         EditOp::AllocateStamp { generation_stamp } => Outcome::Stamp(*generation_stamp),
+        EditOp::IssueToken { holder, .. } => Outcome::Token(holder.sequence),
         EditOp::Truncate {
             recovering: Some(_),
             ..
@@ -194,10 +197,12 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::CreateSnapshot { .. }
         | EditOp::RenameSnapshot { .. }
         | EditOp::DeleteSnapshot { .. }
+        | EditOp::RemoveTokens { .. }
         | EditOp::Outcome => Outcome::Applied,
         // A call that causes one of these edits can safely run again.
         EditOp::BeginConversion { .. }
         | EditOp::BeginRestore { .. }
+        | EditOp::RenewToken { .. }
         | EditOp::DissolveGroup { .. } => return None,
         // These edits never result from a client call.
         EditOp::StartSegment { .. }
@@ -207,6 +212,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::Reclaim { .. }
         | EditOp::RecordVerification { .. }
         | EditOp::FinishConversion { .. }
+        | EditOp::AddTokenKey { .. }
         | EditOp::StaleMetadata { .. }
         | EditOp::KeepOlder { .. }
         | EditOp::StartUpgrade
@@ -250,6 +256,11 @@ impl Outcome {
                     Response::SnapshotCreated { .. }
                 )
                 | (Retry::NewStamp, Self::Stamp(_), Response::NewStamp { .. })
+                | (
+                    Retry::Token,
+                    Self::Token(_),
+                    Response::DelegationToken { .. }
+                )
         )
     }
 }

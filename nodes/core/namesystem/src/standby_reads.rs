@@ -27,6 +27,8 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 const READS_PER_BATCH: usize = 32;
 
 struct WaitingRead {
+    /// When the read arrived, in milliseconds since the Unix epoch.
+    wall_ms: u64,
     caller: Caller,
     call: ClientCall,
     bytes: usize,
@@ -105,12 +107,13 @@ impl Namesystem {
     pub(crate) fn standby_read(
         &mut self,
         now: Tick,
+        wall_ms: u64,
         caller: &Caller,
         ticket: u64,
         call: ClientCall,
     ) {
         if call.seen <= self.applied() || Planted::StaleStandbyReads.is_on() {
-            return self.serve_standby_read(now, caller, ticket, call);
+            return self.serve_standby_read(now, wall_ms, caller, ticket, call);
         }
         let bytes = encode(&call, FormatVersion::NEWEST).len();
         let waiting_bytes = self.standby_reads.bytes;
@@ -126,6 +129,7 @@ impl Namesystem {
         let deadline = now.after_ms(self.config.standby_read_wait_ms);
         let caller = caller.clone();
         let read = WaitingRead {
+            wall_ms,
             caller,
             call,
             bytes,
@@ -140,7 +144,7 @@ impl Namesystem {
             let Some((ticket, read)) = self.standby_reads.pop_ready(self.applied()) else {
                 return;
             };
-            self.serve_standby_read(now, &read.caller, ticket, read.call);
+            self.serve_standby_read(now, read.wall_ms, &read.caller, ticket, read.call);
         }
     }
 
@@ -166,9 +170,20 @@ impl Namesystem {
     }
 
     /// Serves a read. A standby applies only committed edits, so the reply bypasses the barrier.
-    fn serve_standby_read(&mut self, now: Tick, caller: &Caller, ticket: u64, call: ClientCall) {
+    fn serve_standby_read(
+        &mut self,
+        now: Tick,
+        wall_ms: u64,
+        caller: &Caller,
+        ticket: u64,
+        call: ClientCall,
+    ) {
         let holder = OnceCell::new();
-        let context = Context::new(now, 0, caller, call.client, call.call, &holder);
+        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder)
+            .with_proxied(call.proxied.as_ref());
+        if let Err(fault) = self.check_token_login(context) {
+            return self.barrier.send(ticket, Answer::Client(Err(fault)));
+        }
         let mut outcome = match self.begin_call(context, call.request, None) {
             Ok(response) => Ok(response),
             Err(CallError::Fault(fault)) => Err(fault),
@@ -196,7 +211,7 @@ impl Namesystem {
         self.barrier.send(ticket, Answer::Client(answer));
     }
 
-    fn redirect_to_active(&self, reason: String) -> Fault {
+    pub(crate) fn redirect_to_active(&self, reason: String) -> Fault {
         let message = format!(
             "{} is {}: {reason}; use the active NameNode",
             self.config.name, self.ha

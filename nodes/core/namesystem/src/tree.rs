@@ -13,6 +13,7 @@ use crate::owners::Owners;
 use crate::path_hints::PathHints;
 use crate::radix::{Radix, slot};
 use crate::snapshot::Snapshots;
+use crate::tokens::TokenTable;
 use crate::usage::{Usage, UsageCounters};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -73,6 +74,7 @@ pub(crate) struct Tree {
     /// Totals for the whole tree, including detached directories and what snapshots retain.
     pub(crate) counts: Counts,
     pub(crate) ec_policies: EcPolicies,
+    pub(crate) tokens: TokenTable,
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
     pub(crate) counters: UsageCounters,

@@ -269,6 +269,11 @@ fn namespace_metrics(
         "Open files undergoing lease recovery",
         stats.leases_in_recovery,
     )?;
+    out.gauge(
+        "namenode_delegation_tokens",
+        "Delegation tokens, including those that expired within the last hour",
+        stats.delegation_tokens,
+    )?;
     out.bytes(
         "namenode_namespace_memory",
         "Approximate memory used by files, blocks, and block locations",

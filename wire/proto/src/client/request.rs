@@ -6,11 +6,13 @@ use super::table::Kind::{ActiveOnly, Read};
 use super::table::{Audit, Cost, Kind, Paths, Retry, calls};
 use super::{AclEntry, BadReplica, ListingCursor, QuotaChange, ReplicaTarget, XAttr};
 use crate::admin;
+use crate::delegation::DelegationToken;
 use crate::erasure::{LocatedMember, PolicySpec, PolicyState};
 use crate::storage::StorageType;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::net::{IpAddr, SocketAddr};
 use hadal_types::{Block, DatanodeUuid, InodeId, TxId};
 
@@ -474,6 +476,41 @@ calls! {
     /// Returns the encryption zone that contains a path. Hadal has no encryption zones.
     57 => GetEncryptionZone { path: String }
     where kind = Read, paths = [path], audit = Audit::always("getEZForPath"), cost = Small;
+
+    // Delegation tokens.
+
+    /// Issues a token that authenticates its holder as the caller.
+    @since(5) 106 => GetDelegationToken {
+        /// The caller's full principal, which is used only in the identifier. If empty, the
+        /// caller's user name is used. Only NameNodes may set this.
+        owner: String,
+        /// Like `owner`, but for the service that is impersonating the caller, if any.
+        real_user: String,
+        /// The short name of the user who may renew the token.
+        renewer: String,
+    }
+    where kind = mutation("Cannot issue delegation token", Retry::Token), paths = [],
+        audit = Audit::always("getDelegationToken"), cost = Small;
+
+    /// Extends a token's life. The caller must be its renewer.
+    @since(5) 107 => RenewDelegationToken { token: DelegationToken }
+    where kind = mutation("Cannot renew delegation token", Retry::Execute), paths = [],
+        audit = Audit::always("renewDelegationToken"), cost = Small;
+
+    /// Revokes a token. The caller must be its owner or its renewer.
+    @since(5) 108 => CancelDelegationToken { token: DelegationToken }
+    where kind = mutation("Cannot cancel delegation token", Retry::Done), paths = [],
+        audit = Audit::always("cancelDelegationToken"), cost = Small;
+
+    /// Checks a token and returns the user that it authenticates. Only nodes may send this, and
+    /// only on their own behalf.
+    @since(5) 109 => VerifyDelegationToken { token: DelegationToken }
+    where kind = Read, paths = [], audit = Audit::denials("verifyDelegationToken"), cost = Small;
+
+    /// Returns a valid token's password, which DIGEST-MD5 needs to check a login. Only a front end
+    /// in the NameNode's own process may send this, and only on its own behalf.
+    @since(5) 110 => LookUpDelegationToken { identifier: Bytes }
+    where kind = Read, paths = [], audit = Audit::denials("lookUpDelegationToken"), cost = Small;
 
     // Quotas.
 

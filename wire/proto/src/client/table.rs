@@ -46,6 +46,8 @@ pub enum Retry {
     NewStamp,
     /// Responds with [`Response::SnapshotCreated`].
     Snapshot,
+    /// Responds with [`Response::DelegationToken`], unless the token was cancelled in the meantime.
+    Token,
     /// The call is idempotent and never enters the retry cache, so a retry executes it again.
     Execute,
 }

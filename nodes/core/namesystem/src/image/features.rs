@@ -1,4 +1,4 @@
-//! The [`Section::Features`] section, which holds optional attributes and snapshots.
+//! The [`Section::Features`] section, which holds optional attributes, snapshots and tokens.
 
 use super::records::{Reader, put_inode};
 use super::{ImageError, Section};
@@ -6,10 +6,12 @@ use crate::extras::Extras;
 use crate::groups::ConvertedGroup;
 use crate::inode_page::{InodeRef, SavedInode};
 use crate::snapshot::{FormerEntry, RetainedBlock, Snapshot, SnapshotId, Sweep, Version};
+use crate::tokens::StoredToken;
 use crate::tree::Tree;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use hadal_proto::delegation::TokenKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{Block, FormatVersion, InodeId, U48};
@@ -35,6 +37,11 @@ wire_enum! {
         @since(4) 10 => Policy { info: PolicyInfo },
         @since(4) 15 => Converted { converted: ConvertedGroup },
         @since(4) 16 => Verification { group: Block, verification: Verification },
+        /// Stored for the root, once a delegation token has been issued.
+        @since(5) 17 => LastToken { sequence: u32 },
+        /// Stored for the root, before the tokens that use the key.
+        @since(5) 18 => TokenKey { key: TokenKey },
+        @since(5) 19 => Token { token: StoredToken },
     }
 }
 
@@ -45,6 +52,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.snapshots.is_allowed_anywhere()
         || tree.ec_policies.edited().next().is_some()
         || !tree.groups.is_empty()
+        || tree.tokens.newest_key().is_some()
 }
 
 /// Encodes records, and starts a new chunk whenever the current one is full.
@@ -106,6 +114,21 @@ impl<'a> FeatureWriter<'a> {
         }
     }
 
+    fn put_tokens(&mut self) {
+        let tokens = &self.tree.tokens;
+        if tokens.newest_key().is_none() {
+            return;
+        }
+        let sequence = tokens.last_sequence;
+        self.put(InodeId::ROOT, &Fact::LastToken { sequence });
+        for key in tokens.keys().cloned() {
+            self.put(InodeId::ROOT, &Fact::TokenKey { key });
+        }
+        for token in tokens.iter().cloned() {
+            self.put(InodeId::ROOT, &Fact::Token { token });
+        }
+    }
+
     fn put_attributes_and_snapshots(&mut self, id: InodeId, inode: InodeRef<'a>) {
         if let Some(extras) = inode.shared_extras() {
             match self.last_extras.replace(extras) == Some(extras) {
@@ -132,6 +155,7 @@ impl<'a> FeatureWriter<'a> {
             for info in policies.edited() {
                 self.put(id, &Fact::Policy { info });
             }
+            self.put_tokens();
         }
         if inode.is_dir() && snapshots.is_allowed(id) {
             self.put(id, &Fact::Snapshottable);
@@ -205,6 +229,9 @@ pub(super) fn load(
             }
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
             Fact::Policy { info } => tree.ec_policies.put(info),
+            Fact::LastToken { sequence } => tree.tokens.last_sequence = sequence,
+            Fact::TokenKey { key } => tree.tokens.insert_key(key),
+            Fact::Token { token } if tree.tokens.can_insert(&token) => tree.tokens.insert(token),
             Fact::NextSnapshot { id } => snapshots.next_id = id,
             Fact::Snapshottable if is_dir && !snapshots.is_allowed(id) => {
                 snapshots.set_allowed(id, true)

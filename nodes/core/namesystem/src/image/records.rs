@@ -83,7 +83,7 @@ pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease, version: FormatVersion
 }
 
 /// Appends a retry cache entry. The outcome tag is 0 for applied, 1 for recovering, 2 for a created
-/// file, 3 for a block, 4 for a generation stamp, and 5 for a created striped file.
+/// file, 3 for a block, 4 for a generation stamp, 5 for a created striped file, and 6 for a token.
 pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
     out.extend_from_slice(&entry.client.0.to_le_bytes());
     put(out, entry.call.0);
@@ -113,6 +113,10 @@ pub(crate) fn put_retry(out: &mut Vec<u8>, entry: &RetryEntry) {
             put(out, inode.0);
             put(out, block.0);
             put(out, generation_stamp.0);
+        }
+        Outcome::Token(sequence) => {
+            put(out, 6);
+            put(out, u64::from(*sequence));
         }
         Outcome::Stamp(generation_stamp) => {
             put(out, 4);
@@ -430,6 +434,9 @@ impl<'a> Reader<'a> {
                 generation_stamp: GenerationStamp(self.number()?),
             },
             4 => Outcome::Stamp(GenerationStamp(self.number()?)),
+            6 => {
+                Outcome::Token(u32::try_from(self.number()?).map_err(|_| self.malformed("token"))?)
+            }
             _ => return Err(self.malformed("outcome")),
         };
         Ok(RetryEntry {

@@ -61,7 +61,7 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(Ok(reply)));
         }
         if self.can_serve_as_standby(&call) {
-            return self.standby_read(now, caller, ticket, call);
+            return self.standby_read(now, wall_ms, caller, ticket, call);
         }
         if let Err(fault) = self.require_active() {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
@@ -76,7 +76,8 @@ impl Namesystem {
             false => self.holders.get(&caller.user, call.client),
         };
         let holder = cached_holder.map_or_else(OnceCell::new, OnceCell::from);
-        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder);
+        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder)
+            .with_proxied(call.proxied.as_ref());
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
@@ -139,6 +140,7 @@ impl Namesystem {
     pub fn read_committed(
         &mut self,
         now: Tick,
+        wall_ms: u64,
         caller: &Caller,
         call: &ClientCall,
     ) -> Option<Result<Reply, Fault>> {
@@ -150,8 +152,12 @@ impl Namesystem {
         let mut committed_view = self.committed_view.take()?;
         let mut committed = committed_view.state_at(txid);
         let holder = OnceCell::new();
-        let context = Context::new(now, 0, caller, call.client, call.call, &holder);
-        let response = match &call.request {
+        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder)
+            .with_proxied(call.proxied.as_ref());
+        core::mem::swap(&mut self.state, &mut committed);
+        let login = self.check_token_login(context).map_err(CallError::from);
+        core::mem::swap(&mut self.state, &mut committed);
+        let response = login.and_then(|()| match &call.request {
             Request::GetServiceState => Ok(self.service_state()),
             // Apply renewals to the live leases, since renewal times are not journaled.
             Request::RenewLease { files } => {
@@ -166,7 +172,7 @@ impl Namesystem {
                 core::mem::swap(&mut self.state, &mut committed);
                 response
             }
-        };
+        });
         debug_assert_eq!(
             committed.counters.txid, txid,
             "a read must not modify the state"
@@ -208,6 +214,8 @@ impl Namesystem {
         request: Request,
         checked: Option<CheckedSubtree>,
     ) -> Result<Reply, CallError> {
+        // This precedes the retry cache, whose responses can include new block tokens.
+        self.check_token_login(context)?;
         let (kind, applied_before) = (request.kind(), self.applied());
         if let Kind::Mutation { refusal, retry } = kind {
             if context.client() == ClientId::default() || is_namenode(context.client()) {

@@ -218,6 +218,7 @@ impl Namesystem {
         stats.inodes = counts.directories + counts.files;
         stats.open_files = self.state.leases.count();
         stats.leases_in_recovery = self.state.leases.recovering_count();
+        stats.delegation_tokens = self.state.tree.tokens.count() as u64;
         stats.last_written = self.applied();
         stats.last_applied = self.applied();
         stats.committed = self.committed();

@@ -8,7 +8,7 @@ use crate::support::{
 };
 use hadal_namesystem::{Allowed, Caller, NamesystemConfig, ProxyUser};
 use hadal_proto::client::{
-    AclEntry, AclKind, HadoopProtocol, Listing, ListingCursor, PathListing, ProxiedClient,
+    AclEntry, AclKind, HadoopProtocol, Listing, ListingCursor, Login, PathListing, ProxiedClient,
     ProxiedUser, QuotaChange, Request, Response,
 };
 use hadal_proto::{FaultClass, JavaException, admin, inode_path};
@@ -603,6 +603,7 @@ fn proxy_user_is_limited_to_the_configured_users_and_hosts() {
                 address: address.parse().unwrap(),
                 protocol: HadoopProtocol::Rpc,
                 real_user: Some(service.into()),
+                login: Login::Simple,
             }),
         };
         let fault = config.effective_caller(user, Some(&proxied)).err();

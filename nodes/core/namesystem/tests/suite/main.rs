@@ -8,6 +8,7 @@ mod bounds;
 mod concat;
 mod conversion;
 mod datanode;
+mod delegation;
 mod ec_policies;
 mod feed;
 mod files;

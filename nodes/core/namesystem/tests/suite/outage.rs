@@ -31,7 +31,9 @@ fn read_as(world: &mut World, caller: &Caller, request: Request) -> Option<Resul
         request,
         trace: None,
     };
-    world.ns.read_committed(world.now, caller, &call)
+    world
+        .ns
+        .read_committed(world.now, world.wall_ms, caller, &call)
 }
 
 fn read(world: &mut World, request: Request) -> Reply {

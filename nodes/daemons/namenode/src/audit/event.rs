@@ -1,12 +1,17 @@
 //! Formats the audit log line for a single operation.
 
-use hadal_proto::client::{Audit, HadoopProtocol, Paths, ProxiedClient, Reply, Request};
-use hadal_proto::{Fault, admin};
+use hadal_proto::client::{
+    Audit, HadoopProtocol, Login, Paths, ProxiedClient, Reply, Request, Response,
+};
+use hadal_proto::delegation::{DelegationToken, TOKEN_KIND, TokenIdentifier};
+use hadal_proto::{Fault, FaultClass, admin};
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
 
 /// The initial buffer size, which fits most events. Longer events cost a second allocation.
 const TEXT_LEN: usize = 224;
+/// The maximum number of characters in a field that an unauthenticated client can influence.
+const UNTRUSTED_LEN_MAX: usize = 512;
 
 /// How a user reached this NameNode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,6 +32,7 @@ pub(crate) struct AuditUser {
     text: String,
     line_at: usize,
     is_node: bool,
+    has_ticket: bool,
     protocol: &'static str,
 }
 
@@ -46,7 +52,11 @@ impl AuditUser {
                     text.push_str(" (auth:PROXY) via ");
                     put_escaped(&mut text, real);
                 }
-                text.push_str(" (auth:SIMPLE)");
+                text.push_str(match client.login {
+                    Login::Simple => " (auth:SIMPLE)",
+                    Login::Kerberos => " (auth:KERBEROS)",
+                    Login::Token { .. } => " (auth:TOKEN)",
+                });
                 let protocol = match client.protocol {
                     HadoopProtocol::Rpc => "rpc",
                     HadoopProtocol::WebHdfs => "webhdfs",
@@ -65,6 +75,7 @@ impl AuditUser {
             text,
             line_at: user.len(),
             is_node: origin == Origin::Node,
+            has_ticket: matches!(origin, Origin::Proxied(it) if it.login == Login::Kerberos),
             protocol,
         }
     }
@@ -83,6 +94,8 @@ pub(crate) struct AuditEvent {
     allowed: bool,
     command: Audit,
     is_from_node: bool,
+    /// Whether the client logged in with Kerberos.
+    has_ticket: bool,
     protocol: &'static str,
     /// The event's text, which consists of four consecutive parts:
     ///
@@ -106,6 +119,9 @@ impl AuditEvent {
         match request {
             // HDFS logs the policy's name in place of a path.
             Request::SetPolicyState { policy, .. } => event.put_paths(policy.into(), target),
+            Request::RenewDelegationToken { token } | Request::CancelDelegationToken { token } => {
+                event.put_token(token)
+            }
             _ => event.put_paths(source, target),
         }
         event
@@ -146,6 +162,7 @@ impl AuditEvent {
             allowed: true,
             command,
             is_from_node: audit_user.is_node,
+            has_ticket: audit_user.has_ticket,
             protocol: audit_user.protocol,
             user_at: file.len(),
             line_at: file.len() + audit_user.line_at,
@@ -162,6 +179,17 @@ impl AuditEvent {
         put_path(&mut self.text, target);
         self.text.push_str("\tperm=");
         self.ownership_at = self.text.len();
+    }
+
+    /// Like [`Self::put_paths`], but describes a token in place of the source, as HDFS does.
+    fn put_token(&mut self, token: &DelegationToken) {
+        let source = TokenIdentifier::from_hadoop(&token.identifier).map(|id| {
+            format!(
+                "{TOKEN_KIND} token {} for {} with renewer {}",
+                id.sequence, id.owner, id.renewer
+            )
+        });
+        self.put_paths(Paths::One(&source.unwrap_or_default()), Paths::None);
     }
 
     pub(crate) fn user(&self) -> &str {
@@ -187,7 +215,21 @@ impl AuditEvent {
 
     /// Records the operation's outcome and returns whether it should be logged.
     pub(crate) fn end(&mut self, outcome: &Result<Reply, Fault>) -> bool {
-        let allowed = self.command.allowed(outcome);
+        let mut allowed = self.command.allowed(outcome);
+        match outcome.as_ref().map(|reply| &reply.response) {
+            Ok(Response::DelegationToken { token: None }) => allowed = None,
+            Ok(Response::DelegationToken { token: Some(token) }) => {
+                // The token did not exist yet when the line was started.
+                let source_at = self.text.rfind("\tsrc=").expect("every line has a source");
+                self.text.truncate(source_at);
+                self.put_token(token);
+            }
+            // An authenticated service tried to impersonate a user without permission.
+            Err(fault) if self.has_ticket && fault.class == FaultClass::Forbidden => {
+                allowed = Some(false)
+            }
+            _ => {}
+        }
         self.allowed = allowed != Some(false);
         allowed.is_some() && !self.is_from_node
     }
@@ -216,6 +258,28 @@ impl fmt::Display for AuditEvent {
             .into_iter()
             .try_for_each(|part| f.write_str(part))
     }
+}
+
+/// Formats the line for a refused login. It has the usual fields, followed by the cause.
+pub(super) fn refused_login_line(
+    address: IpAddr,
+    protocol: &str,
+    user: Option<&str>,
+    cause: &str,
+) -> String {
+    let put_untrusted = |line: &mut String, text: &str| {
+        let end = text.char_indices().nth(UNTRUSTED_LEN_MAX);
+        put_escaped(line, end.map_or(text, |(at, _)| &text[..at]));
+    };
+    let mut line = String::from("allowed=false\tugi=");
+    put_untrusted(&mut line, user.unwrap_or("null"));
+    line.push_str("\tip=");
+    put_address(&mut line, address);
+    line.push_str("\tcmd=login\tsrc=null\tdst=null\tperm=null\tproto=");
+    put_escaped(&mut line, protocol);
+    line.push_str("\tcause=");
+    put_untrusted(&mut line, cause);
+    line
 }
 
 fn put_path(line: &mut String, paths: Paths<'_>) {
@@ -299,13 +363,15 @@ fn put_symbols(line: &mut String, permission: u16) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_proto::FaultClass;
+    use hadal_proto::delegation::KeySecret;
+    use hadal_types::TxId;
 
     fn client(address: &str, protocol: HadoopProtocol, real_user: Option<&str>) -> ProxiedClient {
         ProxiedClient {
             address: address.parse().unwrap(),
             protocol,
             real_user: real_user.map(str::to_owned),
+            login: Login::Simple,
         }
     }
 
@@ -379,6 +445,55 @@ mod tests {
         assert_eq!(
             denied.to_string(),
             "allowed=false\tugi=hue (auth:PROXY) via hive (auth:SIMPLE)\tip=/9.46.88.114\tcmd=rename (options=[OVERWRITE])\tsrc=/a\tdst=/b\tperm=null\tproto=webhdfs"
+        );
+    }
+
+    #[test]
+    fn lines_name_the_login_and_the_token() {
+        let event = |login, request| {
+            let client = ProxiedClient {
+                login,
+                ..client("10.0.0.1", HadoopProtocol::Rpc, Some("hive"))
+            };
+            AuditEvent::new(&AuditUser::new("bob", Origin::Proxied(&client)), &request)
+        };
+        let token = DelegationToken {
+            identifier: b"\0\x03bob\x04yarn\x04hive\x01\x02\x07\x01".to_vec().into(),
+            password: KeySecret([0; 32]),
+        };
+        let request = Request::GetDelegationToken {
+            owner: String::new(),
+            real_user: String::new(),
+            renewer: "yarn".into(),
+        };
+        let mut get = event(Login::Kerberos, request);
+        let response = Response::DelegationToken {
+            token: Some(token.clone()),
+        };
+        assert!(get.end(&Ok(Reply {
+            txid: TxId(1),
+            response
+        })));
+        let cancel = event(
+            Login::Token { sequence: 7 },
+            Request::CancelDelegationToken { token },
+        );
+        for (line, auth, verb) in [(get, "KERBEROS", "get"), (cancel, "TOKEN", "cancel")] {
+            let expected = format!(
+                "allowed=true\tugi=bob (auth:PROXY) via hive (auth:{auth})\tip=/10.0.0.1\tcmd={verb}DelegationToken\tsrc=HDFS_DELEGATION_TOKEN token 7 for bob with renewer yarn\tdst=null\tperm=null\tproto=rpc"
+            );
+            assert_eq!(line.to_string(), expected);
+        }
+        let mut forbidden = event(Login::Kerberos, Request::Msync);
+        assert!(forbidden.end(&Err(Fault::new(FaultClass::Forbidden, "no"))));
+        assert!(forbidden.to_string().starts_with("allowed=false"));
+    }
+
+    #[test]
+    fn refused_login_cannot_forge_fields_or_lines() {
+        assert_eq!(
+            refused_login_line([10, 0, 0, 1].into(), "rpc", Some("a\tb"), "c\nd"),
+            "allowed=false\tugi=a\\tb\tip=/10.0.0.1\tcmd=login\tsrc=null\tdst=null\tperm=null\tproto=rpc\tcause=c\\nd"
         );
     }
 

@@ -1,8 +1,9 @@
 //! The queue between the namespace thread and the audit log writer thread.
 
-use super::event::AuditEvent;
+use super::event::{AuditEvent, refused_login_line};
 use hadal_config::config::OnFull;
 use hadal_env::Notify;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -39,14 +40,14 @@ pub struct AuditText {
 }
 
 impl AuditText {
-    fn push(&mut self, event: &AuditEvent) {
+    fn push(&mut self, at_ms: u64, parts: &[&str]) {
         let begin = self.text.len();
         self.text.extend_from_slice(HEAD);
-        for part in event.parts() {
+        for part in parts {
             self.text.extend_from_slice(part.as_bytes());
         }
         self.text.push(b'\n');
-        self.lines.push((event.at_ms, self.text.len() - begin));
+        self.lines.push((at_ms, self.text.len() - begin));
     }
 
     fn clear(&mut self) {
@@ -136,19 +137,39 @@ impl AuditLog {
         queue.unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Records a refused login. This never waits for the writer, and can be called on any thread.
+    /// `user` is the name that the client claimed, if it got that far.
+    pub fn refused_login(
+        &self,
+        wall_ms: u64,
+        address: IpAddr,
+        protocol: &str,
+        user: Option<&str>,
+        cause: &str,
+    ) {
+        let line = refused_login_line(address, protocol, user, cause);
+        // Anyone can cause these lines, so they must not fill the queue and hold up users' calls.
+        self.push_line(wall_ms, &[line.as_str()], self.shared.capacity / 2);
+    }
+
     pub(crate) fn push(&self, event: &AuditEvent) {
+        self.push_line(event.at_ms, &event.parts(), usize::MAX);
+    }
+
+    /// Queues a line. Regardless of [`OnFull`], drops it if `length_max` lines are already queued.
+    fn push_line(&self, at_ms: u64, parts: &[&str], length_max: usize) {
         let shared = &*self.shared;
         let mut queue = self.queue();
         let length = queue.lines.count();
         // Even while new calls wait for room, calls that were already in progress can push the
         // queue past its capacity.
         let calls_wait = self.blocks_calls() && !queue.has_given_up;
-        if length >= shared.capacity && !calls_wait {
+        if length >= length_max || (length >= shared.capacity && !calls_wait) {
             queue.dropped += 1;
             shared.lost.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        queue.lines.push(event);
+        queue.lines.push(at_ms, parts);
         if length + 1 >= shared.capacity && calls_wait {
             shared.is_blocking.store(true, Ordering::Relaxed);
         }
@@ -284,6 +305,16 @@ mod tests {
 
     fn times(lines: &mut AuditText) -> Vec<u64> {
         lines.times().map(|(at_ms, _)| at_ms).collect()
+    }
+
+    #[test]
+    fn refused_logins_never_hold_up_calls() {
+        let log = AuditLog::new(4, OnFull::Wait);
+        (0..10).for_each(|at| log.refused_login(at, [10, 0, 0, 1].into(), "rpc", None, "forged"));
+        assert!(log.has_room());
+        let mut batch = AuditText::default();
+        assert_eq!(log.take_now(&mut batch), 8);
+        assert_eq!(times(&mut batch), [0, 1]);
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub struct ClientPeer {
     principal: Principal,
     /// `None` if the peer is a node.
     user: Option<AuditUser>,
+    /// Whether the peer is a front end in the NameNode's own process.
+    is_local: bool,
 }
 
 impl ClientPeer {
@@ -26,7 +28,11 @@ impl ClientPeer {
     pub fn new(principal: Principal, address: IpAddr) -> Self {
         let is_user = matches!(principal.role, Role::Client | Role::Admin);
         let user = is_user.then(|| AuditUser::new(&principal.name, Origin::Certificate(address)));
-        Self { principal, user }
+        Self {
+            principal,
+            user,
+            is_local: false,
+        }
     }
 
     /// Creates the peer for a front end in the NameNode's own process.
@@ -38,7 +44,30 @@ impl ClientPeer {
         Self {
             principal,
             user: None,
+            is_local: true,
         }
+    }
+
+    /// Checks that this peer may send the request, whichever user it is acting for.
+    fn authorize(&self, request: &Request, proxied: Option<&ProxiedUser>) -> Result<(), Fault> {
+        let is_own_call = || self.user.is_none() && proxied.is_some_and(|it| it.client.is_none());
+        let senders = match request {
+            // The response contains the token's password.
+            Request::LookUpDelegationToken { .. } if !(self.is_local && is_own_call()) => {
+                "the NameNode itself"
+            }
+            Request::VerifyDelegationToken { .. } if !is_own_call() => "nodes",
+            // A stolen DataNode certificate must not yield tokens that outlast its revocation.
+            Request::GetDelegationToken { .. } | Request::RenewDelegationToken { .. }
+                if self.principal.role == Role::Datanode =>
+            {
+                "users and NameNodes"
+            }
+            _ => return Ok(()),
+        };
+        let (peer, name) = (&self.principal, request.name());
+        let message = format!("{peer} cannot send {name}: only {senders} can do that");
+        Err(Fault::new(FaultClass::Forbidden, message))
     }
 
     /// Returns the user making a call, which is either the peer itself or the user that a node is
@@ -81,10 +110,11 @@ impl CallNotes {
     /// Starts recording a call that arrived from `peer`.
     ///
     /// # Errors
-    /// Fails if the peer may not act for the user it names, or if the peer is a node and names no
-    /// user.
+    /// Fails if the peer may not send this request or act for the user it names, or if the peer is
+    /// a node and names no user.
     pub fn new(clock: &impl Clock, peer: &ClientPeer, call: &ClientCall) -> Result<Self, Fault> {
         let audit_user = peer.audit_user(call.proxied.as_ref())?;
+        peer.authorize(&call.request, call.proxied.as_ref())?;
         let span = match call.request {
             // Health checks would drown out all other traces.
             Request::GetServiceState if call.trace.is_none() => Span::none(),
@@ -225,6 +255,49 @@ impl CallLog {
             && is_audited
         {
             audit.push(event);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hadal_proto::delegation::{DelegationToken, KeySecret};
+
+    #[test]
+    fn token_requests_are_limited_by_role() {
+        let identifier = bytes::Bytes::new();
+        let token = DelegationToken {
+            identifier: identifier.clone(),
+            password: KeySecret([0; 32]),
+        };
+        let requests = [
+            Request::LookUpDelegationToken { identifier },
+            Request::VerifyDelegationToken {
+                token: token.clone(),
+            },
+            Request::RenewDelegationToken { token },
+        ];
+        let remote = |role| {
+            let name = "front end".into();
+            ClientPeer::new(Principal { role, name }, [127, 0, 0, 1].into())
+        };
+        let own = ProxiedUser {
+            name: "hdfs".into(),
+            may_be_superuser: true,
+            client: None,
+        };
+        for (peer, expected) in [
+            (ClientPeer::front_end(), [true, true, true]),
+            (remote(Role::Namenode), [false, true, true]),
+            (remote(Role::Datanode), [false, true, false]),
+            (remote(Role::Admin), [false, false, true]),
+            (remote(Role::Client), [false, false, true]),
+        ] {
+            let allowed = requests
+                .each_ref()
+                .map(|it| peer.authorize(it, Some(&own)).is_ok());
+            assert_eq!(allowed, expected, "{}", peer.principal);
         }
     }
 }

@@ -29,6 +29,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The responder for an outstanding call. Each such call is identified by a ticket number.
 pub(crate) enum Waiting {
@@ -66,6 +67,9 @@ pub(crate) struct Calls {
     /// The number of requests accepted by each shard, indexed by shard number.
     requests: RefCell<Vec<Rc<Cell<u64>>>>,
     leases_recovered: Cell<u64>,
+    /// See [`LocalCalls::tokens_cancelled`](crate::LocalCalls::tokens_cancelled).
+    pub(crate) tokens_cancelled: Arc<AtomicU64>,
+    token_removal_mark: Cell<u32>,
 }
 
 impl Calls {
@@ -82,6 +86,8 @@ impl Calls {
             share: FairShare::default(),
             requests: RefCell::default(),
             leases_recovered: Cell::new(0),
+            tokens_cancelled: Arc::default(),
+            token_removal_mark: Cell::new(0),
         }
     }
 
@@ -186,6 +192,14 @@ impl Calls {
                 requests: requests.get(),
             })
             .collect();
+    }
+
+    /// Tells the front ends if tokens were removed. They get a separate counter, because the
+    /// namespace's `mark` can return to an earlier value after a reload.
+    pub(crate) fn note_token_removals(&self, mark: u32) {
+        if self.token_removal_mark.replace(mark) != mark {
+            self.tokens_cancelled.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     /// Counts a file that the NameNode closed on behalf of its writer.

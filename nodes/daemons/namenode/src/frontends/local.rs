@@ -11,11 +11,18 @@ use hadal_proto::admin::{self, AdminProtocol};
 use hadal_proto::client::{ClientCall, Reply};
 use hadal_quic::Responder;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The maximum number of admin calls from one shard that may wait for the namespace.
 const ADMIN_CALLS_MAX: usize = 64;
 
 pub(crate) type AdminCall = (admin::Request, Responder<AdminProtocol>);
+
+/// Creates the queue for one shard's admin calls.
+pub(crate) fn admin_queue() -> (Sender<AdminCall>, Receiver<AdminCall>) {
+    async_channel::bounded(ADMIN_CALLS_MAX)
+}
 
 /// Starts a front end on a shard once the NameNode accepts calls from that shard.
 pub type StartFrontEnd = Box<dyn FnOnce(LocalCalls)>;
@@ -30,21 +37,28 @@ pub struct LocalCalls {
     mailbox: Rc<Mailbox<Opened>>,
     admin: Sender<AdminCall>,
     peer: ClientPeer,
+    tokens_cancelled: Arc<AtomicU64>,
 }
 
 impl LocalCalls {
-    /// Creates the handle, along with a receiver for the admin calls that the namespace must serve.
-    pub(crate) fn new(mailbox: Rc<Mailbox<Opened>>) -> (Self, Receiver<AdminCall>) {
-        let (admin, admin_calls) = async_channel::bounded(ADMIN_CALLS_MAX);
-        let peer = ClientPeer::front_end();
-        (
-            Self {
-                mailbox,
-                admin,
-                peer,
-            },
-            admin_calls,
-        )
+    pub(crate) fn new(
+        mailbox: Rc<Mailbox<Opened>>,
+        admin: Sender<AdminCall>,
+        tokens_cancelled: Arc<AtomicU64>,
+    ) -> Self {
+        Self {
+            mailbox,
+            admin,
+            peer: ClientPeer::front_end(),
+            tokens_cancelled,
+        }
+    }
+
+    /// Returns a counter that increases when delegation tokens are cancelled or removed after
+    /// expiring. A front end needs to recheck its connections' tokens only when this has changed.
+    #[must_use]
+    pub fn tokens_cancelled(&self) -> u64 {
+        self.tokens_cancelled.load(Ordering::Relaxed)
     }
 
     /// Creates a stream for a new client.

@@ -1,7 +1,7 @@
 //! Accepts connections and serves their calls.
 
 use super::client_calls::{self, ClientStream, Opened};
-use super::local::{AdminCall, LocalCalls, StartFrontEnd};
+use super::local::{AdminCall, LocalCalls, StartFrontEnd, admin_queue};
 use super::mailbox::{Batches, Mailbox};
 use super::metasave;
 use crate::calls::log::ClientPeer;
@@ -29,6 +29,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 /// A mailbox or stream that a network shard hands to the namespace shard.
 pub struct Arrival<C: Conn> {
@@ -42,8 +43,9 @@ enum ArrivalPayload<C: Conn> {
     Mailbox {
         batches: Batches<Opened>,
         admin_calls: async_channel::Receiver<AdminCall>,
-        /// Notifies the network shard that its calls are now being served.
-        ready_tx: async_channel::Sender<()>,
+        /// Notifies the network shard that its calls are now being served, and passes it the
+        /// counter for [`LocalCalls::tokens_cancelled`].
+        ready_tx: async_channel::Sender<Arc<AtomicU64>>,
     },
     /// Any other stream.
     Stream(Box<PeerStream<C>>),
@@ -93,9 +95,10 @@ pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
 pub(crate) fn start_front_end<E: Env>(node: &Rc<Node<E>>, start: StartFrontEnd) {
     let (mailbox, batches, forwarder) = Mailbox::new();
     node.env.spawn("namenode mailbox", forwarder);
-    let (local, admin_calls) = LocalCalls::new(Rc::new(mailbox));
+    let (admin, admin_calls) = admin_queue();
     serve_mailbox(node, 0, batches, admin_calls);
-    start(local);
+    let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
+    start(LocalCalls::new(Rc::new(mailbox), admin, tokens_cancelled));
 }
 
 fn serve_mailbox<E: Env>(
@@ -130,7 +133,7 @@ pub(crate) async fn take_arrivals<E: Env>(
                     .add_shard(&source, &node.edit_log.writer.outboxes);
                 serve_mailbox(node, source.number, batches, admin_calls);
                 // Ignore send errors, because a shard that has no front end drops the receiver.
-                let _ = ready_tx.try_send(());
+                let _ = ready_tx.try_send(Arc::clone(&node.calls.tokens_cancelled));
             }
             ArrivalPayload::Stream(stream) => serve(node, source.number, *stream),
         }
@@ -152,12 +155,13 @@ pub async fn receive<E: Env>(
     let (mailbox, batches, forwarder) = Mailbox::new();
     env.spawn("namenode mailbox", forwarder);
     let (mailbox, source) = (Rc::new(mailbox), Arc::clone(&shard));
-    let (local, admin_calls) = LocalCalls::new(Rc::clone(&mailbox));
+    let (admin, admin_calls) = admin_queue();
     let (ready_tx, ready_rx) = async_channel::bounded(1);
     if let Some(start) = front_end {
+        let mailbox = Rc::clone(&mailbox);
         env.spawn("namenode front end", async move {
-            if ready_rx.recv().await.is_ok() {
-                start(local);
+            if let Ok(tokens_cancelled) = ready_rx.recv().await {
+                start(LocalCalls::new(mailbox, admin, tokens_cancelled));
             }
         });
     }

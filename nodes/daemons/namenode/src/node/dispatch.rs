@@ -99,7 +99,7 @@ impl<E: Env> Node<E> {
         // waiting for newer ones would hang. All other calls fail.
         if let Some(fault) = self.edit_log.unavailable() {
             let read = effective.and_then(|caller| {
-                let read = namesystem.read_committed(now, &caller, &call);
+                let read = namesystem.read_committed(now, self.env.wall_ms(), &caller, &call);
                 read.unwrap_or(Err(fault))
             });
             return self.respond_immediately(shard, open, read);
@@ -116,6 +116,9 @@ impl<E: Env> Node<E> {
         let newest_before = namesystem.newest_inode();
         let trace = hadal_trace::context_of(&open.notes.span).or(call.trace);
         let before = namesystem.applied();
+        if matches!(call.request, client::Request::GetDelegationToken { .. }) {
+            namesystem.supply_token_secret(|| self.env.random_u64());
+        }
         namesystem.handle_client(now, wall_ms, &caller, ticket, call);
         if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
             self.edit_log.writer.trace(namesystem.applied(), trace);

@@ -21,6 +21,10 @@ impl<E: Env> Node<E> {
             is_idle &= !election::turn(self);
             is_idle &= !self.note_commits();
             if is_idle {
+                if let Some(namesystem) = self.namesystem.borrow().as_ref() {
+                    self.calls
+                        .note_token_removals(namesystem.token_removal_mark());
+                }
                 return self.calls.flush();
             }
         }
