@@ -33,6 +33,8 @@ pub enum Invariant {
     P12,
     /// Every member of an erasure coding group is correct, and is kept while it is needed.
     P13,
+    /// An acknowledged delegation token stays valid, and a cancelled one never works again.
+    P14,
 }
 
 impl fmt::Display for Invariant {

@@ -173,6 +173,7 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::Year,
         &crate::scenarios::cluster::Liveness,
         &crate::scenarios::cluster::Erasure,
+        &crate::scenarios::cluster::Tokens,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,
         &crate::scenarios::ledger::Ledger,

@@ -288,12 +288,13 @@ fn cluster_upholds_invariants() {
             "the counter `{name}` should be nonzero"
         );
     }
-    // Erasure coding needs more DataNodes, so its calls are sent by a scenario of its own.
-    let erasure = find(Some("erasure")).expect("the erasure scenario exists");
+    // Erasure coding and tokens need different clusters, so they have their own scenarios.
+    let others = ["erasure", "tokens"].map(|name| find(Some(name)).expect("the scenario exists"));
+    let sent_elsewhere = others.map(|scenario| scenario.floors()).concat();
     for (call, kind) in Request::KINDS {
         let is_mutation = matches!(kind, Kind::Mutation { .. });
         assert!(
-            !is_mutation || summary.counters.get(call) > 0 || erasure.floors().contains(call),
+            !is_mutation || summary.counters.get(call) > 0 || sent_elsewhere.contains(call),
             "no client sent {call}: add it to the workload and the model of `cluster`"
         );
     }
@@ -310,12 +311,21 @@ fn cluster_upholds_invariants() {
 
 #[test]
 fn erasure_coded_files_survive_faults() {
-    let erasure = find(Some("erasure")).expect("the erasure scenario exists");
-    let summary = sweep(erasure, 1000..1012, 1, None, false, 2, &|failure| {
+    assert_short_sweep_passes("erasure");
+}
+
+#[test]
+fn delegation_tokens_survive_faults() {
+    assert_short_sweep_passes("tokens");
+}
+
+fn assert_short_sweep_passes(name: &str) {
+    let scenario = find(Some(name)).expect("the scenario exists");
+    let summary = sweep(scenario, 1000..1012, 1, None, false, 2, &|failure| {
         eprintln!("{}: {}", failure.seed, failure.violation)
     });
     assert!(summary.failures.is_empty());
-    for name in erasure.floors() {
+    for name in scenario.floors() {
         assert!(
             summary.counters.get(name) > 0,
             "the counter `{name}` should be nonzero"

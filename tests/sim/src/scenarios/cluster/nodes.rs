@@ -62,6 +62,8 @@ pub(in crate::scenarios) struct Settings {
     pub(super) datanodes: (u64, u64),
     /// Adjusts the configuration of the DataNode with the given index.
     pub(super) tune_datanode: fn(usize, &mut DatanodeConfig),
+    /// Adjusts the NameNodes' configuration.
+    pub(super) tune_namenode: fn(&mut NamenodeConfig),
 }
 
 impl Settings {
@@ -74,6 +76,7 @@ impl Settings {
             hung_logs: None,
             datanodes: (3, 4),
             tune_datanode: |_, _| {},
+            tune_namenode: |_| {},
         }
     }
 }
@@ -139,6 +142,7 @@ fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> Namen
     config.checkpoint = images.checkpoint.clone();
     config.image_bytes_per_second = images.bytes_per_second;
     config.extra_edits_retained = images.extra_edits;
+    (settings.tune_namenode)(&mut config);
     config
 }
 
