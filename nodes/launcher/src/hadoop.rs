@@ -33,6 +33,8 @@ pub(crate) fn namenode_front_ends(
         return Ok(Vec::new());
     }
     let options = hadal_hadoop_namenode::Options {
+        block_token_identifiers: config.security.kerberos || config.security.encrypt_data_transfer,
+        encrypt_data_transfer: config.security.encrypt_data_transfer,
         host_name: host_names::for_address(&member.address),
         access: access(&config.hadoop),
         groups,

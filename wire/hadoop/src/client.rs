@@ -5,6 +5,7 @@
 mod acl;
 mod cluster;
 mod default_state;
+mod encryption_key;
 mod erasure;
 mod ha;
 mod inotify;
@@ -18,6 +19,7 @@ mod xattr;
 pub use acl::*;
 pub use cluster::*;
 pub use default_state::*;
+pub use encryption_key::*;
 pub use erasure::*;
 pub use ha::*;
 pub use inotify::*;

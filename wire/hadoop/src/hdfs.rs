@@ -1,9 +1,11 @@
 //! Messages shared by Hadoop's protocols (HDFS's `hdfs.proto`, `acl.proto` and `Security.proto`),
 //! and conversions to and from Hadal's own types.
 
+mod block_token;
 mod conversions;
 mod erasure;
 
+pub use block_token::{CarriesBlockTokens, block_token_credential};
 pub use conversions::{
     BYTES_PER_CHECKSUM, HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of,
     parse_storage,
@@ -34,11 +36,10 @@ pub struct ExtendedBlockProto {
 /// A token that is issued to a client, which presents it in later requests.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TokenProto {
-    /// The token identifier. Hadal always leaves it empty, because Java clients would try to decode
-    /// it for their logs, and hdfs-native would start a SASL handshake.
+    /// The public part. A block token has one only if security is on (see [`CarriesBlockTokens`]).
     #[prost(bytes = "bytes", required, tag = "1")]
     pub identifier: Bytes,
-    /// Hadal's own token, which is opaque to clients.
+    /// The secret part, which is opaque to clients.
     #[prost(bytes = "bytes", required, tag = "2")]
     pub password: Bytes,
     /// The kind of token.

@@ -80,6 +80,18 @@ wire_struct! {
     }
 }
 
+wire_struct! {
+    /// Lets a Hadoop client open encrypted connections to DataNodes. It grants no access to blocks.
+    pub struct DataEncryptionKey {
+        /// The public part, from which DataNodes compute the secret.
+        pub nonce: Bytes,
+        /// The client's SASL password.
+        pub secret: KeySecret,
+        /// How soon the client should request another key, in milliseconds.
+        pub refresh_ms: u64,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ mod table;
 pub use request::Request;
 pub use table::{Audit, Cost, Kind, Paths, Retry};
 
-pub use crate::block_token::BlockToken;
+pub use crate::block_token::{BlockToken, DataEncryptionKey};
 use crate::codec::NotInVersion;
 use crate::delegation::{DelegationToken, KeySecret, TokenHolder};
 pub use crate::erasure::REPLICATION_POLICY;
@@ -120,6 +120,8 @@ wire_enum! {
         7 => Locations { locations: LocatedBlocks },
         /// Response to `GetServerDefaults`.
         8 => Defaults { defaults: ServerDefaults },
+        /// Response to `GetDataEncryptionKey`. There is no key if block tokens are disabled.
+        @since(5) 51 => DataEncryptionKey { key: Option<DataEncryptionKey> },
         /// Response to `GetFsStats`.
         9 => FsStats { stats: FsStats },
         /// Response to `GetServiceState`.

@@ -36,13 +36,16 @@ pub(crate) struct Content<'a> {
     pub(crate) user: &'a [u8],
     /// The signed bytes, which cover all of the fields above.
     pub(crate) signed: &'a [u8],
-    pub(crate) mac: &'a [u8; MAC_LEN],
 }
 
 impl<'a> Content<'a> {
     /// Parses a token, or returns `None` if it is too short.
     pub(crate) fn parse(token: &'a BlockToken) -> Option<Self> {
-        let (signed, mac) = token.bytes.split_last_chunk()?;
+        Self::parse_signed(token.bytes.split_last_chunk::<MAC_LEN>()?.0)
+    }
+
+    /// Parses a token without its HMAC.
+    pub(crate) fn parse_signed(signed: &'a [u8]) -> Option<Self> {
         let (key, rest) = signed.split_first_chunk()?;
         let (block, rest) = rest.split_first_chunk()?;
         let (kind, rest) = rest.split_first()?;
@@ -61,7 +64,6 @@ impl<'a> Content<'a> {
             datanodes,
             user,
             signed,
-            mac,
         })
     }
 

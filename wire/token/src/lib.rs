@@ -25,10 +25,12 @@ extern crate alloc;
 
 mod content;
 mod created;
+mod credential;
 mod signer;
 mod verifier;
 
 pub use content::Access;
+pub use credential::Credential;
 pub use signer::Signer;
 pub use verifier::{Refusal, Verifier};
 

@@ -1,13 +1,17 @@
 //! Token signing, which runs on the NameNode.
 
 use crate::content::{Access, Grant, encode_names};
-use crate::{KeyedMac, keyed};
+use crate::{Credential, KeyedMac, keyed};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use hadal_proto::client::BlockToken;
+use hadal_proto::client::{BlockToken, DataEncryptionKey};
 use hadal_proto::datanode::{BlockKey, KeySecret};
 use hadal_types::{BlockId, GROUP_WIDTH_MAX, GenerationStamp, Tick};
 use hmac::Mac;
+
+/// How long a client should cache a data encryption key. A block key is lost once its NameNode and
+/// a DataNode have both restarted, and hdfs-native replaces a rejected key only when it expires.
+const ENCRYPTION_KEY_REFRESH_MS: u64 = 600_000;
 
 /// Signs tokens with rotating keys. Each key is used for signing for `life_ms`, and its tokens
 /// remain valid for another `life_ms` after that.
@@ -131,11 +135,25 @@ impl Signer {
         self.sign_new(now, user, group, names)
     }
 
+    /// Derives a data encryption key, which stays valid for as long as a token signed now.
+    #[must_use]
+    pub fn encryption_key(&self, now: Tick, mut random: impl FnMut() -> u64) -> DataEncryptionKey {
+        let key = self.current_key(now);
+        let nonce = [key.id, random(), random()].map(u64::to_le_bytes).concat();
+        DataEncryptionKey {
+            secret: Credential::EncryptionKey(nonce.clone()).password(&key.keyed),
+            nonce: nonce.into(),
+            refresh_ms: ENCRYPTION_KEY_REFRESH_MS.min(self.life_ms / 2),
+        }
+    }
+
+    fn current_key(&self, now: Tick) -> &Key {
+        let current = self.keys.iter().find(|key| key.since <= now);
+        current.expect("there is always a current key")
+    }
+
     fn sign_grant(&self, now: Tick, grant: &Grant<'_>) -> BlockToken {
-        let mut keys = self.keys.iter();
-        let key = keys
-            .find(|key| key.since <= now)
-            .expect("there is always a current key");
+        let key = self.current_key(now);
         let mut token = grant.encode_unsigned(key.id, key.end(self.life_ms).ms_since(now));
         let mac = key.keyed.clone().chain_update(&token).finalize();
         token.extend_from_slice(&mac.into_bytes());

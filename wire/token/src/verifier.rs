@@ -2,11 +2,11 @@
 
 use crate::content::{Access, Content};
 use crate::created::Created;
-use crate::{KeyedMac, keyed};
+use crate::{Credential, KeyedMac, keyed};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use hadal_proto::client::BlockToken;
-use hadal_proto::datanode::BlockKey;
+use hadal_proto::datanode::{BlockKey, KeySecret};
 use hadal_types::{BlockId, GenerationStamp, Tick};
 use hmac::Mac;
 use thiserror::Error;
@@ -114,7 +114,7 @@ impl Verifier {
         // `verify_slice` compares in constant time.
         let signed = key.keyed.clone().chain_update(content.signed);
         signed
-            .verify_slice(content.mac)
+            .verify_slice(&token.bytes[content.signed.len()..])
             .map_err(|_| Refusal::Forged)?;
         if now >= key.end {
             return Err(Refusal::Expired);
@@ -133,6 +133,23 @@ impl Verifier {
             return Err(Refusal::OtherUser(holder.into_owned()));
         }
         Ok(())
+    }
+
+    /// Computes the password that the holder of a credential must know.
+    ///
+    /// Anyone can make up a credential, and its password would turn it into a valid token. The
+    /// caller must therefore send nothing derived from the password until the client has proved
+    /// that it already knows it.
+    ///
+    /// # Errors
+    /// Fails if the credential is malformed, or if its key is unknown or has expired.
+    pub fn password(&self, now: Tick, credential: &Credential) -> Result<KeySecret, Refusal> {
+        let id = credential.key().ok_or(Refusal::Forged)?;
+        let key = self.keys.get(&id).ok_or(Refusal::UnknownKey)?;
+        if now >= key.end {
+            return Err(Refusal::Expired);
+        }
+        Ok(credential.password(&key.keyed))
     }
 
     /// Returns whether the token is so recent that this DataNode would remember its use.
@@ -348,6 +365,34 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn encryption_key_survives_failover_until_it_expires() {
+        let (signer, mut verifier) = pair(1);
+        let key = signer.encryption_key(at(1), random(5));
+        let credential = Credential::EncryptionKey(key.nonce.to_vec());
+        let (successor, restarted) = pair(2);
+        verifier.learn(at(2), &successor.keys(at(2)));
+        assert_eq!(verifier.password(at(3), &credential), Ok(key.secret));
+        assert_eq!(
+            verifier.password(at(2 * LIFE_MS), &credential),
+            Err(Refusal::Expired)
+        );
+        assert_eq!(
+            restarted.password(at(3), &credential),
+            Err(Refusal::UnknownKey)
+        );
+    }
+
+    #[test]
+    fn tokens_and_encryption_keys_never_share_a_password() {
+        let (signer, verifier) = pair(1);
+        let token = signer.sign(at(1), "ann", BLOCK, Access::Read);
+        let (signed, mac) = token.bytes.split_last_chunk::<32>().unwrap();
+        let password = |credential| verifier.password(at(2), &credential).unwrap().0;
+        assert_eq!(password(Credential::BlockToken(signed.to_vec())), *mac);
+        assert_ne!(password(Credential::EncryptionKey(signed.to_vec())), *mac);
     }
 
     #[test]

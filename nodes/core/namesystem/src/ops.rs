@@ -253,6 +253,8 @@ impl Namesystem {
             Request::ReleaseLease { inode } => self.release_own_lease(context, inode),
             Request::ReportBadBlocks { blocks } => Ok(self.suspect_blocks(context, blocks)),
             Request::GetServerDefaults => Ok(self.server_defaults()),
+            // Like a block token, the key is filled in when the response is sent.
+            Request::GetDataEncryptionKey => Ok(Response::DataEncryptionKey { key: None }),
             Request::GetFsStats => Ok(self.fs_stats()),
             Request::ListOpenFiles { after, path } => {
                 self.list_open_files(context.caller, after, &path, OpenFiles::All)

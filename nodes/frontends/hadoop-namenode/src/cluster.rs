@@ -61,7 +61,10 @@ impl<E: Sockets> RpcCall<'_, E> {
         let defaults = self.forward(Request::GetServerDefaults).await?;
         let defaults = parts!(defaults, Response::Defaults { defaults } => defaults);
         response(&GetServerDefaultsResponseProto {
-            server_defaults: FsServerDefaultsProto::new(&defaults),
+            server_defaults: FsServerDefaultsProto::new(
+                &defaults,
+                self.front_end.options().encrypt_data_transfer,
+            ),
         })
     }
 

@@ -10,6 +10,7 @@ mod attributes;
 mod buffers;
 mod cluster;
 mod connection;
+mod data_transfer;
 mod default_state;
 mod erasure;
 mod front_end;

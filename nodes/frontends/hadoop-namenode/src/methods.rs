@@ -93,8 +93,7 @@ protocols! {
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
             "satisfyStoragePolicy" => call.on_path(|path| Request::SatisfyStoragePolicy { path }).await,
             "listCacheDirectives" | "listCachePools" => default_state::empty_batch(),
-            // An empty response means that there is no encryption key.
-            "getDataEncryptionKey" => response(&EmptyProto {}),
+            "getDataEncryptionKey" => call.get_data_encryption_key().await,
 
             "allowSnapshot" => call.on_path(|path| Request::AllowSnapshot { path }).await,
             "disallowSnapshot" => call.on_path(|path| Request::DisallowSnapshot { path }).await,

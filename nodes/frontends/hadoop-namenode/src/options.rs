@@ -13,6 +13,11 @@ pub struct Options {
     pub access: Access,
     /// Looks up a user's groups. The results must match the NameNode's own lookup.
     pub groups: GroupLookup,
+    /// Whether block tokens have identifiers, which clients need for any SASL handshake with a
+    /// DataNode.
+    pub block_token_identifiers: bool,
+    /// Whether clients are told to encrypt block transfers. Requires `block_token_identifiers`.
+    pub encrypt_data_transfer: bool,
     /// Maximum number of connections. Additional connections wait to be accepted.
     pub connections_max: usize,
     /// The timeout, in ms, for a client that stops reading responses or stalls in the middle of a
@@ -31,6 +36,8 @@ impl Default for Options {
             host_name: "localhost".into(),
             access: Access::default(),
             groups: Arc::new(|_| Vec::new()),
+            block_token_identifiers: false,
+            encrypt_data_transfer: false,
             connections_max: 10_000,
             client_timeout_ms: 60_000,
             buffered_max: 256 << 20,

@@ -88,14 +88,6 @@ impl TokenProto {
             service: String::new(),
         }
     }
-
-    /// Extracts the token wrapped by [`Self::from_block_token`].
-    #[must_use]
-    pub fn block_token(&self) -> BlockToken {
-        BlockToken {
-            bytes: self.password.clone(),
-        }
-    }
 }
 
 impl DatanodeIdProto {
@@ -362,16 +354,16 @@ pub fn bytes_per_checksum(defaults: &ServerDefaults) -> u32 {
 }
 
 impl FsServerDefaultsProto {
-    /// Converts the server defaults. Encryption is reported as disabled.
+    /// Converts the server defaults.
     #[must_use]
-    pub fn new(defaults: &ServerDefaults) -> Self {
+    pub fn new(defaults: &ServerDefaults, encrypt_data_transfer: bool) -> Self {
         Self {
             block_size: defaults.block_size,
             bytes_per_checksum: bytes_per_checksum(defaults),
             write_packet_size: WRITE_PACKET_SIZE,
             replication: defaults.replication.into(),
             file_buffer_size: FILE_BUFFER_SIZE,
-            encrypt_data_transfer: Some(false),
+            encrypt_data_transfer: Some(encrypt_data_transfer),
             trash_interval: Some(defaults.trash_interval_minutes()),
             checksum_type: Some(ChecksumTypeProto::ChecksumCrc32c.into()),
             key_provider_uri: Some(String::new()),

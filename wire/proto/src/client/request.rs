@@ -587,6 +587,10 @@ calls! {
     22 => GetServerDefaults
     where kind = Read, paths = [], audit = Audit::denials("getServerDefaults"), cost = Small;
 
+    /// Returns a key with which a Hadoop client encrypts its connections to DataNodes.
+    @since(5) 113 => GetDataEncryptionKey
+    where kind = Read, paths = [], audit = Audit::denials("getDataEncryptionKey"), cost = Small;
+
     /// Returns the capacity and block counts for the whole cluster.
     23 => GetFsStats
     where kind = ActiveOnly, paths = [], audit = Audit::denials("getFsStats"), cost = Small;

@@ -8,16 +8,16 @@
 
 use hadal_env::Clock;
 use hadal_proto::client::{BlockToken, ReplicaTarget};
-use hadal_proto::datanode::BlockKey;
+use hadal_proto::datanode::{BlockKey, KeySecret};
 use hadal_proto::{Fault, FaultClass};
-use hadal_token::{Access, Refusal, Verifier};
+use hadal_token::{Access, Credential, Refusal, Verifier};
 use hadal_types::{BlockId, Principal, Role, Tick};
 use std::sync::{PoisonError, RwLock};
 
 /// How long a request waits for the key that signed its token. A NameNode starts sending clients to
 /// a DataNode as soon as it has processed the registration. Those clients can arrive before the
 /// DataNode has received the registration response, which carries the keys.
-const KEY_WAIT_MS: u64 = 1_000;
+pub(crate) const KEY_WAIT_MS: u64 = 1_000;
 /// How often a waiting request checks for the key.
 const KEY_PAUSE_MS: u64 = 20;
 
@@ -50,6 +50,17 @@ impl Keys {
         };
         let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
         verifier.verify(now, token, block, access, user)
+    }
+
+    /// See [`Verifier::password`]. If tokens are disabled, no key is known.
+    pub(crate) fn password(
+        &self,
+        now: Tick,
+        credential: &Credential,
+    ) -> Result<KeySecret, Refusal> {
+        let verifier = self.0.as_ref().ok_or(Refusal::UnknownKey)?;
+        let verifier = verifier.read().unwrap_or_else(PoisonError::into_inner);
+        verifier.password(now, credential)
     }
 
     /// See [`Verifier::is_fresh`]. Always true if tokens are disabled.

@@ -1,5 +1,6 @@
 //! The interface that a shard offers to front ends running on its thread.
 
+use crate::common::tokens::KEY_WAIT_MS;
 use crate::shard::notice::Notice;
 use crate::shard::pools::Pools;
 use crate::transfer::calls;
@@ -10,9 +11,10 @@ use crate::transfer::upstream::{AckSink, FrameSource};
 use hadal_blockpool::PipelineError;
 use hadal_env::{Conn, Env, Expect, NetError};
 use hadal_proto::client::{BlockToken, ReplicaTarget};
+use hadal_proto::datanode::KeySecret;
 use hadal_proto::transfer::{ReadBlock, Request, Response, WriteBlock};
 use hadal_proto::{Fault, admin};
-use hadal_token::Access;
+use hadal_token::{Access, Credential, Refusal};
 use hadal_types::{Block, BlockId, BlockPoolId, Principal, Role, shard_of};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,10 +23,12 @@ use store_replica::{Borrower, CachePolicy, Loan};
 /// How long a request waits for the DataNode to start (HDFS: `dfs.datanode.bp-ready.timeout`).
 const START_TIMEOUT_MS: u64 = 20_000;
 const START_POLL_MS: u64 = 20;
+/// How often a login checks for its key. Anyone can start a login, so waiting must be cheap.
+const LOGIN_POLL_MS: u64 = 200;
 
 /// Serves requests for one shard's blocks directly, without a network connection.
 ///
-/// A front end cannot authenticate its clients, so any client with a valid block token is given
+/// A front end does not know who its clients are, so any client with a valid block token is given
 /// access. Methods that take a block fail with `WrongShard` unless this shard owns the block (see
 /// [`Self::owner_of`]).
 pub struct LocalShard<E: Env> {
@@ -67,6 +71,33 @@ impl<E: Env> LocalShard<E> {
             self.env()
                 .sleep_until(self.env().now().after_ms(START_POLL_MS))
                 .await;
+        }
+    }
+
+    /// Computes a credential's password. See [`hadal_token::Verifier::password`] for the rule that
+    /// the caller must follow. A key from any pool will do, because each operation checks its token
+    /// against the keys of its own pool.
+    ///
+    /// # Errors
+    /// Fails if the credential is malformed or expired, or if its key does not arrive in time.
+    pub async fn password(&self, credential: &Credential) -> Result<KeySecret, Refusal> {
+        let started = self.env().now();
+        let mut deadline = started.after_ms(KEY_WAIT_MS);
+        loop {
+            let now = self.env().now();
+            for shard in self.pools.iter() {
+                match shard.common.keys.password(now, credential) {
+                    Err(Refusal::UnknownKey) => {}
+                    outcome => return outcome,
+                }
+                if !shard.is_open() && now.ms_since(started) < START_TIMEOUT_MS {
+                    deadline = now.after_ms(KEY_WAIT_MS);
+                }
+            }
+            if now >= deadline {
+                return Err(Refusal::UnknownKey);
+            }
+            self.env().sleep_until(now.after_ms(LOGIN_POLL_MS)).await;
         }
     }
 

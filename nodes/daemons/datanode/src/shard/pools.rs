@@ -29,6 +29,10 @@ impl<E: Env> Pools<E> {
         &self.0[0]
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Rc<Shard<E>>> {
+        self.0.iter()
+    }
+
     /// Returns the shard that serves this pool. If there is none, returns a shard that will reject
     /// the request. A shard that has not reached its NameNodes yet is preferred, because its error
     /// tells the caller to retry.

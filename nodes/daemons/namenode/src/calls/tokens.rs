@@ -142,6 +142,12 @@ impl Tokens {
                 right: TokenGrant::creation(*generation_stamp, creates_on, group.as_deref()),
                 token,
             }],
+            Response::DataEncryptionKey { key } => {
+                *key = self.with_signer(env, |now, signer| {
+                    signer.encryption_key(now, || env.random_u64())
+                });
+                return;
+            }
             _ => return,
         };
         self.with_signer(env, |now, signer| {
