@@ -1,11 +1,13 @@
 //! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on the TCP
 //! port with the same number as the node's UDP port.
 
+use crate::security::NodeSecurity;
 use crate::{groups, host_names};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Hadoop, Member};
 use hadal_datanode::LocalShard;
 use hadal_hadoop::access::Access;
+use hadal_hadoop::transfer::sasl::SaslPolicy;
 use hadal_hadoop_datanode::{DomainSocket, SuperuserCheck};
 use hadal_namenode::{GroupLookup, LocalCalls};
 use hadal_quic::QuicNet;
@@ -56,7 +58,11 @@ pub(crate) fn namenode_front_ends(
 
 /// Creates one front end for each of the DataNode's `shards`, or none if the Hadoop protocols are
 /// disabled.
-pub(crate) fn datanode_front_ends(config: &Config, shards: u16) -> Result<Vec<DatanodeFrontEnd>> {
+pub(crate) fn datanode_front_ends(
+    config: &Config,
+    shards: u16,
+    security: &NodeSecurity,
+) -> Result<Vec<DatanodeFrontEnd>> {
     if !config.hadoop.enabled {
         return Ok(Vec::new());
     }
@@ -65,6 +71,11 @@ pub(crate) fn datanode_front_ends(config: &Config, shards: u16) -> Result<Vec<Da
         access: access(&config.hadoop),
         is_stopping: crate::process::is_stopping,
         is_superuser: superuser_check(config),
+        transfer_sasl: transfer_sasl(config, port),
+        weak_ciphers: crate::security::ciphers(&config.security.weak_ciphers),
+        require_aes: config.security.require_aes,
+        login_log: security.log.clone(),
+        audit_token_errors: config.security.kerberos,
         sync_on_close: config.client.sync_on_close,
         stream_timeout_ms: config.datanode.stream_timeout.0.max(1),
         ..Default::default()
@@ -87,6 +98,25 @@ pub(crate) fn datanode_front_ends(config: &Config, shards: u16) -> Result<Vec<Da
         })
     };
     Ok(servers.into_iter().map(starter).collect())
+}
+
+/// Decides how Hadoop clients log in to the DataNode on `port`.
+fn transfer_sasl(config: &Config, port: u16) -> Option<SaslPolicy> {
+    let settings = &config.security;
+    if settings.encrypt_data_transfer {
+        return Some(SaslPolicy::EncryptionKey);
+    }
+    let levels = crate::security::protections(&settings.data_transfer_protection);
+    if !settings.kerberos || levels.is_empty() {
+        return None;
+    }
+    let policy = SaslPolicy::BlockToken(levels);
+    if !policy.is_required_on(port) {
+        tracing::warn!(
+            "security.data_transfer_protection is not enforced, because Hadoop clients skip SASL on the privileged port {port}; use a port above 1024, or set security.encrypt_data_transfer"
+        );
+    }
+    Some(policy)
 }
 
 /// Binds the short-circuit socket. Failure does not stop the DataNode, because clients fall back to

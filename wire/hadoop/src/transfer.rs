@@ -1,6 +1,7 @@
 //! DataTransferProtocol, which Hadoop clients use to talk to DataNodes over TCP (HDFS:
 //! `datatransfer.proto`, `Sender`, `Receiver` and `PacketReceiver`).
 //!
+//! * **A handshake** comes first if security is on. See [`sasl`].
 //! * **An operation** is `{version u16, opcode u8}` followed by a length-prefixed message. See
 //!   [`take_operation`].
 //! * **A response** is a length-prefixed message. See [`put_message`]. The Go client reads 5 bytes
@@ -16,6 +17,7 @@ mod error;
 mod messages;
 mod operation;
 mod packet;
+pub mod sasl;
 pub mod short_circuit;
 
 pub use checksum::DataChecksum;

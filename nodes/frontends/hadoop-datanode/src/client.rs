@@ -1,16 +1,20 @@
 //! A single client's TCP connection.
 
 use crate::front_end::{Admission, FrontEnd};
+use crate::protected::{Protected, Security};
 use bytes::{Buf, BytesMut};
 use hadal_env::{Sockets, TcpStream, until, within, write_all};
 use hadal_hadoop::rpc::RpcError;
+use hadal_hadoop::transfer::sasl::SaslError;
 use hadal_hadoop::transfer::{
-    BlockOpResponseProto, Packet, Status, TransferError, packet_length, put_message, take_packet,
+    BlockOpResponseProto, OPERATION_LEN_MAX, Packet, Status, TransferError, packet_length,
+    put_message, take_packet,
 };
 use hadal_types::Tick;
 use prost::Message;
 use std::fmt::Display;
 use std::io;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use thiserror::Error;
@@ -34,6 +38,14 @@ pub(crate) enum ClientError {
     Format(#[from] TransferError),
     #[error(transparent)]
     Rpc(#[from] RpcError),
+    #[error("{0}")]
+    Sasl(Box<SaslError>),
+}
+
+impl From<SaslError> for ClientError {
+    fn from(error: SaslError) -> Self {
+        Self::Sasl(Box::new(error))
+    }
 }
 
 /// A connection on the shard that is currently serving it.
@@ -41,6 +53,7 @@ pub(crate) struct Client<E: Sockets> {
     pub(crate) front_end: Rc<FrontEnd<E>>,
     pub(crate) stream: E::Stream,
     pub(crate) admission: Admission,
+    pub(crate) security: Security,
 }
 
 impl<E: Sockets> Client<E> {
@@ -51,9 +64,41 @@ impl<E: Sockets> Client<E> {
     /// Builds the response for a failed operation. Token errors are also logged.
     pub(crate) fn failed(&self, status: Status, reason: String) -> BlockOpResponseProto {
         if status == Status::ErrorAccessToken {
-            self.log(format_args!("was rejected: {reason}"));
+            if self.front_end.options().audit_token_errors {
+                self.log_refusal(&reason);
+            } else {
+                self.log(format_args!("was rejected: {reason}"));
+            }
         }
         BlockOpResponseProto::new(status, reason)
+    }
+
+    pub(crate) fn log_refusal(&self, cause: &dyn Display) {
+        let address = self.stream.peer_addr().ip();
+        self.front_end.refused_transfer(address, None, cause);
+    }
+
+    /// Returns whether the client has yet to perform a handshake that this DataNode requires.
+    pub(crate) fn needs_handshake(&self) -> bool {
+        let policy = self.front_end.options().transfer_sasl.as_ref();
+        self.security.is_anonymous()
+            && policy.is_some_and(|it| it.is_required_on(self.stream.local_addr().port()))
+    }
+
+    /// Counts the connection as idle during `wait`. Returns `None` if it must close to make room.
+    pub(crate) async fn unless_evicted<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+        let shared = &self.front_end.shared;
+        let idle = if self.security.is_anonymous() {
+            &shared.waiting
+        } else {
+            &shared.logged_in
+        };
+        let mut idle_slot = idle.enter(self.stream.peer_addr().ip());
+        tokio::select! {
+            biased;
+            outcome = wait => Some(outcome),
+            () = idle_slot.evicted() => None,
+        }
     }
 
     /// Logs "a client from ADDRESS", followed by `message`.
@@ -63,10 +108,26 @@ impl<E: Sockets> Client<E> {
             .log(format_args!("a client from {address} {message}"));
     }
 
-    /// Sends all of the bytes. Fails if the client stops reading for too long.
-    pub(crate) async fn send(&self, bytes: impl Buf) -> Result<(), ClientError> {
+    /// Sends all of the bytes. Fails if the client stops reading for too long. If this is
+    /// canceled, sending what remains of `bytes` completes it, even if nothing remains.
+    pub(crate) async fn send(&self, mut bytes: impl Buf) -> Result<(), ClientError> {
+        if let Some(protected) = self.security.protected() {
+            // Boxed so that it does not enlarge the tasks of unprotected connections.
+            return Box::pin(self.send_sealed(protected, &mut bytes)).await;
+        }
         let timeout_ms = self.front_end.options().client_timeout_ms;
         Ok(write_all(self.env(), &self.stream, bytes, timeout_ms).await?)
+    }
+
+    async fn send_sealed(
+        &self,
+        protected: &Protected,
+        bytes: &mut dyn Buf,
+    ) -> Result<(), ClientError> {
+        let mut unsent = protected.unsent.lock().await;
+        protected.channel.borrow_mut().seal(bytes, &mut unsent)?;
+        let timeout_ms = self.front_end.options().client_timeout_ms;
+        Ok(write_all(self.env(), &self.stream, &mut *unsent, timeout_ms).await?)
     }
 
     /// Sends a length-prefixed message.
@@ -97,12 +158,18 @@ impl From<BytesMut> for Input {
 }
 
 impl Input {
-    /// Reads at least one byte. This method is cancel safe.
-    async fn fill(&mut self, stream: &impl TcpStream) -> Result<(), ClientError> {
-        match stream.read(&mut self.buffer).await? {
-            0 => Err(ClientError::Disconnected),
-            _ => Ok(()),
+    /// Reads at least one byte from the socket. The buffer only ever holds plaintext, so it does
+    /// not grow until a wrapped message is complete. This method is cancel safe.
+    async fn fill<E: Sockets>(&mut self, client: &Client<E>) -> Result<(), ClientError> {
+        let start = self.buffer.len();
+        if client.stream.read(&mut self.buffer).await? == 0 {
+            return Err(ClientError::Disconnected);
         }
+        if let Some(protected) = client.security.protected() {
+            let opened = protected.channel.borrow_mut().open(&mut self.buffer, start);
+            opened.inspect_err(|error| client.log_refusal(error))?;
+        }
+        Ok(())
     }
 
     /// Reads until `take` can parse a message from the buffer, and returns that message. Returns
@@ -122,10 +189,21 @@ impl Input {
         }
         let next = async {
             loop {
+                if let Some(protected) = client.security.protected() {
+                    // Only packets may be larger, and they draw on the memory budget.
+                    let checked = protected
+                        .channel
+                        .borrow()
+                        .check_pending(OPERATION_LEN_MAX + SMALL_READ);
+                    if let Err(error) = checked {
+                        client.log_refusal(&error);
+                        return Err(ClientError::Sasl(Box::new(error)));
+                    }
+                }
                 if self.buffer.capacity() - self.buffer.len() < SMALL_READ / 4 {
                     self.buffer.reserve(SMALL_READ);
                 }
-                match self.fill(&client.stream).await {
+                match self.fill(client).await {
                     Err(ClientError::Disconnected) if self.buffer.is_empty() => return Ok(None),
                     other => other?,
                 }
@@ -134,12 +212,12 @@ impl Input {
                 }
             }
         };
-        let mut idle_slot = client.front_end.shared.waiting.enter();
-        tokio::select! {
-            biased;
-            next = within(client.env(), timeout_ms, next) => next.unwrap_or(Ok(None)),
-            () = idle_slot.evicted() => Ok(None),
-        }
+        let next = pin!(within(client.env(), timeout_ms, next));
+        client
+            .unless_evicted(next)
+            .await
+            .flatten()
+            .unwrap_or(Ok(None))
     }
 
     /// Returns whether [`Self::packet`] would return without waiting.
@@ -165,27 +243,30 @@ impl Input {
                 return Ok(packet);
             }
             let length = packet_length(&self.buffer).map_err(ClientError::Format)?;
+            let wrapped_len = client.security.pending_len();
             let deadline = match self.deadline {
-                _ if self.buffer.is_empty() => Tick::NEVER,
+                _ if self.buffer.is_empty() && wrapped_len == 0 => Tick::NEVER,
                 Some(deadline) => deadline,
                 None => *self
                     .deadline
                     .insert(env.now().after_ms(shared.options.client_timeout_ms)),
             };
             let read_more = async {
-                if let Some(length) = length.filter(|length| *length > LARGE_PACKET)
-                    && self.permit.is_none()
-                {
-                    let permit =
-                        Arc::clone(&shared.large_packets).acquire_many_owned((length >> 10) as u32);
+                let kib = length.unwrap_or(0).max(wrapped_len) >> 10;
+                let held = self.permit.as_ref().map(OwnedSemaphorePermit::num_permits);
+                if kib > held.unwrap_or(LARGE_PACKET >> 10) {
+                    // Clients that waited while holding a smaller permit could deadlock.
+                    self.permit = None;
+                    let permit = Arc::clone(&shared.large_packets).acquire_many_owned(kib as u32);
                     self.permit = Some(permit.await.expect("the semaphore is never closed"));
                 }
                 let missing = length.map_or(SMALL_READ, |length| length - self.buffer.len());
+                let missing = missing.max(wrapped_len);
                 if self.buffer.capacity() - self.buffer.len() < missing {
                     // Reserve more than the missing bytes, since more packets will follow.
                     self.buffer.reserve(missing.max(LARGE_READ));
                 }
-                self.fill(&client.stream).await
+                self.fill(client).await
             };
             let timed_out = || ClientError::Io(io::ErrorKind::TimedOut.into());
             until(env, deadline, read_more)

@@ -1,9 +1,11 @@
 //! Per-shard front end state, and the state that all shards share.
 
 use crate::options::Options;
+use crate::protected::Security;
 use crate::waiting::IdleConnections;
 use async_channel::Sender;
 use bytes::BytesMut;
+use hadal_auth::RefusedLogin;
 use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
 use hadal_hadoop::transfer::{BaseHeaderProto, Operation, PACKET_LEN_MAX};
@@ -25,6 +27,7 @@ pub(crate) enum Job<D> {
     Serve {
         socket: D,
         admission: Admission,
+        security: Security,
         /// Bytes that the client has already sent after the operation.
         buffer: BytesMut,
         operation: Operation,
@@ -45,6 +48,8 @@ pub(crate) enum Job<D> {
 pub(crate) struct ServerContext<D> {
     pub(crate) options: Options,
     pub(crate) waiting: IdleConnections,
+    /// Idle connections that have completed a handshake. Anonymous clients cannot evict them.
+    pub(crate) logged_in: IdleConnections,
     /// Permits for large packets, one per KiB.
     pub(crate) large_packets: Arc<Semaphore>,
     /// Job queues, indexed by shard.
@@ -58,6 +63,7 @@ impl<D> ServerContext<D> {
         let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
         Self {
             waiting: IdleConnections::new(options.waiting_max),
+            logged_in: IdleConnections::new(options.waiting_max),
             large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
             log_limit: LogLimit::default(),
             inboxes,
@@ -89,6 +95,22 @@ impl<E: Sockets> FrontEnd<E> {
         if let Some(suppressed) = self.shared.log_limit.admit(self.env().now()) {
             tracing::info!("{line}{suppressed}");
         }
+    }
+
+    /// Records that a DataTransferProtocol client was refused for security reasons.
+    pub(crate) fn refused_transfer(
+        &self,
+        address: IpAddr,
+        user: Option<&str>,
+        cause: &dyn Display,
+    ) {
+        let login = RefusedLogin {
+            address: address.to_canonical(),
+            protocol: "data-transfer",
+            user,
+            cause,
+        };
+        self.options().login_log.refused(self.env().now(), &login);
     }
 
     /// Sends a job to the shard that owns `block`, which may be the current shard.

@@ -5,9 +5,9 @@
 //! shard accepts connections. When an operation refers to a block on another shard, the socket
 //! moves to that shard, so block data never crosses threads.
 //!
-//! Clients present block tokens issued by a NameNode. Clients are not authenticated, so anyone who
-//! holds a token can use it. [`Options::access`] restricts the addresses that clients may connect
-//! from.
+//! Clients present block tokens issued by a NameNode. Anyone who holds a token can use it.
+//! [`Options::access`] restricts the addresses that clients may connect from, and
+//! [`Options::transfer_sasl`] protects tokens and data on the network.
 #![forbid(unsafe_code)]
 
 mod ack_book;
@@ -16,10 +16,12 @@ mod chunker;
 mod client;
 mod framer;
 mod front_end;
+mod handshake;
 mod operations;
 mod options;
 mod parts;
 mod probe;
+mod protected;
 mod read;
 mod rpc;
 mod server;

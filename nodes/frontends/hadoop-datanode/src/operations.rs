@@ -3,12 +3,14 @@
 use crate::checksum::{block_checksum, group_checksum};
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::Job;
+use crate::handshake;
 use crate::read::read_block;
 use crate::rpc;
 use crate::transfer::transfer_block;
 use crate::write::write_block;
 use bytes::BytesMut;
 use hadal_env::{Sockets, TcpStream, linger};
+use hadal_hadoop::transfer::sasl::{MAGIC, SaslError};
 use hadal_hadoop::transfer::short_circuit::ShortCircuitShmResponseProto;
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, Operation, Status, TransferError, take_operation,
@@ -26,11 +28,15 @@ enum Request {
     /// Hadoop RPC on the same port. The first byte distinguishes the two protocols, because a
     /// DataTransferProtocol request starts with a zero byte (from its version number).
     Rpc,
+    /// A SASL handshake, which is also recognized by its first byte.
+    Handshake,
 }
 
-fn take(buffer: &mut BytesMut) -> Result<Option<Request>, TransferError> {
-    match buffer.first() {
+/// After a handshake, only operations are valid.
+fn take(buffer: &mut BytesMut, is_anonymous: bool) -> Result<Option<Request>, TransferError> {
+    match buffer.first().filter(|_| is_anonymous) {
         Some(b'h') => Ok(Some(Request::Rpc)),
+        Some(first) if *first == MAGIC[0] => Ok(Some(Request::Handshake)),
         _ => Ok(take_operation(buffer)?.map(Request::Operation)),
     }
 }
@@ -38,7 +44,7 @@ fn take(buffer: &mut BytesMut) -> Result<Option<Request>, TransferError> {
 /// Serves a client until it disconnects, is dropped, or moves to another shard. `first` is an
 /// operation that the previous shard has already read.
 pub(crate) async fn serve<E: Sockets>(
-    client: Client<E>,
+    mut client: Client<E>,
     mut input: Input,
     mut first: Option<Operation>,
 ) {
@@ -46,9 +52,26 @@ pub(crate) async fn serve<E: Sockets>(
     loop {
         let next = match first.take() {
             Some(operation) => Ok(Some(Request::Operation(operation))),
-            None => input.next(&client, timeout_ms, take).await,
+            None => {
+                let take = |buffer: &mut BytesMut| take(buffer, client.security.is_anonymous());
+                input.next(&client, timeout_ms, take).await
+            }
         };
         let outcome = match next {
+            Ok(Some(Request::Handshake)) if client.front_end.options().transfer_sasl.is_none() => {
+                Err(ClientError::Format(TransferError::Sasl))
+            }
+            Ok(Some(Request::Handshake)) => {
+                let security = Box::pin(handshake::perform(&client, &mut input)).await;
+                let Some(security) = security else { return };
+                client.security = security;
+                continue;
+            }
+            Ok(Some(Request::Operation(operation))) if client.needs_handshake() => {
+                client.log_refusal(&SaslError::Required);
+                let reason = SaslError::Required.to_string();
+                return drop(reject(&client, &operation, Status::Error, reason).await);
+            }
             Ok(Some(Request::Operation(operation))) => {
                 let block = operation.header().map(|header| header.block.block().id);
                 if let Some(block) =
@@ -58,12 +81,14 @@ pub(crate) async fn serve<E: Sockets>(
                         front_end,
                         stream,
                         admission,
+                        security,
                     } = client;
                     match front_end.env().detach(stream) {
                         Ok(socket) => {
                             let job = Job::Serve {
                                 socket,
                                 admission,
+                                security,
                                 buffer: input.buffer,
                                 operation,
                             };
@@ -77,9 +102,11 @@ pub(crate) async fn serve<E: Sockets>(
                 }
                 perform(&client, &mut input, operation).await
             }
-            Ok(Some(Request::Rpc)) => Box::pin(rpc::serve(&client, &mut input))
-                .await
-                .map(|()| false),
+            Ok(Some(Request::Rpc)) => match Box::pin(rpc::serve(&client, &mut input)).await {
+                // Do not linger, or a flood of evicted logins could use up all connections.
+                Ok(()) => return,
+                Err(error) => Err(error),
+            },
             Ok(None) => return,
             Err(error) => Err(error),
         };
@@ -97,6 +124,22 @@ pub(crate) async fn serve<E: Sockets>(
     }
 }
 
+/// Rejects an operation. The caller must then close the connection.
+async fn reject<E: Sockets>(
+    client: &Client<E>,
+    operation: &Operation,
+    status: Status,
+    reason: String,
+) -> Result<(), ClientError> {
+    // The Go client ignores the status of a checksum response and would compute a wrong file
+    // checksum. Only a closed connection makes it fail.
+    if matches!(operation, Operation::BlockChecksum(_)) {
+        return Err(ClientError::Disconnected);
+    }
+    let response = BlockOpResponseProto::new(status, reason);
+    client.send_message(&response).await
+}
+
 /// Executes an operation. Returns whether the connection can be reused.
 async fn perform<E: Sockets>(
     client: &Client<E>,
@@ -108,13 +151,8 @@ async fn perform<E: Sockets>(
             && let Err(fault) = header.check_single_block()
         {
             client.log(format_args!("was rejected: {}", fault.message));
-            // The Go client ignores the status of a checksum response and would compute a wrong
-            // file checksum. Only a closed connection makes it fail.
-            if matches!(operation, Operation::BlockChecksum(_)) {
-                return Err(ClientError::Disconnected);
-            }
-            let response = BlockOpResponseProto::new(Status::ErrorUnsupported, fault.message);
-            return client.send_message(&response).await.map(|()| false);
+            reject(client, &operation, Status::ErrorUnsupported, fault.message).await?;
+            return Ok(false);
         }
         client
             .front_end

@@ -1,6 +1,8 @@
 //! Server settings.
 
+use hadal_auth::{LoginLog, WeakCipher};
 use hadal_hadoop::access::Access;
+use hadal_hadoop::transfer::sasl::SaslPolicy;
 use std::sync::Arc;
 
 /// Returns whether a user is a superuser, or an error message if the lookup fails. May block.
@@ -17,6 +19,17 @@ pub struct Options {
     pub is_superuser: Option<SuperuserCheck>,
     /// Returns whether the process has started closing its connections to other nodes.
     pub is_stopping: fn() -> bool,
+    /// How clients log in before a data transfer. `None` means that there is no handshake. As in
+    /// HDFS, the Unix socket never has one.
+    pub transfer_sasl: Option<SaslPolicy>,
+    /// The ciphers that DIGEST-MD5 offers for privacy.
+    pub weak_ciphers: Vec<WeakCipher>,
+    /// Whether to refuse clients that would encrypt block data with one of `weak_ciphers`.
+    pub require_aes: bool,
+    /// Records refused logins and the use of weak ciphers.
+    pub login_log: LoginLog,
+    /// Whether an operation with an invalid block token counts as a refused login.
+    pub audit_token_errors: bool,
     /// Whether a completed block must be durable on every node before the client gets its
     /// acknowledgment (`dfs.datanode.synconclose` in HDFS, where it is off by default).
     pub sync_on_close: bool,
@@ -33,8 +46,8 @@ pub struct Options {
     pub next_operation_ms: u64,
     /// Maximum number of connections. A single host may use up to half of them.
     pub connections_max: usize,
-    /// Maximum number of idle connections. Beyond this limit, the connections that have been idle
-    /// the longest are closed.
+    /// Maximum number of idle connections. Beyond this limit, the busiest hosts lose their oldest
+    /// ones. Connections that have completed a SASL handshake are counted separately.
     pub waiting_max: usize,
     /// Memory budget for packets larger than 1 MiB, in bytes, shared by all clients.
     pub large_packets: usize,
@@ -47,6 +60,11 @@ impl Default for Options {
             access: Access::default(),
             is_superuser: Some(Arc::new(|_| Ok(false))),
             is_stopping: || false,
+            transfer_sasl: None,
+            weak_ciphers: vec![WeakCipher::TripleDes, WeakCipher::Rc4],
+            require_aes: false,
+            login_log: LoginLog::default(),
+            audit_token_errors: false,
             sync_on_close: true,
             stream_timeout_ms: 60_000,
             client_timeout_ms: 480_000,

@@ -8,7 +8,7 @@ use hadal_datanode::{BlockRead, LocalShard};
 use hadal_env::{Sockets, WatchedDisk, within};
 use hadal_hadoop::transfer::{
     BlockOpResponseProto, ClientReadStatusProto, DataChecksum, OpReadBlockProto, PacketHeaderProto,
-    ReadOpChecksumInfoProto, Status, put_message, put_packet_head, take_message,
+    ReadOpChecksumInfoProto, Status, packet_length, put_message, put_packet_head, take_message,
 };
 use hadal_proto::transfer::{ReadBlock, ReadPurpose};
 use hadal_proto::{Fault, FaultClass};
@@ -48,6 +48,7 @@ pub(crate) async fn read_block<E: Sockets>(
         return Ok(false);
     }
     drop(read);
+    client.security.shrink();
     let timeout_ms = client.front_end.options().client_timeout_ms;
     let take = |buffer: &mut BytesMut| {
         take_message::<ClientReadStatusProto>(buffer, "ClientReadStatusProto")
@@ -128,6 +129,13 @@ async fn send_range<E: Sockets>(
     let mut first = BytesMut::new();
     put_message(&mut first, &response);
     out.push(first.freeze());
+    if client.security.protected().is_some() {
+        read.forgo_cached_parts();
+    }
+    let is_wrapped = client.security.is_wrapped();
+    if is_wrapped {
+        client.send(&mut out).await?;
+    }
     while !read.is_finished() {
         match read.next_cached().await {
             Ok(Some(part)) => {
@@ -143,7 +151,9 @@ async fn send_range<E: Sockets>(
             Ok(None) => break,
             Err(fault) => return Ok(Err(fault)),
         }
-        if !read.is_finished() {
+        if is_wrapped {
+            Box::pin(send_wrapped(client, read, &mut out)).await?;
+        } else if !read.is_finished() {
             send_parts(client, read, &mut out).await?;
         }
     }
@@ -165,12 +175,33 @@ async fn send_parts<E: Sockets>(
     client.send(out.copy_to_bytes(out.remaining())).await
 }
 
+/// Sends each packet in `out` as its own wrapped message.
+async fn send_wrapped<E: Sockets>(
+    client: &Client<E>,
+    read: &mut BlockRead<E>,
+    out: &mut Parts,
+) -> Result<(), ClientError> {
+    // Wrapping needs contiguous bytes anyway, and the copy releases the disk buffer.
+    let mut packets = out.copy_to_bytes(out.remaining());
+    while let Some(length) = packet_length(&packets)? {
+        out.push(packets.split_to(length));
+        send_parts(client, read, out).await?;
+        // Triple DES takes milliseconds per packet.
+        client.env().yield_now().await;
+    }
+    Ok(())
+}
+
 async fn send_cached<E: Sockets>(
     client: &Client<E>,
     packets: &mut PacketBuilder,
     part: &CachedPart<WatchedDisk<E::Disk>>,
 ) -> io::Result<()> {
     let (env, timeout_ms) = (client.env(), client.front_end.options().client_timeout_ms);
+    assert!(
+        client.security.protected().is_none(),
+        "sending from the page cache would bypass the connection's protection"
+    );
     debug_assert_eq!(packets.position, part.range.start);
     for checksums in part.checksums.chunks(packets.chunks_per_packet()) {
         let (rest, length) = (

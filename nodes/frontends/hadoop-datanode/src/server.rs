@@ -4,6 +4,7 @@ use crate::client::{Client, Input};
 use crate::front_end::{FrontEnd, Job, ServerContext};
 use crate::operations;
 use crate::options::Options;
+use crate::protected::Security;
 use async_channel::Receiver;
 use hadal_datanode::LocalShard;
 use hadal_env::{Sockets, TcpStream, next_connection};
@@ -89,6 +90,7 @@ impl<E: Sockets> FrontEnd<E> {
                     front_end: Rc::clone(&this),
                     stream,
                     admission,
+                    security: Security::Anonymous,
                 };
                 this.env().spawn(
                     "hadoop connection",
@@ -104,6 +106,7 @@ impl<E: Sockets> FrontEnd<E> {
             Job::Serve {
                 socket,
                 admission,
+                security,
                 buffer,
                 operation,
             } => match self.env().attach(socket) {
@@ -112,6 +115,7 @@ impl<E: Sockets> FrontEnd<E> {
                         front_end: this,
                         stream,
                         admission,
+                        security,
                     };
                     let serving = operations::serve(client, buffer.into(), Some(operation));
                     self.env().spawn("hadoop connection", serving);

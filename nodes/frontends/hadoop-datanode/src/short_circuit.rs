@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
+use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
@@ -189,6 +190,12 @@ impl<E: Sockets> Registry<E> {
                             FaultClass::InvalidToken => Status::ErrorAccessToken,
                             _ => Status::ErrorUnsupported,
                         };
+                        if status == Status::ErrorAccessToken
+                            && self.front_end.options().audit_token_errors
+                        {
+                            let local = Ipv4Addr::LOCALHOST.into();
+                            self.front_end.refused_transfer(local, None, &fault.message);
+                        }
                         self.respond(stream, &block_response(status, fault.message), &[])
                             .await?;
                     }

@@ -10,12 +10,14 @@ use hadal_hadoop::rpc::{
     IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
     UserInformationProto, frame_length,
 };
+use hadal_hadoop::transfer::sasl::Channel;
 use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockConstructionStage, BlockOpResponseProto, ClientOperationHeaderProto,
     ClientReadStatusProto, DataChecksum, OpReadBlockProto, OpWriteBlockProto, Operation,
     PacketHeaderProto, Status, put_operation, put_packet_head, take_message, take_packet,
 };
 use prost::Message;
+use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -51,6 +53,7 @@ pub struct Connection {
     env: SimEnv,
     stream: SimStream,
     buffer: BytesMut,
+    channel: RefCell<Option<Channel>>,
 }
 
 /// Builds the header for a block operation, including the token that the NameNode issued.
@@ -91,6 +94,7 @@ impl Connection {
             env: env.clone(),
             stream,
             buffer: BytesMut::new(),
+            channel: RefCell::default(),
         })
     }
 
@@ -104,8 +108,24 @@ impl Connection {
         Self::open(env, SocketAddr::new(host, node.id.xfer_port as u16)).await
     }
 
-    /// Sends raw bytes.
-    pub async fn send(&self, bytes: &[u8]) -> io::Result<()> {
+    /// Replaces the protection that a data transfer handshake negotiated, and returns the old one.
+    pub fn set_channel(&self, channel: Option<Channel>) -> Option<Channel> {
+        self.channel.replace(channel)
+    }
+
+    /// Sends bytes, through the channel if there is one.
+    pub async fn send(&self, mut bytes: &[u8]) -> io::Result<()> {
+        let mut sealed = BytesMut::new();
+        if let Some(channel) = &mut *self.channel.borrow_mut() {
+            channel
+                .seal(&mut bytes, &mut sealed)
+                .map_err(io::Error::other)?;
+        }
+        let bytes = if sealed.is_empty() {
+            bytes
+        } else {
+            &sealed[..]
+        };
         write_all(&self.env, &self.stream, bytes, TIMEOUT_MS).await
     }
 
@@ -116,9 +136,15 @@ impl Connection {
                 return Ok(found);
             }
             self.buffer.reserve(16 << 10);
+            let start = self.buffer.len();
             let read = within(&self.env, TIMEOUT_MS, self.stream.read(&mut self.buffer)).await;
             if read.ok_or(io::ErrorKind::TimedOut)?? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            if let Some(channel) = self.channel.get_mut() {
+                channel
+                    .open(&mut self.buffer, start)
+                    .map_err(io::Error::other)?;
             }
         }
     }

@@ -4,6 +4,7 @@ mod rpc;
 mod sick_nodes;
 mod striping;
 mod transfer;
+mod transfer_sasl;
 
 use hadal_client::{ClientOptions, DistributedFileSystem};
 use hadal_datanode::DatanodeConfig;
@@ -76,6 +77,17 @@ fn run_configured(
     configure: fn(&mut DatanodeConfig),
     test: impl AsyncFn(Scene) + Clone + 'static,
 ) {
+    run_cluster(datanodes, options, &Default::default(), configure, test);
+}
+
+/// Like [`run_configured`], but also takes the settings of the DataNodes' front ends.
+fn run_cluster(
+    datanodes: usize,
+    options: hadal_hadoop_namenode::Options,
+    datanode_options: &hadal_hadoop_datanode::Options,
+    configure: fn(&mut DatanodeConfig),
+    test: impl AsyncFn(Scene) + Clone + 'static,
+) {
     for seed in 0..3 {
         let world = World::new(seed);
         let start = |env| -> Task { Box::pin(run_single_journalnode(env)) };
@@ -98,8 +110,9 @@ fn run_configured(
             let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
             spec.endpoints
                 .push(SocketAddr::new(address.ip(), address.port() + 1));
+            let options = datanode_options.clone();
             world.add_node_with(&spec, move |env| -> Task {
-                Box::pin(datanode(env, index, configure))
+                Box::pin(datanode(env, index, options.clone(), configure))
             });
         }
         let spec = NodeSpec::new(SUPERUSER, Role::Admin, ([10, 0, 3, 1], 40_000).into());
@@ -130,11 +143,15 @@ async fn namenode(env: SimEnv, options: hadal_hadoop_namenode::Options) {
     run_or_format(&env, &config, run).await;
 }
 
-async fn datanode(env: SimEnv, index: usize, configure: fn(&mut DatanodeConfig)) {
+async fn datanode(
+    env: SimEnv,
+    index: usize,
+    mut options: hadal_hadoop_datanode::Options,
+    configure: fn(&mut DatanodeConfig),
+) {
     let mut config = datanode_config(index, 1);
     config.shards = 2;
     configure(&mut config);
-    let mut options = hadal_hadoop_datanode::Options::default();
     options.access.remote_superuser = true;
     options.is_superuser = Some(Arc::new(|user| Ok(user == SUPERUSER)));
     let result = hadoop::run_datanode(env.clone(), config, options).await;

@@ -26,7 +26,7 @@ use store_record::checksum::crc32c;
 
 const BLOCK: u64 = 1 << 20;
 
-fn bytes(range: Range<u64>) -> Vec<u8> {
+pub(crate) fn bytes(range: Range<u64>) -> Vec<u8> {
     range.map(|n| (n * 31 % 251) as u8).collect()
 }
 
@@ -39,7 +39,7 @@ fn checksum(kind: ChecksumTypeProto, bytes_per_checksum: u32) -> DataChecksum {
 }
 
 #[track_caller]
-fn rejection<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
+pub(crate) fn rejection<T>(outcome: Result<T, Error>) -> BlockOpResponseProto {
     match outcome.map(drop) {
         Err(Error::Refused(response)) => *response,
         other => panic!("expected a rejection, got {other:?}"),
@@ -80,7 +80,7 @@ impl Pipeline {
 
 impl Scene {
     /// Creates a file and returns its first block.
-    async fn new_block(&self, path: &str, replication: u16) -> LocatedBlockProto {
+    pub(crate) async fn new_block(&self, path: &str, replication: u16) -> LocatedBlockProto {
         let mut java = self.java("ann");
         java.create(path, replication, BLOCK)
             .await
@@ -98,7 +98,7 @@ impl Scene {
         java.locate(path, 0..length).await.unwrap().remove(0)
     }
 
-    async fn to(&self, node: &DatanodeInfoProto) -> Connection {
+    pub(crate) async fn to(&self, node: &DatanodeInfoProto) -> Connection {
         Connection::to_datanode(&self.env, node).await.unwrap()
     }
 
@@ -395,7 +395,7 @@ fn packet_with_bad_checksum_is_rejected() {
     });
 }
 
-fn block_checksum(block: &LocatedBlockProto) -> Operation {
+pub(crate) fn block_checksum(block: &LocatedBlockProto) -> Operation {
     let options = BlockChecksumOptionsProto {
         block_checksum_type: Some(BlockChecksumTypeProto::CompositeCrc.into()),
         stripe_length: None,

@@ -5,9 +5,9 @@ use thiserror::Error;
 /// An error that makes the connection unusable.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum TransferError {
-    /// The client started a SASL handshake.
+    /// The client started a SASL handshake that the DataNode does not expect.
     #[error(
-        "the client requested an encrypted or signed connection, which this version does not support; unset dfs.data.transfer.protection and dfs.encrypt.data.transfer"
+        "the client started an unexpected SASL handshake; its dfs.data.transfer.protection must match security.data_transfer_protection, and security.encrypt_data_transfer must be the same on all nodes"
     )]
     Sasl,
     /// A different protocol, or an unsupported version of this one.

@@ -173,7 +173,7 @@ fn decode<M: Message + Default>(
 
 /// Returns the start and end offsets of a length-prefixed message, or `None` until all of it has
 /// arrived.
-fn message_bounds(
+pub(super) fn message_bounds(
     bytes: &[u8],
     item: &'static str,
     max: usize,

@@ -252,6 +252,15 @@ impl<D: Disk> ReplicaReader<D> {
         }
     }
 
+    /// Prepares for a caller that needs the bytes in memory. [`Self::next_cached`] then returns
+    /// nothing, and [`Self::next`] copies cached data from the page cache, with read-ahead.
+    pub fn forgo_cached_parts(&mut self) {
+        if self.access == Access::Direct && self.cached_range().is_some() {
+            self.access = Access::Cached;
+        }
+        self.policy = CachePolicy::ShortReads;
+    }
+
     /// Frees the read-ahead buffer. Call this when the consumer has stalled.
     pub fn rest(&mut self) {
         self.prefetch = None;

@@ -169,6 +169,13 @@ impl<E: Env> BlockRead<E> {
         }
     }
 
+    /// Makes [`Self::next`] return all parts, for a caller that cannot send from the page cache.
+    pub fn forgo_cached_parts(&mut self) {
+        if let Reader::Stored(reader, _) = &mut self.reader {
+            reader.forgo_cached_parts();
+        }
+    }
+
     /// Returns whether all parts have been read.
     #[must_use]
     pub fn is_finished(&self) -> bool {
