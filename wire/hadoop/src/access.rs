@@ -19,10 +19,21 @@ pub fn may_connect(networks: &[IpNet], address: IpAddr) -> bool {
     networks.is_empty() || networks.iter().any(|network| network.contains(&address))
 }
 
-/// Extracts the user name from a Kerberos principal such as `ann/host@REALM`.
-#[must_use]
-pub fn short_name(name: &str) -> &str {
-    name.split(['/', '@']).next().unwrap_or_default()
+/// Returns the user that a name stands for when Kerberos is off. As in HDFS, a principal of any
+/// realm maps to its first part, which is harmless because the client could have sent that name
+/// itself. An authenticated principal must go through the `auth_to_local` rules instead.
+///
+/// # Errors
+/// Returns [`Refusal::MalformedName`] if the name contains `@` but is not a principal.
+pub fn unauthenticated_user(name: &str) -> Result<&str, Refusal> {
+    let (parts, realm) = name.split_once('@').unzip();
+    let parts = parts.unwrap_or(name);
+    let is_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
+    match (parts.splitn(2, '/').chain(realm).all(is_part), realm) {
+        (true, _) => Ok(parts.split('/').next().unwrap_or_default()),
+        (false, None) => Ok(name),
+        (false, Some(_)) => Err(Refusal::MalformedName),
+    }
 }
 
 /// Where a client connects from.
@@ -69,6 +80,9 @@ pub enum Refusal {
         "the client must send a user name of at most {USER_LEN_MAX} bytes with no control characters"
     )]
     NoName,
+    /// The user name looks like a principal, but is not one.
+    #[error("Malformed Kerberos name: expected NAME[/HOST][@REALM]")]
+    MalformedName,
 }
 
 /// Controls which clients may connect and which users they may act as. By default, any client that
@@ -84,6 +98,20 @@ pub struct Access {
 }
 
 impl Access {
+    /// Like [`Self::admit`], but for the unverified names in an RPC connection context.
+    ///
+    /// # Errors
+    /// Returns a [`Refusal`] if the client is rejected.
+    pub fn admit_context(
+        &self,
+        client: Origin,
+        names: &crate::rpc::UserInformationProto,
+    ) -> Result<ProxiedUser, Refusal> {
+        let user = unauthenticated_user(names.effective_user())?;
+        let real_user = names.real_user.as_deref().map(unauthenticated_user);
+        self.admit(client, HadoopProtocol::Rpc, user, real_user.transpose()?)
+    }
+
     /// Checks whether a client is allowed in, and returns the user that its calls run as.
     /// `real_user` is the service impersonating `user`, if any. The NameNode decides whether to
     /// allow the impersonation.
@@ -170,6 +198,19 @@ mod tests {
         let local = "192.0.2.2".parse().unwrap();
         let client = Origin::from_addresses(peer.parse().unwrap(), local);
         access.admit(client, HadoopProtocol::Rpc, user, None)
+    }
+
+    #[test]
+    fn unauthenticated_names_are_shortened_as_in_hdfs() {
+        for name in ["hdfs", "hdfs/x", "hdfs@ANY.REALM", "hdfs/x@ANY.REALM"] {
+            assert_eq!(unauthenticated_user(name), Ok("hdfs"));
+        }
+        for name in ["hdfs/", "hdfs/x/y"] {
+            assert_eq!(unauthenticated_user(name), Ok(name));
+        }
+        for name in ["hdfs@", "hdfs@A@B", "hdfs/x/y@A"] {
+            assert_eq!(unauthenticated_user(name), Err(Refusal::MalformedName));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 mod acl;
 mod cluster;
 mod default_state;
+mod delegation;
 mod encryption_key;
 mod erasure;
 mod ha;
@@ -19,6 +20,7 @@ mod xattr;
 pub use acl::*;
 pub use cluster::*;
 pub use default_state::*;
+pub use delegation::*;
 pub use encryption_key::*;
 pub use erasure::*;
 pub use ha::*;

@@ -5,15 +5,18 @@
 //!   frame into a [`Frame`].
 //! * **A response** carries the ID of its call, so responses may be sent in any order. See
 //!   [`put_success`] and [`put_failure`].
+//! * **With Kerberos**, a login precedes the first call. See [`sasl`].
 //!
 //! The decoding functions return `None` until the whole item has arrived, and fail as soon as the
 //! input can no longer be valid. In that case, send [`RpcError::final_response`] to the client.
 
 mod messages;
+pub mod sasl;
 
 pub use messages::{
     IpcConnectionContextProto, RequestHeaderProto, RpcErrorCode, RpcRequestHeaderProto,
-    RpcResponseHeaderProto, RpcSaslProto, RpcStatus, SaslState, UserInformationProto,
+    RpcResponseHeaderProto, RpcSaslProto, RpcStatus, SaslAuthProto, SaslOfferProto, SaslState,
+    UserInformationProto,
 };
 
 use crate::exception;
@@ -295,8 +298,12 @@ pub fn put_failure(
 
 /// Appends a connection-level error. The connection must be closed afterward.
 pub fn put_fatal(out: &mut BytesMut, code: RpcErrorCode, class: &str, message: &str) {
+    put_fatal_for(out, INVALID_CALL, code, class, message);
+}
+
+fn put_fatal_for(out: &mut BytesMut, call_id: i32, code: RpcErrorCode, class: &str, message: &str) {
     let header = RpcResponseHeaderProto {
-        call_id: INVALID_CALL as u32,
+        call_id: call_id as u32,
         status: RpcStatus::Fatal.into(),
         server_ipc_version_num: Some(VERSION.into()),
         exception_class_name: Some(class.into()),
@@ -310,17 +317,21 @@ pub fn put_fatal(out: &mut BytesMut, code: RpcErrorCode, class: &str, message: &
 /// Appends the response that tells a SASL client to send only a user name. Clients that require
 /// Kerberos then give up ("Server asks us to fall back to SIMPLE auth").
 pub fn put_switch_to_simple(out: &mut BytesMut) {
+    let success = RpcSaslProto {
+        state: SaslState::Success.into(),
+        ..RpcSaslProto::default()
+    };
+    put_sasl(out, &success);
+}
+
+fn put_sasl(out: &mut BytesMut, message: &impl Message) {
     let header = RpcResponseHeaderProto {
         call_id: SASL_CALL as u32,
         status: RpcStatus::Success.into(),
         server_ipc_version_num: Some(VERSION.into()),
         ..RpcResponseHeaderProto::default()
     };
-    let success = RpcSaslProto {
-        state: SaslState::Success.into(),
-        ..RpcSaslProto::default()
-    };
-    put_response(out, &header, &success.encode_length_delimited_to_vec());
+    put_response(out, &header, &message.encode_length_delimited_to_vec());
 }
 
 fn response_header(call: &RpcRequestHeaderProto, status: RpcStatus) -> RpcResponseHeaderProto {

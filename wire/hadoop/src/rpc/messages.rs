@@ -2,6 +2,7 @@
 //! `IpcConnectionContext.proto` and `ProtobufRpcEngine.proto`.
 
 use bytes::Bytes;
+use std::fmt;
 
 /// The header of every message from a client.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -149,6 +150,7 @@ pub enum SaslState {
 
 /// One step of a SASL handshake.
 #[derive(Clone, PartialEq, prost::Message)]
+#[prost(skip_debug)]
 pub struct RpcSaslProto {
     /// The handshake version.
     #[prost(uint32, optional, tag = "1")]
@@ -156,4 +158,51 @@ pub struct RpcSaslProto {
     /// The current step.
     #[prost(enumeration = "SaslState", required, tag = "2")]
     pub state: i32,
+    /// The mechanism's message, or the wrapped bytes.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub token: Option<Bytes>,
+    /// The method that the client has chosen. Hadoop declares a list, but clients send one entry,
+    /// and a long list of empty entries would decode into 64 times its size.
+    #[prost(message, optional, tag = "4")]
+    pub auth: Option<SaslAuthProto>,
+}
+
+/// Omits the token, which can contain credentials.
+impl fmt::Debug for RpcSaslProto {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RpcSaslProto")
+            .field("state", &self.state())
+            .finish_non_exhaustive()
+    }
+}
+
+/// The [`RpcSaslProto`] in which a server lists its methods.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SaslOfferProto {
+    /// Always [`SaslState::Negotiate`].
+    #[prost(enumeration = "SaslState", required, tag = "2")]
+    pub state: i32,
+    /// The methods, in the server's order of preference.
+    #[prost(message, repeated, tag = "4")]
+    pub auths: Vec<SaslAuthProto>,
+}
+
+/// An authentication method.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SaslAuthProto {
+    /// Hadoop's name for the method: `SIMPLE`, `TOKEN` or `KERBEROS`.
+    #[prost(string, required, tag = "1")]
+    pub method: String,
+    /// The SASL mechanism that implements the method.
+    #[prost(string, required, tag = "2")]
+    pub mechanism: String,
+    /// For Kerberos, the first part of the server's principal.
+    #[prost(string, optional, tag = "3")]
+    pub protocol: Option<String>,
+    /// For Kerberos, the host in the server's principal.
+    #[prost(string, optional, tag = "4")]
+    pub server_id: Option<String>,
+    /// The mechanism's first challenge, which saves a round trip.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub challenge: Option<Bytes>,
 }
