@@ -2,6 +2,7 @@
 
 use crate::front_end::ServerContext;
 use bytes::BytesMut;
+use hadal_hadoop::rpc::sasl::Channel;
 use std::sync::atomic::Ordering;
 
 /// Minimum free space for a read.
@@ -16,6 +17,8 @@ pub(crate) struct Buffers<'a, D> {
     shared: &'a ServerContext<D>,
     pub(crate) input: BytesMut,
     pub(crate) output: BytesMut,
+    /// All frames pass through here on their way from `input` and to `output`.
+    pub(crate) channel: Channel,
     /// The number of bytes that this connection has added to [`ServerContext::buffered`].
     charged_bytes: usize,
     /// How long `charged_bytes` has been above zero, in ms.
@@ -31,6 +34,7 @@ impl<'a, D> Buffers<'a, D> {
             shared,
             input: BytesMut::new(),
             output: BytesMut::new(),
+            channel: Channel::default(),
             charged_bytes: 0,
             charged_ms: 0,
             stalled_ms: 0,
@@ -38,7 +42,26 @@ impl<'a, D> Buffers<'a, D> {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.input.is_empty() && self.output.is_empty()
+        self.len() == 0
+    }
+
+    fn len(&self) -> usize {
+        self.input.len() + self.channel.requests_len() + self.output_len()
+    }
+
+    /// Returns how many bytes are waiting to be sent.
+    pub(crate) fn output_len(&self) -> usize {
+        self.output.len() + self.channel.responses_len()
+    }
+
+    /// Returns the buffer to append responses to.
+    pub(crate) fn responses(&mut self) -> &mut BytesMut {
+        self.channel.responses(&mut self.output)
+    }
+
+    fn shrink(&mut self) {
+        (self.input, self.output) = (self.input[..].into(), self.output[..].into());
+        self.channel.shrink();
     }
 
     /// Makes room for a read. The buffer grows as bytes arrive, regardless of the length that the
@@ -52,10 +75,8 @@ impl<'a, D> Buffers<'a, D> {
     /// Returns whether to accept more input. A client that does not read its responses gets
     /// backpressure.
     pub(crate) fn has_room(&mut self) -> bool {
-        self.set_charged_bytes(
-            (self.input.len() + self.output.len()) / ACCOUNTING_STEP * ACCOUNTING_STEP,
-        );
-        self.output.len() < OUTPUT_MAX
+        self.set_charged_bytes(self.len() / ACCOUNTING_STEP * ACCOUNTING_STEP);
+        self.output_len() < OUTPUT_MAX
             && (self.charged_bytes == 0 || !self.shared.is_over_memory_budget())
     }
 
@@ -68,7 +89,7 @@ impl<'a, D> Buffers<'a, D> {
         if self.charged_bytes == 0 {
             // Shrink the buffers. Otherwise they would keep the allocation from their largest
             // message, and that memory would go untracked.
-            (self.input, self.output) = (self.input[..].into(), self.output[..].into());
+            self.shrink();
         }
         if self.is_empty() {
             return false;
@@ -86,7 +107,7 @@ impl<'a, D> Buffers<'a, D> {
         if bytes + OUTPUT_MAX < self.charged_bytes {
             // A large message has just been consumed. Copy the remaining bytes to free its
             // allocation.
-            (self.input, self.output) = (self.input[..].into(), self.output[..].into());
+            self.shrink();
         }
         if bytes != self.charged_bytes {
             // If `bytes` is below `charged_bytes`, the addition wraps around and acts as a

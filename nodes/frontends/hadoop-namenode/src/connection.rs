@@ -5,17 +5,19 @@
 
 use crate::answer::{CallResult, Failure};
 use crate::buffers::Buffers;
-use crate::front_end::FrontEnd;
-use crate::methods;
+use crate::front_end::{FrontEnd, Slot};
+use crate::login::log_in;
 use crate::rpc_call::{RpcCall, Session};
 use bytes::BytesMut;
+use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hadal_env::{Sockets, TcpStream, linger, within, write_all};
-use hadal_hadoop::access::{HadoopProtocol, Origin, Refusal, short_name};
+use hadal_hadoop::access::Origin;
 use hadal_hadoop::exception;
+use hadal_hadoop::rpc::sasl::{Channel, SaslError};
 use hadal_hadoop::rpc::{
-    Authentication, Call, Frame, IpcConnectionContextProto, RpcError, RpcErrorCode, SaslState,
-    put_failure, put_fatal, put_success, put_switch_to_simple, take_frame, take_preamble,
+    Authentication, Call, Frame, RpcError, RpcErrorCode, SaslState, put_failure, put_fatal,
+    put_success, put_switch_to_simple, take_frame, take_preamble,
 };
 use std::io;
 use std::pin::pin;
@@ -26,7 +28,7 @@ const WEIGHT_MAX: u32 = 64;
 /// The weight of a call that can have a large response (up to several hundred KiB).
 const LARGE_RESPONSE_WEIGHT: u32 = 16;
 /// How long a client has to identify itself.
-const HANDSHAKE_MS: u64 = 30_000;
+pub(crate) const HANDSHAKE_MS: u64 = 30_000;
 /// Maximum number of bytes a client may send before identifying itself.
 const HANDSHAKE_BYTES: usize = 64 << 10;
 /// When the server has many connections, clients that have been idle this long are disconnected.
@@ -50,6 +52,10 @@ pub(crate) enum ClientError {
     Disconnected,
     #[error("the client is too slow")]
     Slow,
+    #[error("the login was evicted because too many logins are unfinished")]
+    Evicted,
+    #[error(transparent)]
+    Sasl(#[from] SaslError),
     #[error(transparent)]
     Format(#[from] RpcError),
     #[error("{0}")]
@@ -62,25 +68,45 @@ pub(crate) enum ClientError {
 pub(crate) async fn serve<E: Sockets>(
     front_end: &FrontEnd<E>,
     stream: &E::Stream,
+    mut slot: Slot,
 ) -> Result<(), ClientError> {
     let env = &front_end.env;
     let mut buffers = Buffers::new(&front_end.shared);
     let outcome = async {
-        let identified = within(
-            env,
-            HANDSHAKE_MS,
-            handshake(front_end, stream, &mut buffers),
-        )
-        .await;
-        let session = identified.ok_or(ClientError::Slow)??;
-        serve_calls(front_end, stream, &mut buffers, &session).await
+        let session = if let Some(kerberos) = &front_end.options().kerberos {
+            // Boxed so that its state is freed after the login.
+            let login = Box::pin(log_in(front_end, kerberos, stream, &mut buffers, &mut slot));
+            let Some(session) = login.await? else {
+                return Ok(());
+            };
+            session
+        } else {
+            let identified = within(
+                env,
+                HANDSHAKE_MS,
+                handshake(front_end, stream, &mut buffers),
+            )
+            .await;
+            identified.ok_or(ClientError::Slow)??
+        };
+        let outcome = serve_calls(front_end, stream, &mut buffers, &session).await;
+        if let Err(ClientError::Sasl(error)) = &outcome
+            && front_end.options().kerberos.is_some()
+        {
+            front_end.log_sasl_error(session.host, Some(&session.user.name), error);
+        }
+        outcome
     };
     let Err(error) = outcome.await else {
         return Ok(());
     };
-    let output = &mut buffers.output;
+    let output = buffers.responses();
     match &error {
-        ClientError::Io(_) | ClientError::Disconnected | ClientError::Slow => return Err(error),
+        ClientError::Io(_)
+        | ClientError::Disconnected
+        | ClientError::Slow
+        | ClientError::Evicted => return Err(error),
+        ClientError::Sasl(error) => buffers.channel.put_error(&mut buffers.output, error),
         ClientError::Format(error) => output.extend_from_slice(&error.final_response()),
         ClientError::Refused(reason) => put_fatal(
             output,
@@ -97,13 +123,22 @@ pub(crate) async fn serve<E: Sockets>(
             );
         }
     }
-    within(env, LINGER_MS, write_all(env, stream, output, LINGER_MS)).await;
-    drop(buffers);
-    linger(env, stream, LINGER_BYTES, LINGER_MS).await;
+    buffers.channel.flush(&mut buffers.output)?;
+    let close = async {
+        let output = &mut buffers.output;
+        within(env, LINGER_MS, write_all(env, stream, output, LINGER_MS)).await;
+        drop(buffers);
+        linger(env, stream, LINGER_BYTES, LINGER_MS).await;
+    };
+    tokio::select! {
+        biased;
+        () = close => {}
+        () = slot.evicted() => {}
+    }
     Err(error)
 }
 
-/// Performs the handshake and identifies the client.
+/// Identifies the client by the name that it sends, when Kerberos is off.
 async fn handshake<E: Sockets>(
     front_end: &FrontEnd<E>,
     stream: &E::Stream,
@@ -120,8 +155,9 @@ async fn handshake<E: Sockets>(
             }
             (Frame::Ping, _) => {}
             (Frame::Context(context), Authentication::Simple) => {
-                match admit(front_end, origin, &context) {
-                    Ok(session) => return Ok(session),
+                let names = context.user_info.unwrap_or_default();
+                match front_end.options().access.admit_context(origin, &names) {
+                    Ok(user) => return Ok(Session::new(front_end, origin, user)),
                     Err(refusal) => break refusal.to_string(),
                 }
             }
@@ -150,28 +186,20 @@ async fn receive<D, T>(
                 "the connection context is longer than {HANDSHAKE_BYTES} bytes"
             )));
         }
-        buffers.reserve_input();
-        if stream.read(&mut buffers.input).await? == 0 {
-            return Err(ClientError::Disconnected);
-        }
+        read_more(stream, buffers).await?;
     }
 }
 
-fn admit<E: Sockets>(
-    front_end: &FrontEnd<E>,
-    origin: Origin,
-    context: &IpcConnectionContextProto,
-) -> Result<Session, Refusal> {
-    let user_info = context.user_info.clone().unwrap_or_default();
-    let access = &front_end.options().access;
-    let name = user_info.effective_user.unwrap_or_default();
-    let real_user = user_info.real_user.as_deref().map(short_name);
-    let user = access.admit(origin, HadoopProtocol::Rpc, short_name(&name), real_user)?;
-    Ok(Session {
-        user,
-        host: origin.address,
-        stream: front_end.namenode.stream(),
-    })
+/// Reads at least one byte.
+pub(crate) async fn read_more<D>(
+    stream: &impl TcpStream,
+    buffers: &mut Buffers<'_, D>,
+) -> Result<(), ClientError> {
+    buffers.reserve_input();
+    match stream.read(&mut buffers.input).await? {
+        0 => Err(ClientError::Disconnected),
+        _ => Ok(()),
+    }
 }
 
 async fn serve_calls<E: Sockets>(
@@ -185,10 +213,21 @@ async fn serve_calls<E: Sockets>(
     let mut tick = pin!(next_tick());
     let mut calls = FuturesUnordered::new();
     let (mut running, mut idle_ms) = (0, 0);
+    let mut token_watch = session
+        .token
+        .clone()
+        .map(|token| Box::pin(token.ended(front_end)));
+    // Once the token has ended, the running calls finish but no new ones start.
+    let mut token_fault = None;
     loop {
+        if running == 0
+            && let Some(fault) = token_fault.take()
+        {
+            return Err(SaslError::Fault(fault).into());
+        }
         let mut wants_input = false;
-        while buffers.has_room() && running < WEIGHT_MAX && !wants_input {
-            match take_frame(&mut buffers.input)? {
+        while buffers.has_room() && running < WEIGHT_MAX && !wants_input && token_fault.is_none() {
+            match buffers.channel.take_frame(&mut buffers.input)? {
                 None => wants_input = true,
                 Some(Frame::Ping) => {}
                 Some(Frame::Call(call)) => {
@@ -204,15 +243,18 @@ async fn serve_calls<E: Sockets>(
         if wants_input {
             buffers.reserve_input();
         }
-        let has_output = !buffers.output.is_empty();
+        let has_output = buffers.output_len() > 0;
         tokio::select! {
-            // Poll finished calls first, so that their responses go out in a single write.
             biased;
+            Some(fault) = OptionFuture::from(token_watch.as_mut()) => {
+                (token_watch, token_fault) = (None, Some(fault));
+            }
+            // Poll finished calls before writing, so that their responses go out together.
             Some(finished) = calls.next() => {
                 (running, idle_ms) = (running - weight(&finished.call), 0);
-                finished.put(front_end, session, &mut buffers.output);
+                finished.put(front_end, session, buffers.responses());
             }
-            sent = stream.write(&mut buffers.output), if has_output => {
+            sent = send(stream, &mut buffers.channel, &mut buffers.output), if has_output => {
                 sent?;
                 buffers.note_progress();
             }
@@ -237,6 +279,16 @@ async fn serve_calls<E: Sockets>(
             }
         }
     }
+}
+
+/// Wraps the responses if necessary, and sends at least one byte. This function is cancel safe.
+async fn send(
+    stream: &impl TcpStream,
+    channel: &mut Channel,
+    output: &mut BytesMut,
+) -> Result<(), ClientError> {
+    channel.flush(output)?;
+    Ok(stream.write(output).await?)
 }
 
 fn weight(call: &Call) -> u32 {
@@ -270,7 +322,7 @@ struct CompletedCall {
 
 async fn run<E: Sockets>(front_end: &FrontEnd<E>, session: &Session, call: Call) -> CompletedCall {
     let rpc_call = RpcCall::new(front_end, session, &call);
-    let answer = methods::answer(&rpc_call).await;
+    let answer = rpc_call.answer().await;
     let state = call.header.state_id.and(rpc_call.state());
     CompletedCall {
         call,

@@ -1,8 +1,8 @@
 //! The NameNode's Hadoop RPC front end, which lets unmodified Hadoop clients use `hdfs://` URIs.
 //!
 //! The front end runs on the NameNode's network shards and only translates between protocols. Each
-//! call becomes a [`hadal_proto::client`] request on behalf of the user that the client claims to
-//! be, and reaches the namespace through the same mailbox as calls from native clients.
+//! call becomes a [`hadal_proto::client`] request on behalf of the client's user, and reaches the
+//! namespace through the same mailbox as calls from native clients.
 #![forbid(unsafe_code)]
 
 mod answer;
@@ -12,12 +12,15 @@ mod cluster;
 mod connection;
 mod data_transfer;
 mod default_state;
+mod delegation;
 mod erasure;
 mod front_end;
 mod inotify;
+mod login;
 mod methods;
 mod namespace;
 mod options;
+mod pending;
 mod quota;
 mod rpc_call;
 mod server;
@@ -27,5 +30,5 @@ mod storage_policy;
 mod writing;
 
 pub use front_end::FrontEnd;
-pub use options::Options;
+pub use options::{Kerberos, Options};
 pub use server::Server;

@@ -165,16 +165,17 @@ protocols! {
             "listEncryptionZones" | "listReencryptionStatus" => call.list_encryption_zones().await,
         }
         "org.apache.hadoop.security.proto.SecurityProtos" {
-            // Return no token, as HDFS does when Kerberos is off.
-            "getDelegationToken" => response(&EmptyProto {}),
+            "getDelegationToken" => call.get_delegation_token().await,
+            "renewDelegationToken" => call.renew_delegation_token().await,
+            "cancelDelegationToken" => call.cancel_delegation_token().await,
         }
     }
     unsupported [
         "addCacheDirective", "addCachePool",
-        "cancelDelegationToken", "createEncryptionZone", "createSymlink",
+        "createEncryptionZone", "createSymlink",
         "modifyCacheDirective", "modifyCachePool", "reencryptEncryptionZone",
         "removeCacheDirective", "removeCachePool",
-        "renewDelegationToken", "restoreFailedStorage",
+        "restoreFailedStorage",
     ]
 
     "org.apache.hadoop.ha.HAServiceProtocol"

@@ -1,8 +1,20 @@
 //! Front end settings.
 
+use hadal_auth::LoginLog;
+use hadal_auth::kerberos::Acceptor;
 use hadal_hadoop::access::Access;
+use hadal_hadoop::rpc::sasl::Policy;
 use hadal_namenode::GroupLookup;
 use std::sync::Arc;
+
+/// How clients authenticate.
+#[derive(Clone)]
+pub struct Kerberos {
+    /// Accepts tickets for the NameNode's principal.
+    pub acceptor: Acceptor,
+    /// The protection that clients can choose.
+    pub policy: Policy,
+}
 
 /// Settings for a [`Server`](crate::Server).
 #[derive(Clone)]
@@ -11,6 +23,13 @@ pub struct Options {
     pub host_name: String,
     /// Controls which clients may connect.
     pub access: Access,
+    /// If set, every client needs a ticket or a delegation token.
+    pub kerberos: Option<Kerberos>,
+    /// Records refused logins.
+    pub login_log: LoginLog,
+    /// Maximum number of unfinished logins with `kerberos`. They do not count toward
+    /// `connections_max`.
+    pub logins_max: usize,
     /// Looks up a user's groups. The results must match the NameNode's own lookup.
     pub groups: GroupLookup,
     /// Whether block tokens have identifiers, which clients need for any SASL handshake with a
@@ -35,6 +54,9 @@ impl Default for Options {
         Self {
             host_name: "localhost".into(),
             access: Access::default(),
+            kerberos: None,
+            login_log: LoginLog::default(),
+            logins_max: 4096,
             groups: Arc::new(|_| Vec::new()),
             block_token_identifiers: false,
             encrypt_data_transfer: false,

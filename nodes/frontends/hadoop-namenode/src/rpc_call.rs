@@ -1,16 +1,22 @@
 //! Forwards a Hadoop client's call to the NameNode as a native request.
 
 use crate::answer::{CallResult, Failure, parts, response};
+use crate::delegation::ValidToken;
 use crate::front_end::FrontEnd;
+use crate::methods;
 use hadal_env::Sockets;
+use hadal_hadoop::access::{Origin, unauthenticated_user};
 use hadal_hadoop::client::{EmptyProto, FlagProto, TextProto};
+use hadal_hadoop::rpc::sasl::KerberosUser;
 use hadal_hadoop::rpc::{Call, RpcError};
+use hadal_hadoop::{exception, meta_info};
 use hadal_namenode::LocalStream;
 use hadal_proto::client::{ClientCall, ProxiedUser, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, TxId};
 use prost::Message;
 use std::cell::Cell;
+use std::fmt::Display;
 use std::net::IpAddr;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -19,6 +25,12 @@ const RETRY_WINDOW_MS: u64 = 5_000;
 /// The delay between attempts, unless the NameNode requests a longer one.
 const PAUSE_MS: u64 = 20;
 const PAUSE_MAX_MS: u64 = 1_000;
+/// The protocols for which Hadoop's clients present a delegation token. A token stolen from a task
+/// must not be able to trigger a failover.
+const TOKEN_PROTOCOLS: [&str; 2] = [
+    "org.apache.hadoop.hdfs.protocol.ClientProtocol",
+    meta_info::NAME,
+];
 
 /// The client on one connection.
 pub(crate) struct Session {
@@ -26,6 +38,67 @@ pub(crate) struct Session {
     /// The client's address, used for replica placement.
     pub(crate) host: IpAddr,
     pub(crate) stream: LocalStream,
+    /// The principals, if the client logged in with a ticket.
+    pub(crate) kerberos: Option<KerberosUser>,
+    /// The delegation token that the client logged in with, if any.
+    pub(crate) token: Option<ValidToken>,
+}
+
+impl Session {
+    pub(crate) fn new<E: Sockets>(
+        front_end: &FrontEnd<E>,
+        origin: Origin,
+        user: ProxiedUser,
+    ) -> Self {
+        Self {
+            user,
+            host: origin.address,
+            stream: front_end.namenode.stream(),
+            kerberos: None,
+            token: None,
+        }
+    }
+}
+
+/// Builds a call that only checks something, and therefore needs no ID for the retry cache.
+pub(crate) fn unnumbered_call(user: ProxiedUser, request: Request) -> ClientCall {
+    ClientCall {
+        client: ClientId(0),
+        call: CallId(0),
+        seen: TxId(0),
+        // Operators and readers also connect to standbys.
+        from_standby: true,
+        proxied: Some(user),
+        request,
+        trace: None,
+    }
+}
+
+impl<E: Sockets> FrontEnd<E> {
+    /// Sends the call, and retries if the NameNode returns a retryable fault. Retrying here is much
+    /// faster than waiting for the Java client to do it. Retries reuse the call ID, so the call
+    /// still executes only once.
+    pub(crate) async fn send(
+        &self,
+        stream: LocalStream,
+        call: &ClientCall,
+    ) -> Result<Reply, Fault> {
+        let Self { env, namenode, .. } = self;
+        let mut deadline = None;
+        loop {
+            match namenode.call(env, stream, call.clone()).await {
+                Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
+                    let now = env.now();
+                    if now > *deadline.get_or_insert(now.after_ms(RETRY_WINDOW_MS)) {
+                        return Err(fault);
+                    }
+                    env.sleep_until(now.after_ms(fault.value.clamp(PAUSE_MS, PAUSE_MAX_MS)))
+                        .await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
 }
 
 /// A call and the context needed to handle it.
@@ -37,6 +110,8 @@ pub(crate) struct RpcCall<'a, E: Sockets> {
     client: u128,
     /// The highest txid seen in any NameNode response to this call.
     txid: Cell<u64>,
+    /// Whether the NameNode has checked the client's login during this call.
+    was_checked: Cell<bool>,
 }
 
 impl<'a, E: Sockets> RpcCall<'a, E> {
@@ -56,6 +131,7 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
                 Err(_) => xxh3_128(&call.header.client_id),
             },
             txid: Cell::new(0),
+            was_checked: Cell::new(false),
         }
     }
 
@@ -118,24 +194,61 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         Ok(reply.response)
     }
 
-    /// Sends the call, and retries if the NameNode returns a retryable fault. Retrying here is much
-    /// faster than waiting for the Java client to do it. Retries reuse the call ID, so the call
-    /// still executes only once.
     async fn send(&self, call: &ClientCall) -> Result<Reply, Fault> {
-        let FrontEnd { env, namenode, .. } = self.front_end;
-        let mut deadline = None;
-        loop {
-            match namenode.call(env, self.session.stream, call.clone()).await {
-                Err(fault) if matches!(fault.class, FaultClass::Busy | FaultClass::Retry) => {
-                    let now = env.now();
-                    if now > *deadline.get_or_insert(now.after_ms(RETRY_WINDOW_MS)) {
-                        return Err(fault);
-                    }
-                    env.sleep_until(now.after_ms(fault.value.clamp(PAUSE_MS, PAUSE_MAX_MS)))
-                        .await;
-                }
-                outcome => return outcome,
+        // The NameNode answers a state query without looking at the token.
+        if self.session.token.is_none() || !matches!(call.request, Request::GetServiceState) {
+            self.was_checked.set(true);
+        }
+        self.front_end.send(self.session.stream, call).await
+    }
+
+    /// Runs the call if the client's login allows it.
+    pub(crate) async fn answer(&self) -> CallResult {
+        let Session {
+            user, host, token, ..
+        } = self.session;
+        let protocol = &*self.call.method.declaring_class_protocol_name;
+        if token.is_some() && !TOKEN_PROTOCOLS.contains(&protocol) {
+            let message = format!(
+                "User {} (auth:TOKEN) is not authorized for protocol {protocol}: log in with Kerberos",
+                user.name
+            );
+            self.front_end
+                .log_refusal(*host, Some(&user.name), &message);
+            return Err(Failure::new(exception::AUTHORIZATION, message));
+        }
+        let body = methods::answer(self).await?;
+        // The NameNode checks the token and the proxy user rules with every request, but the front
+        // end answers some queries without making one.
+        if !self.was_checked.get() {
+            if let Some(token) = token {
+                Box::pin(token.clone().refresh(self.front_end)).await?;
+            } else if user
+                .client
+                .as_ref()
+                .is_some_and(|it| it.real_user.is_some())
+            {
+                self.send(&unnumbered_call(user.clone(), Request::GetServiceState))
+                    .await?;
             }
+        }
+        Ok(body)
+    }
+
+    /// Maps a name in a request, which may be a principal, to a user.
+    pub(crate) fn user_name(&self, name: &str) -> Result<String, Failure> {
+        let invalid =
+            |error: &dyn Display| Failure::new(exception::ILLEGAL_ARGUMENT, error.to_string());
+        match &self.front_end.options().kerberos {
+            _ if name.is_empty() => Ok(String::new()),
+            Some(kerberos) => kerberos
+                .acceptor
+                .rules()
+                .user_name(name)
+                .map_err(|error| invalid(&error)),
+            None => unauthenticated_user(name)
+                .map(str::to_owned)
+                .map_err(|error| invalid(&error)),
         }
     }
 
@@ -161,17 +274,12 @@ impl<'a, E: Sockets> RpcCall<'a, E> {
         &self,
         request: admin::Request,
     ) -> Result<admin::Response, Failure> {
+        let check = Request::CheckSuperuser {
+            request: Some(Box::new(request.clone())),
+        };
         let check = ClientCall {
             client: ClientId(self.client),
-            call: CallId(0),
-            seen: TxId(0),
-            // Allow the check to run on a standby, since operators also send commands to standbys.
-            from_standby: true,
-            proxied: Some(self.session.user.clone()),
-            request: Request::CheckSuperuser {
-                request: Some(Box::new(request.clone())),
-            },
-            trace: None,
+            ..unnumbered_call(self.session.user.clone(), check)
         };
         self.send(&check).await?;
         Ok(self.front_end.namenode.admin(request).await?)

@@ -1,7 +1,7 @@
 //! Starts the front end on each network shard and distributes new connections among the shards.
 
 use crate::connection;
-use crate::front_end::{Admission, FrontEnd, ServerContext};
+use crate::front_end::{FrontEnd, ServerContext, Slot};
 use crate::options::Options;
 use async_channel::Receiver;
 use hadal_env::{Sockets, TcpStream, next_connection};
@@ -16,7 +16,7 @@ const INBOX_MAX: usize = 1024;
 /// [`Sockets::Detached`].
 pub struct Server<D> {
     shared: Arc<ServerContext<D>>,
-    inbox: Receiver<(D, Admission)>,
+    inbox: Receiver<(D, Slot)>,
 }
 
 impl<D: 'static> Server<D> {
@@ -45,9 +45,9 @@ impl<D: 'static> Server<D> {
         });
         let running = Rc::clone(&front_end);
         front_end.env.spawn("hadoop connections", async move {
-            while let Ok((socket, admission)) = inbox.recv().await {
+            while let Ok((socket, slot)) = inbox.recv().await {
                 match running.env.attach(socket) {
-                    Ok(stream) => running.serve(stream, admission),
+                    Ok(stream) => running.serve(stream, slot),
                     Err(error) => running.log(format_args!(
                         "cannot take over a connection from another shard: {error}"
                     )),
@@ -64,10 +64,10 @@ impl<E: Sockets> FrontEnd<E> {
         let this = Rc::clone(self);
         self.env.spawn("hadoop listener", async move {
             for inbox in this.shared.inboxes.iter().cycle() {
-                let (stream, admission) = this.admit_next(&listener).await;
+                let (stream, slot) = this.admit_next(&listener).await;
                 match this.env.detach(stream) {
                     // Shards only stop when the process exits.
-                    Ok(socket) => drop(inbox.send((socket, admission)).await),
+                    Ok(socket) => drop(inbox.send((socket, slot)).await),
                     Err(error) => this.log(format_args!(
                         "cannot move a connection to another shard: {error}"
                     )),
@@ -76,37 +76,38 @@ impl<E: Sockets> FrontEnd<E> {
         });
     }
 
-    async fn admit_next(&self, listener: &E::Listener) -> (E::Stream, Admission) {
+    async fn admit_next(&self, listener: &E::Listener) -> (E::Stream, Slot) {
         let shared = &self.shared;
-        let permit = Arc::clone(&shared.connections).acquire_owned().await;
-        let permit = permit.expect("the semaphore is never closed");
-        loop {
+        if shared.options.kerberos.is_some() {
+            // The connection limits apply after the login, so that clients without credentials
+            // cannot use them up.
             let stream = next_connection(&self.env, listener).await;
-            let (peer, limit) = (stream.peer_addr(), shared.connections_per_host_max());
-            match shared.hosts.admit(peer.ip(), limit) {
-                Some(host_slot) => {
+            let login = shared.logins.enter(stream.peer_addr().ip());
+            return (stream, Slot::Pending(login));
+        }
+        loop {
+            let permit = shared.connection_permit().await;
+            let stream = next_connection(&self.env, listener).await;
+            match shared.admit(permit, stream.peer_addr().ip()) {
+                Ok(admission) => {
                     return (
                         stream,
-                        Admission {
-                            _permit: permit,
-                            _host_slot: host_slot,
+                        Slot::Admitted {
+                            _admission: admission,
                         },
                     );
                 }
-                None => self.log(format_args!(
-                    "rejected {peer}: its host has reached the limit of {limit} connections"
-                )),
+                Err(fault) => self.log(format_args!("rejected a client: {}", fault.message)),
             }
         }
     }
 
-    fn serve(self: &Rc<Self>, stream: E::Stream, admission: Admission) {
+    fn serve(self: &Rc<Self>, stream: E::Stream, slot: Slot) {
         let this = Rc::clone(self);
         self.env.spawn("hadoop connection", async move {
-            if let Err(error) = connection::serve(&this, &stream).await {
+            if let Err(error) = connection::serve(&this, &stream, slot).await {
                 tracing::debug!("connection from {} closed: {error}", stream.peer_addr());
             }
-            drop(admission);
         });
     }
 }

@@ -53,6 +53,8 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn get_groups_for_user(&self) -> CallResult {
         let TextProto { value: user } = self.request()?;
+        // Without arguments, `hdfs groups` asks about the caller's full principal.
+        let user = self.user_name(&user)?;
         let lookup = Arc::clone(&self.front_end.options().groups);
         let groups = self.front_end.env.blocking(move || lookup(&user)).await;
         response(&GetGroupsForUserResponseProto { groups })

@@ -1,0 +1,132 @@
+//! The calls that manage delegation tokens, and the tokens that connections have logged in with.
+
+use crate::answer::{CallResult, Failure, parts, response};
+use crate::front_end::FrontEnd;
+use crate::rpc_call::{RpcCall, unnumbered_call};
+use bytes::Bytes;
+use hadal_env::Sockets;
+use hadal_hadoop::client::{DelegationTokenProto, NumberProto, TextProto};
+use hadal_hadoop::exception;
+use hadal_proto::client::{ProxiedUser, Request, Response};
+use hadal_proto::delegation::{DelegationToken, KeySecret, TokenHolder};
+use hadal_proto::{Fault, FaultClass};
+
+/// How often a connection checks whether its token may have become invalid.
+const WATCH_MS: u64 = 1_000;
+
+/// A token that was valid when it was looked up.
+#[derive(Clone)]
+pub(crate) struct ValidToken {
+    pub(crate) identifier: Bytes,
+    pub(crate) holder: TokenHolder,
+    /// The NameNode's count of cancelled tokens before the lookup.
+    cancellations: u64,
+}
+
+impl ValidToken {
+    /// Finds a token and its password. The lookup counts against `user`'s share of the NameNode.
+    pub(crate) async fn look_up<E: Sockets>(
+        front_end: &FrontEnd<E>,
+        user: &str,
+        identifier: Bytes,
+    ) -> Result<(Self, KeySecret), Fault> {
+        let cancellations = front_end.namenode.tokens_cancelled();
+        let user = ProxiedUser {
+            name: user.into(),
+            may_be_superuser: true,
+            client: None,
+        };
+        let request = Request::LookUpDelegationToken {
+            identifier: identifier.clone(),
+        };
+        let call = unnumbered_call(user, request);
+        match front_end
+            .send(front_end.namenode.stream(), &call)
+            .await?
+            .response
+        {
+            Response::TokenSecret { holder, password } => Ok((
+                Self {
+                    identifier,
+                    holder,
+                    cancellations,
+                },
+                password,
+            )),
+            other => {
+                let message = format!("unexpected response to a token lookup: {}", other.name());
+                Err(Fault::new(FaultClass::Internal, message))
+            }
+        }
+    }
+
+    /// Looks the token up again if it may have become invalid.
+    pub(crate) async fn refresh<E: Sockets>(
+        &mut self,
+        front_end: &FrontEnd<E>,
+    ) -> Result<(), Fault> {
+        // The cancelled token may be a different one, and this one may have been renewed.
+        if front_end.namenode.tokens_cancelled() != self.cancellations
+            || front_end.env.wall_ms() >= self.holder.expires_ms
+        {
+            let found =
+                Self::look_up(front_end, &self.holder.user, self.identifier.clone()).await?;
+            *self = found.0;
+        }
+        Ok(())
+    }
+
+    /// Completes when the token has been cancelled or has expired, or when this NameNode can no
+    /// longer tell. Returns the fault that a new login would get.
+    pub(crate) async fn ended<E: Sockets>(mut self, front_end: &FrontEnd<E>) -> Fault {
+        let env = &front_end.env;
+        loop {
+            env.sleep_until(env.now().after_ms(WATCH_MS)).await;
+            if let Err(fault) = self.refresh(front_end).await
+                && exception::class_of(&fault) != exception::RETRIABLE
+            {
+                return fault;
+            }
+        }
+    }
+}
+
+impl<E: Sockets> RpcCall<'_, E> {
+    pub(crate) async fn get_delegation_token(&self) -> CallResult {
+        if self.front_end.options().kerberos.is_none() {
+            return response(&DelegationTokenProto::new(None));
+        }
+        let TextProto { value: renewer } = self.request()?;
+        let user = self.session.kerberos.as_ref();
+        let real_user = user.and_then(|user| user.real.as_ref());
+        let request = Request::GetDelegationToken {
+            owner: user.map(|it| it.effective.full.clone()).unwrap_or_default(),
+            real_user: real_user.map(|it| it.full.clone()).unwrap_or_default(),
+            renewer: self.user_name(&renewer)?,
+        };
+        let token =
+            parts!(self.forward(request).await?, Response::DelegationToken { token } => token);
+        response(&DelegationTokenProto::new(token))
+    }
+
+    pub(crate) async fn renew_delegation_token(&self) -> CallResult {
+        let token = self.token_argument()?;
+        let renewed = self
+            .forward(Request::RenewDelegationToken { token })
+            .await?;
+        let value = parts!(renewed, Response::TokenRenewed { expires_ms } => expires_ms);
+        response(&NumberProto { value })
+    }
+
+    pub(crate) async fn cancel_delegation_token(&self) -> CallResult {
+        let token = self.token_argument()?;
+        self.forward_unit(Request::CancelDelegationToken { token })
+            .await
+    }
+
+    fn token_argument(&self) -> Result<DelegationToken, Failure> {
+        let token = self.request::<DelegationTokenProto>()?.into_token();
+        let message = "the delegation token was not issued by this cluster";
+        token.ok_or_else(|| Failure::new(exception::INVALID_TOKEN, message))
+    }
+}
