@@ -21,6 +21,12 @@ section! {
         /// The keytab for `namenode_principal` (`dfs.namenode.keytab.file`). It is read at every
         /// login, so keys can be replaced without a restart.
         pub keytab: PathBuf = "/etc/hadal/hadal.keytab".into(),
+        /// The DataNodes' principal (`dfs.datanode.kerberos.principal`). It is needed only for the
+        /// commands that Hadoop's `hdfs dfsadmin` sends directly to a DataNode.
+        pub datanode_principal: String = "dn/_HOST".into(),
+        /// The keytab for `datanode_principal`. If empty, `keytab` is used
+        /// (`dfs.datanode.keytab.file`).
+        pub datanode_keytab: PathBuf = PathBuf::new(),
         /// The principal for WebHDFS and the web UI. `*` accepts every `HTTP` principal in the
         /// keytab (`dfs.web.authentication.kerberos.principal`).
         pub http_principal: String = "HTTP/_HOST".into(),
@@ -35,7 +41,8 @@ section! {
         pub rpc_protection: Vec<Protection> = vec![Protection::Authentication],
         /// Accept unprotected RPC requests on a connection that negotiated `integrity` or
         /// `privacy`, as HDFS does. The Go client needs this, but it lets an attacker on the
-        /// network inject calls.
+        /// network inject calls. It does not apply to token logins, or once a client has sent a
+        /// protected request.
         pub allow_unwrapped_rpc: bool = false,
         /// The protection levels for Hadoop clients' block transfers when `kerberos` is on
         /// (`dfs.data.transfer.protection`). If empty, clients skip SASL and present only their

@@ -1,12 +1,13 @@
 //! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on the TCP
 //! port with the same number as the node's UDP port.
 
-use crate::security::NodeSecurity;
+use crate::security::{NodeSecurity, ciphers, protections};
 use crate::{groups, host_names};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Hadoop, Member};
 use hadal_datanode::LocalShard;
 use hadal_hadoop::access::Access;
+use hadal_hadoop::rpc::sasl::Policy;
 use hadal_hadoop::transfer::sasl::SaslPolicy;
 use hadal_hadoop_datanode::{DomainSocket, SuperuserCheck};
 use hadal_namenode::{GroupLookup, LocalCalls};
@@ -30,6 +31,7 @@ pub(crate) fn namenode_front_ends(
     member: &Member,
     groups: GroupLookup,
     shards: u16,
+    security: &NodeSecurity,
 ) -> Result<Vec<NamenodeFrontEnd>> {
     if !config.hadoop.enabled {
         return Ok(Vec::new());
@@ -40,9 +42,11 @@ pub(crate) fn namenode_front_ends(
         host_name: host_names::for_address(&member.address),
         access: access(&config.hadoop),
         groups,
+        kerberos: namenode_kerberos(config, security)?,
+        login_log: security.log.clone(),
         ..Default::default()
     };
-    let mut listener = Some(listen(&config.hadoop, member.address.port())?);
+    let mut listener = Some(listen(config, member.address.port())?);
     let servers = hadal_hadoop_namenode::Server::for_shards(options, shards);
     let starter = |server: hadal_hadoop_namenode::Server<_>| -> NamenodeFrontEnd {
         let listener = listener.take();
@@ -76,14 +80,13 @@ pub(crate) fn datanode_front_ends(
         require_aes: config.security.require_aes,
         login_log: security.log.clone(),
         audit_token_errors: config.security.kerberos,
+        rpc_policy: rpc_policy(config),
+        rpc_acceptor: security.rpc.clone(),
         sync_on_close: config.client.sync_on_close,
         stream_timeout_ms: config.datanode.stream_timeout.0.max(1),
         ..Default::default()
     };
-    let mut listeners = Some((
-        listen(&config.hadoop, port)?,
-        config.hadoop.domain_socket_at(port),
-    ));
+    let mut listeners = Some((listen(config, port)?, config.hadoop.domain_socket_at(port)));
     let servers = hadal_hadoop_datanode::Server::for_shards(options, shards);
     let starter = |server: hadal_hadoop_datanode::Server<_>| -> DatanodeFrontEnd {
         let listeners = listeners.take();
@@ -133,15 +136,17 @@ fn domain_socket(path: &Path) -> Option<DomainSocket> {
     bound.ok()
 }
 
-fn listen(settings: &Hadoop, port: u16) -> Result<ShardListener> {
+fn listen(config: &Config, port: u16) -> Result<ShardListener> {
+    let settings = &config.hadoop;
     let address = SocketAddr::new(settings.listen, port);
     let listener = ShardListener::bind(address)
         .with_context(|| cannot_listen(address))
         .context("cannot serve Hadoop clients (set hadoop.enabled = false to run without them)")?;
-    tracing::info!(
-        "serving hdfs:// for Hadoop clients on TCP {address}: {}",
-        access(settings)
-    );
+    let policy = match config.security.kerberos {
+        true => "clients need a Kerberos ticket or a token".to_owned(),
+        false => access(settings).to_string(),
+    };
+    tracing::info!("serving hdfs:// for Hadoop clients on TCP {address}: {policy}");
     Ok(listener)
 }
 
@@ -163,6 +168,30 @@ fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
         .namenode
         .permissions_enabled
         .then(|| Arc::new(check) as SuperuserCheck)
+}
+
+/// Returns what RPC clients are offered at login, or `None` if Kerberos is off.
+fn rpc_policy(config: &Config) -> Option<Policy> {
+    let settings = &config.security;
+    settings.kerberos.then(|| Policy {
+        protections: protections(&settings.rpc_protection),
+        weak_ciphers: ciphers(&settings.weak_ciphers),
+        allow_unwrapped: settings.allow_unwrapped_rpc,
+    })
+}
+
+fn namenode_kerberos(
+    config: &Config,
+    security: &NodeSecurity,
+) -> Result<Option<hadal_hadoop_namenode::Kerberos>> {
+    let Some(policy) = rpc_policy(config) else {
+        return Ok(None);
+    };
+    let acceptor = security
+        .rpc
+        .clone()
+        .context("security.kerberos is on, but security.keytab was not loaded")?;
+    Ok(Some(hadal_hadoop_namenode::Kerberos { acceptor, policy }))
 }
 
 /// Builds the access rules for Hadoop clients.

@@ -35,6 +35,8 @@ pub(crate) enum ClientError {
     #[error("the client disconnected")]
     Disconnected,
     #[error(transparent)]
+    RpcSasl(#[from] hadal_hadoop::rpc::sasl::SaslError),
+    #[error(transparent)]
     Format(#[from] TransferError),
     #[error(transparent)]
     Rpc(#[from] RpcError),

@@ -9,6 +9,7 @@ use hadal_auth::RefusedLogin;
 use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
 use hadal_hadoop::transfer::{BaseHeaderProto, Operation, PACKET_LEN_MAX};
+use hadal_proto::client::BlockToken;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CountedConnection;
 use hadal_types::{Block, BlockId, BlockPoolId, LogLimit, Tick};
@@ -35,6 +36,8 @@ pub(crate) enum Job<D> {
     VisibleLength {
         pool: BlockPoolId,
         block: Block,
+        /// `None` if Kerberos is off, because clients then have no way to present a token.
+        token: Option<BlockToken>,
         reply: oneshot::Sender<Result<u64, Fault>>,
     },
     Lend {

@@ -17,6 +17,10 @@ pub struct Options {
     /// Decides who may make administrative calls. `None` means that permissions are disabled and
     /// any user may make them.
     pub is_superuser: Option<SuperuserCheck>,
+    /// If set, RPC clients must log in.
+    pub rpc_policy: Option<hadal_hadoop::rpc::sasl::Policy>,
+    /// Accepts the tickets of administrators. Without it, `rpc_policy` allows only block tokens.
+    pub rpc_acceptor: Option<hadal_auth::kerberos::Acceptor>,
     /// Returns whether the process has started closing its connections to other nodes.
     pub is_stopping: fn() -> bool,
     /// How clients log in before a data transfer. `None` means that there is no handshake. As in
@@ -59,6 +63,8 @@ impl Default for Options {
         Self {
             access: Access::default(),
             is_superuser: Some(Arc::new(|_| Ok(false))),
+            rpc_policy: None,
+            rpc_acceptor: None,
             is_stopping: || false,
             transfer_sasl: None,
             weak_ciphers: vec![WeakCipher::TripleDes, WeakCipher::Rc4],

@@ -2,11 +2,13 @@
 //! `hdfs dfsadmin` uses it to send commands to a DataNode. HDFS serves this Hadoop RPC protocol on
 //! a separate port, but Hadal serves it on the data port.
 
+mod login;
+
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::{FrontEnd, Job};
 use bytes::BytesMut;
 use hadal_env::{Address, Net, Sockets, TcpStream};
-use hadal_hadoop::access::{HadoopProtocol, Origin, short_name};
+use hadal_hadoop::access::Origin;
 use hadal_hadoop::client::EmptyProto;
 use hadal_hadoop::client_datanode::{
     DatanodeLocalInfoProto, DatanodeVolumeInfoProto, DeleteBlockPoolRequestProto,
@@ -18,6 +20,7 @@ use hadal_hadoop::client_datanode::{
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::StorageTypeProto;
 use hadal_hadoop::meta_info::{self, Protocol};
+use hadal_hadoop::rpc::sasl::{Channel, KerberosUser, Policy, SaslError};
 use hadal_hadoop::rpc::{
     Authentication, Call, Frame, RpcError, RpcErrorCode, UserInformationProto, frame_length,
     put_failure, put_success, put_switch_to_simple, take_frame, take_preamble,
@@ -25,7 +28,9 @@ use hadal_hadoop::rpc::{
 use hadal_proto::client::ProxiedUser;
 use hadal_proto::transfer::{DatanodeInfo, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin};
+use login::{Caller, log_in, log_refusal, refuse};
 use prost::Message;
+use std::cell::RefCell;
 use std::sync::Arc;
 
 /// Maximum size of a call. The supported calls need only about 200 bytes.
@@ -61,6 +66,9 @@ pub(crate) async fn serve<E: Sockets>(
     client: &Client<E>,
     input: &mut Input,
 ) -> Result<(), ClientError> {
+    if let Some(policy) = &client.front_end.options().rpc_policy {
+        return serve_authenticated(client, input, policy).await;
+    }
     let outcome = serve_calls(client, input).await;
     if let Err(ClientError::Rpc(error)) = &outcome {
         client.send(error.final_response()).await?;
@@ -78,38 +86,71 @@ async fn serve_calls<E: Sockets>(client: &Client<E>, input: &mut Input) -> Resul
         put_switch_to_simple(&mut out);
         client.send(out).await?;
     }
-    let mut session = Session {
-        front_end: &client.front_end,
-        origin: Origin::from_addresses(
-            client.stream.peer_addr().ip(),
-            client.stream.local_addr().ip(),
-        ),
-        user: UserInformationProto::default(),
-    };
+    let mut session = Session::new(client, Caller::Unverified(UserInformationProto::default()));
     while let Some(frame) = input.next(client, timeout_ms, take_call).await? {
         match frame {
-            Frame::Context(context) => session.user = context.user_info.unwrap_or_default(),
+            Frame::Context(context) => {
+                session.caller = Caller::Unverified(context.user_info.unwrap_or_default())
+            }
             Frame::Call(call) => {
                 let mut out = BytesMut::new();
-                match session.answer(&call).await {
-                    Ok(body) => put_success(&mut out, &call.header, None, &body),
-                    Err(Exception {
-                        code,
-                        class,
-                        message,
-                    }) => {
-                        if class == exception::ACCESS_CONTROL {
-                            client.log(format_args!("was rejected: {message}"));
-                        }
-                        put_failure(&mut out, &call.header, code, class, &message);
-                    }
-                }
+                session.put_response(client, &call, &mut out).await;
                 client.send(out).await?;
             }
             Frame::Ping | Frame::Sasl(_) => {}
         }
     }
     Ok(())
+}
+
+async fn serve_authenticated<E: Sockets>(
+    client: &Client<E>,
+    input: &mut Input,
+    policy: &Policy,
+) -> Result<(), ClientError> {
+    let mut channel = RefCell::new(Channel::default());
+    let caller = log_in(client, policy, channel.get_mut(), input).await;
+    let session = Session::new(client, caller.ok_or(ClientError::Disconnected)?);
+    let timeout_ms = client.front_end.options().first_operation_ms;
+    let error = loop {
+        let take = |buffer: &mut BytesMut| take_protected_call(&mut channel.borrow_mut(), buffer);
+        let next = input.next(client, timeout_ms, take).await;
+        match next {
+            Ok(Some(Frame::Call(call))) => {
+                let (channel, mut out) = (channel.get_mut(), BytesMut::new());
+                session
+                    .put_response(client, &call, channel.responses(&mut out))
+                    .await;
+                channel.flush(&mut out)?;
+                client.send(out).await?;
+            }
+            Ok(Some(Frame::Ping)) => {}
+            Ok(Some(_)) => break SaslError::Protocol("Connection context already processed"),
+            Ok(None) => return Ok(()),
+            Err(ClientError::RpcSasl(error)) => break error,
+            Err(error) => return Err(error),
+        }
+    };
+    refuse(
+        client,
+        channel.get_mut(),
+        Some(session.caller.name()),
+        &error,
+    )
+    .await;
+    Err(error.into())
+}
+
+fn take_protected_call(
+    channel: &mut Channel,
+    buffer: &mut BytesMut,
+) -> Result<Option<Frame>, SaslError> {
+    match channel.take_frame(buffer)? {
+        None if buffer.len() + channel.requests_len() > CALL_LEN_MAX => {
+            Err(SaslError::Protocol("the call is too long for a DataNode"))
+        }
+        frame => Ok(frame),
+    }
 }
 
 fn take_call(buffer: &mut BytesMut) -> Result<Option<Frame>, RpcError> {
@@ -182,10 +223,42 @@ fn respond(response: &impl Message) -> CallResult {
 struct Session<'a, E: Sockets> {
     front_end: &'a FrontEnd<E>,
     origin: Origin,
-    user: UserInformationProto,
+    caller: Caller,
 }
 
-impl<E: Sockets> Session<'_, E> {
+impl<'a, E: Sockets> Session<'a, E> {
+    fn new(client: &'a Client<E>, caller: Caller) -> Self {
+        let (peer, local) = (client.stream.peer_addr(), client.stream.local_addr());
+        Self {
+            front_end: &client.front_end,
+            origin: Origin::from_addresses(peer.ip(), local.ip()),
+            caller,
+        }
+    }
+
+    /// Runs a call and appends its response to `out`.
+    async fn put_response(&self, client: &Client<E>, call: &Call, out: &mut BytesMut) {
+        let Exception {
+            code,
+            class,
+            message,
+        } = match self.answer(call).await {
+            Ok(body) => return put_success(out, &call.header, None, &body),
+            Err(exception) => exception,
+        };
+        match (&self.caller, class) {
+            (Caller::Unverified(_), exception::ACCESS_CONTROL) => {
+                client.log(format_args!("was rejected: {message}"))
+            }
+            (
+                Caller::Kerberos(_) | Caller::Token { .. },
+                exception::ACCESS_CONTROL | exception::AUTHORIZATION | exception::INVALID_TOKEN,
+            ) => log_refusal(client, Some(self.caller.name()), &message),
+            _ => {}
+        }
+        put_failure(out, &call.header, code, class, &message);
+    }
+
     async fn answer(&self, call: &Call) -> CallResult {
         let method = call.method.method_name.as_str();
         let protocol = call.method.declaring_class_protocol_name.as_str();
@@ -232,12 +305,24 @@ impl<E: Sockets> Session<'_, E> {
         }
     }
 
-    /// Returns a replica's visible length. No block token is checked, because this protocol only
-    /// carries tokens through SASL, which Hadal does not offer. Any client that is allowed to
-    /// connect can therefore learn a replica's length, but not its data.
+    /// Returns a replica's visible length. This protocol carries block tokens only through SASL, so
+    /// without Kerberos any client that is allowed to connect can learn a replica's length.
     async fn visible_length(&self, request: GetReplicaVisibleLengthRequestProto) -> CallResult {
         let (pool, block) = (request.block.pool(), request.block.block());
-        let job = |reply| Job::VisibleLength { pool, block, reply };
+        let token = match &self.caller {
+            Caller::Unverified(_) => None,
+            Caller::Token { token, .. } => Some(token.clone()),
+            Caller::Kerberos(_) => {
+                let message = "getReplicaVisibleLength requires a login with the block's token";
+                return Err(Exception::new(exception::ACCESS_CONTROL, message));
+            }
+        };
+        let job = |reply| Job::VisibleLength {
+            pool,
+            block,
+            token,
+            reply,
+        };
         let answer = self.front_end.send_and_wait(block.id, job).await;
         let answer = answer.map_err(|fault| match fault.class {
             // If every DataNode throws ReplicaNotFoundException, the Java client treats the block
@@ -338,7 +423,7 @@ impl<E: Sockets> Session<'_, E> {
     /// Executes a superuser-only request that returns no result.
     async fn command(&self, request: admin::Request) -> CallResult {
         self.check_superuser().await?;
-        let (user, address) = (self.user.effective_user(), self.origin.address);
+        let (user, address) = (self.caller.name(), self.origin.address);
         tracing::info!("{user} at {address} requested {}", request.name());
         self.operate(request).await?;
         respond(&EmptyProto {})
@@ -359,9 +444,26 @@ impl<E: Sockets> Session<'_, E> {
     /// connection, because readers put a block name in the connection's user field.
     fn admit(&self) -> Result<ProxiedUser, Exception> {
         let access = &self.front_end.options().access;
-        let user = short_name(self.user.effective_user());
-        let real_user = self.user.real_user.as_deref().map(short_name);
-        let user = access.admit(self.origin, HadoopProtocol::Rpc, user, real_user);
+        let user = match &self.caller {
+            Caller::Unverified(names) => access.admit_context(self.origin, names),
+            // Only NameNodes know the proxy user rules.
+            Caller::Kerberos(KerberosUser {
+                effective,
+                real: Some(real),
+            }) => {
+                let message = format!(
+                    "User: {} is not allowed to impersonate {} on a DataNode",
+                    real.full, effective.full
+                );
+                return Err(Exception::new(exception::AUTHORIZATION, message));
+            }
+            Caller::Kerberos(user) => user.admit(access, self.origin),
+            Caller::Token { .. } => {
+                let message =
+                    "a block token only allows getReplicaVisibleLength; log in with Kerberos";
+                return Err(Exception::new(exception::ACCESS_CONTROL, message));
+            }
+        };
         user.map_err(|refusal| Exception::new(exception::AUTHORIZATION, refusal.to_string()))
     }
 

@@ -124,9 +124,18 @@ impl<E: Sockets> FrontEnd<E> {
                     "cannot take over a connection from another shard: {error}"
                 )),
             },
-            Job::VisibleLength { pool, block, reply } => {
-                drop(reply.send(self.shard.visible_length(&pool, block)));
-            }
+            Job::VisibleLength {
+                pool,
+                block,
+                token,
+                reply,
+            } => self.env().spawn("hadoop visible length", async move {
+                let access = match &token {
+                    Some(token) => this.shard.check_token(&pool, block, token).await,
+                    None => Ok(()),
+                };
+                drop(reply.send(access.and_then(|()| this.shard.visible_length(&pool, block))));
+            }),
             Job::Lend {
                 header,
                 borrower,
