@@ -191,6 +191,11 @@ pub trait Conn: Clone + 'static {
     /// The peer's identity, taken from its certificate.
     fn peer(&self) -> &Principal;
 
+    /// Returns whether the peer got its certificate by logging in with a Kerberos ticket.
+    fn peer_used_kerberos(&self) -> bool {
+        false
+    }
+
     /// The peer's current address.
     fn remote_addr(&self) -> SocketAddr;
 

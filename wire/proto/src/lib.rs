@@ -34,6 +34,7 @@ pub mod qjournal;
 pub mod quota;
 pub mod snapshot;
 pub mod storage;
+pub mod ticket_login;
 pub mod transfer;
 pub mod trash;
 pub mod upgrade;

@@ -35,6 +35,8 @@ pub(crate) struct Holder {
     /// The validity period, in seconds since the Unix epoch.
     pub(crate) not_before_s: i64,
     pub(crate) not_after_s: i64,
+    /// Whether the issuer is a NameNode rather than a CA. See [`crate::login`].
+    pub(crate) is_login: bool,
 }
 
 /// Reads the role (organizational unit) and name (common name) from a certificate. The caller must
@@ -70,6 +72,10 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
     if !has_role_name {
         return Err(NoPrincipal::MissingRoleName { role });
     }
+    let is_login = parsed
+        .issuer()
+        .iter_organizational_unit()
+        .any(|unit| unit.as_str().ok().and_then(Role::parse) == Some(Role::Namenode));
     Ok(Holder {
         principal: Principal {
             role,
@@ -77,6 +83,7 @@ pub(crate) fn holder(certificate: &CertificateDer<'_>) -> Result<Holder, NoPrinc
         },
         not_before_s: parsed.validity().not_before.timestamp(),
         not_after_s: parsed.validity().not_after.timestamp(),
+        is_login,
     })
 }
 

@@ -5,6 +5,7 @@ use crate::code;
 use crate::connection_counts::CountedConnection;
 use crate::credentials::{Credentials, seconds};
 use crate::driver::{Connection, Inbound, ReadError, WriteError};
+use crate::login::renewals::Renewals;
 use crate::path_stats::PathStats;
 use crate::tls;
 use bytes::Bytes;
@@ -30,13 +31,15 @@ pub(crate) struct NetworkConn(Arc<ConnectionInner>);
 
 /// The state shared by a connection's clones and streams.
 pub(crate) struct ConnectionInner {
-    connection: Connection,
+    pub(crate) connection: Connection,
     /// The peer's identity, which error messages include.
     principal: Principal,
     addr: SocketAddr,
     version: FormatVersion,
     /// When the peer's certificate expires, in seconds since the Unix epoch.
     not_after_s: i64,
+    /// Set if the peer presented a login certificate.
+    renewals: Option<Box<Mutex<Renewals>>>,
     /// The credentials against which the peer's certificate was last verified.
     accepted_by: Mutex<Arc<Credentials>>,
     /// The endpoint's rate limit for logging rejections.
@@ -97,12 +100,23 @@ impl ConnectionInner {
             .accepted_by
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+        let renewals = self.renewals.as_ref().map(|renewals| {
+            let mut renewals = renewals.lock().unwrap_or_else(PoisonError::into_inner);
+            renewals.receive(&self.connection, credentials, now);
+            renewals
+        });
+        let not_after_s = renewals
+            .as_ref()
+            .map_or(self.not_after_s, |it| it.not_after_s);
         // Verifying thousands of peers is slow, so skip it unless the credentials have changed or
         // the certificate has expired.
-        if self.not_after_s >= seconds(now) && Arc::ptr_eq(&accepted_by, credentials) {
+        if not_after_s >= seconds(now) && Arc::ptr_eq(&accepted_by, credentials) {
             return None;
         }
-        let refusal = credentials.refusal(&certificates(&self.connection), now);
+        let refusal = match renewals {
+            Some(renewals) => credentials.refusal(&renewals.chain, now),
+            None => credentials.refusal(&certificates(&self.connection), now),
+        };
         if refusal.is_none() {
             *accepted_by = Arc::clone(credentials);
         }
@@ -205,12 +219,16 @@ impl NetworkConn {
         if !is_user(&peer.principal) {
             connection.update(|proto| proto.set_receive_window(var_int(NODE_WINDOW)));
         }
+        let renewals = peer
+            .is_login
+            .then(|| Box::new(Mutex::new(Renewals::new(&connection, peer.not_after_s))));
         Self(Arc::new(ConnectionInner {
             addr: connection.inspect(|proto| proto.remote_address()),
             connection,
             principal: peer.principal,
             version,
             not_after_s: peer.not_after_s,
+            renewals,
             accepted_by: Mutex::new(accepted_by),
             refusal_limit,
             sampled: Mutex::default(),
@@ -252,6 +270,10 @@ impl Conn for NetworkConn {
 
     fn peer(&self) -> &Principal {
         &self.0.principal
+    }
+
+    fn peer_used_kerberos(&self) -> bool {
+        self.0.renewals.is_some()
     }
 
     fn remote_addr(&self) -> SocketAddr {

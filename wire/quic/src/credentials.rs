@@ -2,6 +2,7 @@
 //! lists.
 
 use crate::certificate::{NoPrincipal, holder};
+use crate::login::verifier::PeerVerifier;
 use crate::pki::CRL_FILE;
 use crate::stateless_reset::ResetKey;
 use crate::tls::{self, CertificateFault};
@@ -149,15 +150,28 @@ impl PemContents {
     }
 }
 
+/// The parts of an identity, not yet verified.
+pub(crate) struct DerContents {
+    pub(crate) cas: Vec<CertificateDer<'static>>,
+    pub(crate) revoked: Vec<CertificateRevocationListDer<'static>>,
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+    pub(crate) key: PrivateKeyDer<'static>,
+    /// See [`Credentials::digest`].
+    pub(crate) digest: [u8; 32],
+}
+
 /// A certificate and key that have been verified against the trusted CAs. Immutable: a renewal
 /// creates a new value.
 pub(crate) struct Credentials {
     pub(crate) principal: Principal,
     pub(crate) certified: Arc<CertifiedKey>,
+    /// Whether the certificate came from a Kerberos login.
+    pub(crate) is_login: bool,
+    pub(crate) cas: Vec<CertificateDer<'static>>,
     pub(crate) roots: Arc<RootCertStore>,
     pub(crate) revoked: Vec<CertificateRevocationListDer<'static>>,
     /// Decides which peers are accepted.
-    pub(crate) verifier: Arc<dyn ClientCertVerifier>,
+    pub(crate) verifier: Arc<PeerVerifier>,
     /// When the certificate expires, in seconds since the Unix epoch.
     pub(crate) not_after_s: i64,
     pub(crate) reset_key: ResetKey,
@@ -192,11 +206,20 @@ pub(crate) fn seconds(now: SystemTime) -> i64 {
     i64::try_from(since_epoch(now).as_secs()).unwrap_or(i64::MAX)
 }
 
-fn unix(now: SystemTime) -> UnixTime {
+pub(crate) fn unix(now: SystemTime) -> UnixTime {
     UnixTime::since_unix_epoch(since_epoch(now))
 }
 
 impl Files {
+    /// Names for error messages about contents that did not come from files.
+    pub(crate) fn placeholders() -> Self {
+        Self {
+            ca: "(CA certificate)".into(),
+            certificate: "(certificate)".into(),
+            key: "(private key)".into(),
+        }
+    }
+
     fn revoked(&self) -> PathBuf {
         self.ca.with_file_name(CRL_FILE)
     }
@@ -240,15 +263,46 @@ impl Files {
         contents: &PemContents,
         now: SystemTime,
     ) -> Result<Credentials, IdentityError> {
+        let cas = certificates(&self.ca, &contents.ca)?;
+        let revoked = self.revocation_lists(contents)?;
+        let chain = certificates(&self.certificate, &contents.certificate)?;
+        let key =
+            PrivateKeyDer::from_pem_slice(&contents.key).map_err(|error| IdentityError::Pem {
+                path: self.key.clone(),
+                what: "private key",
+                detail: error.to_string(),
+            })?;
+        let parsed = DerContents {
+            cas,
+            revoked,
+            chain,
+            key,
+            digest: contents.digest(),
+        };
+        self.verify(parsed, now)
+    }
+
+    /// Like [`Self::check`], but for contents that are already parsed.
+    pub(crate) fn verify(
+        &self,
+        contents: DerContents,
+        now: SystemTime,
+    ) -> Result<Credentials, IdentityError> {
+        let DerContents {
+            cas,
+            revoked,
+            chain,
+            key,
+            digest,
+        } = contents;
         let mut roots = RootCertStore::empty();
-        for root in certificates(&self.ca, &contents.ca)? {
+        for root in &cas {
             roots
-                .add(root)
+                .add(root.clone())
                 .map_err(|error| unusable(&self.ca, &error))?;
         }
         let roots = Arc::new(roots);
-        let revoked = self.revocation_lists(contents)?;
-        let verifier = WebPkiClientVerifier::builder_with_provider(
+        let by_ca = WebPkiClientVerifier::builder_with_provider(
             Arc::clone(&roots),
             Arc::new(tls::provider()),
         )
@@ -263,13 +317,13 @@ impl Files {
             what: "revocation list",
             detail: error.to_string(),
         })?;
-        let chain = certificates(&self.certificate, &contents.certificate)?;
-        let key =
-            PrivateKeyDer::from_pem_slice(&contents.key).map_err(|error| IdentityError::Pem {
-                path: self.key.clone(),
-                what: "private key",
-                detail: error.to_string(),
-            })?;
+        let verifier = Arc::new(PeerVerifier { by_ca });
+        if chain.is_empty() {
+            return Err(unusable(
+                &self.certificate,
+                &rustls::Error::NoCertificatesPresented,
+            ));
+        }
         let holder =
             holder(&chain[0]).map_err(|error: NoPrincipal| IdentityError::NoPrincipal {
                 path: self.certificate.clone(),
@@ -307,12 +361,14 @@ impl Files {
         Ok(Credentials {
             principal: holder.principal,
             certified: Arc::new(certified),
+            is_login: holder.is_login,
+            cas,
             roots,
             revoked,
             verifier,
             not_after_s: holder.not_after_s,
             reset_key,
-            digest: contents.digest(),
+            digest,
         })
     }
 

@@ -21,6 +21,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::thread::Thread;
 use std::time::SystemTime;
+use tokio::sync::watch;
 
 pub use crate::credentials::IdentityError;
 
@@ -38,11 +39,26 @@ pub struct Identity {
     stays_in_process: bool,
 }
 
-pub(crate) struct IdentityState {
+/// Refers to an [`Identity`] without keeping it alive.
+#[derive(Clone, Debug)]
+pub struct WeakIdentity(Weak<IdentityState>);
+
+impl WeakIdentity {
+    /// Returns the identity, or `None` once all its clones and endpoints have been dropped.
+    #[must_use]
+    pub fn upgrade(&self) -> Option<Identity> {
+        Some(Identity {
+            shared: self.0.upgrade()?,
+            stays_in_process: false,
+        })
+    }
+}
+
+struct IdentityState {
     principal: Principal,
     /// The files to reload from, or `None` if the certificates did not come from files.
     files: Option<Files>,
-    credentials: RwLock<Arc<Credentials>>,
+    credentials: watch::Sender<Arc<Credentials>>,
     connections: Connections,
     /// The listening endpoints and their queues of accepted connections.
     listeners: RwLock<Vec<(SocketAddr, WeakSender<QuicConn>)>>,
@@ -99,11 +115,7 @@ impl Identity {
         key: &str,
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
-        let files = Files {
-            ca: "(CA certificate)".into(),
-            certificate: "(certificate)".into(),
-            key: "(private key)".into(),
-        };
+        let files = Files::placeholders();
         let contents = PemContents {
             ca: ca.into(),
             revoked: None,
@@ -113,11 +125,11 @@ impl Identity {
         Ok(Self::new(files.check(&contents, now)?, None))
     }
 
-    fn new(credentials: Credentials, files: Option<Files>) -> Self {
+    pub(crate) fn new(credentials: Credentials, files: Option<Files>) -> Self {
         let shared = Arc::new(IdentityState {
             principal: credentials.principal.clone(),
             files,
-            credentials: RwLock::new(Arc::new(credentials)),
+            credentials: watch::Sender::new(Arc::new(credentials)),
             connections: Connections::default(),
             listeners: RwLock::default(),
             reloader: OnceLock::new(),
@@ -218,8 +230,7 @@ impl Identity {
                 expected: self.shared.principal.clone(),
             });
         }
-        let current = self.shared.credentials.write();
-        *current.unwrap_or_else(PoisonError::into_inner) = credentials;
+        self.shared.credentials.send_replace(credentials);
         Ok(())
     }
 
@@ -231,20 +242,22 @@ impl Identity {
     /// Starts a thread that reloads the files every minute for as long as this identity is in use.
     pub(crate) fn start_reloader(&self) -> Option<&Thread> {
         self.shared.files.as_ref()?;
-        let start = || reloader::start(Arc::downgrade(&self.shared));
+        let start = || reloader::start(self.downgrade());
         self.shared.reloader.get_or_init(start).as_ref()
     }
 
-    pub(crate) fn from_weak(shared: &Weak<IdentityState>) -> Option<Self> {
-        Some(Self {
-            shared: shared.upgrade()?,
-            stays_in_process: false,
-        })
+    /// Returns a handle for a background thread that should end with this identity.
+    #[must_use]
+    pub fn downgrade(&self) -> WeakIdentity {
+        WeakIdentity(Arc::downgrade(&self.shared))
     }
 
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
-        let current = self.shared.credentials.read();
-        Arc::clone(&current.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.shared.credentials.borrow())
+    }
+
+    pub(crate) fn watch_credentials(&self) -> watch::Receiver<Arc<Credentials>> {
+        self.shared.credentials.subscribe()
     }
 
     /// Registers a connection that was made with this identity.

@@ -16,6 +16,7 @@
 //! * [`host`]: this host's resolver, routes and address families.
 //! * [`identity`]: this process's certificates, which may change at runtime.
 //! * [`pki`]: the cluster CA that issues, renews and revokes certificates.
+//! * [`login`]: the short-lived certificates that NameNodes issue to Kerberos users.
 //!
 //! No future in this crate holds thread-bound state across an await point, so every future is
 //! `Send` as long as the transport's streams are.
@@ -39,6 +40,7 @@ pub mod in_process;
 mod incoming;
 mod lane;
 mod listen;
+pub mod login;
 mod options;
 mod path_stats;
 pub mod pki;
@@ -63,8 +65,9 @@ pub use append::{
 pub use cached_stream::CachedStream;
 pub use calls::{CallClient, CallError};
 pub use connection_counts::{ConnectionCounts, CountedConnection};
-pub use identity::{Identity, IdentityError};
+pub use identity::{Identity, IdentityError, WeakIdentity};
 pub use incoming::{Incoming, accept, admit, refused_streams};
+pub use login::{AttestationError, LoginKey};
 pub use path_stats::PathStats;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
 pub use pool::{ConnectionPool, OpenedPipeline};

@@ -33,7 +33,7 @@ pub const CA_VALIDITY_DAYS: u32 = 3650;
 /// The default validity period of a certificate, in days.
 pub const CERTIFICATE_VALIDITY_DAYS: u32 = 365;
 /// How far new certificates are backdated, to allow for machines with slow clocks.
-const BACKDATE_S: u64 = 3600;
+pub(crate) const BACKDATE_S: u64 = 3600;
 /// The maximum length of a name, which is the limit for a common name (RFC 5280, ub-common-name).
 const NAME_CAP: usize = 64;
 
@@ -267,14 +267,7 @@ impl ClusterCa {
         validity: Validity,
     ) -> Result<IssuedCertificate, PkiError> {
         check_name(name)?;
-        let mut params = CertificateParams::default();
-        params
-            .distinguished_name
-            .push(DnType::OrganizationalUnitName, role.as_str());
-        params
-            .distinguished_name
-            .push(DnType::CommonName, name.to_owned());
-        params.subject_alt_names = vec![dns_name(&role_name(role))?];
+        let mut params = params_for(role, name)?;
         for san in sans {
             let name = match san.parse::<IpAddr>() {
                 Ok(address) => SanType::IpAddress(address),
@@ -327,6 +320,19 @@ impl ClusterCa {
     }
 }
 
+/// Starts a certificate that identifies its holder.
+pub(crate) fn params_for(role: Role, name: &str) -> Result<CertificateParams, PkiError> {
+    let mut params = CertificateParams::default();
+    params
+        .distinguished_name
+        .push(DnType::OrganizationalUnitName, role.as_str());
+    params
+        .distinguished_name
+        .push(DnType::CommonName, name.to_owned());
+    params.subject_alt_names = vec![dns_name(&role_name(role))?];
+    Ok(params)
+}
+
 fn check_name(name: &str) -> Result<(), PkiError> {
     let is_valid = (1..=NAME_CAP).contains(&name.len())
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -355,7 +361,7 @@ fn new_key(what: &'static str) -> Result<KeyPair, PkiError> {
     KeyPair::generate_for(&PKCS_ED25519).map_err(|error| generate(what, &error))
 }
 
-fn set_validity(params: &mut CertificateParams, validity: Validity) {
+pub(crate) fn set_validity(params: &mut CertificateParams, validity: Validity) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let since = |at: SystemTime| at.duration_since(UNIX_EPOCH).unwrap_or_default();
     params.not_before = epoch + since(validity.not_before);

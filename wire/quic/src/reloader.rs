@@ -1,8 +1,7 @@
 //! The thread that reloads an identity's files and logs any action that the operator needs to take.
 
-use crate::identity::{Identity, IdentityState, RENEW_DAYS};
+use crate::identity::{RENEW_DAYS, WeakIdentity};
 use std::mem::discriminant;
-use std::sync::Weak;
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -12,7 +11,7 @@ const PERIOD: Duration = Duration::from_secs(60);
 const REMINDER: Duration = Duration::from_secs(24 * 3600);
 
 /// Starts the thread. Unparking it triggers an immediate reload.
-pub(crate) fn start(identity: Weak<IdentityState>) -> Option<Thread> {
+pub(crate) fn start(identity: WeakIdentity) -> Option<Thread> {
     let thread = thread::Builder::new().name("certificates".into());
     match thread.spawn(move || run(&identity)) {
         Ok(running) => Some(running.thread().clone()),
@@ -25,12 +24,12 @@ pub(crate) fn start(identity: Weak<IdentityState>) -> Option<Thread> {
     }
 }
 
-fn run(identity: &Weak<IdentityState>) {
+fn run(identity: &WeakIdentity) {
     let mut reload_failed = Reminder::default();
     let mut expiring = Reminder::default();
     loop {
         thread::park_timeout(PERIOD);
-        let Some(identity) = Identity::from_weak(identity) else {
+        let Some(identity) = identity.upgrade() else {
             return;
         };
         let holder = identity.principal();

@@ -73,6 +73,10 @@ impl Conn for QuicConn {
         either!(&self.0, conn => conn.peer())
     }
 
+    fn peer_used_kerberos(&self) -> bool {
+        either!(&self.0, conn => conn.peer_used_kerberos())
+    }
+
     fn remote_addr(&self) -> SocketAddr {
         either!(&self.0, conn => conn.remote_addr())
     }

@@ -98,7 +98,7 @@ pub(crate) fn server(
     let certified = SingleCertAndKey::from(Arc::clone(&credentials.certified));
     let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(Arc::clone(&credentials.verifier))
+        .with_client_cert_verifier(credentials.verifier.clone())
         .with_cert_resolver(Arc::new(certified));
     config.alpn_protocols = alpn(formats);
     // Disable early data (0-RTT), because an attacker can replay it. quinn's own constructors
@@ -115,7 +115,7 @@ pub(crate) fn client(
 ) -> Result<ClientConfig, rustls::Error> {
     let provider = Arc::new(provider());
     let roots = Arc::clone(&credentials.roots);
-    // This is like `Credentials::verifier`, but also checks the dialed name.
+    // Unlike `Credentials::verifier`, this checks the dialed name and refuses login certificates.
     let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider))
         .with_crls(credentials.revoked.iter().cloned())
         .only_check_end_entity_revocation()

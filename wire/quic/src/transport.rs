@@ -9,12 +9,13 @@ use crate::certificate::{Holder, holder, role_name};
 use crate::code;
 use crate::conn::{NetworkConn, certificates, classify, var_int};
 use crate::connection_counts::ConnectionCounts;
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, seconds};
 use crate::driver::{Connection, Endpoint, ReadError};
 use crate::host;
 use crate::identity::Identity;
 use crate::lane::{self, Lane};
 use crate::listen::accept_all;
+use crate::login::renewals;
 use crate::options::{LONG_ROUND_TRIP, PathKind};
 use crate::route::QuicConn;
 use crate::stateless_reset;
@@ -31,7 +32,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 pub use crate::options::{
     JUMBO_MTU, LONG_PATH_FACTOR, LOOPBACK_MTU, SAFE_MTU, TransportError, TransportOptions,
@@ -468,6 +469,13 @@ async fn dial(
     let configs = shared.configs();
     let to_net_error = |error: &quinn::ConnectionError| {
         let (kind, detail) = classify(error, NetErrorKind::Unreachable);
+        let ours = &configs.credentials;
+        if kind == NetErrorKind::Untrusted
+            && ours.is_login
+            && ours.not_after_s < seconds(SystemTime::now())
+        {
+            return NetError::new(kind, "the Kerberos login has expired; run `kinit`");
+        }
         NetError::new(kind, detail)
     };
     let mut config = configs.client.clone();
@@ -513,14 +521,16 @@ async fn dial(
         Ok(Some(_)) if *first[0] == [GREETING] => {
             let accepted_by = Arc::clone(&configs.credentials);
             let limit = Arc::clone(&shared.refusal_limit);
-            Ok(NetworkConn::new(
-                connection,
-                peer,
-                accepted_by,
-                version,
-                limit,
-                None,
-            ))
+            let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, None);
+            if configs.credentials.is_login {
+                let presented = Arc::clone(&configs.credentials);
+                let current = shared.identity.watch_credentials();
+                let sending = renewals::send_all(conn.downgrade(), presented, current);
+                shared.runtime.spawn(Box::pin(async {
+                    sending.await;
+                }));
+            }
+            Ok(conn)
         }
         Err(ReadError::ConnectionLost(error)) => Err(to_net_error(&error)),
         _ => {
