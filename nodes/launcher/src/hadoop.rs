@@ -11,7 +11,7 @@ use hadal_hadoop::rpc::sasl::Policy;
 use hadal_hadoop::transfer::sasl::SaslPolicy;
 use hadal_hadoop_datanode::{DomainSocket, SuperuserCheck};
 use hadal_namenode::{GroupLookup, LocalCalls};
-use hadal_quic::QuicNet;
+use hadal_quic::{Identity, QuicNet};
 use hadal_shard::{ShardEnv, ShardListener};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -29,6 +29,7 @@ pub(crate) type DatanodeFrontEnd = Box<dyn FnOnce(LocalShard<Env>) + Send>;
 pub(crate) fn namenode_front_ends(
     config: &Config,
     member: &Member,
+    identity: &Identity,
     groups: GroupLookup,
     shards: u16,
     security: &NodeSecurity,
@@ -40,6 +41,11 @@ pub(crate) fn namenode_front_ends(
         block_token_identifiers: config.security.kerberos || config.security.encrypt_data_transfer,
         encrypt_data_transfer: config.security.encrypt_data_transfer,
         host_name: host_names::for_address(&member.address),
+        login_issuer: Some(hadal_hadoop_namenode::LoginIssuer {
+            identity: identity.clone(),
+            superuser: config.cluster.superuser.clone(),
+            supergroup: config.cluster.supergroup.clone(),
+        }),
         access: access(&config.hadoop),
         groups,
         kerberos: namenode_kerberos(config, security)?,

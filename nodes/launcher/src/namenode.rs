@@ -311,8 +311,13 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);
-    let mut front_ends =
-        hadoop::namenode_front_ends(&config, member, groups, extra_shards.max(1).into())?;
+    let mut front_ends = hadoop::namenode_front_ends(
+        &config,
+        member,
+        &endpoints.identity,
+        groups,
+        extra_shards.max(1).into(),
+    )?;
     let (network, arrivals) = match NonZeroU8::new(extra_shards) {
         None => (Vec::new(), None),
         Some(network_shards) => {

@@ -27,8 +27,10 @@ mod server;
 mod small_protocols;
 mod snapshot;
 mod storage_policy;
+mod ticket_login;
 mod writing;
 
 pub use front_end::FrontEnd;
 pub use options::{Kerberos, Options};
 pub use server::Server;
+pub use ticket_login::LoginIssuer;

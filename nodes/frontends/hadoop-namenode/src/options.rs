@@ -46,6 +46,8 @@ pub struct Options {
     /// the budget is exceeded, clients that keep holding this memory are dropped after a second or
     /// two.
     pub buffered_max: usize,
+    /// If set, native clients can trade a Kerberos ticket for a certificate.
+    pub login_issuer: Option<crate::LoginIssuer>,
 }
 
 impl Default for Options {
@@ -63,6 +65,7 @@ impl Default for Options {
             connections_max: 10_000,
             client_timeout_ms: 60_000,
             buffered_max: 256 << 20,
+            login_issuer: None,
         }
     }
 }

@@ -18,6 +18,8 @@ const UNTRUSTED_LEN_MAX: usize = 512;
 pub(crate) enum Origin<'a> {
     /// Directly from this address, authenticated by a certificate.
     Certificate(IpAddr),
+    /// Directly from this address, with a certificate from a Kerberos login.
+    Kerberos(IpAddr),
     /// Through a node that speaks Hadoop's protocols.
     Proxied(&'a ProxiedClient),
     /// The caller is a node acting on its own behalf. Such calls are not audited.
@@ -45,6 +47,10 @@ impl AuditUser {
         let (address, protocol) = match origin {
             Origin::Certificate(address) => {
                 text.push_str(" (auth:CERTIFICATE)");
+                (Some(address), "hadal")
+            }
+            Origin::Kerberos(address) => {
+                text.push_str(" (auth:KERBEROS)");
                 (Some(address), "hadal")
             }
             Origin::Proxied(client) => {
@@ -131,14 +137,14 @@ impl AuditEvent {
     pub(crate) fn for_admin_request(
         at_ms: u64,
         user: &str,
-        address: IpAddr,
+        origin: Origin<'_>,
         request: &admin::Request,
     ) -> Option<Self> {
         let command = request.audit();
         if !command.logs_success() {
             return None;
         }
-        let audit_user = AuditUser::new(user, Origin::Certificate(address));
+        let audit_user = AuditUser::new(user, origin);
         let mut event = Self::begin(&audit_user, command, "");
         event.put_paths(Paths::None, Paths::None);
         event.at_ms = at_ms;
@@ -507,6 +513,16 @@ mod tests {
         assert_eq!(
             AuditEvent::new(&AuditUser::new("ann", origin), &concat).to_string(),
             "allowed=true\tugi=ann (auth:CERTIFICATE)\tip=/2001:db8:0:0:0:0:0:1\tcmd=concat\tsrc=[/a, /b]\tdst=/c\tperm=null\tproto=hadal"
+        );
+    }
+
+    #[test]
+    fn native_kerberos_logins_are_logged_as_such() {
+        let user = AuditUser::new("ann", Origin::Kerberos([10, 0, 0, 1].into()));
+        let line = AuditEvent::new(&user, &Request::Msync).to_string();
+        assert!(
+            line.contains("ugi=ann (auth:KERBEROS)") && line.ends_with("proto=hadal"),
+            "{line}"
         );
     }
 

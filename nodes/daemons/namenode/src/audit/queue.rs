@@ -297,7 +297,7 @@ mod tests {
         let event = AuditEvent::for_admin_request(
             at_ms,
             "ann",
-            [127, 0, 0, 1].into(),
+            crate::audit::Origin::Certificate([127, 0, 0, 1].into()),
             &Request::RefreshNodes,
         );
         event.expect("RefreshNodes is audited")

@@ -26,8 +26,12 @@ impl ClientPeer {
     /// Creates a peer from its certificate and address.
     #[must_use]
     pub fn new(principal: Principal, address: IpAddr) -> Self {
+        Self::with_origin(principal, Origin::Certificate(address))
+    }
+
+    pub(crate) fn with_origin(principal: Principal, origin: Origin<'_>) -> Self {
         let is_user = matches!(principal.role, Role::Client | Role::Admin);
-        let user = is_user.then(|| AuditUser::new(&principal.name, Origin::Certificate(address)));
+        let user = is_user.then(|| AuditUser::new(&principal.name, origin));
         Self {
             principal,
             user,

@@ -4,6 +4,7 @@ use super::client_calls::{self, ClientStream, Opened};
 use super::local::{AdminCall, LocalCalls, StartFrontEnd, admin_queue};
 use super::mailbox::{Batches, Mailbox};
 use super::metasave;
+use crate::audit::Origin;
 use crate::calls::log::ClientPeer;
 use crate::calls::responses::NetworkShard;
 use crate::checkpoint;
@@ -61,6 +62,7 @@ enum Accepted<C: Conn> {
 struct PeerStream<C: Conn> {
     peer: Principal,
     origin: SocketAddr,
+    audit_origin: Origin<'static>,
     stream: Stream<C>,
 }
 
@@ -259,10 +261,15 @@ async fn next_stream<E: Env>(
             }
         };
         let (peer, origin) = (conn.peer().clone(), conn.remote_addr());
+        let audit_origin = if conn.peer_used_kerberos() {
+            Origin::Kerberos(origin.ip())
+        } else {
+            Origin::Certificate(origin.ip())
+        };
         let stream = match incoming {
             Incoming::Call(ProtocolId::Client, it) => {
                 return Some(Accepted::Client(ClientStream {
-                    peer: ClientPeer::new(peer, origin.ip()),
+                    peer: ClientPeer::with_origin(peer, audit_origin),
                     requests: split(env, it),
                 }));
             }
@@ -280,6 +287,7 @@ async fn next_stream<E: Env>(
         return Some(Accepted::Other(Box::new(PeerStream {
             peer,
             origin,
+            audit_origin,
             stream,
         })));
     }
@@ -316,9 +324,9 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
     let PeerStream {
         peer,
         origin,
+        audit_origin,
         stream,
     } = stream;
-    let address = origin.ip();
     let (env, node) = (node.env.clone(), Rc::clone(node));
     match stream {
         Stream::Datanode(mut requests) => env.spawn("namenode datanode calls", async move {
@@ -339,7 +347,7 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
         }),
         Stream::Admin(mut requests) => env.spawn("namenode admin calls", async move {
             while let Some((request, responder)) = requests.next().await {
-                node.log_operator(&peer, address, &request);
+                node.log_operator(&peer, audit_origin, &request);
                 admin_call(&node, shard, request, responder);
             }
         }),

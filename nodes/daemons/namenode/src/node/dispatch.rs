@@ -2,7 +2,7 @@
 //! allows it, and routes the responses back.
 
 use super::Node;
-use crate::audit::{AuditEvent, AuditLog};
+use crate::audit::{AuditEvent, AuditLog, Origin};
 use crate::calls::Waiting;
 use crate::calls::open_call::OpenCall;
 use crate::calls::responses::CompletedCall;
@@ -15,7 +15,7 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::writer::Writer;
 use hadal_quic::Responder;
 use hadal_types::{HaState, Principal, Role, Tick, TxId};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -327,11 +327,16 @@ impl<E: Env> Node<E> {
     /// Writes an operator's request to the audit log. Requests that a node makes on behalf of a
     /// user are not logged here. The node first asks the namespace to check that user's permission,
     /// and that call is audited instead.
-    pub(crate) fn log_operator(&self, peer: &Principal, address: IpAddr, request: &admin::Request) {
+    pub(crate) fn log_operator(
+        &self,
+        peer: &Principal,
+        origin: Origin<'_>,
+        request: &admin::Request,
+    ) {
         if let Some(audit) = &self.config.audit
             && peer.role == Role::Admin
             && let Some(event) =
-                AuditEvent::for_admin_request(self.env.wall_ms(), &peer.name, address, request)
+                AuditEvent::for_admin_request(self.env.wall_ms(), &peer.name, origin, request)
         {
             audit.push(&event);
         }
