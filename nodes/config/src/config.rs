@@ -589,6 +589,10 @@ section! {
         /// Name of the certificate that clients use. A daemon uses the certificate named after its
         /// node ID.
         pub name: String = "client".into(),
+        /// With `security.kerberos`, log in with the user's ticket if there is one, instead of
+        /// using the certificate `name`. Setting `name` with `-D` or in the environment turns this
+        /// off.
+        pub prefer_ticket: bool = true,
     }
 }
 

@@ -25,6 +25,8 @@
 //!
 //! See `examples/hello.rs` for the complete program, which the test suite also runs.
 //!
+//! On a cluster with Kerberos, [`kerberos_login`] creates the identity from the user's ticket.
+//!
 //! # Streams
 //!
 //! [`DfsInputStream`] and [`DfsOutputStream`] implement tokio's I/O traits. They also provide
@@ -54,6 +56,7 @@ mod file_changes;
 mod file_checksum;
 mod file_handle;
 mod input;
+mod kerberos;
 mod local;
 mod local_file;
 mod namenode;
@@ -99,6 +102,7 @@ pub use hadal_proto::{Fault, FaultClass, inode_path};
 pub use hadal_quic::Identity;
 pub use hadal_types::TxId;
 pub use input::DfsInputStream;
+pub use kerberos::{kerberos_login, kerberos_login_with};
 pub use options::{
     AppendOptions, ClientOptions, CreateOptions, EcChoice, KeepStamp, NamenodeAddress, SyncOptions,
 };

@@ -16,6 +16,9 @@
 //! To use it with DataFusion, call `context.register_object_store(&"hdfs://hadal".parse()?,
 //! Arc::new(store))`.
 //!
+//! The store acts as the user of `dfs`, whose identity comes from certificate files or from
+//! [`hadal_client::kerberos_login`].
+//!
 //! Each object is a file under the root directory:
 //!
 //! * A put or upload writes a temporary file named `.ID._COPYING_` next to the target and then

@@ -1,8 +1,9 @@
 //! Common setup for client commands: configuration, certificate and connection.
 
 use anyhow::{Context, Result, bail};
+use hadal_auth::kerberos;
 use hadal_client::{ClientOptions, CreateOptions, Dfs, Identity};
-use hadal_config::{Config, Loaded};
+use hadal_config::{Config, Loaded, Origin};
 use std::path::{Path, PathBuf};
 
 /// Maximum number of worker threads in a client's runtime. They handle QUIC, packets and
@@ -64,11 +65,52 @@ pub(crate) fn load_config_with(
         Some((name.into_string().ok()?, value.into_string().ok()?))
     });
     let path = config_path(explicit);
-    Ok(hadal_config::load(path.as_deref(), environment, flags)?)
+    let mut loaded = hadal_config::load(path.as_deref(), environment, flags)?;
+    // A file is shared by many users and commands, so the certificate it names is only a default.
+    if let Some(origin @ (Origin::Flag | Origin::Environment(_))) =
+        loaded.origins.get("tls.name").cloned()
+    {
+        loaded.config.tls.prefer_ticket = false;
+        loaded.origins.insert("tls.prefer_ticket".into(), origin);
+    }
+    Ok(loaded)
+}
+
+/// Returns the user's identity, which comes from a Kerberos ticket or a certificate.
+pub(crate) fn identity(config: &Config) -> Result<Identity> {
+    let security = &config.security;
+    if !security.kerberos || !config.tls.prefer_ticket {
+        return certificate(config);
+    }
+    if !security.krb5_conf.as_os_str().is_empty() {
+        kerberos::use_config(&security.krb5_conf);
+    }
+    match kerberos::ticket() {
+        // A failed login does not fall back to the certificate, which may belong to another user.
+        Ok(_) => log_in(config),
+        Err(error) => certificate(config)
+            .with_context(|| format!("no Kerberos ticket or certificate; run `kinit' ({error})")),
+    }
+}
+
+fn log_in(config: &Config) -> Result<Identity> {
+    let (options, config) = (options(config)?, config.clone());
+    let identity = hadal_client::kerberos_login_with(&options, move |namenode| {
+        let member = config
+            .cluster
+            .namenodes
+            .iter()
+            .find(|member| member.id == namenode.name)
+            .expect("the options come from this configuration");
+        hadal_launcher::namenode_principal(&config, member)
+            .map(|principal| principal.to_string())
+            .map_err(|error| format!("{error:#}"))
+    })?;
+    Ok(identity)
 }
 
 /// Loads the user's identity from `tls.dir/ca.pem`, `tls.dir/NAME.pem` and `tls.dir/NAME-key.pem`.
-pub(crate) fn identity(config: &Config) -> Result<Identity> {
+fn certificate(config: &Config) -> Result<Identity> {
     let (dir, name) = (&config.tls.dir, &config.tls.name);
     Identity::load(
         &dir.join("ca.pem"),
@@ -94,12 +136,16 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
         .context("cannot start the client's threads; check `ulimit -u' and `ulimit -n'")
 }
 
-/// Connects to the file system described by `config`. Must be called inside a [`runtime`].
+/// Connects with the certificate in `config`, so that managing a development cluster does not
+/// depend on the user's ticket. Must be called inside a [`runtime`].
 pub(crate) fn connect(config: &Config) -> Result<Dfs> {
-    Ok(hadal_client::connect(options(config)?, &identity(config)?)?)
+    Ok(hadal_client::connect(
+        options(config)?,
+        &certificate(config)?,
+    )?)
 }
 
-/// Like [`connect`], but also returns the user name from the certificate.
+/// Like [`connect`], but uses the user's [`identity`] and also returns the user name.
 pub(crate) fn connect_as(config: &Config) -> Result<(Dfs, String)> {
     let options = options(config)?;
     let identity = identity(config)?;
@@ -141,6 +187,18 @@ pub(crate) fn create_options(config: &Config) -> CreateOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_explicit_certificate_overrides_the_ticket() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "tls.name = 'default'").unwrap();
+        let prefers_ticket = |flags: &[(String, String)]| {
+            let loaded = load_config_with(Some(file.path()), flags).unwrap();
+            loaded.config.tls.prefer_ticket
+        };
+        assert!(prefers_ticket(&[]));
+        assert!(!prefers_ticket(&[("tls.name".into(), "bob".into())]));
+    }
 
     #[test]
     fn missing_namenodes_error_lists_search_paths() {

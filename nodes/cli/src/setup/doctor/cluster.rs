@@ -121,12 +121,15 @@ impl Cluster {
                 "no NameNode is configured (cluster.namenodes)".into(),
             ));
         }
-        // The certificate check reports the details.
-        let Ok(identity) = session::identity(config) else {
-            return Ok(not_queried("no usable certificate to connect with".into()));
+        let mut client_config = config.clone();
+        client_config.client.retry_window.0 = RESPONSE_TIMEOUT_MS;
+        let identity = match session::identity(&client_config) {
+            Ok(identity) => identity,
+            Err(error) if config.security.kerberos => return Ok(not_queried(error.to_string())),
+            // The certificate check reports the details.
+            Err(_) => return Ok(not_queried("no usable certificate to connect with".into())),
         };
-        let mut options = hadal_launcher::client_options(config)?;
-        options.failover.window_ms = RESPONSE_TIMEOUT_MS;
+        let options = hadal_launcher::client_options(&client_config)?;
         let runtime = session::runtime()?;
         let cluster = runtime.block_on(async {
             let dfs = hadal_client::connect(options, &identity)?;
