@@ -4,7 +4,7 @@
 use super::console::Console;
 use super::uri;
 use anyhow::{Result, anyhow, bail};
-use hadal_config::config::Cluster;
+use hadal_config::config::{Cluster, Config};
 
 /// Maps Hadoop setting names to their Hadal equivalents.
 const HADOOP_KEYS: [(&str, &str); 11] = [
@@ -59,6 +59,17 @@ pub(crate) fn hadal_key(key: &str) -> &str {
     found.map_or(key, |(_, overrides)| overrides)
 }
 
+/// Returns whether a key belongs to Hadoop rather than Hadal. Both have keys that start with
+/// `hadoop.` and `security.`.
+fn is_hadoop_only(key: &str) -> bool {
+    if !HADOOP_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+        return false;
+    }
+    let sections = Config::reference().into_iter();
+    let mut settings = sections.flat_map(|section| section.settings);
+    settings.all(|setting| setting.key != key)
+}
+
 /// Returns whether the key sets the default file system.
 pub(crate) fn is_default_fs(key: &str) -> bool {
     DEFAULT_FS.contains(&key)
@@ -91,7 +102,7 @@ impl Settings {
                 check(key, value)?;
                 read.overrides
                     .push((hadal_key(key).to_owned(), value.to_owned()));
-            } else if HADOOP_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+            } else if is_hadoop_only(key) {
                 read.ignored.push(key.to_owned());
             } else {
                 read.overrides.push((key.to_owned(), value.to_owned()));
@@ -195,6 +206,18 @@ mod tests {
              io.file.buffer.size, dfs.replicaton (did you mean dfs.replication?)"
         );
         assert_eq!(read(&["client.umask=077"]).unwrap().remark(), None);
+    }
+
+    #[test]
+    fn hadal_keys_with_a_hadoop_prefix_are_applied() {
+        let keys = [
+            "security.https=true",
+            "hadoop.proxy=true",
+            "hadoop.tmp.dir=/x",
+        ];
+        let settings = read(&keys).unwrap();
+        assert_eq!(settings.overrides.len(), 2);
+        assert_eq!(settings.ignored, ["hadoop.tmp.dir"]);
     }
 
     #[test]
