@@ -28,6 +28,7 @@ use crate::viewers::{oev, oiv};
 use crate::{admin, pages, shell};
 use anyhow::Result;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
+use hadal_config::security::Protection;
 use hadal_launcher::FormatArgs;
 use hadal_trace::LogMode;
 use std::path::PathBuf;
@@ -262,6 +263,13 @@ pub(crate) struct DevArgs {
     /// Lowest port number for a new cluster [default: 18000]
     #[arg(long)]
     port_base: Option<u16>,
+    /// Secure a new cluster with Kerberos and HTTPS, and run a private KDC for it
+    #[arg(long)]
+    kerberos: bool,
+    /// Protection for Hadoop RPC and block transfers: authentication, integrity or privacy
+    /// [default: authentication]
+    #[arg(long, requires = "kerberos", value_name = "LEVEL", value_parser = dev::parse_protection)]
+    protection: Option<Protection>,
     /// Delete the directory's existing contents first
     #[arg(long)]
     fresh: bool,
@@ -417,6 +425,9 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             datanodes: args.datanodes,
             shards: args.shards,
             port_base: args.port_base,
+            kerberos: args.kerberos,
+            protection: args.protection,
+            settings: global.node_overrides()?,
             fresh: args.fresh,
             detach: args.detach,
         }),

@@ -31,6 +31,8 @@ mod setup;
 mod shell;
 mod viewers;
 
+pub use dev::kdc::Kdc;
+
 use clap::{CommandFactory, Parser};
 use common::exit::{FAILED, USAGE, error_report};
 use std::ffi::OsString;

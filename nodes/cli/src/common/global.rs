@@ -72,14 +72,19 @@ impl Global {
         Arc::new(Console::new(self.json, self.quiet, self.no_color))
     }
 
-    pub(crate) fn daemon(&self, id: Option<String>) -> Result<NodeArgs> {
-        let config = session::daemon_config_path(self.config.as_deref());
+    /// Returns the command line's settings for a node, and reports those that have no effect.
+    pub(crate) fn node_overrides(&self) -> Result<Vec<(String, String)>> {
         let settings = self.settings()?;
         settings.warn_about_ignored(&self.console());
+        Ok(settings.overrides)
+    }
+
+    pub(crate) fn daemon(&self, id: Option<String>) -> Result<NodeArgs> {
+        let config = session::daemon_config_path(self.config.as_deref());
         Ok(NodeArgs {
             config,
             id,
-            set: settings.overrides,
+            set: self.node_overrides()?,
         })
     }
 }

@@ -1,5 +1,7 @@
 //! Starts and stops the whole development cluster.
 
+use super::kdc;
+use super::kerberos::{self, KDC_ID};
 use super::layout::Layout;
 use super::process::{log_tail, pid_of, signal_and_wait, spawn};
 use super::shape::UpArgs;
@@ -59,13 +61,22 @@ pub(crate) fn kill_process(layout: &Layout, id: &str) -> Result<bool> {
 
 /// `hadal dev`.
 pub(crate) fn up(args: &UpArgs) -> Result<i32> {
-    let existing = Layout::read(&args.dir)?;
-    let mut running = existing.filter(|existing| !running_nodes(existing).is_empty());
-    if args.fresh
-        && let Some(running) = running.take()
-    {
-        stop_all(&running, Signal::SIGKILL)?;
+    // Fail before anything is stopped, deleted or created.
+    if args.kerberos {
+        kdc::require_installed()?;
     }
+    let mut existing = Layout::read(&args.dir)?;
+    if args.fresh || existing.is_none() {
+        let mut settings = vec![("security.kerberos".to_owned(), args.kerberos.to_string())];
+        settings.extend_from_slice(&args.settings);
+        hadal_config::load(None, [], &settings)?;
+    }
+    if args.fresh
+        && let Some(existing) = existing.take()
+    {
+        stop_all(&existing, Signal::SIGKILL)?;
+    }
+    let running = existing.filter(|existing| !running_nodes(existing).is_empty());
     if let Some(running) = running.as_ref().filter(|_| !args.detach) {
         bail!(
             "a cluster is already running in {}: stop it with `hadal dev down`",
@@ -77,7 +88,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
         // Leave the healthy nodes running. They may be all that the user needs, and they help with
         // diagnosing the failure.
         return match running_nodes(&layout) {
-            ids if ids.is_empty() => Err(error),
+            ids if ids.is_empty() => kill_process(&layout, KDC_ID).and(Err(error)),
             ids => Err(anyhow!(
                 "{error:#}\nstill running: {}; use `hadal dev --detach` to start the remaining nodes, or `hadal dev down` to stop them all",
                 ids.join(", ")
@@ -90,7 +101,10 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
         None => println!("cluster ready in {dir}"),
     }
     println!("client configuration: {}", layout.client_config().display());
-    println!("web UI: http://{}/", layout.http("nn1"));
+    println!("web UI: {}", layout.web_ui("nn1")?);
+    if layout.has_kdc() {
+        kerberos::print_login(&layout.dir)?;
+    }
     if args.detach {
         return Ok(0);
     }
@@ -125,6 +139,9 @@ fn wait_for_interrupt() -> Result<()> {
 /// the namespace, and the others bootstrap from it by copying the namespace identity and latest
 /// image.
 fn launch(layout: &Layout) -> Result<()> {
+    if layout.has_kdc() {
+        kerberos::start_kdc(layout)?;
+    }
     let nodes = layout.nodes();
     for node in nodes.iter().filter(|node| node.role == Role::Journalnode) {
         spawn(layout, node)?;
@@ -217,6 +234,7 @@ fn stop_all(layout: &Layout, signal: Signal) -> Result<()> {
         signal_and_wait(layout, &node.id, signal)
             .with_context(|| format!("cannot stop {}", node.id))?;
     }
+    signal_and_wait(layout, KDC_ID, signal).context("cannot stop the KDC")?;
     Ok(())
 }
 
@@ -238,7 +256,9 @@ pub(crate) fn stop(dir: &Path, id: &str) -> Result<i32> {
 
 fn signal_node(dir: &Path, id: &str, signal: Signal) -> Result<i32> {
     let layout = Layout::require(dir)?;
-    layout.node(id)?;
+    if id != KDC_ID {
+        layout.node(id)?;
+    }
     if signal_and_wait(&layout, id, signal)? {
         return Ok(0);
     }
@@ -248,6 +268,10 @@ fn signal_node(dir: &Path, id: &str, signal: Signal) -> Result<i32> {
 /// `hadal dev start ID`.
 pub(crate) fn start(dir: &Path, id: &str) -> Result<i32> {
     let layout = Layout::require(dir)?;
-    spawn(&layout, &layout.node(id)?)?;
+    if id == KDC_ID && layout.has_kdc() {
+        kerberos::start_kdc(&layout)?;
+    } else {
+        spawn(&layout, &layout.node(id)?)?;
+    }
     Ok(0)
 }

@@ -1,6 +1,8 @@
 //! Node IDs, ports, configuration and certificates for the development cluster.
 
+use super::kerberos;
 use super::shape::{Shape, UpArgs, write_atomically};
+use crate::common::session;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Config, Member, Nameservice};
 use hadal_config::{Duration, Size};
@@ -83,7 +85,7 @@ impl Layout {
         if layout.shape.nameservices == 0 {
             bail!("--nameservices 0: a cluster needs at least one nameservice");
         }
-        if layout.ports_before_datanodes() > HTTP_OFFSET - SHARDS_MAX {
+        if layout.ports_before_datanodes() > layout.node_ports() - SHARDS_MAX {
             bail!("there are not enough ports for this many NameNodes and journals");
         }
         let max_datanodes = layout.columns() * SHARDS_MAX;
@@ -199,9 +201,23 @@ impl Layout {
         journals.saturating_add(self.namenodes())
     }
 
+    pub(crate) fn has_kdc(&self) -> bool {
+        self.shape.kerberos.is_some()
+    }
+
+    /// Number of ports available for QUIC. A KDC takes the last port before the HTTP ports.
+    fn node_ports(&self) -> u16 {
+        HTTP_OFFSET - u16::from(self.has_kdc())
+    }
+
+    pub(crate) fn kdc_address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.shape.port_base + HTTP_OFFSET - 1).into()
+    }
+
     /// Maximum number of DataNodes that fit in the port range if every shard gets its own port.
     fn columns(&self) -> u16 {
-        (HTTP_OFFSET.saturating_sub(self.ports_before_datanodes()) / SHARDS_MAX).max(1)
+        let taken = self.ports_before_datanodes();
+        (self.node_ports().saturating_sub(taken) / SHARDS_MAX).max(1)
     }
 
     /// Returns a JournalNode's QUIC address for the given nameservice. Nameservices are numbered
@@ -246,6 +262,16 @@ impl Layout {
             .into()
     }
 
+    /// Returns the URL of a node's web UI.
+    pub(crate) fn web_ui(&self, id: &str) -> Result<String> {
+        let config = session::load_config(Some(&self.client_config()))?.config;
+        Ok(if config.security.https {
+            format!("https://localhost:{}/", self.http(id).port())
+        } else {
+            format!("http://{}/", self.http(id))
+        })
+    }
+
     /// Path of a node's log file.
     pub(crate) fn log(&self, id: &str) -> PathBuf {
         self.dir.join("logs").join(format!("{id}.log"))
@@ -270,6 +296,14 @@ impl Layout {
         self.dir.join("tls")
     }
 
+    fn superuser(&self) -> String {
+        if self.has_kdc() {
+            kerberos::SUPERUSER.into()
+        } else {
+            user_name()
+        }
+    }
+
     fn write_certificates(&self) -> Result<()> {
         let dir = self.tls_dir();
         let ca = if dir.join("ca.pem").exists() {
@@ -278,7 +312,7 @@ impl Layout {
             std::fs::create_dir_all(&dir)?;
             ClusterCa::init(&dir, "hadal-dev")?
         };
-        let user = user_name();
+        let user = self.superuser();
         let mut principals: Vec<(Role, String)> = self
             .nodes()
             .into_iter()
@@ -324,7 +358,7 @@ impl Layout {
         let first = nameservices
             .next()
             .context("the cluster has no nameservice")?;
-        let user = user_name();
+        let user = self.superuser();
         let mut common = Config::default();
         common.cluster.nameservice = first.name;
         common.cluster.namenodes = first.namenodes;
@@ -334,6 +368,9 @@ impl Layout {
         common.audit.dir = self.dir.join("logs");
         common.tls.dir = self.tls_dir();
         common.tls.name = user;
+        if let Some(protection) = self.shape.kerberos {
+            common.security = kerberos::settings(&self.dir, protection);
+        }
         let socket = self.dir.join("run").join("dn._PORT").display().to_string();
         common.hadoop.domain_socket = if socket.len() <= SOCKET_PATH_MAX {
             socket
@@ -377,12 +414,20 @@ impl Layout {
                     config.datanode.http = self.http(&node.id).into();
                 }
             }
-            write_atomically(&self.config(&node.id), &toml::to_string_pretty(&config)?)?;
+            self.write_config(&self.config(&node.id), &config)?;
         }
         if !self.client_config().exists() {
-            write_atomically(&self.client_config(), &toml::to_string_pretty(&common)?)?;
+            self.write_config(&self.client_config(), &common)?;
         }
         Ok(())
+    }
+
+    /// Writes one configuration file, with the settings from `-D` applied.
+    fn write_config(&self, path: &Path, config: &Config) -> Result<()> {
+        let draft = tempfile::NamedTempFile::new_in(&self.dir)?;
+        std::fs::write(&draft, toml::to_string(config)?)?;
+        let loaded = hadal_config::load(Some(draft.path()), [], &self.shape.settings)?;
+        write_atomically(path, &toml::to_string_pretty(&loaded.config)?)
     }
 }
 
@@ -407,7 +452,7 @@ fn remove(dir: &Path) -> Result<()> {
     std::fs::remove_dir_all(dir).with_context(|| format!("cannot remove {}", dir.display()))
 }
 
-/// Returns the name of the current user, who becomes the cluster's superuser.
+/// Returns the name of the current user.
 fn user_name() -> String {
     nix::unistd::User::from_uid(nix::unistd::getuid())
         .ok()

@@ -4,12 +4,15 @@
 
 mod cluster;
 pub(crate) mod demo;
+pub(crate) mod kdc;
+mod kerberos;
 mod layout;
 mod process;
 mod shape;
 mod status;
 
 pub(crate) use cluster::{down, kill, start, stop, up};
+pub(crate) use kerberos::parse_protection;
 pub(crate) use shape::UpArgs;
 pub(crate) use status::status;
 

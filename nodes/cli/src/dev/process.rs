@@ -85,37 +85,51 @@ pub(super) fn pid_of(layout: &Layout, id: &str) -> Option<Pid> {
     find_process(layout, id).map(|(pid, _)| pid)
 }
 
-/// Starts a node's daemon in its own process group, with output going to its log file.
+/// Starts a node's daemon unless it is running.
 pub(super) fn spawn(layout: &Layout, node: &NodeId) -> Result<Pid> {
-    match find_process(layout, &node.id) {
+    spawn_with(layout, &node.id, || {
+        let program = std::env::current_exe().context("cannot locate the current executable")?;
+        let mut command = Command::new(program);
+        command
+            .arg(node.role.as_str())
+            .arg("--config")
+            .arg(layout.config(&node.id))
+            .arg("--id")
+            .arg(&node.id);
+        Ok(command)
+    })
+}
+
+/// Unless the process `id` is running, starts it in its own process group, with output going to its
+/// log file.
+pub(super) fn spawn_with(
+    layout: &Layout,
+    id: &str,
+    command: impl FnOnce() -> Result<Command>,
+) -> Result<Pid> {
+    match find_process(layout, id) {
         Some((pid, ProcessState::Running)) => return Ok(pid),
         // The previous process was just killed and has not released its port yet.
-        Some(_) => wait_for_exit(layout, &node.id)?,
+        Some(_) => wait_for_exit(layout, id)?,
         None => {}
     }
-    let path = layout.log(&node.id);
+    let path = layout.log(id);
     let log = std::fs::OpenOptions::new()
         .create(true)
         .append(true)
         .open(&path)
         .with_context(|| format!("cannot write {}", path.display()))?;
-    let program = std::env::current_exe().context("cannot locate the current executable")?;
-    let mut command = Command::new(program);
+    let mut command = command()?;
     command
-        .arg(node.role.as_str())
-        .arg("--config")
-        .arg(layout.config(&node.id))
-        .arg("--id")
-        .arg(&node.id)
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
         .process_group(0);
     let child = command
         .spawn()
-        .with_context(|| format!("cannot start {}", node.id))?;
+        .with_context(|| format!("cannot start {id}"))?;
     let pid = i32::try_from(child.id()).context("process ID out of range")?;
-    std::fs::write(layout.pid_file(&node.id), pid.to_string())?;
+    std::fs::write(layout.pid_file(id), pid.to_string())?;
     // Reap the process in the background. Otherwise it would linger as a zombie and appear to be
     // alive.
     std::thread::spawn(move || {

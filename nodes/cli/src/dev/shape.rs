@@ -2,6 +2,7 @@
 //! directory, so that it stays the same across restarts.
 
 use anyhow::{Context, Result, bail};
+use hadal_config::security::Protection;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -23,6 +24,12 @@ pub(crate) struct UpArgs {
     pub(crate) shards: Option<u16>,
     /// The lowest port that the cluster uses.
     pub(crate) port_base: Option<u16>,
+    /// Run a KDC and require Kerberos.
+    pub(crate) kerberos: bool,
+    /// The protection level for a cluster with Kerberos.
+    pub(crate) protection: Option<Protection>,
+    /// The keys and values from `-D`.
+    pub(crate) settings: Vec<(String, String)>,
     /// Delete the existing cluster.
     pub(crate) fresh: bool,
     /// Return once the cluster is ready.
@@ -41,6 +48,11 @@ pub(crate) struct Shape {
     /// Number of threads per DataNode.
     pub(crate) shards: u16,
     pub(crate) port_base: u16,
+    /// The protection level, or `None` if the cluster does not use Kerberos.
+    pub(crate) kerberos: Option<Protection>,
+    /// The settings from `-D`, which also apply to DataNodes that are added later.
+    #[serde(default)]
+    pub(crate) settings: Vec<(String, String)>,
     /// The cluster's directory at the time the configuration was written. Paths in the
     /// configuration refer to it.
     pub(crate) dir: PathBuf,
@@ -55,6 +67,7 @@ fn one() -> u16 {
 impl Shape {
     /// Returns the shape of a new cluster in `dir`.
     pub(crate) fn new(args: &UpArgs, dir: &Path) -> Self {
+        let protection = args.protection.unwrap_or(Protection::Authentication);
         Self {
             nameservices: args.nameservices.unwrap_or(1),
             namenodes: args.namenodes.unwrap_or(2),
@@ -62,6 +75,8 @@ impl Shape {
             datanodes: args.datanodes.unwrap_or(3),
             shards: args.shards.unwrap_or(1),
             port_base: args.port_base.unwrap_or(18_000),
+            kerberos: args.kerberos.then_some(protection),
+            settings: args.settings.clone(),
             dir: dir.to_owned(),
         }
     }
@@ -119,6 +134,20 @@ impl Shape {
                 self.port_base
             );
         }
+        let adds_kerberos = args.kerberos && self.kerberos.is_none();
+        let changes_protection = args.protection.is_some() && args.protection != self.kerberos;
+        let adds_settings = args.settings.iter().any(|it| !self.settings.contains(it));
+        for (conflicts, option, created) in [
+            (adds_kerberos, "--kerberos", "without Kerberos"),
+            (changes_protection, "--protection", "with another level"),
+            (adds_settings, "-D", "with other settings"),
+        ] {
+            if conflicts {
+                bail!(
+                    "{option}: the cluster in {dir} was created {created}; omit the option to start it unchanged, or start over with --fresh"
+                );
+            }
+        }
         let datanodes = args.datanodes.unwrap_or(self.datanodes);
         if datanodes < self.datanodes {
             bail!(
@@ -148,6 +177,23 @@ pub(crate) fn write_atomically(path: &Path, text: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn security_options_are_remembered_and_cannot_change() {
+        let args = |kerberos, protection| UpArgs {
+            kerberos,
+            protection,
+            ..UpArgs::default()
+        };
+        let secure = Shape::new(&args(true, Some(Protection::Privacy)), Path::new("/c"));
+        for kerberos in [false, true] {
+            assert_eq!(secure.adjusted(&args(kerberos, None)).unwrap(), secure);
+        }
+        let weaker = args(true, Some(Protection::Integrity));
+        assert!(secure.adjusted(&weaker).is_err());
+        let plain = Shape::new(&args(false, None), Path::new("/c"));
+        assert!(plain.adjusted(&args(true, None)).is_err());
+    }
 
     #[test]
     fn existing_cluster_keeps_its_shape_and_can_only_grow() {

@@ -1,5 +1,6 @@
 //! Reports the state of a development cluster's nodes.
 
+use super::kerberos::KDC_ID;
 use super::layout::{Layout, NodeId};
 use super::process::pid_of;
 use crate::common::session;
@@ -22,6 +23,9 @@ struct Status {
     ui: String,
     client_config: String,
     processes: Vec<Process>,
+    /// `up` or `down`, if the cluster has a KDC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kdc: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -67,11 +71,13 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
     // information.
     let mut active = processes.iter().filter(|node| node.state == "active");
     let ui_node = active.next().map_or("nn1", |node| &node.id);
+    let kdc = pid_of(&layout, KDC_ID).map_or("down", |_| "up");
     let status = Status {
         dir: layout.dir.display().to_string(),
-        ui: format!("http://{}/", layout.http(ui_node)),
+        ui: layout.web_ui(ui_node)?,
         client_config: layout.client_config().display().to_string(),
         processes,
+        kdc: layout.has_kdc().then_some(kdc),
     };
     if json {
         println!("{}", serde_json::to_string_pretty(&status)?);
@@ -90,6 +96,9 @@ pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
             ..
         } = process;
         println!("{id:<5} {role:<12} {pid:>8} {state:<8} {log}");
+    }
+    if let Some(state) = status.kdc {
+        println!("KDC at {}: {state}", layout.kdc_address());
     }
     println!("web UI: {}", status.ui);
     Ok(0)

@@ -79,6 +79,7 @@ pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
         port_base: Some(PORT_BASE),
         fresh: true,
         detach: true,
+        ..UpArgs::default()
     })?;
     println!(
         "cluster: 2 NameNodes, 3 JournalNodes, {DATANODES} DataNodes ready after {:.1} s",
