@@ -1,6 +1,7 @@
 //! `hadal client-config --hadoop`: generates the configuration that Hadoop clients need for this
 //! cluster.
 
+use super::{hadoop_security, trust_store};
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::uri;
@@ -9,7 +10,8 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use hadal_config::config::{Cluster, Config};
 use std::fmt::Write;
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 /// Options for `client-config`.
 #[derive(Args, Clone, Debug)]
@@ -25,6 +27,10 @@ pub(crate) struct ClientConfigArgs {
     /// client, libhadoop.so must be the same version as the Hadoop JARs
     #[arg(long)]
     shared_memory: bool,
+    /// Build the trust store for swebhdfs:// from the CA certificates in this PEM file
+    /// [default: the cluster's CA, unless security.https_certificate is set]
+    #[arg(long, value_name = "FILE", requires = "dir")]
+    https_ca: Option<PathBuf>,
 }
 
 /// The property names and values in one file.
@@ -32,21 +38,82 @@ type Properties = Vec<(String, String)>;
 
 /// Runs the command.
 pub(crate) fn run(global: &Global, console: &Console, args: &ClientConfigArgs) -> Result<i32> {
-    let config = global.load(console)?.config;
-    let (core, hdfs) = (core_site(&config)?, hdfs_site(&config));
-    let hdfs = [hdfs, short_circuit(&config, args.shared_memory)].concat();
+    let mut config = global.load(console)?.config;
+    if config.security.kerberos {
+        for address in hadoop_security::use_host_names(&mut config.cluster) {
+            console.remark(format!(
+                "{address} has no host name, so clients may request the wrong principal: use host names in cluster.namenodes"
+            ));
+        }
+    }
+    let security = hadoop_security::for_clients(&config.security)?.into_iter();
+    let (core, hdfs): (Properties, Properties) =
+        security.partition(|(name, _)| name.starts_with("hadoop."));
+    let core = [core_site(&config)?, core].concat();
+    let hdfs = [
+        hdfs_site(&config),
+        short_circuit(&config, args.shared_memory),
+        hdfs,
+    ]
+    .concat();
     let Some(dir) = &args.dir else {
         console.line(document([core, hdfs].concat()).trim_end());
         console.flush();
         return Ok(0);
     };
     std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    for (name, properties) in [("core-site.xml", core), ("hdfs-site.xml", hdfs)] {
-        let path = dir.join(name);
-        std::fs::write(&path, document(properties))
-            .with_context(|| format!("cannot write {}", path.display()))?;
+    write(&dir.join("core-site.xml"), document(core))?;
+    write(&dir.join("hdfs-site.xml"), document(hdfs))?;
+    let security = &config.security;
+    if security.kerberos && !security.krb5_conf.as_os_str().is_empty() {
+        write_environment(dir, &security.krb5_conf)?;
+    }
+    match &args.https_ca {
+        Some(authority) => write_trust_store(dir, authority)?,
+        None if !security.https => {}
+        None if security.https_certificate.as_os_str().is_empty() => {
+            write_trust_store(dir, &config.tls.dir.join("ca.pem"))?;
+        }
+        None => console.remark(
+            "wrote no trust store: pass --https-ca unless Java already trusts the issuer of security.https_certificate",
+        ),
     }
     Ok(0)
+}
+
+fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<()> {
+    std::fs::write(path, contents).with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn write_trust_store(dir: &Path, authority: &Path) -> Result<()> {
+    let path = std::path::absolute(dir.join("truststore.jks"))?;
+    write(&path, trust_store::from_pem_file(authority)?)?;
+    let properties = [
+        ("location", path.display().to_string()),
+        ("password", trust_store::PASSWORD.into()),
+        ("type", "jks".into()),
+    ];
+    let properties = properties.map(|(key, value)| (format!("ssl.client.truststore.{key}"), value));
+    write(&dir.join("ssl-client.xml"), document(properties.into()))
+}
+
+/// Points Hadoop's scripts at `krb5_conf`, because Java ignores `KRB5_CONFIG`. The user's own lines
+/// in `hadoop-env.sh` are preserved.
+fn write_environment(dir: &Path, krb5_conf: &Path) -> Result<()> {
+    const MARKER: &str = "# Added by hadal client-config";
+    let path = dir.join("hadoop-env.sh");
+    let existing = match std::fs::read_to_string(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        result => result.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let krb5_conf = std::path::absolute(krb5_conf)?.display().to_string();
+    let added = format!(
+        "export HADOOP_OPTS=\"${{HADOOP_OPTS:-}} -Djava.security.krb5.conf=\"{} {MARKER}\n",
+        shlex::try_quote(&krb5_conf)?
+    );
+    let kept = existing.lines().filter(|line| !line.ends_with(MARKER));
+    let lines: Vec<&str> = kept.chain([added.as_str()]).collect();
+    write(&path, lines.join("\n"))
 }
 
 fn core_site(config: &Config) -> Result<Properties> {
@@ -80,7 +147,7 @@ fn hdfs_site(config: &Config) -> Properties {
         ("dfs.client.failover.sleep.max.millis".into(), "1000".into()),
     ]);
     for view in cluster.nameservice_views() {
-        properties.extend(nameservice(&view));
+        properties.extend(nameservice(&view, config.security.https));
     }
     properties
 }
@@ -115,7 +182,7 @@ fn short_circuit(config: &Config, uses_shared_memory: bool) -> Properties {
 }
 
 /// Returns the properties that clients need to reach one nameservice's NameNodes.
-fn nameservice(cluster: &Cluster) -> Properties {
+fn nameservice(cluster: &Cluster, https: bool) -> Properties {
     let name = &cluster.nameservice;
     let ids: Vec<&str> = cluster.namenodes.iter().map(|it| it.id.as_str()).collect();
     let provider =
@@ -131,7 +198,12 @@ fn nameservice(cluster: &Cluster) -> Properties {
         let key = |kind: &str| format!("dfs.namenode.{kind}.{name}.{}", member.id);
         properties.push((key("rpc-address"), member.address.to_string()));
         if let Some(http) = &member.http {
-            properties.push((key("http-address"), http.to_string()));
+            let kind = if https {
+                "https-address"
+            } else {
+                "http-address"
+            };
+            properties.push((key(kind), http.to_string()));
         }
     }
     properties
@@ -166,6 +238,36 @@ mod tests {
             })
             .collect();
         config
+    }
+
+    #[test]
+    fn secure_cluster_is_addressed_by_name_over_https() {
+        let mut config = config("lake", 1);
+        config.security.https = true;
+        let member = &mut config.cluster.namenodes[0];
+        member.address = ([127, 0, 0, 1], 8020).into();
+        member.http = Some(([127, 0, 0, 1], 9870).into());
+        assert!(hadoop_security::use_host_names(&mut config.cluster).is_empty());
+        let properties = hdfs_site(&config);
+        for (name, value) in [
+            ("dfs.namenode.rpc-address.lake.nn1", "localhost:8020"),
+            ("dfs.namenode.https-address.lake.nn1", "localhost:9870"),
+        ] {
+            assert!(properties.contains(&(name.into(), value.into())), "{name}");
+        }
+    }
+
+    #[test]
+    fn regenerating_the_environment_keeps_the_users_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("hadoop-env.sh");
+        write(&path, "export JAVA_HOME=/java").unwrap();
+        for krb5_conf in ["/old.conf", "/new.conf"] {
+            write_environment(dir.path(), Path::new(krb5_conf)).unwrap();
+        }
+        let text = std::fs::read_to_string(path).unwrap();
+        assert!(text.starts_with("export JAVA_HOME=/java\n"), "{text}");
+        assert!(text.contains("/new.conf") && !text.contains("/old.conf"));
     }
 
     #[test]

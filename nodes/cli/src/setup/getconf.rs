@@ -1,12 +1,13 @@
 //! `hadal getconf`: prints the effective configuration and the source of each value.
 
+use super::hadoop_security;
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::{settings, uri};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use hadal_config::config::Member;
-use hadal_config::{Config, Loaded};
+use hadal_config::{Config, Loaded, Origin};
 use serde_json::json;
 
 /// What to print.
@@ -57,6 +58,13 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
     if settings::is_default_fs(requested_key) {
         return default_fs(console, loaded, requested_key);
     }
+    let mut security = hadoop_security::properties(&loaded.config.security).into_iter();
+    if let Some(property) = security.find(|it| it.name == requested_key) {
+        let key = format!("security.{}", property.setting);
+        let origin = loaded.value(&key).map_or(Origin::Default, |(_, it)| it);
+        print_value(console, &key, &property.value, &origin);
+        return Ok(());
+    }
     let hadoop = NAMENODE_DEFAULT_KEYS
         .iter()
         .find(|(name, _)| *name == requested_key);
@@ -71,13 +79,17 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
         });
         return Err(anyhow!("Configuration {requested_key} is missing.{hint}"));
     };
+    print_value(console, key, &value, &origin);
+    Ok(())
+}
+
+fn print_value(console: &Console, key: &str, value: &str, origin: &Origin) {
     if console.json {
         console.json(&json!({ "key": key, "value": value, "origin": origin.to_string() }));
     } else {
         console.line(value);
         console.remark(format!("{key}: {origin}"));
     }
-    Ok(())
 }
 
 /// Prints the default file system's URI, which is derived from the cluster configuration rather

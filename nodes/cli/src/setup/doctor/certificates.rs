@@ -20,7 +20,10 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
     let (dir, cluster) = (&config.tls.dir, &config.cluster);
     // Maps each certificate name to the role that the configuration assigns to it.
     let mut roles: BTreeMap<String, Option<Role>> = BTreeMap::new();
-    roles.insert(config.tls.name.clone(), None);
+    // With Kerberos, a user can log in with a ticket instead.
+    if !config.security.kerberos || dir.join(format!("{}.pem", config.tls.name)).exists() {
+        roles.insert(config.tls.name.clone(), None);
+    }
     // If the directory is unreadable, the client certificate check reports it.
     for (name, _) in hadal_quic::holders(dir).unwrap_or_default() {
         // A certificate without its key is unusable here, but harmless.

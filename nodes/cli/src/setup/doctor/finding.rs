@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     Good,
-    /// A warning: this works, but it is slow or will stop working soon.
+    /// A warning: this works, but it is slow, risky or will stop working soon.
     Poor,
     Bad,
     /// The check could not be run.

@@ -2,8 +2,11 @@
 
 mod certificates;
 mod cluster;
+mod exposure;
 mod finding;
 mod interface;
+mod kerberos;
+mod kinit;
 mod machine;
 mod network;
 mod storage;
@@ -37,6 +40,7 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     findings.extend(storage::disks(config));
     findings.extend(network::ports(config, &cluster));
     findings.extend(certificates::check(config));
+    findings.extend(kerberos::check(config));
     findings.extend(cluster.findings());
     let has_errors = findings
         .iter()

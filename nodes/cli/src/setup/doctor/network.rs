@@ -71,7 +71,7 @@ struct Port {
 }
 
 /// Returns whether an IP address or host name refers to this host.
-fn is_local_address(address: &Address) -> bool {
+pub(super) fn is_local_address(address: &Address) -> bool {
     let found = host::resolve(address);
     found.iter().any(|address| host::is_local(address.ip()))
 }

@@ -1,0 +1,252 @@
+//! Translates the `[security]` section into Hadoop's properties.
+
+use anyhow::{Context, Result};
+use hadal_auth::{Principal, kerberos};
+use hadal_config::Address;
+use hadal_config::config::Cluster;
+use hadal_config::security::{Protection, Security};
+use std::net::IpAddr;
+
+/// A Hadoop property that corresponds to one setting.
+pub(super) struct Property {
+    pub(super) name: &'static str,
+    /// The key in the `[security]` section.
+    pub(super) setting: &'static str,
+    /// The value, in Hadoop's notation.
+    pub(super) value: String,
+}
+
+/// Returns the security settings under their Hadoop names.
+pub(super) fn properties(security: &Security) -> Vec<Property> {
+    let either = |flag, on: &str, off: &str| if flag { on } else { off }.to_owned();
+    let http_keytab = security.keytab_or_default(&security.http_keytab).display();
+    let datanode_keytab = security.keytab_or_default(&security.datanode_keytab);
+    let rows = [
+        (
+            "dfs.datanode.keytab.file",
+            "datanode_keytab",
+            datanode_keytab.display().to_string(),
+        ),
+        (
+            "hadoop.security.authentication",
+            "kerberos",
+            either(security.kerberos, "kerberos", "simple"),
+        ),
+        (
+            "hadoop.security.auth_to_local",
+            "auth_to_local",
+            security.auth_to_local.join(" "),
+        ),
+        (
+            "hadoop.rpc.protection",
+            "rpc_protection",
+            levels(&security.rpc_protection),
+        ),
+        (
+            "dfs.data.transfer.protection",
+            "data_transfer_protection",
+            levels(&security.data_transfer_protection),
+        ),
+        (
+            "dfs.encrypt.data.transfer",
+            "encrypt_data_transfer",
+            security.encrypt_data_transfer.to_string(),
+        ),
+        (
+            "dfs.http.policy",
+            "https",
+            either(security.https, "HTTPS_ONLY", "HTTP_ONLY"),
+        ),
+        (
+            "dfs.namenode.kerberos.principal",
+            "namenode_principal",
+            security.namenode_principal.clone(),
+        ),
+        (
+            "dfs.datanode.kerberos.principal",
+            "datanode_principal",
+            security.datanode_principal.clone(),
+        ),
+        (
+            "dfs.web.authentication.kerberos.principal",
+            "http_principal",
+            security.http_principal.clone(),
+        ),
+        (
+            "dfs.namenode.keytab.file",
+            "keytab",
+            security.keytab.display().to_string(),
+        ),
+        (
+            "dfs.web.authentication.kerberos.keytab",
+            "http_keytab",
+            http_keytab.to_string(),
+        ),
+        (
+            "dfs.namenode.delegation.token.renew-interval",
+            "token_renew_interval",
+            security.token_renew_interval.0.to_string(),
+        ),
+        (
+            "dfs.namenode.delegation.token.max-lifetime",
+            "token_max_lifetime",
+            security.token_max_lifetime.0.to_string(),
+        ),
+        (
+            "dfs.namenode.delegation.key.update-interval",
+            "token_key_interval",
+            security.token_key_interval.0.to_string(),
+        ),
+    ];
+    rows.map(|(name, setting, value)| Property {
+        name,
+        setting,
+        value,
+    })
+    .into()
+}
+
+/// Lists the strongest level first, because Java picks the first one that the server offers.
+fn levels(allowed: &[Protection]) -> String {
+    let mut levels = vec![
+        (Protection::Privacy, "privacy"),
+        (Protection::Integrity, "integrity"),
+        (Protection::Authentication, "authentication"),
+    ];
+    levels.retain(|(level, _)| allowed.contains(level));
+    let names: Vec<&str> = levels.into_iter().map(|(_, name)| name).collect();
+    names.join(",")
+}
+
+/// Returns the properties that a client needs. There are none if security is off.
+pub(super) fn for_clients(security: &Security) -> Result<Vec<(String, String)>> {
+    let mut selected = Vec::new();
+    for Property {
+        name,
+        setting,
+        mut value,
+    } in properties(security)
+    {
+        let is_needed = match setting {
+            _ if value.is_empty() => false,
+            "https" => security.https,
+            "encrypt_data_transfer" => security.encrypt_data_transfer,
+            "kerberos" | "auth_to_local" | "rpc_protection" | "data_transfer_protection" => {
+                security.kerberos
+            }
+            "namenode_principal" | "datanode_principal" if security.kerberos => {
+                // Java expands `_HOST` only in a principal that has a realm.
+                if !value.contains('@') {
+                    value = format!("{value}@{}", realm(security)?);
+                }
+                selected.push((format!("{name}.pattern"), value.replace("_HOST", "*")));
+                true
+            }
+            _ => false,
+        };
+        if is_needed {
+            selected.push((name.to_owned(), value));
+        }
+    }
+    if security.kerberos || security.encrypt_data_transfer {
+        // Without this, Java encrypts block data with 3DES.
+        selected.push((
+            "dfs.encrypt.data.transfer.cipher.suites".into(),
+            "AES/CTR/NoPadding".into(),
+        ));
+    }
+    Ok(selected)
+}
+
+/// Returns the NameNodes' realm.
+fn realm(security: &Security) -> Result<String> {
+    let principal = Principal::parse(&security.namenode_principal);
+    match principal
+        .context("security.namenode_principal is invalid")?
+        .realm()
+    {
+        Some(realm) => Ok(realm.to_owned()),
+        None => default_realm(security)
+            .context("the cluster's realm is unknown: add @REALM to security.namenode_principal"),
+    }
+}
+
+/// Selects the configured `krb5.conf` for this process, and returns its default realm.
+pub(super) fn default_realm(security: &Security) -> Result<String, kerberos::Error> {
+    if !security.krb5_conf.as_os_str().is_empty() {
+        kerberos::use_config(&security.krb5_conf);
+    }
+    kerberos::default_realm()
+}
+
+/// Looks up the host name of `ip`, in the form that principals use.
+pub(super) fn reverse_lookup(ip: IpAddr) -> Option<String> {
+    // /etc/hosts often lists other names for this address first.
+    if ip == std::net::Ipv4Addr::LOCALHOST {
+        return Some("localhost".into());
+    }
+    let name = dns_lookup::lookup_addr(&ip).ok()?;
+    Some(name.to_ascii_lowercase())
+}
+
+/// Replaces the NameNodes' IP addresses with host names, from which clients derive principals.
+/// Returns the addresses that have no name.
+pub(super) fn use_host_names(cluster: &mut Cluster) -> Vec<Address> {
+    let others = cluster
+        .nameservices
+        .iter_mut()
+        .flat_map(|it| &mut it.namenodes);
+    let members = cluster.namenodes.iter_mut().chain(others);
+    let mut unnamed = Vec::new();
+    for address in members.flat_map(|it| it.http.iter_mut().chain([&mut it.address])) {
+        let Some(ip) = address.ip() else {
+            continue;
+        };
+        let port = address.port();
+        match reverse_lookup(ip).and_then(|name| format!("{name}:{port}").parse().ok()) {
+            Some(named) => *address = named,
+            None => unnamed.push(address.clone()),
+        }
+    }
+    unnamed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_need_no_properties_without_security() {
+        assert!(for_clients(&Security::default()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn clients_get_full_principals_and_prefer_the_strongest_protection() {
+        let security = Security {
+            kerberos: true,
+            namenode_principal: "nn/_HOST@LAKE".into(),
+            datanode_principal: "dn/_HOST".into(),
+            rpc_protection: vec![Protection::Integrity, Protection::Privacy],
+            data_transfer_protection: Vec::new(),
+            ..Security::default()
+        };
+        let properties = for_clients(&security).unwrap();
+        let lines: Vec<String> = properties
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        assert_eq!(
+            lines,
+            [
+                "hadoop.security.authentication=kerberos",
+                "hadoop.security.auth_to_local=DEFAULT",
+                "hadoop.rpc.protection=privacy,integrity",
+                "dfs.namenode.kerberos.principal.pattern=nn/*@LAKE",
+                "dfs.namenode.kerberos.principal=nn/_HOST@LAKE",
+                "dfs.datanode.kerberos.principal.pattern=dn/*@LAKE",
+                "dfs.datanode.kerberos.principal=dn/_HOST@LAKE",
+                "dfs.encrypt.data.transfer.cipher.suites=AES/CTR/NoPadding",
+            ]
+        );
+    }
+}
