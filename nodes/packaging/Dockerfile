@@ -4,6 +4,7 @@
 # io_uring_enter and io_uring_register, or use seccomp=unconfined for a quick test. See the handbook's containers page for the commands.
 
 # BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE needs useradd, and a glibc that is at least as new as BUILD_IMAGE's.
+# It also needs either apt-get or MIT's libgssapi_krb5.so.2.
 ARG BUILD_IMAGE=docker.io/library/rust:1.95-slim-trixie
 ARG RUNTIME_IMAGE=docker.io/library/debian:trixie-slim
 
@@ -14,6 +15,9 @@ RUN cargo build --profile dist --locked --package hadal && strip --strip-debug t
 
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /source/target/dist/hadal /usr/bin/hadal
+# Hadal loads the Kerberos library at run time, and only if security.kerberos is on.
+RUN ldconfig -p | grep -q libgssapi_krb5.so.2 \
+ || { apt-get update && apt-get install --yes --no-install-recommends libgssapi-krb5-2 && rm -rf /var/lib/apt/lists/*; }
 RUN useradd --uid 10001 --no-create-home --home-dir /var/lib/hadal hadal \
  && install -d -o hadal -g hadal -m 750 /var/lib/hadal /var/log/hadal
 # Use a numeric UID so that Kubernetes can verify that the user is not root.
