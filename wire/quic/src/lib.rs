@@ -35,6 +35,7 @@ mod connections;
 mod credentials;
 mod driver;
 pub mod host;
+mod https;
 pub mod identity;
 pub mod in_process;
 mod incoming;

@@ -1,4 +1,4 @@
-//! The cluster's certificate authority. It keeps Ed25519 keys in a directory and issues one
+//! The cluster's certificate authority. It keeps its keys in a directory and issues one
 //! certificate per node or user.
 //!
 //! The directory holds `ca.pem` and `ca-key.pem` (0600), a `NAME.pem` and `NAME-key.pem` (0600) for
@@ -10,7 +10,7 @@ use crate::certificate::{details, role_name};
 use hadal_types::Role;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ED25519, SanType,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, SanType, SignatureAlgorithm,
 };
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -108,6 +108,15 @@ pub enum PkiError {
     },
 }
 
+/// The type of a CA's key, and of every key that it issues.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyType {
+    /// The default. Browsers and Java 11 do not support it for HTTPS.
+    Ed25519,
+    /// ECDSA with P-256.
+    Ecdsa,
+}
+
 /// A certificate's validity period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Validity {
@@ -169,7 +178,19 @@ impl ClusterCa {
     /// # Errors
     /// Returns [`PkiError::Generate`] if generation fails.
     pub fn generate(cluster: &str, validity: Validity) -> Result<(Self, String), PkiError> {
-        let key = new_key("CA key")?;
+        Self::generate_with(cluster, validity, KeyType::Ed25519)
+    }
+
+    fn generate_with(
+        cluster: &str,
+        validity: Validity,
+        key_type: KeyType,
+    ) -> Result<(Self, String), PkiError> {
+        let algorithm = match key_type {
+            KeyType::Ed25519 => &PKCS_ED25519,
+            KeyType::Ecdsa => &PKCS_ECDSA_P256_SHA256,
+        };
+        let key = new_key("CA key", algorithm)?;
         let key_pem = key.serialize_pem();
         let mut params = CertificateParams::default();
         params
@@ -202,6 +223,14 @@ impl ClusterCa {
     /// # Errors
     /// Returns a [`PkiError`] if a CA already exists there or the files cannot be written.
     pub fn init(dir: &Path, cluster: &str) -> Result<Self, PkiError> {
+        Self::init_with(dir, cluster, KeyType::Ed25519)
+    }
+
+    /// Like [`Self::init`], but with a choice of key type.
+    ///
+    /// # Errors
+    /// See [`Self::init`].
+    pub fn init_with(dir: &Path, cluster: &str, key_type: KeyType) -> Result<Self, PkiError> {
         std::fs::create_dir_all(dir).map_err(|source| file("create", dir, source))?;
         for name in [CA_FILE, CA_KEY_FILE] {
             let path = dir.join(name);
@@ -209,7 +238,8 @@ impl ClusterCa {
                 return Err(PkiError::Exists { path });
             }
         }
-        let (ca, key_pem) = Self::generate(cluster, Validity::days(CA_VALIDITY_DAYS))?;
+        let (ca, key_pem) =
+            Self::generate_with(cluster, Validity::days(CA_VALIDITY_DAYS), key_type)?;
         write_new(&dir.join(CA_KEY_FILE), &key_pem, true)?;
         write_new(&dir.join(CA_FILE), &ca.certificate_pem, false)?;
         sync_dir(dir)?;
@@ -254,7 +284,7 @@ impl ClusterCa {
     }
 
     /// Issues a certificate for `name` with the given role. `sans` lists additional DNS names or IP
-    /// addresses for other tools. Hadal itself uses only the role and name.
+    /// addresses for HTTPS clients. Hadal itself uses only the role and name.
     ///
     /// # Errors
     /// Returns [`PkiError::Name`] or [`PkiError::AlternativeName`] for an invalid name, and
@@ -280,9 +310,20 @@ impl ClusterCa {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
+        // HTTPS clients ignore roles, and Hadoop's even take the common name for a host name. A
+        // user's certificate must not pass as a server's.
+        if matches!(role, Role::Client | Role::Admin) {
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        }
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, validity);
-        let key = new_key("private key")?;
+        let is_ecdsa = self.issuer.key().algorithm() == &PKCS_ECDSA_P256_SHA256;
+        let algorithm = if is_ecdsa {
+            &PKCS_ECDSA_P256_SHA256
+        } else {
+            &PKCS_ED25519
+        };
+        let key = new_key("private key", algorithm)?;
         let certificate = params
             .signed_by(&key, &self.issuer)
             .map_err(|error| generate("certificate", &error))?;
@@ -357,8 +398,11 @@ fn subject_name(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, PkiError> {
     Ok(details.subject)
 }
 
-fn new_key(what: &'static str) -> Result<KeyPair, PkiError> {
-    KeyPair::generate_for(&PKCS_ED25519).map_err(|error| generate(what, &error))
+fn new_key(
+    what: &'static str,
+    algorithm: &'static SignatureAlgorithm,
+) -> Result<KeyPair, PkiError> {
+    KeyPair::generate_for(algorithm).map_err(|error| generate(what, &error))
 }
 
 pub(crate) fn set_validity(params: &mut CertificateParams, validity: Validity) {

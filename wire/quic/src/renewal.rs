@@ -71,6 +71,20 @@ impl ClusterCa {
     /// # Errors
     /// Returns a [`PkiError`] if the old certificate is unusable or the files cannot be replaced.
     pub fn renew(&self, dir: &Path, name: &str, days: Option<u32>) -> Result<Principal, PkiError> {
+        self.renew_with(dir, name, days, &[])
+    }
+
+    /// Like [`Self::renew`], but replaces the alternative names with `sans`, unless that is empty.
+    ///
+    /// # Errors
+    /// See [`Self::renew`].
+    pub fn renew_with(
+        &self,
+        dir: &Path,
+        name: &str,
+        days: Option<u32>,
+        sans: &[String],
+    ) -> Result<Principal, PkiError> {
         let path = dir.join(format!("{name}.pem"));
         let (certificate, holder) = read(&path)?;
         let mut names = details(&certificate)
@@ -79,6 +93,9 @@ impl ClusterCa {
                 detail,
             })?
             .names;
+        if !sans.is_empty() {
+            names = sans.to_vec();
+        }
         let Principal { role, name: owner } = &holder.principal;
         names.retain(|name| *name != role_name(*role));
         let old_validity_days = (holder.not_after_s - holder.not_before_s) / DAY_S;

@@ -6,6 +6,7 @@ use crate::common::session;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Config, Member, Nameservice};
 use hadal_config::{Duration, Size};
+use hadal_quic::pki::KeyType;
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -310,7 +311,13 @@ impl Layout {
             ClusterCa::load(&dir)?
         } else {
             std::fs::create_dir_all(&dir)?;
-            ClusterCa::init(&dir, "hadal-dev")?
+            // A secure cluster serves HTTPS, and browsers do not support Ed25519.
+            let key_type = if self.has_kdc() {
+                KeyType::Ecdsa
+            } else {
+                KeyType::Ed25519
+            };
+            ClusterCa::init_with(&dir, "hadal-dev", key_type)?
         };
         let user = self.superuser();
         let mut principals: Vec<(Role, String)> = self

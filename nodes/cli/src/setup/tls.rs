@@ -20,6 +20,10 @@ pub(crate) enum Tls {
         /// Human-readable name of the cluster
         #[arg(long, default_value = "hadal")]
         cluster: String,
+        /// Use ECDSA keys instead of Ed25519. Browsers need this if nodes serve HTTPS with their
+        /// own certificates
+        #[arg(long)]
+        ecdsa: bool,
     },
     /// Issue a certificate, and write it to NAME.pem and its key to NAME-key.pem
     Issue {
@@ -37,7 +41,7 @@ pub(crate) enum Tls {
         /// Validity period, in days
         #[arg(long, default_value_t = pki::CERTIFICATE_VALIDITY_DAYS, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
-        /// Additional DNS names or addresses to include in the certificate
+        /// DNS names and IP addresses that HTTPS clients use to reach the node
         #[arg(long = "san", value_name = "NAME")]
         sans: Vec<String>,
     },
@@ -56,6 +60,9 @@ pub(crate) enum Tls {
         /// Validity period, in days [default: same as the old certificates]
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: Option<u32>,
+        /// DNS names and IP addresses for HTTPS [default: same as the old certificates]
+        #[arg(long = "san", value_name = "NAME", requires = "names")]
+        sans: Vec<String>,
     },
     /// Revoke certificates. Copy the resulting crl.pem to every host, next to ca.pem
     Revoke {
@@ -115,6 +122,7 @@ fn renew(
     names: &[String],
     out: &Path,
     days: Option<u32>,
+    sans: &[String],
 ) -> Result<()> {
     let authority = authority(dir)?;
     let mut names = names.to_vec();
@@ -133,7 +141,7 @@ fn renew(
     }
     let mut renewed = Vec::new();
     for name in &names {
-        let holder = authority.renew(out, name, days)?;
+        let holder = authority.renew_with(out, name, days, sans)?;
         let certificate = out.join(format!("{name}.pem"));
         if console.json {
             renewed.push(json!({
@@ -154,8 +162,17 @@ fn renew(
 /// Runs a `tls` subcommand.
 pub(crate) fn run(console: &Console, subcommand: &Tls) -> Result<i32> {
     match subcommand {
-        Tls::InitCa { dir, cluster } => {
-            ClusterCa::init(dir, cluster)?;
+        Tls::InitCa {
+            dir,
+            cluster,
+            ecdsa,
+        } => {
+            let key_type = if *ecdsa {
+                pki::KeyType::Ecdsa
+            } else {
+                pki::KeyType::Ed25519
+            };
+            ClusterCa::init_with(dir, cluster, key_type)?;
             let (ca, key) = (dir.join(pki::CA_FILE), dir.join(pki::CA_KEY_FILE));
             if console.json {
                 console.json(&json!({ "ca": ca, "key": key }))
@@ -202,7 +219,15 @@ pub(crate) fn run(console: &Console, subcommand: &Tls) -> Result<i32> {
             names,
             out,
             days,
-        } => renew(console, dir, names, out.as_ref().unwrap_or(dir), *days)?,
+            sans,
+        } => renew(
+            console,
+            dir,
+            names,
+            out.as_ref().unwrap_or(dir),
+            *days,
+            sans,
+        )?,
         Tls::Revoke {
             dir,
             certificates,

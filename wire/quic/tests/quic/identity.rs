@@ -71,6 +71,23 @@ fn invalid_certificate_names_are_rejected() {
     assert!(matches!(result, Err(PkiError::AlternativeName { .. })));
 }
 
+#[test]
+fn ecdsa_certificate_is_ready_for_https_once_it_names_a_host() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    ClusterCa::init_with(dir, "prod", hadal_quic::pki::KeyType::Ecdsa).unwrap();
+    let ca = ClusterCa::load(dir).unwrap();
+    let (certificate, key) = ca
+        .issue_to(dir, Role::Datanode, "dn1", &[], Validity::days(1))
+        .unwrap();
+    let identity = Identity::load(&dir.join("ca.pem"), &certificate, &key).unwrap();
+    assert!(identity.https_problem().is_some());
+    ca.renew_with(dir, "dn1", None, &["10.0.0.1".into()])
+        .unwrap();
+    identity.refresh(SystemTime::now()).unwrap();
+    assert_eq!(identity.https_problem(), None);
+}
+
 fn load(ca: &str, cert: &str, key: &str, at: SystemTime) -> IdentityError {
     Identity::from_pem(ca, cert, key, at).unwrap_err()
 }
