@@ -71,6 +71,9 @@ pub struct DatanodeIdProto {
     /// The TCP port for ClientDatanodeProtocol.
     #[prost(uint32, required, tag = "6")]
     pub ipc_port: u32,
+    /// The HTTPS port. Only DataNode reports set it.
+    #[prost(uint32, optional, tag = "7")]
+    pub info_secure_port: Option<u32>,
 }
 
 /// The administrative state of a DataNode.

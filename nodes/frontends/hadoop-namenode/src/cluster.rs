@@ -215,7 +215,13 @@ impl<E: Sockets> RpcCall<'_, E> {
         let nodes = self.all_datanodes().await?;
         let slow = nodes.iter().filter(|node| !node.slow.is_empty());
         let di = slow
-            .map(|node| datanode_info(node, self.front_end.env.wall_ms()))
+            .map(|node| {
+                datanode_info(
+                    node,
+                    self.front_end.env.wall_ms(),
+                    self.front_end.options().https,
+                )
+            })
             .collect();
         response(&GetDatanodeReportResponseProto { di })
     }
@@ -240,7 +246,13 @@ impl<E: Sockets> RpcCall<'_, E> {
         let nodes = self.datanodes().await?;
         let di = nodes
             .iter()
-            .map(|node| datanode_info(node, self.front_end.env.wall_ms()))
+            .map(|node| {
+                datanode_info(
+                    node,
+                    self.front_end.env.wall_ms(),
+                    self.front_end.options().https,
+                )
+            })
             .collect();
         response(&GetDatanodeReportResponseProto { di })
     }
@@ -248,7 +260,11 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_datanode_storage_report(&self) -> CallResult {
         let nodes = self.datanodes().await?;
         let reports = nodes.iter().map(|node| DatanodeStorageReportProto {
-            datanode_info: datanode_info(node, self.front_end.env.wall_ms()),
+            datanode_info: datanode_info(
+                node,
+                self.front_end.env.wall_ms(),
+                self.front_end.options().https,
+            ),
             storage_reports: node.storages.iter().map(storage_report).collect(),
         });
         response(&GetDatanodeStorageReportResponseProto {
@@ -313,7 +329,7 @@ fn matches_report_type(report_type: DatanodeReportType, state: DatanodeState) ->
     }
 }
 
-fn datanode_info(node: &DatanodeStatus, now_ms: u64) -> DatanodeInfoProto {
+fn datanode_info(node: &DatanodeStatus, now_ms: u64, https: bool) -> DatanodeInfoProto {
     let mut info = DatanodeInfoProto::from_target(&ReplicaTarget {
         datanode: node.uuid,
         storage: StorageUuid::default(),
@@ -324,6 +340,9 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64) -> DatanodeInfoProto {
         storage_type: Default::default(),
         http_port: node.http_address.port(),
     });
+    if https {
+        info.id.info_secure_port = Some(std::mem::take(&mut info.id.info_port));
+    }
     let sum = |part: fn(&StorageReport) -> u64| node.storages.iter().map(part).sum::<u64>();
     let (capacity, used, remaining) = (
         sum(|storage| storage.capacity),

@@ -21,6 +21,8 @@ pub struct Kerberos {
 pub struct Options {
     /// The NameNode's host name, which is appended to safe mode errors.
     pub host_name: String,
+    /// Whether the DataNodes' HTTP ports serve HTTPS.
+    pub https: bool,
     /// Controls which clients may connect.
     pub access: Access,
     /// If set, every client needs a ticket or a delegation token.
@@ -55,6 +57,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             host_name: "localhost".into(),
+            https: false,
             access: Access::default(),
             kerberos: None,
             login_log: LoginLog::default(),

@@ -114,6 +114,7 @@ impl DatanodeIdProto {
             xfer_port: port,
             info_port: target.http_port.into(),
             ipc_port: port,
+            info_secure_port: None,
         }
     }
 
