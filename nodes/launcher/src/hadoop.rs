@@ -46,6 +46,7 @@ pub(crate) fn namenode_front_ends(
             superuser: config.cluster.superuser.clone(),
             supergroup: config.cluster.supergroup.clone(),
         }),
+        https: config.security.https,
         access: access(&config.hadoop),
         groups,
         kerberos: namenode_kerberos(config, security)?,
@@ -164,7 +165,7 @@ pub(crate) fn cannot_listen(address: SocketAddr) -> String {
 
 /// Builds the DataNode's superuser check. As in HDFS, a DataNode identifies superusers from its own
 /// configuration, so it can be shut down even when no NameNode is reachable.
-fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
+pub(crate) fn superuser_check(config: &Config) -> Option<SuperuserCheck> {
     let cluster = config.cluster.clone();
     let check = move |user: &str| {
         Ok(user == cluster.superuser

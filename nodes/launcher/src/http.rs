@@ -2,8 +2,9 @@
 //! in-process connection to its own node ([`Identity::in_process`]) and ordinary client connections
 //! to other nodes.
 
-use crate::hadoop::{access, cannot_listen};
-use crate::{client_options, host_names};
+use crate::hadoop::{access, cannot_listen, superuser_check};
+use crate::security::NodeSecurity;
+use crate::{client_options, host_names, https};
 use anyhow::{Context, Result, bail};
 use axum::Router;
 use hadal_client::NamenodeAddress;
@@ -11,9 +12,9 @@ use hadal_config::config::{Config, Member};
 use hadal_hadoop::access::Access;
 use hadal_quic::Identity;
 use hadal_shard::Cores;
-use hadal_webhdfs::DataPath;
+use hadal_webhdfs::{Authenticator, DataPath, Https, Kerberos};
 use std::net::SocketAddr;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use tokio::net::TcpListener;
 
 /// Serves WebHDFS and the web UI for a NameNode.
@@ -21,6 +22,7 @@ pub(crate) fn start_for_namenode(
     config: &Config,
     member: &Member,
     identity: &Identity,
+    security: &NodeSecurity,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     let Some(http) = member.http.as_ref().filter(|_| hadoop || console) else {
@@ -29,11 +31,12 @@ pub(crate) fn start_for_namenode(
     let access = access(&config.hadoop);
     let ui = console_options(config, identity, &access)?;
     let cluster = hadal_console::Cluster {
-        namenodes: members(&config.cluster.namenodes),
-        journalnodes: members(&config.cluster.journalnodes),
+        namenodes: members(config, &config.cluster.namenodes),
+        journalnodes: members(config, &config.cluster.journalnodes),
     };
-    let local_member = console_member(member);
-    let web = web(config, identity, access)?;
+    let local_member = console_member(config, member);
+    let mut web = web(config, identity, access)?;
+    let security = ServerSecurity::new(config, identity, security, std::slice::from_ref(&web))?;
     let namenode = NamenodeAddress {
         name: member.id.clone(),
         address: member.address.clone(),
@@ -46,7 +49,9 @@ pub(crate) fn start_for_namenode(
     start(
         &member.id,
         (config.hadoop.listen, http.port()).into(),
-        move || {
+        security,
+        move |authenticator| {
+            web.authenticator = authenticator;
             let files = hadoop
                 .then(|| hadal_webhdfs::namenode(web, namenode, data))
                 .transpose()?;
@@ -64,6 +69,7 @@ pub(crate) fn start_for_datanode(
     id: &str,
     identity: &Identity,
     report_times: hadal_console::ReportTimesSource,
+    security: &NodeSecurity,
 ) -> Result<()> {
     let (hadoop, console) = (config.hadoop.enabled, config.console.enabled);
     if !hadoop && !console {
@@ -72,22 +78,32 @@ pub(crate) fn start_for_datanode(
     let section = &config.datanode;
     let access = access(&config.hadoop);
     let ui = console_options(config, identity, &access)?;
-    let namenodes = config.cluster.all_namenodes().map(console_member).collect();
+    let namenodes = config
+        .cluster
+        .all_namenodes()
+        .map(|member| console_member(config, member))
+        .collect();
     let local_member = hadal_console::Member {
         name: id.to_owned(),
         address: section.address.clone(),
         http: Some(section.http.clone()),
+        https: config.security.https,
     };
     let nameservices = config.nameservice_views();
     let web: Result<Vec<_>> = nameservices
         .iter()
         .map(|view| web(view, identity, access.clone()))
         .collect();
-    let web = web?;
+    let mut web = web?;
+    let security = ServerSecurity::new(config, identity, security, &web)?;
     start(
         id,
         (config.hadoop.listen, section.http.port()).into(),
-        move || {
+        security,
+        move |authenticator| {
+            for options in &mut web {
+                options.authenticator.clone_from(&authenticator);
+            }
             let files = hadoop.then(|| hadal_webhdfs::datanode(web));
             let ui = console
                 .then(|| hadal_console::datanode(ui, local_member, namenodes, report_times))
@@ -103,15 +119,20 @@ pub(crate) fn start_for_journalnode(
     member: &Member,
     identity: &Identity,
     disk_problem: hadal_console::DiskProblemSource,
+    security: &NodeSecurity,
 ) -> Result<()> {
     let Some(http) = member.http.as_ref().filter(|_| config.console.enabled) else {
         return Ok(());
     };
     let ui = console_options(config, identity, &access(&config.hadoop))?;
-    let (local_member, namenodes) = (console_member(member), members(&config.cluster.namenodes));
+    let (local_member, namenodes) = (
+        console_member(config, member),
+        members(config, &config.cluster.namenodes),
+    );
     let nameservice = config.cluster.nameservice.clone();
     let address = SocketAddr::new(config.hadoop.listen, http.port());
-    start(&member.id, address, move || {
+    let security = ServerSecurity::new(config, identity, security, &[])?;
+    start(&member.id, address, security, move |_| {
         Ok(hadal_console::journalnode(
             ui,
             local_member,
@@ -122,16 +143,20 @@ pub(crate) fn start_for_journalnode(
     })
 }
 
-fn console_member(member: &Member) -> hadal_console::Member {
+fn console_member(config: &Config, member: &Member) -> hadal_console::Member {
     hadal_console::Member {
         name: member.id.clone(),
         address: member.address.clone(),
         http: member.http.clone(),
+        https: config.security.https,
     }
 }
 
-fn members(members: &[Member]) -> Vec<hadal_console::Member> {
-    members.iter().map(console_member).collect()
+fn members(config: &Config, members: &[Member]) -> Vec<hadal_console::Member> {
+    members
+        .iter()
+        .map(|member| console_member(config, member))
+        .collect()
 }
 
 fn console_options(
@@ -152,6 +177,7 @@ fn console_options(
         hosts: host_names::local_names(config),
         configuration: settings.collect(),
         has_webhdfs: config.hadoop.enabled,
+        is_superuser: superuser_check(config).filter(|_| config.security.kerberos),
     })
 }
 
@@ -169,7 +195,42 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         authority,
         access,
         hosts: host_names::local_names(config),
+        https: config.security.https,
+        // Set on the HTTP thread, because creating one needs its runtime.
+        authenticator: None,
     })
+}
+
+/// The HTTPS and Kerberos settings of one server.
+struct ServerSecurity {
+    https: Option<Https>,
+    kerberos: Option<Kerberos>,
+}
+
+impl ServerSecurity {
+    fn new(
+        config: &Config,
+        identity: &Identity,
+        security: &NodeSecurity,
+        nameservices: &[hadal_webhdfs::Options],
+    ) -> Result<Self> {
+        let kerberos = config.security.kerberos.then(|| Kerberos {
+            acceptor: security.http.clone(),
+            log: security.log.clone(),
+            identity: identity.in_process(),
+            access: access(&config.hadoop),
+            nameservices: nameservices
+                .iter()
+                .map(|it| (it.authority.clone(), it.client.clone()))
+                .collect(),
+            https: config.security.https,
+            open_metrics: config.security.open_metrics,
+        });
+        Ok(Self {
+            https: https::for_node(config, identity)?,
+            kerberos,
+        })
+    }
 }
 
 /// Serves `routes` for the lifetime of the process, and returns once the server is listening.
@@ -178,8 +239,10 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
 fn start(
     node: &str,
     address: SocketAddr,
-    routes: impl FnOnce() -> Result<Router> + Send + 'static,
+    security: ServerSecurity,
+    routes: impl FnOnce(Option<Arc<Authenticator>>) -> Result<Router> + Send + 'static,
 ) -> Result<()> {
+    let ServerSecurity { https, kerberos } = security;
     let (tx, rx) = mpsc::sync_channel(1);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -191,10 +254,18 @@ fn start(
             let listener = TcpListener::bind(address)
                 .await
                 .with_context(|| cannot_listen(address));
-            match listener.and_then(|listener| Ok((listener, routes()?))) {
-                Ok((listener, routes)) => {
+            let prepared = listener.and_then(|listener| {
+                let authenticator = kerberos.map(Authenticator::new).transpose()?;
+                Ok((listener, routes(authenticator.clone())?, authenticator))
+            });
+            match prepared {
+                Ok((listener, routes, authenticator)) => {
                     drop(tx.send(Ok(())));
-                    hadal_webhdfs::serve(listener, routes).await;
+                    if https.is_some() || authenticator.is_some() {
+                        hadal_webhdfs::serve_secure(listener, routes, https, authenticator).await;
+                    } else {
+                        hadal_webhdfs::serve(listener, routes).await;
+                    }
                 }
                 Err(error) => drop(tx.send(Err(error))),
             }

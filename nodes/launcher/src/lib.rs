@@ -16,6 +16,7 @@ mod helpers;
 mod host_names;
 mod hosts;
 mod http;
+mod https;
 mod journalnode;
 mod listed_names;
 mod namenode;

@@ -9,6 +9,7 @@ import { log } from './log.js';
 import { openFiles } from './openfiles.js';
 import { overview } from './overview.js';
 import { settings } from './settings.js';
+import { showLoggedInUser } from './user.js';
 
 const PAGES = { '': overview, datanodes, files, 'open-files': openFiles, activity, log, settings };
 
@@ -77,6 +78,7 @@ window.addEventListener('hashchange', () => {
   main.focus({ preventScroll: true });
   window.scrollTo(0, 0);
 });
+showLoggedInUser();
 route();
 // Poll faster while no NameNode is active, because the state changes quickly during a failover.
 poll(refresh, () => (app.state?.active ? 1500 : 500));

@@ -3,6 +3,7 @@
 import { badge, el, show } from './dom.js';
 import { logView } from './log.js';
 import { Source, poll } from './source.js';
+import { showLoggedInUser } from './user.js';
 
 /** Polls `path` and keeps a node's page up to date. `draw(state)` builds the page content from each response. */
 export function nodePage(path, draw) {
@@ -13,6 +14,7 @@ export function nodePage(path, draw) {
   const log = el('section', { class: 'page node-log' });
   const footer = el('footer');
   document.getElementById('main').replaceChildren(content, log, footer);
+  showLoggedInUser();
   logView(log, 'h2', (query) => source.get('log', query));
   poll(async () => {
     let state;

@@ -3,7 +3,7 @@
 import { badge, el, onClick, show } from './dom.js';
 import { count, plural } from './format.js';
 import { ResponseError, latestOnly, poll } from './source.js';
-import { userField } from './user.js';
+import { loggedInUser, userField } from './user.js';
 
 const STATES = {
   writing: ['good', 'being written'],
@@ -27,7 +27,7 @@ export function openFiles(root, app) {
   let hasLoadedMore = false;
   let isRejected = false;
 
-  const hasUserName = () => 'user.name' in user.query();
+  const hasUserName = () => loggedInUser !== null || 'user.name' in user.query();
   const fetchFiles = latestOnly((after) => app.source.get('open-files', { after, path: directory.value.trim(), ...user.query() }));
   async function load(after = 0) {
     if (!hasUserName()) {

@@ -1,6 +1,7 @@
 // The Settings page, which shows the configuration of the connected NameNode.
 
 import { el, show } from './dom.js';
+import { ResponseError } from './source.js';
 
 export function settings(root, app) {
   const search = el('input', { type: 'search', placeholder: 'Key or value', 'aria-label': 'Search settings' });
@@ -27,6 +28,6 @@ export function settings(root, app) {
   app.source.get('settings').then((response) => {
     entries = response;
     draw();
-  }, () => show(note, 'The NameNode is not responding.'));
+  }, (error) => show(note, error instanceof ResponseError ? error.message : 'The NameNode is not responding.'));
   return {};
 }

@@ -1,5 +1,7 @@
 // Fetches the UI's data from the active NameNode, which has the most complete view. Falls back to any NameNode that responds.
 
+import { loggedInUser } from './user.js';
+
 const TIMEOUT_MS = 4000;
 /** How long to skip a NameNode after it fails to respond. If all NameNodes have failed, none is skipped. */
 const BACKOFF_MS = 10_000;
@@ -59,9 +61,9 @@ export class Source {
 export class ResponseError extends Error {}
 
 async function fetchJson(url) {
-  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await fetch(url, { credentials: loggedInUser ? 'include' : 'same-origin', signal: AbortSignal.timeout(TIMEOUT_MS) });
   const result = await response.json().catch(() => ({}));
-  if (!response.ok) throw new ResponseError(result.reason ?? `${response.status} ${response.statusText}`);
+  if (!response.ok) throw new ResponseError(result.reason ?? result.RemoteException?.message ?? `${response.status} ${response.statusText}`);
   return result;
 }
 

@@ -1,8 +1,16 @@
-// The user name to send with requests. As in HDFS without Kerberos, it is not authenticated.
+// The user that requests run as. With Kerberos, this is the owner of the ticket. Without it, as in HDFS, it is whatever name the user enters.
 
 import { el } from './dom.js';
 
 const KEY = 'hadal.user';
+
+/** The name of the authenticated user, or `null` if Kerberos is off. */
+export const loggedInUser = await fetch('/api/session').then((response) => response.json()).then(({ user }) => user ?? null, () => null);
+
+/** Shows the authenticated user, if any, in the page header. */
+export function showLoggedInUser() {
+  if (loggedInUser) document.querySelector('.top').append(el('p', { class: 'session' }, 'Logged in as ', el('strong', null, loggedInUser)));
+}
 
 function storedName() {
   try {
@@ -14,6 +22,7 @@ function storedName() {
 
 /** Returns the user name field and a function that builds the matching query parameter. */
 export function userField(onChange) {
+  if (loggedInUser) return { element: null, query: () => ({}) };
   const input = el('input', { type: 'text', size: 12, placeholder: 'dr.who', autocomplete: 'username', autocapitalize: 'none', spellcheck: 'false', value: storedName() });
   input.addEventListener('change', () => {
     try {

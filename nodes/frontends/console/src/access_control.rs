@@ -3,8 +3,8 @@
 use crate::options::Member;
 use axum::extract::{Request, State};
 use axum::http::header::{
-    ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_SECURITY_POLICY, ORIGIN, REFERRER_POLICY,
-    VARY, X_CONTENT_TYPE_OPTIONS,
+    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL,
+    CONTENT_SECURITY_POLICY, ORIGIN, REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use hadal_env::{Address, uptime};
 use hadal_hadoop::access::{Access, Origin, may_connect};
 use hadal_types::LogLimit;
-use hadal_webhdfs::{Hosts, Peer};
+use hadal_webhdfs::{Authenticated, Hosts, Peer};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,7 @@ pub(crate) struct AccessControl {
     /// The NameNodes' HTTP addresses. The web UI may query any of them, so that it keeps working if
     /// the NameNode that served it goes down.
     namenode_addresses: Vec<Address>,
+    https: bool,
     policy: HeaderValue,
     rejection_log_limit: LogLimit,
 }
@@ -38,9 +39,10 @@ impl AccessControl {
             .iter()
             .filter_map(|member| member.http.clone())
             .collect();
-        let others: String = namenode_addresses
+        let others: String = namenodes
             .iter()
-            .map(|page| format!(" http://{page}"))
+            .filter_map(Member::page)
+            .map(|page| format!(" {page}"))
             .collect();
         let policy = format!(
             "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; connect-src 'self'{others}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
@@ -50,15 +52,17 @@ impl AccessControl {
             access,
             hosts,
             namenode_addresses,
+            https: namenodes.iter().any(|member| member.https),
             policy,
             rejection_log_limit: LogLimit::default(),
         })
     }
 
-    /// Returns whether `origin` belongs to one of this cluster's NameNodes. `client` is the machine
-    /// that the browser runs on.
-    async fn is_namenode_origin(&self, origin: &str, client: Origin) -> bool {
-        let Some(site) = origin.strip_prefix("http://") else {
+    /// Returns whether `origin` belongs to one of this cluster's NameNodes. `is_privileged` says
+    /// whether the browser has more access than the network position of its host gives it.
+    async fn is_namenode_origin(&self, origin: &str, is_privileged: bool) -> bool {
+        let scheme = if self.https { "https://" } else { "http://" };
+        let Some(site) = origin.strip_prefix(scheme) else {
             return false;
         };
         let Ok(address) = site.parse::<Address>() else {
@@ -69,9 +73,9 @@ impl AccessControl {
         }
         // The origin may contain a host name, because that is what users type. A malicious website
         // could make its own name resolve to this host, but would only gain the access that the
-        // visitor's machine already has. Clients on this host have extra privileges, however. For
-        // those clients, reject any name that could belong to an outside website.
-        if client.is_here && !self.hosts.owns(site) {
+        // visitor's machine already has. Clients on this host and logged-in users have more,
+        // however. For them, reject any name that could belong to an outside website.
+        if is_privileged && !self.hosts.owns(site) {
             return false;
         }
         let found = lookup(&address).await;
@@ -124,6 +128,7 @@ pub(crate) async fn guard(
         return reject(reason);
     }
     let page = text(request.headers(), ORIGIN).map(str::to_owned);
+    let is_logged_in = request.extensions().get::<Authenticated>().is_some();
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, access_control.policy.clone());
@@ -131,11 +136,19 @@ pub(crate) async fn guard(
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     if let Some(page) = page
-        && access_control.is_namenode_origin(&page, client).await
+        && access_control
+            .is_namenode_origin(&page, client.is_here || is_logged_in)
+            .await
         && let Ok(page) = HeaderValue::try_from(page)
     {
         let headers = response.headers_mut();
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, page);
+        if is_logged_in {
+            headers.insert(
+                ACCESS_CONTROL_ALLOW_CREDENTIALS,
+                HeaderValue::from_static("true"),
+            );
+        }
         headers.insert(VARY, HeaderValue::from_static("origin"));
     }
     response
@@ -155,17 +168,17 @@ mod tests {
             name: "nn2".into(),
             address: ([127, 0, 0, 1], 8020).into(),
             http: Some(([127, 0, 0, 1], 9870).into()),
+            https: false,
         };
         let access_control = AccessControl::new(Access::default(), Hosts::default(), &[member]);
-        let local = Origin::from_addresses([127, 0, 0, 1].into(), [127, 0, 0, 1].into());
         assert!(
             access_control
-                .is_namenode_origin("http://127.0.0.1:9870", local)
+                .is_namenode_origin("http://127.0.0.1:9870", true)
                 .await
         );
         assert!(
             access_control
-                .is_namenode_origin("http://localhost:9870", local)
+                .is_namenode_origin("http://localhost:9870", true)
                 .await
         );
         for other in [
@@ -175,7 +188,7 @@ mod tests {
             "null",
         ] {
             assert!(
-                !access_control.is_namenode_origin(other, local).await,
+                !access_control.is_namenode_origin(other, true).await,
                 "{other}"
             );
         }

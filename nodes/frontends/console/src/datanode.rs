@@ -4,6 +4,7 @@ use crate::json::Json;
 use crate::metrics::{self, DatanodeMetrics};
 use crate::node::{Node, build_router};
 use crate::options::{Member, Options};
+use crate::session::Session;
 use crate::{assets, health, jmx};
 use axum::Router;
 use axum::extract::{Query, State};
@@ -110,9 +111,17 @@ async fn serve_metrics(
     )
 }
 
-async fn beans(State(node): State<Arc<Node>>, Query(params): Query<jmx::QueryParams>) -> Response {
+async fn beans(
+    State(node): State<Arc<Node>>,
+    Query(params): Query<jmx::QueryParams>,
+    session: Session,
+) -> Response {
     let info = fetch_info(&node).await.ok();
-    params.reply(jmx::datanode::beans(&node.member, info.as_ref()))
+    params.reply(jmx::datanode::beans(
+        &node.member,
+        info.as_ref(),
+        session.is_some(),
+    ))
 }
 
 /// Reports the DataNode's health. A DataNode that has not registered with a NameNode yet counts as

@@ -155,6 +155,7 @@ pub(crate) mod tests {
             name: "jn1".into(),
             address: ([127, 0, 0, 1], 8485).into(),
             http: None,
+            https: false,
         };
         let beans = jmx::journalnode::beans(&local, "hadal", Some(&state()));
         let journal = beans

@@ -31,10 +31,11 @@ mod node;
 mod options;
 mod process;
 mod query;
+mod session;
 mod snapshot;
 mod watch;
 
 pub use datanode::{ReportTimesSource, datanode};
 pub use journalnode::{DiskProblemSource, journalnode};
 pub use namenode::namenode;
-pub use options::{Cluster, Member, Options, Setting};
+pub use options::{Cluster, Member, Options, Setting, SuperuserCheck};

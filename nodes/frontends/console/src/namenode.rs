@@ -2,10 +2,11 @@
 
 use crate::access_control::{AccessControl, guard, origin_of};
 use crate::history::Sample;
-use crate::json::Json;
+use crate::json::{Json, error_response};
 use crate::metrics::{self, NamenodeMetrics};
-use crate::options::{Cluster, Member, Options, Setting};
+use crate::options::{Cluster, Member, Options, Setting, SuperuserCheck};
 use crate::query::Query as QueryParams;
+use crate::session::{self, Session, for_superusers};
 use crate::snapshot::wall_ms;
 use crate::watch::{Source, Watch};
 use crate::{api, assets, health, jmx, log};
@@ -18,6 +19,7 @@ use hadal_client::ClientError;
 use hadal_hadoop::access::HadoopProtocol;
 use hadal_proto::client;
 use hadal_types::InodeId;
+use hadal_webhdfs::Authenticated;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -27,6 +29,7 @@ struct Console<S> {
     access_control: Arc<AccessControl>,
     configuration: Vec<Setting>,
     has_webhdfs: bool,
+    is_superuser: Option<SuperuserCheck>,
 }
 
 type ConsoleState<S> = State<Arc<Console<S>>>;
@@ -44,6 +47,7 @@ pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Rou
         access_control,
         configuration: options.configuration,
         has_webhdfs: options.has_webhdfs,
+        is_superuser: options.is_superuser,
     }))
 }
 
@@ -57,8 +61,15 @@ fn routes<S: Source>(console: Console<S>) -> Router {
         .route("/api/samples", get(samples::<S>))
         .route("/api/calls", get(calls::<S>))
         .route("/api/threads", get(threads::<S>))
-        .route("/api/settings", get(settings::<S>))
-        .route("/api/log", get(log::reply))
+        .route(
+            "/api/settings",
+            for_superusers(get(settings::<S>), console.is_superuser.clone()),
+        )
+        .route(
+            "/api/log",
+            for_superusers(get(log::reply), console.is_superuser.clone()),
+        )
+        .route("/api/session", get(session::reply))
         .route("/api/open-files", get(open_files::<S>))
         .route("/api/broken-files", get(broken_files::<S>))
         .route("/metrics", get(serve_metrics::<S>))
@@ -122,7 +133,7 @@ struct PageParams {
     path: String,
 }
 
-/// Sends a query as the user named in the request, applying the same rules as WebHDFS.
+/// Sends a query as the request's user, applying the same rules as WebHDFS.
 async fn send_query<S: Source>(
     console: &Console<S>,
     request: Request,
@@ -133,21 +144,16 @@ async fn send_query<S: Source>(
     let Query(User { name }) = Query::try_from_uri(request.uri()).map_err(query)?;
     let client = origin_of(request.extensions());
     let access = &console.access_control.access;
-    let user = access.admit(client, HadoopProtocol::WebHdfs, &name, None);
+    let user = match request.extensions().get::<Authenticated>() {
+        Some(login) => Ok(login.user.clone()),
+        None => access.admit(client, HadoopProtocol::WebHdfs, &name, None),
+    };
     let user = user.map_err(|refusal| error_response(StatusCode::FORBIDDEN, &refusal))?;
     let reply = console.source.send_query(user, build_request(page)).await;
     reply.map_err(|error| match &error {
         ClientError::Fault(_) => error_response(StatusCode::FORBIDDEN, &error),
         _ => error_response(StatusCode::SERVICE_UNAVAILABLE, &error),
     })
-}
-
-fn error_response(status: StatusCode, reason: &dyn std::fmt::Display) -> Response {
-    (
-        status,
-        Json(serde_json::json!({"reason": reason.to_string()})),
-    )
-        .into_response()
 }
 
 #[derive(Deserialize)]
@@ -200,12 +206,13 @@ async fn serve_metrics<S: Source>(State(console): ConsoleState<S>) -> Response {
 async fn beans<S: Source>(
     State(console): ConsoleState<S>,
     Query(params): Query<jmx::QueryParams>,
+    session: Session,
 ) -> Response {
     // Refresh first, because HDFS's beans are live and scripts read them right after making a
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
-    params.reply(jmx::namenode::beans(&snapshot))
+    params.reply(jmx::namenode::beans(&snapshot, session.is_some()))
 }
 
 async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {

@@ -2,6 +2,7 @@
 
 use crate::access_control::{AccessControl, guard};
 use crate::options::{Member, Options};
+use crate::session::{self, for_superusers};
 use crate::{assets, log};
 use axum::routing::get;
 use axum::{Router, middleware};
@@ -47,7 +48,11 @@ pub(crate) fn build_router<C: Send + Sync + 'static>(
     let access_control = AccessControl::new(options.access, options.hosts, &[]);
     routes
         .route("/assets/{name}", get(assets::asset))
-        .route("/api/log", get(log::reply))
+        .route(
+            "/api/log",
+            for_superusers(get(log::reply), options.is_superuser),
+        )
+        .route("/api/session", get(session::reply))
         .layer(middleware::from_fn_with_state(access_control, guard))
         .with_state(Arc::new(console))
 }

@@ -4,9 +4,13 @@ use hadal_client::{Address, ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_webhdfs::Hosts;
 use serde_json::Value;
+use std::sync::Arc;
+
+/// Returns whether a user is a superuser, or an error message if the lookup fails. May block.
+pub type SuperuserCheck = Arc<dyn Fn(&str) -> Result<bool, String> + Send + Sync>;
 
 /// Console settings that are common to all node types.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Options {
     /// Options for connecting to the cluster from this host.
     pub client: ClientOptions,
@@ -16,10 +20,13 @@ pub struct Options {
     pub access: Access,
     /// The host names that browsers may use to reach this host.
     pub hosts: Hosts,
-    /// The effective configuration to display. Anyone with access can see all of it.
+    /// The effective configuration to display.
     pub configuration: Vec<Setting>,
     /// Whether WebHDFS is served on the same port, which lets the web UI browse files.
     pub has_webhdfs: bool,
+    /// Restricts the log and the configuration to authenticated superusers. If `None`, anyone with
+    /// access can see them.
+    pub is_superuser: Option<SuperuserCheck>,
 }
 
 /// A single configuration setting.
@@ -43,12 +50,15 @@ pub struct Member {
     pub address: Address,
     /// The address of the node's web UI, if it has one.
     pub http: Option<Address>,
+    /// Whether the web UI uses HTTPS.
+    pub https: bool,
 }
 
 impl Member {
     /// Returns the URL of the node's web UI.
     pub(crate) fn page(&self) -> Option<String> {
-        Some(format!("http://{}", self.http.as_ref()?))
+        let scheme = if self.https { "https" } else { "http" };
+        Some(format!("{scheme}://{}", self.http.as_ref()?))
     }
 
     /// Returns the web UI URLs of these nodes, keyed by name.

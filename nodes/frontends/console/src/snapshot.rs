@@ -7,8 +7,8 @@ use hadal_proto::admin::{
 };
 use hadal_proto::client::FsStats;
 use hadal_types::HaState;
+pub(crate) use hadal_webhdfs::wall_ms;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The state that a NameNode reports about itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,12 +85,4 @@ pub(crate) fn count_dead(nodes: &[DatanodeStatus]) -> u64 {
         nodes,
         &[DatanodeState::Dead, DatanodeState::DeadInMaintenance],
     )
-}
-
-/// Returns the current time in milliseconds since the Unix epoch.
-pub(crate) fn wall_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| {
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    })
 }

@@ -1,5 +1,5 @@
-//! Determines the user for a request. The client states its own user name, and the access rules
-//! decide whether to accept that name from the client's address.
+//! Determines the user for a request. Without Kerberos, the client states its own user name, and
+//! the access rules decide whether to accept that name from the client's address.
 
 use crate::exception::{AUTHORIZATION, RemoteException, UNSUPPORTED};
 use crate::parameters::Parameters;
@@ -22,20 +22,34 @@ pub(crate) fn admit(
     parameters: &Parameters,
 ) -> Result<ProxiedUser, RemoteException> {
     if parameters.text("delegation").is_some() {
-        let message = "delegation tokens are not supported";
+        let message = "delegation tokens are not supported unless security.kerberos is on";
         return Err(RemoteException::new(UNSUPPORTED, message));
     }
     let name = parameters.text("user.name").unwrap_or(STATIC_USER);
-    let proxied = parameters.text("doas").filter(|proxied| *proxied != name);
-    for (parameter, name) in [("user.name", Some(name)), ("doas", proxied)] {
-        if let Some(name) = name.filter(|name| !is_user_name(name)) {
-            let reason = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
-            return Err(RemoteException::parameter(parameter, reason));
-        }
-    }
-    let (user, real_user) = proxied.map_or((name, None), |proxied| (proxied, Some(name)));
+    check_user_name("user.name", name)?;
+    let (user, real_user) = effective_user(name, parameters)?;
     let admitted = access.admit(client, HadoopProtocol::WebHdfs, user, real_user);
     admitted.map_err(|refusal| RemoteException::new(AUTHORIZATION, refusal.to_string()))
+}
+
+/// Applies `doas` to the client's own name. Returns the effective user and, if that is someone
+/// else, the real user. The NameNode decides whether to allow the impersonation.
+pub(crate) fn effective_user<'a>(
+    name: &'a str,
+    parameters: &'a Parameters,
+) -> Result<(&'a str, Option<&'a str>), RemoteException> {
+    match parameters.text("doas").filter(|proxied| *proxied != name) {
+        Some(proxied) => check_user_name("doas", proxied).map(|()| (proxied, Some(name))),
+        None => Ok((name, None)),
+    }
+}
+
+fn check_user_name(parameter: &str, name: &str) -> Result<(), RemoteException> {
+    if is_user_name(name) {
+        return Ok(());
+    }
+    let reason = format!("\"{name}\" does not belong to the domain {USER_NAMES}");
+    Err(RemoteException::parameter(parameter, reason))
 }
 
 /// The pattern that HDFS requires user names to match (`dfs.webhdfs.user.provider.user.pattern`).

@@ -3,7 +3,7 @@
 use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::operation::Operation;
 use crate::options::Options;
-use crate::parameters::{NAMESERVICE, PREFIX, Parameters};
+use crate::parameters::{NAMESERVICE, PREFIX, Parameters, select_nameservice};
 use crate::request::{Nameservice, finish, split_request};
 use crate::transfer;
 use crate::upload::Upload;
@@ -44,15 +44,7 @@ fn nameservice_of<'a>(
         return Ok(only);
     }
     let parameters = Parameters::parse(request.uri.query().unwrap_or_default())?;
-    let named = parameters.text(NAMESERVICE).unwrap_or_default();
-    let mut all = nameservices.iter();
-    let found = all.find(|nameservice| nameservice.authority.eq_ignore_ascii_case(named));
-    found.ok_or_else(|| {
-        let reason = format!(
-            "this DataNode does not serve nameservice `{named}'; send the request to a NameNode"
-        );
-        RemoteException::parameter(NAMESERVICE, reason)
-    })
+    select_nameservice(nameservices, |it| &it.authority, &parameters)
 }
 
 async fn reply(

@@ -22,8 +22,6 @@ impl PathRequest<'_> {
                     json!({"BlockStoragePolicy": StoragePolicy::ALL.map(json::storage_policy)});
                 return reply(json!({"BlockStoragePolicies": all}));
             }
-            // Return no token, as HDFS does when Kerberos is off.
-            Feature::GetDelegationToken => return reply(json!({"Token": null})),
             Feature::GetStoragePolicy => {
                 let policy = json::storage_policy(self.dfs.storage_policy(&path).await?);
                 return reply(json!({"BlockStoragePolicy": policy}));

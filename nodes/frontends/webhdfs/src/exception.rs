@@ -11,7 +11,7 @@ pub(crate) use hadal_hadoop::exception::{
 };
 
 pub(crate) const END_OF_FILE: &str = "java.io.EOFException";
-pub(crate) const SECURITY: &str = "java.lang.SecurityException";
+const SECURITY: &str = "java.lang.SecurityException";
 
 /// An error response. Java clients throw an exception of the given class, while other clients look
 /// at the last component of the class name.
@@ -35,6 +35,12 @@ impl RemoteException {
     pub(crate) fn parameter(name: &str, reason: impl std::fmt::Display) -> Self {
         let message = format!("Invalid value for webhdfs parameter \"{name}\": {reason}");
         Self::new(ILLEGAL_ARGUMENT, message)
+    }
+
+    /// Creates the error for a failed login. Java clients parse `class` out of the message.
+    pub(crate) fn login(class: &str, reason: impl std::fmt::Display) -> Self {
+        let message = format!("Failed to obtain user group information: {class}: {reason}");
+        Self::new(SECURITY, message)
     }
 
     /// Returns the HTTP status, following HDFS's `ExceptionHandler`. Every class not listed here is

@@ -210,11 +210,15 @@ pub(crate) fn block_locations(located: &LocatedBlocks) -> Value {
     json!({"BlockLocations": {"BlockLocation": locations}})
 }
 
-pub(crate) fn located_blocks(located: &LocatedBlocks, datanodes: &[Datanode]) -> Value {
+pub(crate) fn located_blocks(
+    located: &LocatedBlocks,
+    datanodes: &[Datanode],
+    https: bool,
+) -> Value {
     let last = located.last_block();
     let open = last.filter(|last| last.under_construction);
     let pool = &located.pool.0;
-    let block = |block: &LocatedBlock| located_block(pool, block, datanodes);
+    let block = |block: &LocatedBlock| located_block(pool, block, datanodes, https);
     let blocks: Vec<Value> = located.blocks.iter().map(block).collect();
     json!({"LocatedBlocks": {
         "fileLength": located.file_length - open.map_or(0, |open| open.block.length),
@@ -225,12 +229,12 @@ pub(crate) fn located_blocks(located: &LocatedBlocks, datanodes: &[Datanode]) ->
     }})
 }
 
-fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode]) -> Value {
+fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode], https: bool) -> Value {
     let locations = located.locations.iter();
     let locations: Vec<Value> = locations
         .map(|target| {
             let known = datanodes.iter().find(|node| node.uuid == target.datanode);
-            datanode_info(target, known)
+            datanode_info(target, known, https)
         })
         .collect();
     let replicas = located.locations.iter();
@@ -251,7 +255,9 @@ fn located_block(pool: &str, located: &LocatedBlock, datanodes: &[Datanode]) -> 
     })
 }
 
-fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>) -> Value {
+fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) -> Value {
+    let port = known.map_or(0, |node| node.http.port());
+    let (http_port, https_port) = if https { (0, port) } else { (port, 0) };
     let host = host_of(target.address.ip());
     let space = known.map(|node| node.space).unwrap_or_default();
     json!({
@@ -262,8 +268,8 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>) -> Value {
         "capacity": space.capacity,
         "dfsUsed": space.pool_used,
         "hostName": host,
-        "infoPort": known.map_or(0, |node| node.http.port()),
-        "infoSecurePort": 0,
+        "infoPort": http_port,
+        "infoSecurePort": https_port,
         "ipAddr": host,
         "ipcPort": 0,
         "lastBlockReportMonotonic": 0,
@@ -516,7 +522,7 @@ mod tests {
     fn located_blocks_have_the_fields_the_java_client_reads() {
         let located = located();
         let nodes = [Datanode::of(&datanode()).unwrap()];
-        let value = located_blocks(&located, &nodes);
+        let value = located_blocks(&located, &nodes, false);
         let value = &value["LocatedBlocks"];
         let fields = [
             ("fileLength", "integer"),

@@ -2,7 +2,7 @@
 //!
 //! The server runs alongside a node on a tokio runtime and calls the client library with the node's
 //! certificate. [`namenode()`] and [`datanode()`] build the routes, and [`serve`] serves them.
-//! Other routes can be merged in:
+//! [`serve_secure`] adds HTTPS and Kerberos. Other routes can be merged in:
 //!
 //! ```no_run
 //! # async fn example(options: hadal_webhdfs::Options) -> std::io::Result<()> {
@@ -15,12 +15,16 @@
 
 mod access;
 mod attributes;
+mod authentication;
 mod clients;
+mod cookie;
 mod datanode;
 mod datanodes;
 mod default_state;
+mod delegation;
 mod erasure;
 mod exception;
+mod grant;
 mod hosts;
 mod json;
 mod namenode;
@@ -30,15 +34,21 @@ mod options;
 mod parameters;
 mod quota;
 mod request;
+mod secure;
 mod serve;
 mod snapshot;
+mod tls;
 mod transfer;
 mod upload;
+mod url_token;
 
 pub use access::Peer;
+pub use authentication::{Authenticated, Authenticator, Credential, wall_ms};
 pub use datanode::datanode;
 pub use hadal_hadoop::access::Access;
 pub use hosts::Hosts;
 pub use namenode::namenode;
-pub use options::{DataPath, Options};
+pub use options::{DataPath, Kerberos, Options};
+pub use secure::serve_secure;
 pub use serve::serve;
+pub use tls::Https;

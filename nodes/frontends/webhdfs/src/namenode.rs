@@ -1,8 +1,11 @@
 //! WebHDFS on a NameNode: handles metadata operations and redirects clients for file data.
 
 use crate::access::STATIC_USER;
+use crate::authentication::Credential;
 use crate::datanodes::{Datanodes, Excluded, nearest_holder};
-use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, SECURITY, STANDBY};
+use crate::delegation;
+use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, STANDBY};
+use crate::grant::GRANT;
 use crate::json;
 use crate::namespace::PathRequest;
 use crate::operation::Operation;
@@ -11,6 +14,7 @@ use crate::parameters::{NAMESERVICE, PREFIX, escape_path};
 use crate::request::{Admitted, Nameservice, finish, split_request};
 use crate::transfer;
 use crate::upload::Upload;
+use crate::url_token::DELEGATION;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -101,7 +105,7 @@ impl Namenode {
         };
         let dfs = self.nameservice.client(&admitted.user)?;
         if admitted.real_user().is_some() {
-            check_impersonation(&dfs).await?;
+            check_impersonation(&self.nameservice, &dfs, &admitted).await?;
         }
         match (admitted.operation, data) {
             (
@@ -125,6 +129,9 @@ impl Namenode {
                 Ok(json::reply(&json::block_locations(&located)).into_response())
             }
             (Operation::GetBlockLocations, _) => self.located_blocks(&dfs, &admitted).await,
+            (Operation::Token(operation), _) => {
+                delegation::reply(&self.nameservice, &dfs, &admitted, operation).await
+            }
             (operation, _) => {
                 let admitted = PathRequest {
                     dfs: &dfs,
@@ -182,22 +189,40 @@ impl Namenode {
         address: &str,
         extra: &[(&str, &str)],
     ) -> Result<Response, RemoteException> {
+        // Otherwise, a stolen grant could be traded for a fresh one indefinitely.
+        if admitted.credential == Some(Credential::Grant) {
+            let message = "a grant is valid only at the URL that it was issued for";
+            return Err(RemoteException::new(AUTHORIZATION, message));
+        }
         let op = admitted.parameters.op();
         let mut first = vec![
             ("op", &*op),
             // As in HDFS, this parameter must not come last, because programs that edit the URL
             // look for the `&` after it.
             (NAMESERVICE, &*self.nameservice.authority),
-            (
+        ];
+        let mut omitted = vec!["noredirect", "excludedatanodes"];
+        let authenticator = self.nameservice.authenticator.as_ref();
+        if authenticator.is_some() {
+            omitted.extend([DELEGATION, GRANT, "doas", "token", "user.name"]);
+        } else {
+            first.push((
                 "user.name",
                 admitted.real_user().unwrap_or(&admitted.user.name),
-            ),
-        ];
+            ));
+        }
         first.extend(extra);
-        let omitted = ["noredirect", "excludedatanodes"];
-        let query = admitted.parameters.query(&omitted, &first);
+        let mut query = admitted.parameters.query(&omitted, &first);
+        if let Some(authenticator) = authenticator {
+            query = authenticator.add_grant(&admitted.user, &admitted.path, &query)?;
+        }
+        let scheme = if self.nameservice.https {
+            "https"
+        } else {
+            "http"
+        };
         let url = format!(
-            "http://{address}{PREFIX}{}?{query}",
+            "{scheme}://{address}{PREFIX}{}?{query}",
             escape_path(&admitted.path)
         );
         if admitted.parameters.flag("noredirect", false)? {
@@ -247,19 +272,26 @@ impl Namenode {
     ) -> Result<Response, RemoteException> {
         let nodes = self.datanodes.all().await?;
         let located = locations(dfs, admitted, None).await?;
-        let value = json::located_blocks(&located, &nodes);
+        let value = json::located_blocks(&located, &nodes, self.nameservice.https);
         Ok(json::reply(&value).into_response())
     }
 }
 
 /// Fails if the proxy user is not allowed to impersonate the effective user. The NameNode checks
 /// this on every call, but some operations never call the NameNode.
-async fn check_impersonation(dfs: &Dfs) -> Result<(), RemoteException> {
+async fn check_impersonation(
+    nameservice: &Nameservice,
+    dfs: &Dfs,
+    admitted: &Admitted,
+) -> Result<(), RemoteException> {
     match dfs.call(client::Request::GetServerDefaults).await {
         Err(ClientError::Fault(fault)) if fault.class == FaultClass::Forbidden => {
-            let message =
-                format!("Failed to obtain user group information: {AUTHORIZATION}: {fault}");
-            Err(RemoteException::new(SECURITY, message))
+            if let Some(authenticator) = &nameservice.authenticator
+                && let Some(address) = admitted.peer
+            {
+                authenticator.log_refusal(address, admitted.real_user(), &fault.message);
+            }
+            Err(RemoteException::login(AUTHORIZATION, fault))
         }
         outcome => Ok(outcome.map(drop)?),
     }

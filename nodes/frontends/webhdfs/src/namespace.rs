@@ -28,8 +28,8 @@ pub(crate) struct PathRequest<'a> {
 }
 
 impl PathRequest<'_> {
-    /// Runs the operation. Operations that involve file data, block locations or DataNodes are
-    /// handled elsewhere.
+    /// Runs the operation. Operations that involve file data, block locations, DataNodes or tokens
+    /// are handled elsewhere.
     pub(crate) async fn reply(&self, operation: Operation) -> Result<Response, RemoteException> {
         let Self {
             dfs,
@@ -127,6 +127,7 @@ impl PathRequest<'_> {
             Operation::Open
             | Operation::Create
             | Operation::Append
+            | Operation::Token(_)
             | Operation::GetFileChecksum
             | Operation::GetFileBlockLocations
             | Operation::GetBlockLocations => return Err(unsupported(&parameters.op())),

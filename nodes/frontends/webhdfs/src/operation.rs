@@ -45,6 +45,15 @@ pub(crate) enum Operation {
     GetTrashRoots,
     Ec(EcOperation),
     Feature(Feature),
+    Token(TokenOperation),
+}
+
+/// Operations on delegation tokens.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TokenOperation {
+    Get,
+    Renew,
+    Cancel,
 }
 
 /// Operations for HDFS features that Hadal supports only in their default state.
@@ -55,21 +64,12 @@ pub(crate) enum Feature {
     SetStoragePolicy,
     UnsetStoragePolicy,
     SatisfyStoragePolicy,
-    GetDelegationToken,
 }
 
 /// HDFS operations that Hadal does not support, grouped by HTTP method.
 const UNSUPPORTED_OPERATIONS: [(&str, &[&str]); 4] = [
     ("GET", &["NULL"]),
-    (
-        "PUT",
-        &[
-            "CANCELDELEGATIONTOKEN",
-            "CREATESYMLINK",
-            "NULL",
-            "RENEWDELEGATIONTOKEN",
-        ],
-    ),
+    ("PUT", &["CREATESYMLINK", "NULL"]),
     ("POST", &["NULL"]),
     ("DELETE", &["NULL"]),
 ];
@@ -144,7 +144,9 @@ impl Operation {
             ("PUT", "DISABLEECPOLICY") => Self::Ec(EcOperation::SetState(PolicyState::Disabled)),
             ("GET", "GETECPOLICIES") => Self::Ec(EcOperation::ListPolicies),
             ("GET", "GETECCODECS") => Self::Ec(EcOperation::ListCodecs),
-            ("GET", "GETDELEGATIONTOKEN") => Self::Feature(Feature::GetDelegationToken),
+            ("GET", "GETDELEGATIONTOKEN") => Self::Token(TokenOperation::Get),
+            ("PUT", "RENEWDELEGATIONTOKEN") => Self::Token(TokenOperation::Renew),
+            ("PUT", "CANCELDELEGATIONTOKEN") => Self::Token(TokenOperation::Cancel),
             (method, name) => {
                 let mut others = UNSUPPORTED_OPERATIONS
                     .iter()

@@ -36,8 +36,17 @@ pub(crate) fn escape_path(path: &str) -> String {
 
 /// A URL's query parameters. Names are stored in lowercase because HDFS treats them as
 /// case-insensitive.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Default)]
 pub(crate) struct Parameters(Vec<(String, String)>);
+
+/// Shows only the names, because a value can be a token or a grant.
+impl std::fmt::Debug for Parameters {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list()
+            .entries(self.0.iter().map(|(name, _)| name))
+            .finish()
+    }
+}
 
 impl Parameters {
     pub(crate) fn parse(query: &str) -> Result<Self, RemoteException> {
@@ -180,6 +189,27 @@ impl Parameters {
             .collect();
         pairs.join("&")
     }
+}
+
+/// Returns the nameservice that a request names or, if there is only one, that one.
+pub(crate) fn select_nameservice<'a, T>(
+    all: &'a [T],
+    name_of: impl Fn(&T) -> &str,
+    parameters: &Parameters,
+) -> Result<&'a T, RemoteException> {
+    if let [only] = all {
+        return Ok(only);
+    }
+    let named = parameters.text(NAMESERVICE).unwrap_or_default();
+    let found = all
+        .iter()
+        .find(|it| name_of(it).eq_ignore_ascii_case(named));
+    found.ok_or_else(|| {
+        let reason = format!(
+            "this DataNode does not serve nameservice `{named}'; send the request to a NameNode"
+        );
+        RemoteException::parameter(NAMESERVICE, reason)
+    })
 }
 
 fn absolute(name: &str, path: &str) -> Result<String, RemoteException> {

@@ -1,6 +1,7 @@
 //! Request handling common to all servers: access checks, parsing and error responses.
 
 use crate::access::{Peer, admit};
+use crate::authentication::{Authenticated, Authenticator, Credential};
 use crate::clients::Clients;
 use crate::exception::{AUTHORIZATION, RemoteException};
 use crate::hosts::Hosts;
@@ -24,6 +25,8 @@ use std::sync::Arc;
 pub(crate) struct Admitted {
     pub(crate) operation: Operation,
     pub(crate) user: ProxiedUser,
+    /// `None` if Kerberos is off.
+    pub(crate) credential: Option<Credential>,
     /// The client's address.
     pub(crate) peer: Option<IpAddr>,
     /// The file path that the request refers to.
@@ -48,17 +51,26 @@ pub(crate) struct Nameservice {
     refusal_limit: LogLimit,
     /// The cluster's name in URIs.
     pub(crate) authority: String,
+    pub(crate) https: bool,
+    /// `None` if Kerberos is off.
+    pub(crate) authenticator: Option<Arc<Authenticator>>,
 }
 
 impl Nameservice {
     pub(crate) fn new(options: Options) -> Self {
-        tracing::info!("WebHDFS is enabled: {}", options.access);
+        if options.authenticator.is_some() {
+            tracing::info!("WebHDFS is enabled: clients need a Kerberos ticket or a token");
+        } else {
+            tracing::info!("WebHDFS is enabled: {}", options.access);
+        }
         Self {
             clients: Clients::new(options.client, options.identity),
             access: options.access,
             hosts: options.hosts,
             refusal_limit: LogLimit::default(),
             authority: options.authority,
+            https: options.https,
+            authenticator: options.authenticator,
         }
     }
 
@@ -69,15 +81,19 @@ impl Nameservice {
         let origin = client.unwrap_or_else(Origin::unknown);
         let user = self.authorize(request, origin, &parameters);
         let user = user.inspect_err(|refusal| {
-            if let Some(suppressed) = self.refusal_limit.admit(uptime()) {
+            if let Some(authenticator) = &self.authenticator {
+                authenticator.log_refusal(origin.address, None, &refusal.message);
+            } else if let Some(suppressed) = self.refusal_limit.admit(uptime()) {
                 let (address, reason) = (origin.address, &refusal.message);
                 tracing::info!("rejected a request from {address}: {reason}{suppressed}");
             }
         })?;
         let host = request.headers.get(HOST);
+        let login = request.extensions.get::<Authenticated>();
         Ok(Admitted {
             operation: Operation::parse(&request.method, &parameters.op())?,
             user,
+            credential: login.map(|login| login.credential.clone()),
             peer: client.map(|client| client.address),
             path: file_path(request.uri.path())?,
             parameters,
@@ -95,7 +111,13 @@ impl Nameservice {
         let hosts = &self.hosts;
         let checked = hosts.check(&request.method, &request.headers, origin);
         checked.map_err(|reason| RemoteException::new(AUTHORIZATION, reason))?;
-        admit(&self.access, origin, parameters)
+        if self.authenticator.is_none() {
+            return admit(&self.access, origin, parameters);
+        }
+        let login = request.extensions.get::<Authenticated>();
+        login
+            .map(|login| login.user.clone())
+            .ok_or_else(|| RemoteException::new(AUTHORIZATION, "the request is not authenticated"))
     }
 
     pub(crate) fn client(&self, user: &ProxiedUser) -> Result<Dfs, RemoteException> {

@@ -2,16 +2,20 @@
 
 use crate::access::Peer;
 use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
 use hadal_hadoop::access::Origin;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
+use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tower_service::Service;
@@ -29,6 +33,22 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Serves `routes` until the future is dropped. Connections that are still open at that point are
 /// closed when the runtime shuts down.
 pub async fn serve(listener: TcpListener, routes: Router) {
+    accept_connections(listener, move |stream, origin| {
+        let routes = routes.clone();
+        serve_requests(stream, origin, move |request: Request| {
+            routes.clone().call(request)
+        })
+    })
+    .await;
+}
+
+/// Spawns a task for each connection.
+pub(crate) async fn accept_connections<F>(
+    listener: TcpListener,
+    serve_client: impl Fn(TcpStream, Origin) -> F,
+) where
+    F: Future<Output = io::Result<()>> + Send + 'static,
+{
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let permit = Arc::clone(&permits).acquire_owned().await;
@@ -41,9 +61,15 @@ pub async fn serve(listener: TcpListener, routes: Router) {
                 continue;
             }
         };
-        let routes = routes.clone();
+        let local = prepare(&stream).and_then(|()| stream.local_addr());
+        let client =
+            local.map(|local| serve_client(stream, Origin::from_addresses(peer.ip(), local.ip())));
         tokio::spawn(async move {
-            if let Err(error) = serve_client(stream, peer, routes).await {
+            let outcome = match client {
+                Ok(client) => client.await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = outcome {
                 tracing::debug!("HTTP connection from {peer} closed: {error}");
             }
             drop(permit);
@@ -51,24 +77,27 @@ pub async fn serve(listener: TcpListener, routes: Router) {
     }
 }
 
-async fn serve_client(
-    stream: TcpStream,
-    peer: SocketAddr,
-    routes: Router,
-) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-    prepare(&stream)?;
-    let client = Origin::from_addresses(peer.ip(), stream.local_addr()?.ip());
+/// Answers the requests on one connection.
+pub(crate) async fn serve_requests<F>(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    client: Origin,
+    respond: impl Fn(Request) -> F,
+) -> io::Result<()>
+where
+    F: Future<Output = Result<Response, Infallible>>,
+{
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(Peer(client));
-        routes.clone().call(request)
+        respond(request.map(Body::new))
     });
     let mut server = http1::Builder::new();
     server
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT);
-    Ok(server
+    server
         .serve_connection(TokioIo::new(stream), service)
-        .await?)
+        .await
+        .map_err(io::Error::other)
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {

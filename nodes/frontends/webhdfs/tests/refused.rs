@@ -91,6 +91,8 @@ async fn rejected_requests_never_reach_a_namenode() {
             authority: "test".into(),
             access: access.clone(),
             hosts: Hosts::default(),
+            https: false,
+            authenticator: None,
         };
         let local_namenode = NamenodeAddress {
             name: "nn1".into(),

@@ -5,11 +5,11 @@ use crate::options::Member;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Map, Value, json};
 
-pub(crate) fn beans(local: &Member, info: Option<&DatanodeInfo>) -> Vec<Value> {
+pub(crate) fn beans(local: &Member, info: Option<&DatanodeInfo>, kerberos: bool) -> Vec<Value> {
     let host = local.address.host();
     let mut beans = process("DataNode", &host);
     if let Some(info) = info {
-        beans.extend([dataset(info, &host), node(local, info, &host)]);
+        beans.extend([dataset(info, &host), node(local, info, &host, kerberos)]);
     }
     beans
 }
@@ -38,7 +38,7 @@ fn dataset(info: &DatanodeInfo, host: &str) -> Value {
 }
 
 /// Builds the `DataNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
-fn node(local: &Member, info: &DatanodeInfo, host: &str) -> Value {
+fn node(local: &Member, info: &DatanodeInfo, host: &str, kerberos: bool) -> Value {
     let served = info.namenodes.iter();
     let namenodes: Map<String, Value> = served
         .map(|served| (served.name.clone(), served.pool.to_string().into()))
@@ -77,7 +77,7 @@ fn node(local: &Member, info: &DatanodeInfo, host: &str) -> Value {
         "NamenodeAddresses": Value::Object(namenodes).to_string(),
         "BPServiceActorInfo": Value::Array(actors.collect()).to_string(),
         "VolumeInfo": Value::Object(volumes).to_string(),
-        "SecurityEnabled": false,
+        "SecurityEnabled": kerberos,
     });
     let class = "org.apache.hadoop.hdfs.server.datanode.DataNode";
     bean(

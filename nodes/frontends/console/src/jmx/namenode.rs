@@ -23,10 +23,10 @@ const ACTIVITY: &[(&str, &str)] = &[
     ("GetListingOps", "GetListing"),
 ];
 
-pub(crate) fn beans(snapshot: &Snapshot) -> Vec<Value> {
+pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool) -> Vec<Value> {
     let host = snapshot.member.address.host();
     let mut beans = process("NameNode", &host);
-    beans.push(status(snapshot));
+    beans.push(status(snapshot, kerberos));
     if let Ok(local) = &snapshot.local {
         beans.extend([
             namesystem(snapshot, &local.stats, &host),
@@ -50,14 +50,14 @@ pub(crate) fn beans(snapshot: &Snapshot) -> Vec<Value> {
     beans
 }
 
-fn status(snapshot: &Snapshot) -> Value {
+fn status(snapshot: &Snapshot, kerberos: bool) -> Value {
     let last = snapshot.changes.iter().rev();
     let mut last = last.filter(|change| change.active == snapshot.member.name);
     let attributes = json!({
         "State": snapshot.state().to_string(),
         "NNRole": "NameNode",
         "HostAndPort": snapshot.member.address.to_string(),
-        "SecurityEnabled": false,
+        "SecurityEnabled": kerberos,
         "LastHATransitionTime": last.next().map_or(0, |change| change.at_ms),
         "BytesWithFutureGenerationStamps": 0,
         "SlowPeersReport": null,
@@ -210,7 +210,9 @@ fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
     let (fs, stats) = (&snapshot.report.stats, &local.stats);
     let nodes = |predicate: &dyn Fn(&DatanodeStatus) -> bool| {
         let nodes = snapshot.report.nodes.iter().filter(|node| predicate(node));
-        let nodes: Map<String, Value> = nodes.map(node_info).collect();
+        let nodes: Map<String, Value> = nodes
+            .map(|node| node_info(node, snapshot.member.https))
+            .collect();
         Value::Object(nodes).to_string()
     };
     let software = &local.status.software;
@@ -259,7 +261,7 @@ fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
     )
 }
 
-fn node_info(node: &DatanodeStatus) -> (String, Value) {
+fn node_info(node: &DatanodeStatus, https: bool) -> (String, Value) {
     let space = node.space();
     let state = match node.state {
         DatanodeState::Decommissioning => "Decommission In Progress",
@@ -268,7 +270,7 @@ fn node_info(node: &DatanodeStatus) -> (String, Value) {
         state if state.is_in_maintenance() => "In Maintenance",
         _ => "In Service",
     };
-    let value = json!({
+    let mut value = json!({
         "infoAddr": node.http_address.to_string(),
         "xferaddr": node.address,
         "lastContact": node.last_contact_ms / 1000,
@@ -285,6 +287,9 @@ fn node_info(node: &DatanodeStatus) -> (String, Value) {
         "volfails": node.failed_volumes,
         "decommissioned": node.state == DatanodeState::Decommissioned,
     });
+    if https {
+        value["infoSecureAddr"] = node.http_address.to_string().into();
+    }
     (node.name.clone(), value)
 }
 

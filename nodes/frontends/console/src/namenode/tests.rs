@@ -19,7 +19,7 @@ use hadal_proto::erasure::GroupStats;
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_trace::{LogMode, init_logging, recent_log};
 use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
-use hadal_webhdfs::{Hosts, Peer};
+use hadal_webhdfs::{Credential, Hosts, Peer};
 use std::collections::BTreeMap;
 use tower_service::Service;
 
@@ -55,6 +55,7 @@ fn member(name: &str, port: u16) -> Member {
         name: name.into(),
         address: ([127, 0, 0, 1], port).into(),
         http: Some(([127, 0, 0, 1], port + 70).into()),
+        https: false,
     }
 }
 
@@ -204,6 +205,7 @@ fn server(snapshot: Snapshot, access: Access) -> Router {
         access_control,
         configuration: Vec::new(),
         has_webhdfs: true,
+        is_superuser: None,
     })
 }
 
@@ -221,6 +223,35 @@ async fn send(snapshot: Snapshot, access: Access, mut request: Request) -> (u16,
 
 async fn fetch(snapshot: Snapshot, path: &str) -> (u16, String) {
     get_from(snapshot, Access::default(), path).await
+}
+
+#[tokio::test]
+async fn logged_in_users_need_superuser_privileges_for_the_log_and_settings() {
+    let mut routes = routes(Console {
+        source: FakeSource(snapshot(HaState::Active)),
+        access_control: AccessControl::new(Access::default(), Hosts::default(), &[]),
+        configuration: Vec::new(),
+        has_webhdfs: true,
+        is_superuser: Some(Arc::new(|user: &str| Ok(user == "hdfs"))),
+    });
+    for path in ["log", "settings", "open-files"] {
+        for (name, status) in [(None, 403), (Some("ann"), 403), (Some("hdfs"), 200)] {
+            let mut request = Request::get(format!("/api/{path}?user.name=hdfs"));
+            if let Some(name) = name {
+                let user = ProxiedUser {
+                    name: name.into(),
+                    may_be_superuser: true,
+                    client: None,
+                };
+                let credential = Credential::Ticket {
+                    principal: format!("{name}@EXAMPLE.COM"),
+                };
+                request = request.extension(Authenticated { user, credential });
+            }
+            let response = routes.call(request.body(Body::empty()).unwrap()).await;
+            assert_eq!(response.unwrap().status().as_u16(), status, "{path}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,56 @@
+//! The logged-in user. With Kerberos on, requests are authenticated before they get here.
+
+use crate::json::{Json, error_response};
+use crate::options::SuperuserCheck;
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::MethodRouter;
+use hadal_webhdfs::Authenticated;
+use serde_json::{Value, json};
+
+/// Extracts the user, who is absent if Kerberos is off.
+pub(crate) type Session = Option<Extension<Authenticated>>;
+
+/// Serves `/api/session`.
+pub(crate) async fn reply(session: Session) -> Json<Value> {
+    let user = session.map(|Extension(login)| login.user.name);
+    Json(json!({"user": user}))
+}
+
+/// Restricts a route to the users who pass `check`, if there is one.
+pub(crate) fn for_superusers<S: Clone + Send + Sync + 'static>(
+    route: MethodRouter<S>,
+    check: Option<SuperuserCheck>,
+) -> MethodRouter<S> {
+    match check {
+        Some(check) => route.route_layer(from_fn_with_state(check, require_superuser)),
+        None => route,
+    }
+}
+
+async fn require_superuser(
+    State(check): State<SuperuserCheck>,
+    session: Session,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(Extension(login)) = session else {
+        return error_response(StatusCode::FORBIDDEN, &"the request is not authenticated");
+    };
+    let user = login.user.name.clone();
+    let lookup = tokio::task::spawn_blocking(move || check(&user)).await;
+    match lookup.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(true) => next.run(request).await,
+        Ok(false) => {
+            let reason = format!(
+                "Access denied for user {}. Superuser privilege is required",
+                login.user.name
+            );
+            error_response(StatusCode::FORBIDDEN, &reason)
+        }
+        Err(reason) => error_response(StatusCode::SERVICE_UNAVAILABLE, &reason),
+    }
+}

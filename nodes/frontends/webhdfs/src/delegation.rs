@@ -1,0 +1,73 @@
+//! Operations that issue, renew and cancel delegation tokens.
+
+use crate::authentication::Credential;
+use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
+use crate::namespace::empty_response;
+use crate::operation::TokenOperation;
+use crate::request::{Admitted, Nameservice};
+use crate::{json, url_token};
+use axum::response::{IntoResponse, Response};
+use hadal_client::Dfs;
+use hadal_hadoop::exception::INVALID_TOKEN;
+use serde_json::json;
+
+pub(crate) async fn reply(
+    nameservice: &Nameservice,
+    dfs: &Dfs,
+    admitted: &Admitted,
+    operation: TokenOperation,
+) -> Result<Response, RemoteException> {
+    let token = || {
+        url_token::decode(admitted.parameters.required("token")?)
+            .ok_or_else(|| RemoteException::new(INVALID_TOKEN, url_token::MALFORMED))
+    };
+    let value = match operation {
+        TokenOperation::Get => {
+            let text = issue(nameservice, dfs, admitted).await?;
+            json!({"Token": text.map(|text| json!({"urlString": text}))})
+        }
+        TokenOperation::Renew => {
+            let expires_ms = dfs.renew_delegation_token(&token()?).await?;
+            json!({"long": expires_ms})
+        }
+        TokenOperation::Cancel => {
+            dfs.cancel_delegation_token(&token()?).await?;
+            return empty_response();
+        }
+    };
+    Ok(json::reply(&value).into_response())
+}
+
+/// Returns a new token in its URL form. As in HDFS, there is none if Kerberos is off.
+async fn issue(
+    nameservice: &Nameservice,
+    dfs: &Dfs,
+    admitted: &Admitted,
+) -> Result<Option<String>, RemoteException> {
+    let Some(authenticator) = &nameservice.authenticator else {
+        return Ok(None);
+    };
+    let Some(Credential::Ticket { principal }) = &admitted.credential else {
+        let message = "delegation parameter is not null.";
+        return Err(RemoteException::new(ILLEGAL_ARGUMENT, message));
+    };
+    // Java clients send `null` for a missing value.
+    let text = |name: &str| admitted.parameters.text(name).filter(|it| *it != "null");
+    let user = admitted.user.name.as_str();
+    let renewer = authenticator
+        .user_name(text("renewer").unwrap_or(user))
+        .map_err(|reason| RemoteException::parameter("renewer", reason))?;
+    let (owner, real_user) = match admitted.real_user() {
+        Some(_) => (user, principal.as_str()),
+        None => (principal.as_str(), ""),
+    };
+    let token = dfs.delegation_token_for(owner, real_user, &renewer).await?;
+    let default_kind = if nameservice.https {
+        "SWEBHDFS delegation"
+    } else {
+        "WEBHDFS delegation"
+    };
+    let kind = text("kind").unwrap_or(default_kind);
+    let service = text("service").or(admitted.host.as_deref());
+    Ok(token.map(|token| url_token::encode(&token, kind, service.unwrap_or_default())))
+}

@@ -1,0 +1,271 @@
+//! Tests a server with HTTPS and Kerberos on. Cookies and grants stand in for tickets.
+
+use super::*;
+use crate::authentication::{Authenticated, wall_ms};
+use crate::cookie::Session;
+use crate::options::Kerberos;
+use axum::Extension;
+use axum::routing::get;
+use hadal_auth::LoginLog;
+use hadal_client::{ClientOptions, Identity};
+use hadal_hadoop::access::{Access, HadoopProtocol, Login};
+use hadal_quic::{ClusterCa, Validity};
+use hadal_types::Role;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
+use std::net::SocketAddr;
+use std::time::SystemTime;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+struct Server {
+    ca: ClusterCa,
+    identity: Identity,
+    address: SocketAddr,
+    authenticator: Arc<Authenticator>,
+    refusals: mpsc::Receiver<String>,
+}
+
+fn issue(ca: &ClusterCa, role: Role, host: &str) -> Identity {
+    let issued = ca
+        .issue(role, "nn1", &[host.into()], Validity::days(1))
+        .unwrap();
+    Identity::from_pem(
+        ca.certificate_pem(),
+        &issued.certificate_pem,
+        &issued.key_pem,
+        SystemTime::now(),
+    )
+    .unwrap()
+}
+
+async fn user_name(Extension(login): Extension<Authenticated>) -> String {
+    login.user.name
+}
+
+impl Server {
+    async fn start(role: Role, open_metrics: bool) -> Self {
+        let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
+        let identity = issue(&ca, role, "127.0.0.1");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (tx, refusals) = mpsc::channel(100);
+        let authenticator = Authenticator::new(Kerberos {
+            acceptor: None,
+            log: LoginLog::with_audit(move |login| drop(tx.try_send(login.cause.to_string()))),
+            identity: identity.clone(),
+            access: Access::default(),
+            nameservices: vec![("test".into(), ClientOptions::new([("nn1", address)]))],
+            https: true,
+            open_metrics,
+        })
+        .unwrap();
+        let routes = Router::new()
+            .route(
+                "/healthz",
+                get(|| async { (StatusCode::SERVICE_UNAVAILABLE, "/data is hung") }),
+            )
+            .route("/metrics", get(|| async { "metrics" }))
+            .fallback(user_name);
+        let current = identity.clone();
+        let https = Https::new(move || current.certified_key());
+        tokio::spawn(serve_secure(
+            listener,
+            routes,
+            Some(https),
+            Some(Arc::clone(&authenticator)),
+        ));
+        Self {
+            ca,
+            identity,
+            address,
+            authenticator,
+            refusals,
+        }
+    }
+
+    async fn connect(
+        &self,
+        host: &'static str,
+        version: &'static SupportedProtocolVersion,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let mut roots = RootCertStore::empty();
+        let ca = CertificateDer::from_pem_slice(self.ca.certificate_pem().as_bytes());
+        roots.add(ca.unwrap()).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let stream = TcpStream::connect(self.address).await?;
+        TlsConnector::from(Arc::new(config))
+            .connect(ServerName::try_from(host).unwrap(), stream)
+            .await
+    }
+
+    /// Returns the status and body of the response.
+    async fn send(&self, request: &str, headers: &str) -> (u16, String) {
+        let mut stream = self.connect("127.0.0.1", &TLS13).await.unwrap();
+        let request = format!("{request} HTTP/1.1\r\n{headers}Connection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        (head[9..12].parse().unwrap(), body.into())
+    }
+
+    fn cookie(&self) -> String {
+        let ann = Session {
+            user: "ann".into(),
+            principal: "ann@EXAMPLE.COM".into(),
+        };
+        let [_, cookie] = self
+            .authenticator
+            .cookies
+            .issue(&ann, Duration::MAX, wall_ms());
+        format!("Cookie: {cookie}\r\n")
+    }
+}
+
+#[tokio::test]
+async fn only_health_checks_and_open_metrics_need_no_login() {
+    let mut server = Server::start(Role::Namenode, false).await;
+    for request in [
+        "GET /",
+        "GET /metrics",
+        "GET /healthz/../jmx",
+        "GET /jmx?delegation=x&grant=x",
+        "OPTIONS /webhdfs/v1/",
+        "DELETE /webhdfs/v1/healthz?op=DELETE&user.name=hdfs",
+    ] {
+        assert_eq!(server.send(request, "").await.0, 401, "{request}");
+    }
+    assert!(
+        server
+            .refusals
+            .recv()
+            .await
+            .unwrap()
+            .contains("no credentials")
+    );
+    let (status, text) = server.send("GET /healthz", "").await;
+    assert!(status == 503 && !text.contains("/data"), "{text}");
+    assert_eq!(
+        server.send("GET /healthz", &server.cookie()).await.1,
+        "/data is hung"
+    );
+
+    let server = Server::start(Role::Namenode, true).await;
+    assert_eq!(server.send("GET /metrics", "").await.1, "metrics");
+}
+
+#[tokio::test]
+async fn user_name_is_ignored_and_only_webhdfs_has_proxy_users() {
+    let server = Server::start(Role::Namenode, false).await;
+    for (request, user) in [
+        ("GET /webhdfs/v1/?user.name=hdfs", "ann"),
+        ("GET /webhdfs/v1/?doas=bob", "bob"),
+        ("GET /api/log?doas=hdfs", "ann"),
+        ("OPTIONS /webhdfs/v1/", ""),
+    ] {
+        assert_eq!(
+            server.send(request, &server.cookie()).await,
+            (200, user.into())
+        );
+    }
+    let other_site = format!("{}Sec-Fetch-Site: cross-site\r\n", server.cookie());
+    assert_eq!(
+        server
+            .send("GET /webhdfs/v1/?op=GETDELEGATIONTOKEN", &other_site)
+            .await
+            .0,
+        403
+    );
+}
+
+#[tokio::test]
+async fn bad_credentials_are_refused_without_being_quoted() {
+    for (query, header) in [
+        ("delegation=SECRET", ""),
+        ("delegation=SECRET%ff", ""),
+        ("grant=SECRETAA", ""),
+        ("", "Authorization: Negotiate SECRET\r\n"),
+    ] {
+        let mut server = Server::start(Role::Namenode, false).await;
+        let (status, text) = server
+            .send(&format!("GET /webhdfs/v1/?{query}"), header)
+            .await;
+        let cause = server.refusals.recv().await.unwrap();
+        assert!(matches!(status, 400 | 403), "{status}");
+        assert!(
+            !text.contains("SECRET") && !cause.contains("SECRET"),
+            "{cause}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn grant_is_bound_to_its_user_file_nameservice_and_cluster() {
+    let server = Server::start(Role::Namenode, false).await;
+    let ann = Access::default()
+        .admit_authenticated(
+            Origin::unknown(),
+            HadoopProtocol::WebHdfs,
+            "ann",
+            None,
+            Login::Kerberos,
+        )
+        .unwrap();
+    let granted = |issuer: &Server, nameservice: &str| {
+        let query = format!("op=OPEN&namenoderpcaddress={nameservice}");
+        let query = issuer.authenticator.add_grant(&ann, "/f", &query).unwrap();
+        format!("GET /webhdfs/v1/f?{query}")
+    };
+    let valid = granted(&server, "test");
+    assert_eq!(server.send(&valid, "").await, (200, "ann".into()));
+    let foreign = Server::start(Role::Namenode, false).await;
+    for request in [
+        format!("{valid}&doas=hdfs"),
+        valid.replace("/f?", "/g?"),
+        granted(&server, "other"),
+        granted(&foreign, "test"),
+    ] {
+        assert_eq!(server.send(&request, "").await.0, 403);
+    }
+}
+
+#[tokio::test]
+async fn renewed_certificate_is_served_over_both_tls_versions() {
+    let server = Server::start(Role::Datanode, false).await;
+    assert!(server.connect("new.example.org", &TLS13).await.is_err());
+    server
+        .identity
+        .replace(&issue(&server.ca, Role::Datanode, "new.example.org"))
+        .unwrap();
+    for version in [&TLS12, &TLS13] {
+        assert!(server.connect("new.example.org", version).await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn user_certificate_cannot_impersonate_a_server() {
+    let server = Server::start(Role::Admin, false).await;
+    assert!(server.connect("127.0.0.1", &TLS13).await.is_err());
+}
+
+#[tokio::test]
+async fn silent_connections_make_room_for_users() {
+    let mut server = Server::start(Role::Namenode, false).await;
+    let mut silent = Vec::new();
+    for _ in 0..4 * PENDING_MAX {
+        silent.push(TcpStream::connect(server.address).await.unwrap());
+    }
+    assert_eq!(server.send("GET /", &server.cookie()).await.0, 200);
+    assert_eq!(silent[0].read(&mut [0]).await.unwrap(), 0);
+    assert!(server.refusals.recv().await.unwrap().contains("too many"));
+}

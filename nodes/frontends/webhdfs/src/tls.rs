@@ -1,0 +1,61 @@
+//! TLS settings for HTTPS.
+
+use rustls::ServerConfig;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use std::fmt;
+use std::sync::Arc;
+
+/// Serves TLS 1.2 and 1.3 with a certificate that can change at any time.
+#[derive(Clone, Debug)]
+pub struct Https(pub(crate) Arc<ServerConfig>);
+
+struct CurrentCertificate(Box<dyn Fn() -> Arc<CertifiedKey> + Send + Sync>);
+
+impl fmt::Debug for CurrentCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("CurrentCertificate")
+    }
+}
+
+impl ResolvesServerCert for CurrentCertificate {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some((self.0)())
+    }
+}
+
+impl Https {
+    /// `certificate` is called for each handshake, and must not block.
+    pub fn new(certificate: impl Fn() -> Arc<CertifiedKey> + Send + Sync + 'static) -> Self {
+        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the default provider supports the default versions")
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(CurrentCertificate(Box::new(certificate))));
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        Self(Arc::new(config))
+    }
+
+    /// Parses a PEM certificate chain, leaf first, and its private key.
+    ///
+    /// # Errors
+    /// Fails if either is malformed, or if they do not belong together.
+    pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<Arc<CertifiedKey>, String> {
+        // The PEM parser's errors can quote the file, which may contain the key.
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
+        let chain = chain
+            .ok()
+            .filter(|chain| !chain.is_empty())
+            .ok_or("found no PEM-encoded certificate")?;
+        let key = PrivateKeyDer::from_pem_slice(key)
+            .map_err(|_| "found no unencrypted PEM-encoded private key")?;
+        CertifiedKey::from_der(chain, key, &ring::default_provider())
+            .map(Arc::new)
+            .map_err(|error| {
+                format!("the key is unsupported or does not match the certificate: {error}")
+            })
+    }
+}
