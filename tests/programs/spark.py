@@ -7,7 +7,7 @@ from pyspark.sql import SparkSession
 
 file_system, *fail_over = sys.argv[1:]
 path = f"{file_system}/spark/numbers"
-spark = SparkSession.builder.master("local[2]").config("spark.ui.enabled", "false").getOrCreate()
+spark = SparkSession.builder.config("spark.ui.enabled", "false").getOrCreate()
 
 
 def numbers(first):

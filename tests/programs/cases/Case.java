@@ -13,7 +13,6 @@ import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.hdfs.DistributedFileSystem;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
 import org.apache.hadoop.hdfs.protocol.LocatedBlock;
-import org.apache.hadoop.security.UserGroupInformation;
 
 /** Shared helpers for the test cases that use Hadoop's Java client. Each case asserts the behavior of Apache HDFS. */
 abstract class Case {
@@ -44,9 +43,10 @@ abstract class Case {
 
   /** Creates a client with its own leases. The settings are alternating keys and values. */
   static DistributedFileSystem connect(String... settings) throws Exception {
-    return connectAs(UserGroupInformation.getLoginUser().getUserName(), settings);
+    return connectAs(null, settings);
   }
 
+  /** If the user is null, the client has the current user's name and credentials. */
   static DistributedFileSystem connectAs(String user, String... settings) throws Exception {
     Configuration conf = new HdfsConfiguration();
     for (int i = 0; i < settings.length; i += 2) {
