@@ -9,6 +9,7 @@ mod apache;
 mod block_reports;
 mod java;
 mod plan;
+mod privacy;
 mod results;
 pub mod striped;
 
@@ -21,7 +22,8 @@ use crate::hosts::{Host, Hosts, Process, finish};
 use crate::settings::Settings;
 use anyhow::{Context, Result};
 use java::{Java, Program};
-use plan::{Section, Setup, WARM_UP_ROUNDS};
+use plan::{Encryption, Section, Setup, WARM_UP_ROUNDS};
+use privacy::Realm;
 use results::{Comparison, Measurement};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -57,15 +59,19 @@ impl System {
 }
 
 /// Runs the comparison. `settings.operations` selects the workloads, and `settings.mtu` selects the
-/// network. Each table is passed to `keep` as soon as it is complete, so that earlier results
-/// survive a later failure.
+/// network. With `has_privacy`, both systems use Kerberos and encryption. Each table is passed to
+/// `keep` as soon as it is complete, so that earlier results survive a later failure.
 ///
 /// # Errors
 /// Returns an error if the process is not running as root, a cluster does not start, Maven cannot
 /// download a program, or a workload fails.
-pub fn run(settings: &Settings, mut keep: impl FnMut(Table) -> Result<()>) -> Result<()> {
+pub fn run(
+    settings: &Settings,
+    has_privacy: bool,
+    mut keep: impl FnMut(Table) -> Result<()>,
+) -> Result<()> {
     let java = Java::new()?;
-    for setup in plan::setups(&settings.operations, settings.mtu)? {
+    for setup in plan::setups(&settings.operations, settings.mtu, has_privacy)? {
         in_scratch_dir(settings, |dir| {
             run_setup(&setup, &java, dir, settings, &mut keep)
         })?;
@@ -87,17 +93,24 @@ fn run_setup(
     settings: &Settings,
     keep: &mut impl FnMut(Table) -> Result<()>,
 ) -> Result<()> {
-    let hosts = Hosts::create(setup.mtu)?;
+    let mut hosts = Hosts::create(setup.mtu)?;
+    let realm = (setup.encryption == Encryption::Privacy)
+        .then(|| Realm::start(&mut hosts, java, &dir.join("realm")))
+        .transpose()?;
+    let (hadal_settings, hdfs_settings) = realm
+        .as_ref()
+        .map(|realm| (realm.hadal_settings(), realm.hdfs_settings()))
+        .unwrap_or_default();
     let hadal_dir = dir.join("hadal");
-    let cluster = HostedCluster::start(&hosts, &binary()?, &hadal_dir)?;
+    let cluster = HostedCluster::start_with(&hosts, &binary()?, &hadal_dir, &hadal_settings)?;
     let systems = [
         System::of_hadal(cluster, &hadal_dir)?,
         apache::start(
             &hosts,
             java,
             &dir.join("hdfs"),
-            setup.is_hdfs_encrypted,
-            &[],
+            setup.encryption == Encryption::HdfsData,
+            &hdfs_settings,
         )?,
     ];
     for section in &setup.sections {

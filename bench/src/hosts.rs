@@ -31,6 +31,10 @@ impl Host {
         Ipv4Addr::new(10, 99, 0, self.0)
     }
 
+    pub(crate) fn name(self) -> String {
+        format!("host{}", self.0)
+    }
+
     pub(crate) fn namespace(self) -> String {
         format!("hadal-bench-{}-{}", std::process::id(), self.0)
     }
@@ -49,6 +53,8 @@ pub(crate) struct Hosts {
     sockets: tempfile::TempDir,
     /// The hosts that run a DataNode for each system. They include [`Host::SERVERS`].
     pub(crate) datanodes: &'static [Host],
+    /// Environment variables for every command.
+    pub(crate) environment: Vec<(&'static str, String)>,
 }
 
 impl Hosts {
@@ -66,6 +72,7 @@ impl Hosts {
                 .prefix("hadal-bench")
                 .tempdir_in("/run")?,
             datanodes,
+            environment: vec![("HADOOP_USER_NAME", "hdfs".into())],
         };
         let ip = |line: String| finish(Command::new("ip").args(line.split(' '))).map(drop);
         let (switch, system_info) = (Host::SWITCH.namespace(), nix::sys::utsname::uname()?);
@@ -91,7 +98,7 @@ impl Hosts {
                 } else {
                     "".into()
                 };
-                writeln!(names, "{} host{} {alias}", other.ip(), other.0)?;
+                writeln!(names, "{} {} {alias}", other.ip(), other.name())?;
             }
             fs::create_dir_all(host.etc())?;
             fs::write(host.etc().join("hosts"), names)?;
@@ -105,16 +112,12 @@ impl Hosts {
 
     /// Builds a command that runs `program` on a host. The environment makes Hadoop clients run as
     /// the superuser.
-    #[expect(
-        clippy::unused_self,
-        reason = "the namespace exists only as long as `self`"
-    )]
     pub(crate) fn command(&self, host: Host, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("ip");
         command
             .args(["netns", "exec", &host.namespace()])
             .arg(program);
-        command.env("HADOOP_USER_NAME", "hdfs").stdin(Stdio::null());
+        command.envs(self.environment.clone()).stdin(Stdio::null());
         command
     }
 

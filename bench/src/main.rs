@@ -97,6 +97,10 @@ enum BenchCommand {
         /// Redraw the page and the chart from the saved results instead of measuring.
         #[arg(long)]
         redraw: bool,
+        /// Run both systems with Kerberos and with encrypted RPC and block transfers. Also requires
+        /// the MIT KDC and a C compiler.
+        #[arg(long)]
+        privacy: bool,
     },
     /// Measure CPU time per GiB between network namespaces and throughput on degraded links, and
     /// write a report to `--out`. Requires root, iproute2 and a C compiler.
@@ -345,12 +349,13 @@ fn run_benchmarks(
     })
 }
 
-fn run_hdfs(options: &Options, command: String) -> Result<ExitCode> {
+fn run_hdfs(options: &Options, has_privacy: bool, command: String) -> Result<ExitCode> {
     let mut settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
     print_environment(&environment);
     let mut results = hdfs::Results {
         command,
+        has_privacy,
         environment,
         tables: Vec::new(),
     };
@@ -359,9 +364,13 @@ fn run_hdfs(options: &Options, command: String) -> Result<ExitCode> {
         .operations
         .iter()
         .any(|it| it == striped::OPERATION);
+    ensure!(
+        !(has_privacy && names_striped),
+        "--privacy does not support --op striped"
+    );
     settings.operations.retain(|it| it != striped::OPERATION);
     if !names_striped || !settings.operations.is_empty() {
-        hdfs::run(&settings, |table| {
+        hdfs::run(&settings, has_privacy, |table| {
             println!("{table}");
             results.tables.push(table);
             // A partial run must not overwrite the published page.
@@ -371,7 +380,7 @@ fn run_hdfs(options: &Options, command: String) -> Result<ExitCode> {
             Ok(())
         })?;
     }
-    if is_full_run || names_striped {
+    if (is_full_run && !has_privacy) || names_striped {
         let table = striped::run(&settings)?;
         println!("{table}");
         let page = striped::page(&results.command, &results.environment, &table);
@@ -466,10 +475,14 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
         BenchCommand::Goals => run_goals(&arguments.options, command),
-        BenchCommand::Hdfs { redraw: false } => run_hdfs(&arguments.options, command),
-        BenchCommand::Hdfs { redraw: true } => {
-            hdfs::Results::redraw(&arguments.options.out).map(|()| ExitCode::SUCCESS)
-        }
+        BenchCommand::Hdfs {
+            redraw: false,
+            privacy,
+        } => run_hdfs(&arguments.options, *privacy, command),
+        BenchCommand::Hdfs {
+            redraw: true,
+            privacy,
+        } => hdfs::Results::redraw(&arguments.options.out, *privacy).map(|()| ExitCode::SUCCESS),
         BenchCommand::Network { baseline } => {
             run_network(&arguments.options, baseline.as_deref(), &command)
         }

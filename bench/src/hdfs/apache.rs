@@ -21,17 +21,21 @@ pub(super) fn start(
     for page in ["hdfs", "datanode", "journal", "static"] {
         fs::create_dir_all(conf.join("webapps").join(page))?;
     }
-    let core = [
+    let mut core = vec![
         ("fs.defaultFS", "hdfs://apache".into()),
         ("hadoop.tmp.dir", dir.display().to_string()),
     ];
-    fs::write(conf.join("core-site.xml"), xml(&core))?;
     let mut site = hdfs_site(hosts, is_encrypted);
-    site.extend(
-        overrides
-            .iter()
-            .map(|&(name, value)| (name, value.to_owned())),
-    );
+    for &(name, value) in overrides {
+        // Clients log in before they load `hdfs-site.xml`.
+        let file = if name.starts_with("hadoop.") {
+            &mut core
+        } else {
+            &mut site
+        };
+        file.push((name, value.to_owned()));
+    }
+    fs::write(conf.join("core-site.xml"), xml(&core))?;
     fs::write(conf.join("hdfs-site.xml"), xml(&site))?;
     let hdfs = |host, class: &str, arguments: &[&str]| -> Result<_> {
         let mut command = java.hdfs(hosts, host, &conf)?;

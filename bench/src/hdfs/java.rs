@@ -3,7 +3,7 @@
 use super::System;
 use super::plan::Workload;
 use crate::hosts::{Host, Hosts, Process, finish};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use std::fs;
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};
@@ -144,6 +144,37 @@ impl Java {
     /// Like [`Self::command`], but for HDFS's own daemons and tools.
     pub(super) fn hdfs(&self, hosts: &Hosts, host: Host, conf: &Path) -> Result<Command> {
         Ok(self.command(hosts, host, conf, &self.libraries(&CALLS)?))
+    }
+
+    /// Returns the output of `hadoop checknative`.
+    pub(super) fn check_native(&self, hosts: &Hosts) -> Result<String> {
+        let mut java = self.hdfs(hosts, Host::CLIENT, &self.dir)?;
+        finish(java.arg("org.apache.hadoop.util.NativeLibraryChecker"))
+    }
+
+    /// Makes Hadoop's OpenSSL codec work on `hosts`, by building an adapter for OpenSSL 3 in `dir`.
+    /// Otherwise, Hadoop silently falls back to Java's AES.
+    pub(super) fn enable_openssl(&self, hosts: &mut Hosts, dir: &Path) -> Result<()> {
+        let mut compiler = Command::new("cc");
+        compiler.current_dir(SOURCES).args([
+            "-shared",
+            "-fPIC",
+            "-O2",
+            "libcrypto.c",
+            "-l:libcrypto.so.3",
+        ]);
+        finish(compiler.arg("-o").arg(dir.join("libcrypto.so"))).context(
+            "Hadoop's OpenSSL codec needs a C compiler and OpenSSL 3: install gcc and libssl3",
+        )?;
+        hosts
+            .environment
+            .push(("LD_LIBRARY_PATH", dir.display().to_string()));
+        let report = self.check_native(hosts)?;
+        ensure!(
+            report.contains("openssl: true"),
+            "Hadoop cannot load OpenSSL:\n{report}"
+        );
+        Ok(())
     }
 
     /// Compiles a program and starts it as a client of `system`.

@@ -103,12 +103,20 @@ const HBASE_WORKLOADS: [Workload; 2] = [
     Workload::new("hbase-read", "randomRead", 4, 12_000, 4 * KIB).after("hbase-write"),
 ];
 
+/// What is encrypted, apart from the traffic between Hadal's nodes, which always is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Encryption {
+    Off,
+    /// HDFS's block transfers.
+    HdfsData,
+    /// RPC and block transfers in both systems, with Kerberos.
+    Privacy,
+}
+
 /// A network configuration with both clusters running on it.
 pub(super) struct Setup {
     pub(super) mtu: u16,
-    /// Whether HDFS encrypts data transfers. This does not affect Hadal, which always encrypts
-    /// traffic between its nodes and never encrypts traffic to Hadoop clients.
-    pub(super) is_hdfs_encrypted: bool,
+    pub(super) encryption: Encryption,
     pub(super) sections: Vec<Section>,
     /// Whether to run [`REPORTS`] after the other workloads. That workload runs last because it
     /// leaves fake DataNodes registered with HDFS.
@@ -129,13 +137,13 @@ impl Section {
         } else {
             "a DataNode host"
         };
-        let hdfs = if setup.is_hdfs_encrypted {
-            "with"
-        } else {
-            "without"
+        let encryption = match setup.encryption {
+            Encryption::Off => "HDFS without encryption",
+            Encryption::HdfsData => "HDFS with encryption",
+            Encryption::Privacy => "Kerberos and privacy",
         };
         format!(
-            "{} on {location}, MTU {}, HDFS {hdfs} encryption",
+            "{} on {location}, MTU {}, {encryption}",
             self.program.title, setup.mtu
         )
     }
@@ -143,7 +151,7 @@ impl Section {
 
 /// Returns the setups to run. If `names` is not empty, only the named workloads and their
 /// dependencies are included. If `mtu` is set, only setups with that MTU are included.
-pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
+pub(super) fn setups(names: &[String], mtu: Option<u16>, has_privacy: bool) -> Result<Vec<Setup>> {
     let all: Vec<_> = [
         &CALL_WORKLOADS[..],
         &SPARK_WORKLOADS,
@@ -182,9 +190,9 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
             workloads,
         })
     };
-    let setup = |mtu, is_hdfs_encrypted, sections: Vec<Option<Section>>| Setup {
+    let setup = |mtu, encryption, sections: Vec<Option<Section>>| Setup {
         mtu,
-        is_hdfs_encrypted,
+        encryption,
         sections: sections.into_iter().flatten().collect(),
         has_reports: false,
     };
@@ -212,18 +220,29 @@ pub(super) fn setups(names: &[String], mtu: Option<u16>) -> Result<Vec<Setup>> {
         section(&SPARK, Host::FIRST, &SPARK_WORKLOADS),
         section(&HBASE, Host::FIRST, &HBASE_WORKLOADS),
     ];
-    let mut setups = vec![
-        Setup {
-            has_reports: is_named(&&REPORTS),
-            ..setup(1500, false, standard_sections)
-        },
-        setup(1500, true, vec![data_section(Host::CLIENT)]),
-        setup(9000, false, vec![data_section(Host::CLIENT)]),
-        setup(1500, false, applications),
-    ];
+    let encryption = if has_privacy {
+        Encryption::Privacy
+    } else {
+        Encryption::Off
+    };
+    let mut setups = vec![Setup {
+        has_reports: is_named(&&REPORTS),
+        ..setup(1500, encryption, standard_sections)
+    }];
+    if !has_privacy {
+        setups.extend([
+            setup(1500, Encryption::HdfsData, vec![data_section(Host::CLIENT)]),
+            setup(9000, Encryption::Off, vec![data_section(Host::CLIENT)]),
+            setup(1500, Encryption::Off, applications),
+        ]);
+    }
     setups.retain(|setup| {
         (setup.has_reports || !setup.sections.is_empty()) && mtu.is_none_or(|mtu| mtu == setup.mtu)
     });
+    ensure!(
+        !has_privacy || !setups.is_empty(),
+        "nothing to measure: --privacy supports only --mtu 1500, and does not run Spark or HBase"
+    );
     ensure!(
         !setups.is_empty(),
         "nothing to measure: all workloads support --mtu 1500, but only {DATA_WORKLOAD_NAMES:?} support --mtu 9000"
@@ -237,7 +256,7 @@ mod tests {
 
     #[test]
     fn selecting_a_workload_includes_its_dependency() {
-        let [setup] = &setups(&["list-1000".into()], None).unwrap()[..] else {
+        let [setup] = &setups(&["list-1000".into()], None, false).unwrap()[..] else {
             panic!("expected exactly one setup with listings")
         };
         let names: Vec<_> = setup
@@ -247,7 +266,7 @@ mod tests {
             .map(|it| it.name)
             .collect();
         assert_eq!(names, ["mkdirs", "list-1000"]);
-        assert!(setups(&["lsit".into()], None).is_err());
-        assert!(setups(&["stat".into()], Some(9000)).is_err());
+        assert!(setups(&["lsit".into()], None, false).is_err());
+        assert!(setups(&["stat".into()], Some(9000), false).is_err());
     }
 }

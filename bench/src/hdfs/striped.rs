@@ -115,10 +115,8 @@ pub fn run(settings: &Settings) -> Result<Table> {
 
 fn run_in(dir: &Path, java: &Java, rounds: usize) -> Result<Table> {
     let hosts = Hosts::with_datanodes(1500, &DATANODES)?;
-    let mut checker = java.hdfs(&hosts, Host::CLIENT, dir)?;
     ensure!(
-        finish(checker.arg("org.apache.hadoop.util.NativeLibraryChecker"))?
-            .contains("ISA-L:   true"),
+        java.check_native(&hosts)?.contains("ISA-L:   true"),
         "Hadoop cannot load ISA-L, and would use its much slower Java coder: install libisal2"
     );
     let (hadal_dir, delay) = (dir.join("hadal"), format!("{}s", CHECK_DELAY.as_secs()));
