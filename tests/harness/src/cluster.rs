@@ -40,6 +40,8 @@ pub struct TestCluster {
     dir: TempDir,
     ports: Ports,
     environment: Vec<(String, String)>,
+    /// Additional options for `hadal dev`.
+    options: &'static [&'static str],
     nameservices: u16,
     /// Number of NameNodes per nameservice.
     namenodes: u16,
@@ -75,7 +77,7 @@ impl TestCluster {
     ///
     /// Panics if the cluster does not become ready.
     pub fn start_federated(nameservices: u16, namenodes: u16, datanodes: u16) -> Self {
-        Self::launch(nameservices, namenodes, datanodes, &[])
+        Self::launch(nameservices, namenodes, datanodes, &[], &[])
     }
 
     /// Like [`TestCluster::start`], but sets these environment variables for all nodes and
@@ -85,7 +87,18 @@ impl TestCluster {
     ///
     /// Panics if the cluster does not become ready.
     pub fn start_with_environment(datanodes: u16, variables: &[(&str, &str)]) -> Self {
-        Self::launch(1, 1, datanodes, variables)
+        Self::launch(1, 1, datanodes, variables, &[])
+    }
+
+    /// Starts a cluster with one DataNode that requires Kerberos, privacy and HTTPS. `variables`
+    /// are set for all nodes and commands.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the MIT KDC is not installed or the cluster does not become ready.
+    pub fn start_with_kerberos(namenodes: u16, variables: &[(&str, &str)]) -> Self {
+        let options = &["--kerberos", "--protection", "privacy"];
+        Self::launch(1, namenodes, 1, variables, options)
     }
 
     fn launch(
@@ -93,10 +106,12 @@ impl TestCluster {
         namenodes: u16,
         datanodes: u16,
         variables: &[(&str, &str)],
+        options: &'static [&'static str],
     ) -> Self {
         let dir = tempfile::tempdir().expect("cannot create a temporary directory");
         let cluster = Self {
             _reaper: Reaper::over(dir.path()),
+            options,
             nameservices,
             namenodes,
             dir,
@@ -120,7 +135,8 @@ impl TestCluster {
             .args(["--port-base", &self.ports.base().to_string()])
             .args(["--nameservices", &self.nameservices.to_string()])
             .args(["--namenodes", &self.namenodes.to_string()])
-            .args(["--datanodes", &self.datanodes.to_string()]);
+            .args(["--datanodes", &self.datanodes.to_string()])
+            .args(self.options);
         run(&mut command)
     }
 

@@ -1,5 +1,5 @@
 //! Tests with unmodified Hadoop clients from Maven Central. These tests require Maven and JDK 17 or
-//! newer. Run them with `cargo test -p harness --test clusters -- --ignored`.
+//! newer. Run them with `cargo test -p harness --test clusters -- --ignored hadoop::`.
 
 use harness::{Roles, TestClient, TestCluster, run, take_turn};
 use nix::sys::signal::Signal;

@@ -19,6 +19,7 @@ mod hadoop;
 mod handbook;
 mod identity;
 mod journal;
+mod kerberos;
 mod large_trees;
 mod library;
 mod local_reads;

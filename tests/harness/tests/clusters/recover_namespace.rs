@@ -9,7 +9,7 @@ use std::process::Command;
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
 /// Recursively finds the files under `dir` whose names begin with `start`.
-fn find(dir: &PathBuf, start: &str, found: &mut Vec<PathBuf>) {
+pub(crate) fn find(dir: &PathBuf, start: &str, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir)
         .expect("the directory is readable")
         .flatten()

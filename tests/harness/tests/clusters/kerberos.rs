@@ -1,0 +1,54 @@
+//! Attacks a cluster that requires Kerberos and privacy. These tests need the MIT KDC, `kinit` and
+//! curl. Run them with `cargo test -p harness --test clusters -- --ignored kerberos::`.
+//!
+//! [`Target::attack`] checks what must hold for every attack. Starting a cluster takes much longer
+//! than attacking it, so each test runs several attacks.
+
+mod blocks;
+mod connection;
+mod logins;
+mod rpc;
+mod secrets;
+mod target;
+mod tickets;
+mod tokens;
+mod web;
+
+use target::Target;
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
+fn attacks_are_refused_and_audited() {
+    let rule = "[{ name = 'alice', hosts = ['*'], users = ['bob'] }]";
+    let target = Target::start(1, &[("HADAL_HADOOP__PROXY_USERS", rule)]);
+    logins::no_credentials(&target);
+    web::anonymous_requests(&target);
+    logins::downgrades(&target);
+    logins::foreign_realm(&target);
+    logins::expired_ticket(&target);
+    logins::replayed_ticket(&target);
+    logins::forbidden_proxy_user(&target);
+    logins::tampered_messages(&target);
+    tokens::forged(&target);
+    tokens::cancelled(&target);
+    blocks::unauthorized_reads(&target);
+    web::misused_grant(&target);
+    web::forged_cookie(&target);
+    logins::flood(&target);
+    secrets::assert_none_leaked(&target);
+}
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
+fn expired_token_is_refused() {
+    let target = Target::start(1, &[("HADAL_SECURITY__TOKEN_MAX_LIFETIME", "100ms")]);
+    tokens::expired(&target);
+}
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
+fn tokens_and_cancellations_survive_failover_and_restart() {
+    let mut target = Target::start(2, &[("HADAL_SECURITY__TOKEN_KEY_INTERVAL", "1ms")]);
+    tokens::failover_and_restart(&mut target);
+    secrets::assert_none_leaked(&target);
+}
