@@ -5,6 +5,7 @@ use crate::process::{
     Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
     warn_about_unknown_nameservices,
 };
+use crate::security::NodeSecurity;
 use crate::{NodeArgs, bind, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
@@ -268,7 +269,8 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let endpoints = Endpoints::new(&section.address, bind, identity, transport);
     let (first, others) = hadal_datanode::federated_shards(settings);
     let report_times = Arc::new(first.report_times());
-    let mut front_ends = hadoop::datanode_front_ends(&config, shards)?.into_iter();
+    let security = NodeSecurity::for_datanode(&config);
+    let mut front_ends = hadoop::datanode_front_ends(&config, shards, &security)?.into_iter();
     let mut next_front_end = || front_ends.next().unwrap_or_else(|| Box::new(drop));
     let first_front_end = next_front_end();
     let mut side_shards: Vec<SideShard> = Vec::new();
@@ -287,7 +289,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         || endpoints.listening(0),
         first.is_shutting_down(),
         |env| async {
-            http::start_for_datanode(&config, &id, &endpoints.identity, report_times)?;
+            http::start_for_datanode(&config, &id, &endpoints.identity, report_times, &security)?;
             let local = if local_reads {
                 domain_socket::open(&env)
             } else {

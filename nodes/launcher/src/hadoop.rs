@@ -83,7 +83,7 @@ pub(crate) fn datanode_front_ends(
         is_stopping: crate::process::is_stopping,
         is_superuser: superuser_check(config),
         transfer_sasl: transfer_sasl(config, port),
-        weak_ciphers: crate::security::ciphers(&config.security.weak_ciphers),
+        weak_ciphers: ciphers(&config.security.weak_ciphers),
         require_aes: config.security.require_aes,
         login_log: security.log.clone(),
         audit_token_errors: config.security.kerberos,
@@ -116,7 +116,7 @@ fn transfer_sasl(config: &Config, port: u16) -> Option<SaslPolicy> {
     if settings.encrypt_data_transfer {
         return Some(SaslPolicy::EncryptionKey);
     }
-    let levels = crate::security::protections(&settings.data_transfer_protection);
+    let levels = protections(&settings.data_transfer_protection);
     if !settings.kerberos || levels.is_empty() {
         return None;
     }

@@ -4,6 +4,7 @@ use crate::process::{
     Endpoints, SideShard, identity, load, member, run_daemon, spawn_side_shard,
     warn_about_unknown_nameservices,
 };
+use crate::security::NodeSecurity;
 use crate::{NodeArgs, bind, http};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Member};
@@ -50,11 +51,17 @@ impl Journal {
     fn start_http(&self) -> Result<()> {
         let disk = self.settings.disk_status.clone();
         let problem = Box::new(move || disk.problem());
+        let security = self
+            .member
+            .http
+            .as_ref()
+            .map(|http| NodeSecurity::for_web_ui(&self.config, http, &self.member.address));
         http::start_for_journalnode(
             &self.config,
             &self.member,
             &self.endpoints.identity,
             problem,
+            &security.unwrap_or_default(),
         )
     }
 

@@ -22,6 +22,7 @@ mod listed_names;
 mod namenode;
 mod process;
 mod proxy_users;
+mod security;
 mod startup_options;
 mod watch;
 
@@ -33,6 +34,9 @@ pub use datanode::{accept_volumes, datanode, datanode_shards};
 pub use journalnode::journalnode;
 pub use namenode::namenode;
 pub use process::{endpoint, transport};
+pub use security::{
+    default_realm, host_name, http_principal, name_rules, namenode_principal, reachable,
+};
 pub use startup_options::{
     FormatArgs, bootstrap_standby, format, initialize_shared_edits, recover, roll_back,
 };

@@ -4,6 +4,7 @@ use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
     Endpoints, SideShard, identity, load_for_namenode, member, run_daemon, spawn_side_shard,
 };
+use crate::security::NodeSecurity;
 use crate::{
     NodeArgs, audit, bind, groups, hadoop, helpers, hosts, http, listed_names, proxy_users,
 };
@@ -311,12 +312,14 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let extra_shards = u8::try_from(shards.saturating_sub(1))
         .unwrap_or(u8::MAX)
         .min(NETWORK_SHARDS_MAX);
+    let security = NodeSecurity::for_namenode(&config, member, settings.audit.clone())?;
     let mut front_ends = hadoop::namenode_front_ends(
         &config,
         member,
         &endpoints.identity,
         groups,
         extra_shards.max(1).into(),
+        &security,
     )?;
     let (network, arrivals) = match NonZeroU8::new(extra_shards) {
         None => (Vec::new(), None),
@@ -354,7 +357,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         make_endpoint,
         || false,
         |env| async {
-            http::start_for_namenode(&config, member, &endpoints.identity)?;
+            http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
             // If there are no network shards, one front end is left over and runs on this shard.
             threads.front_end = front_ends.pop().map(|front_end| on_shard(front_end, &env));
             Ok(hadal_namenode::run_with(env, settings, threads).await?)

@@ -5,7 +5,7 @@
 //! A module imports only from modules listed below it.
 //!
 //! * `log`: [`LoginLog`], which records refused logins and the use of weak ciphers.
-//! * `pending`: [`PendingLogins`], which limits the connections that have not logged in yet.
+//! * `pending`: [`PendingConnections`], which limits the connections that have not logged in yet.
 //! * `sasl`: the GSSAPI and DIGEST-MD5 mechanisms, and the message protection that they negotiate.
 //! * `kerberos`: accepts tickets on dedicated threads.
 //! * `error`: [`AuthError`].
@@ -25,7 +25,7 @@ pub mod sasl;
 
 pub use error::AuthError;
 pub use log::{LoginLog, RefusedLogin};
-pub use pending::{PendingLogin, PendingLogins};
+pub use pending::{PendingConnection, PendingConnections};
 pub use principal::{NameError, Principal};
 pub use protection::{Protection, WeakCipher};
 pub use rules::NameRules;

@@ -1,4 +1,4 @@
-//! Limits the number of connections that have not logged in yet.
+//! Limits the number of connections that clients can hold open without using them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,49 +6,51 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The unfinished logins. A new one never waits: if the table is full, it evicts the oldest login
-/// of the address that has the most. A flood therefore displaces its own connections, and even a
-/// client on the flooding host has time to log in before it becomes the oldest.
-pub struct PendingLogins {
+/// The connections that have yet to log in or to send a request. A new one never waits: if the
+/// table is full, it evicts the oldest connection of the address that has the most. A flood
+/// therefore displaces its own connections, and even a client on the flooding host has time to log
+/// in before it becomes the oldest.
+pub struct PendingConnections {
     max: usize,
     table: Mutex<Table>,
 }
 
-/// One address's logins by order of arrival. Dropping a receiver evicts its login.
-type Logins = BTreeMap<u64, oneshot::Receiver<()>>;
+/// One address's entries by order of arrival. Dropping a receiver evicts its connection.
+type Entries = BTreeMap<u64, oneshot::Receiver<()>>;
 
 #[derive(Default)]
 struct Table {
     arrivals: u64,
     len: usize,
-    by_address: BTreeMap<IpAddr, Logins>,
-    /// Each address with its number of logins and its oldest login. The last entry is evicted next.
+    by_address: BTreeMap<IpAddr, Entries>,
+    /// Each address with its number of entries and its oldest entry. The last entry is evicted next.
     ranking: BTreeSet<(usize, Reverse<u64>, IpAddr)>,
 }
 
 impl Table {
-    fn update(&mut self, address: IpAddr, change: impl FnOnce(&mut Logins)) {
-        let rank = |logins: &Logins| Some((logins.len(), Reverse(*logins.keys().next()?), address));
-        let mut logins = self.by_address.remove(&address).unwrap_or_default();
-        if let Some(rank) = rank(&logins) {
-            self.len -= logins.len();
+    fn update(&mut self, address: IpAddr, change: impl FnOnce(&mut Entries)) {
+        let rank =
+            |entries: &Entries| Some((entries.len(), Reverse(*entries.keys().next()?), address));
+        let mut entries = self.by_address.remove(&address).unwrap_or_default();
+        if let Some(rank) = rank(&entries) {
+            self.len -= entries.len();
             self.ranking.remove(&rank);
         }
-        change(&mut logins);
-        if let Some(rank) = rank(&logins) {
-            self.len += logins.len();
+        change(&mut entries);
+        if let Some(rank) = rank(&entries) {
+            self.len += entries.len();
             self.ranking.insert(rank);
-            self.by_address.insert(address, logins);
+            self.by_address.insert(address, entries);
         }
     }
 
     fn remove(&mut self, address: IpAddr, number: u64) {
-        self.update(address, |logins| drop(logins.remove(&number)));
+        self.update(address, |entries| drop(entries.remove(&number)));
     }
 }
 
-impl PendingLogins {
-    /// Creates a table for at most `max` unfinished logins.
+impl PendingConnections {
+    /// Creates a table for at most `max` connections.
     pub fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
@@ -61,7 +63,7 @@ impl PendingLogins {
     }
 
     /// Registers a new connection, evicting another one if the table is full.
-    pub fn enter(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
+    pub fn enter(self: &Arc<Self>, address: IpAddr) -> PendingConnection {
         let (tx, rx) = oneshot::channel();
         let mut table = self.table();
         if table.len >= self.max
@@ -71,8 +73,8 @@ impl PendingLogins {
         }
         table.arrivals += 1;
         let number = table.arrivals;
-        table.update(address, |logins| drop(logins.insert(number, rx)));
-        PendingLogin {
+        table.update(address, |entries| drop(entries.insert(number, rx)));
+        PendingConnection {
             owner: Arc::clone(self),
             address,
             number,
@@ -82,21 +84,21 @@ impl PendingLogins {
 }
 
 /// Holds a connection's entry in the table until it is dropped.
-pub struct PendingLogin {
-    owner: Arc<PendingLogins>,
+pub struct PendingConnection {
+    owner: Arc<PendingConnections>,
     address: IpAddr,
     number: u64,
     tx: oneshot::Sender<()>,
 }
 
-impl PendingLogin {
+impl PendingConnection {
     /// Completes when the connection must close to make room for another one.
     pub async fn evicted(&mut self) {
         self.tx.closed().await;
     }
 }
 
-impl Drop for PendingLogin {
+impl Drop for PendingConnection {
     fn drop(&mut self) {
         self.owner.table().remove(self.address, self.number);
     }
@@ -107,18 +109,18 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
 
-    /// Starts a login from each host in turn, and returns the positions of those that remain.
-    fn survivors(pending: &Arc<PendingLogins>, hosts: &[u8]) -> Vec<usize> {
+    /// Connects from each host in turn, and returns the positions of those that remain.
+    fn survivors(pending: &Arc<PendingConnections>, hosts: &[u8]) -> Vec<usize> {
         let enter = |host: &u8| pending.enter([10, 0, 0, *host].into());
-        let mut logins: Vec<_> = hosts.iter().map(enter).collect();
+        let mut entries: Vec<_> = hosts.iter().map(enter).collect();
         (0..hosts.len())
-            .filter(|at| logins[*at].evicted().now_or_never().is_none())
+            .filter(|at| entries[*at].evicted().now_or_never().is_none())
             .collect()
     }
 
     #[test]
-    fn oldest_login_of_the_busiest_address_is_evicted() {
-        let pending = PendingLogins::new(3);
+    fn oldest_connection_of_the_busiest_address_is_evicted() {
+        let pending = PendingConnections::new(3);
         assert_eq!(survivors(&pending, &[1, 2, 2, 2, 2, 2]), [0, 4, 5]);
         assert_eq!(survivors(&pending, &[1, 2, 2, 3]), [0, 2, 3]);
         assert_eq!(survivors(&pending, &[2, 1, 3, 4]), [1, 2, 3]);

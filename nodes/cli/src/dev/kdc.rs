@@ -214,7 +214,7 @@ exec {program} -r {REALM} -p admin "$@"
     /// Returns the command that runs the KDC in the foreground and logs to standard error.
     pub(super) fn server(&self) -> Result<Command> {
         let mut command = self.command("krb5kdc")?;
-        command.arg("-n");
+        command.args(["-n", "-P"]).arg(self.dir.join("kdc/pid"));
         Ok(command)
     }
 

@@ -1,11 +1,12 @@
 //! Translates the `[security]` section into Hadoop's properties.
 
 use anyhow::{Context, Result};
-use hadal_auth::{Principal, kerberos};
+use hadal_auth::Principal;
 use hadal_config::Address;
 use hadal_config::config::Cluster;
 use hadal_config::security::{Protection, Security};
-use std::net::IpAddr;
+use hadal_launcher::{default_realm, host_name};
+use std::net::{IpAddr, SocketAddr};
 
 /// A Hadoop property that corresponds to one setting.
 pub(super) struct Property {
@@ -171,21 +172,9 @@ fn realm(security: &Security) -> Result<String> {
     }
 }
 
-/// Selects the configured `krb5.conf` for this process, and returns its default realm.
-pub(super) fn default_realm(security: &Security) -> Result<String, kerberos::Error> {
-    if !security.krb5_conf.as_os_str().is_empty() {
-        kerberos::use_config(&security.krb5_conf);
-    }
-    kerberos::default_realm()
-}
-
 /// Looks up the host name of `ip`, in the form that principals use.
 pub(super) fn reverse_lookup(ip: IpAddr) -> Option<String> {
-    // /etc/hosts often lists other names for this address first.
-    if ip == std::net::Ipv4Addr::LOCALHOST {
-        return Some("localhost".into());
-    }
-    let name = dns_lookup::lookup_addr(&ip).ok()?;
+    let name = host_name(&SocketAddr::new(ip, 0).into()).ok()?;
     Some(name.to_ascii_lowercase())
 }
 

@@ -2,9 +2,9 @@
 
 use crate::options::Options;
 use crate::protected::Security;
-use crate::waiting::IdleConnections;
 use async_channel::Sender;
 use bytes::BytesMut;
+use hadal_auth::PendingConnections;
 use hadal_auth::RefusedLogin;
 use hadal_datanode::LocalShard;
 use hadal_env::Sockets;
@@ -50,9 +50,9 @@ pub(crate) enum Job<D> {
 /// Settings and limits that apply to the whole DataNode.
 pub(crate) struct ServerContext<D> {
     pub(crate) options: Options,
-    pub(crate) waiting: IdleConnections,
+    pub(crate) waiting: Arc<PendingConnections>,
     /// Idle connections that have completed a handshake. Anonymous clients cannot evict them.
-    pub(crate) logged_in: IdleConnections,
+    pub(crate) logged_in: Arc<PendingConnections>,
     /// Permits for large packets, one per KiB.
     pub(crate) large_packets: Arc<Semaphore>,
     /// Job queues, indexed by shard.
@@ -65,8 +65,8 @@ impl<D> ServerContext<D> {
         // Always leave room for at least one maximum-size packet.
         let large_packets = options.large_packets.max(2 * PACKET_LEN_MAX);
         Self {
-            waiting: IdleConnections::new(options.waiting_max),
-            logged_in: IdleConnections::new(options.waiting_max),
+            waiting: PendingConnections::new(options.waiting_max),
+            logged_in: PendingConnections::new(options.waiting_max),
             large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
             log_limit: LogLimit::default(),
             inboxes,

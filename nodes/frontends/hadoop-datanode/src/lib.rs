@@ -29,7 +29,6 @@ mod short_circuit;
 mod status;
 mod target;
 mod transfer;
-mod waiting;
 mod write;
 
 pub use front_end::FrontEnd;

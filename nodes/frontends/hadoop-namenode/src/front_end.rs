@@ -1,8 +1,8 @@
 //! Per-shard front end state, and the state that all shards share.
 
 use crate::options::Options;
-use crate::pending::{PendingLogin, PendingLogins};
 use async_channel::Sender;
+use hadal_auth::{PendingConnection, PendingConnections};
 use hadal_env::Sockets;
 use hadal_hadoop::client::DIFF_REPORTS_MAX;
 use hadal_namenode::LocalCalls;
@@ -24,7 +24,7 @@ pub(crate) struct Admission {
 /// The limit that a connection counts against.
 pub(crate) enum Slot {
     /// The client has yet to authenticate.
-    Pending(PendingLogin),
+    Pending(PendingConnection),
     Admitted {
         _admission: Admission,
     },
@@ -50,7 +50,7 @@ pub(crate) struct ServerContext<D> {
     /// Connection counts per address. Hadoop clients can claim any user name, so limits can only be
     /// enforced by address.
     pub(crate) hosts: ConnectionCounts<IpAddr>,
-    pub(crate) logins: Arc<PendingLogins>,
+    pub(crate) logins: Arc<PendingConnections>,
     /// Total size of partial requests and unsent responses across all connections, in bytes.
     pub(crate) buffered: AtomicUsize,
     /// One permit per snapshot diff report that is being collected.
@@ -66,7 +66,7 @@ impl<D> ServerContext<D> {
             pool: OnceLock::new(),
             connections: Arc::new(Semaphore::new(options.connections_max)),
             hosts: ConnectionCounts::default(),
-            logins: PendingLogins::new(options.logins_max),
+            logins: PendingConnections::new(options.logins_max),
             buffered: AtomicUsize::new(0),
             diff_reports: Semaphore::new(DIFF_REPORTS_MAX),
             log_limit: LogLimit::default(),

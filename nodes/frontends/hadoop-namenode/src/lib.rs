@@ -20,7 +20,6 @@ mod login;
 mod methods;
 mod namespace;
 mod options;
-mod pending;
 mod quota;
 mod rpc_call;
 mod server;

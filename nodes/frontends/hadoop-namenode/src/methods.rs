@@ -4,7 +4,7 @@ use crate::answer::{CallResult, Failure, response};
 use crate::default_state;
 use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
-use hadal_hadoop::client::{EmptyProto, FlagProto};
+use hadal_hadoop::client::FlagProto;
 use hadal_hadoop::meta_info::{self, Protocol};
 use hadal_proto::admin;
 use hadal_proto::client::Request;

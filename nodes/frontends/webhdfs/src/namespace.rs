@@ -65,7 +65,7 @@ impl PathRequest<'_> {
             }
             Operation::GetTrashRoots => self.trash_roots().await?,
             Operation::Ec(operation) => return self.erasure_coding(operation).await,
-            Operation::Feature(operation) => return self.feature(operation).await,
+            Operation::StoragePolicy(operation) => return self.storage_policy(operation).await,
             Operation::GetHomeDirectory => json::path(&format!("/user/{user}")),
             Operation::GetTrashRoot => json::path(&trash::root_of(user)),
             Operation::MoveToTrash => {

@@ -44,7 +44,7 @@ pub(crate) enum Operation {
     GetLinkTarget,
     GetTrashRoots,
     Ec(EcOperation),
-    Feature(Feature),
+    StoragePolicy(PolicyOperation),
     Token(TokenOperation),
 }
 
@@ -56,14 +56,14 @@ pub(crate) enum TokenOperation {
     Cancel,
 }
 
-/// Operations for HDFS features that Hadal supports only in their default state.
+/// Operations on storage policies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Feature {
-    GetAllStoragePolicy,
-    GetStoragePolicy,
-    SetStoragePolicy,
-    UnsetStoragePolicy,
-    SatisfyStoragePolicy,
+pub(crate) enum PolicyOperation {
+    GetAll,
+    Get,
+    Set,
+    Unset,
+    Satisfy,
 }
 
 /// HDFS operations that Hadal does not support, grouped by HTTP method.
@@ -132,11 +132,11 @@ impl Operation {
             ("PUT", "REMOVEXATTR") => Self::Attribute(Attribute::RemoveXAttr),
             ("GET", "GETXATTRS") => Self::Attribute(Attribute::GetXAttrs),
             ("GET", "LISTXATTRS") => Self::Attribute(Attribute::ListXAttrs),
-            ("GET", "GETALLSTORAGEPOLICY") => Self::Feature(Feature::GetAllStoragePolicy),
-            ("GET", "GETSTORAGEPOLICY") => Self::Feature(Feature::GetStoragePolicy),
-            ("PUT", "SETSTORAGEPOLICY") => Self::Feature(Feature::SetStoragePolicy),
-            ("POST", "UNSETSTORAGEPOLICY") => Self::Feature(Feature::UnsetStoragePolicy),
-            ("PUT", "SATISFYSTORAGEPOLICY") => Self::Feature(Feature::SatisfyStoragePolicy),
+            ("GET", "GETALLSTORAGEPOLICY") => Self::StoragePolicy(PolicyOperation::GetAll),
+            ("GET", "GETSTORAGEPOLICY") => Self::StoragePolicy(PolicyOperation::Get),
+            ("PUT", "SETSTORAGEPOLICY") => Self::StoragePolicy(PolicyOperation::Set),
+            ("POST", "UNSETSTORAGEPOLICY") => Self::StoragePolicy(PolicyOperation::Unset),
+            ("PUT", "SATISFYSTORAGEPOLICY") => Self::StoragePolicy(PolicyOperation::Satisfy),
             ("GET", "GETECPOLICY") => Self::Ec(EcOperation::Get),
             ("PUT", "SETECPOLICY") => Self::Ec(EcOperation::Set),
             ("POST", "UNSETECPOLICY") => Self::Ec(EcOperation::Unset),

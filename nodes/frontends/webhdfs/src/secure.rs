@@ -11,7 +11,7 @@ use axum::extract::Request;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use hadal_auth::{PendingLogin, PendingLogins};
+use hadal_auth::{PendingConnection, PendingConnections};
 use hadal_hadoop::access::Origin;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -35,7 +35,7 @@ pub async fn serve_secure(
     https: Option<Https>,
     authenticator: Option<Arc<Authenticator>>,
 ) {
-    let pending = PendingLogins::new(PENDING_MAX);
+    let pending = PendingConnections::new(PENDING_MAX);
     accept_connections(listener, move |stream, origin| {
         let login = pending.enter(origin.address);
         let connection = Arc::new(Connection {
@@ -71,7 +71,7 @@ struct Connection {
 
 impl Connection {
     /// Completes if the connection must close to make room for another one.
-    async fn evicted(&self, mut login: PendingLogin) {
+    async fn evicted(&self, mut login: PendingConnection) {
         tokio::select! {
             biased;
             () = self.accepted.notified() => {}

@@ -4,7 +4,7 @@
 use super::finding::{Finding, Verdict};
 use super::network::is_local_address;
 use super::{exposure, kinit};
-use crate::setup::hadoop_security::{default_realm, reverse_lookup};
+use crate::setup::hadoop_security::reverse_lookup;
 use hadal_auth::NameRules;
 use hadal_auth::kerberos::{self, Service};
 use hadal_config::{Address, Config};
@@ -41,7 +41,7 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
 }
 
 fn installation(config: &Config) -> Finding {
-    let realm = default_realm(&config.security);
+    let realm = hadal_launcher::default_realm(&config.security);
     let check = format!("Kerberos configuration {}", kinit::config_files().display());
     match realm {
         Ok(realm) => Finding::good(check, format!("the default realm is {realm}")),

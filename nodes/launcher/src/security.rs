@@ -1,0 +1,221 @@
+//! Turns the `[security]` settings into a node's ticket acceptors.
+
+use anyhow::{Context, Result};
+use hadal_auth::kerberos::{self, Acceptor, Service};
+use hadal_auth::{LoginLog, NameRules, Principal, Protection, WeakCipher};
+use hadal_config::config::Member;
+use hadal_config::{Address, Config, security};
+use hadal_namenode::AuditLog;
+use std::net::ToSocketAddrs;
+use std::path::Path;
+
+/// What a node's front ends need to authenticate users. Without Kerberos, there are no acceptors.
+#[derive(Clone, Default)]
+pub(crate) struct NodeSecurity {
+    /// Accepts tickets on Hadoop RPC.
+    pub(crate) rpc: Option<Acceptor>,
+    /// Accepts tickets on WebHDFS and the web UI.
+    pub(crate) http: Option<Acceptor>,
+    pub(crate) log: LoginLog,
+}
+
+impl NodeSecurity {
+    /// Fails if Kerberos is on and a keytab is unusable, because no user could log in.
+    pub(crate) fn for_namenode(
+        config: &Config,
+        member: &Member,
+        audit: Option<AuditLog>,
+    ) -> Result<Self> {
+        let log = audit.map_or_else(LoginLog::default, |audit| {
+            LoginLog::with_audit(move |login| {
+                let wall_ms = chrono::Utc::now().timestamp_millis().max(0).unsigned_abs();
+                audit.refused_login(
+                    wall_ms,
+                    login.address,
+                    login.protocol,
+                    login.user,
+                    &login.cause.to_string(),
+                );
+            })
+        });
+        if !config.security.kerberos {
+            return Ok(Self {
+                log,
+                ..Self::default()
+            });
+        }
+        let service = Service::Principal(namenode_principal(config, member)?);
+        let http = member
+            .http
+            .as_ref()
+            .map(|http| http_acceptor(config, reachable(http, &member.address)));
+        Ok(Self {
+            rpc: Some(acceptor(config, &config.security.keytab, service)?),
+            http: http.transpose()?,
+            log,
+        })
+    }
+
+    /// A DataNode serves blocks to the holders of tokens, so it can run without a keytab.
+    pub(crate) fn for_datanode(config: &Config) -> Self {
+        let (settings, datanode) = (&config.security, &config.datanode);
+        let rpc = optional(config, "Hadoop's dfsadmin", || {
+            let principal = principal(config, &settings.datanode_principal, &datanode.address)?;
+            acceptor(
+                config,
+                settings.keytab_or_default(&settings.datanode_keytab),
+                Service::Principal(principal),
+            )
+        });
+        Self {
+            rpc,
+            ..Self::for_web_ui(config, &datanode.http, &datanode.address)
+        }
+    }
+
+    /// Sets up a node on which only the web UI needs a keytab.
+    pub(crate) fn for_web_ui(config: &Config, http: &Address, address: &Address) -> Self {
+        let http = optional(config, "the web UI", || {
+            http_acceptor(config, reachable(http, address))
+        });
+        Self {
+            http,
+            ..Self::default()
+        }
+    }
+}
+
+fn optional(
+    config: &Config,
+    purpose: &str,
+    start: impl FnOnce() -> Result<Acceptor>,
+) -> Option<Acceptor> {
+    let started = config.security.kerberos.then(start)?;
+    started
+        .inspect_err(|error| {
+            tracing::warn!("this node will refuse logins from {purpose}: {error:#}")
+        })
+        .ok()
+}
+
+/// Returns the address by which clients know a node's HTTP server.
+#[must_use]
+pub fn reachable<'a>(http: &'a Address, node: &'a Address) -> &'a Address {
+    if http.is_wildcard() || http.is_loopback() {
+        node
+    } else {
+        http
+    }
+}
+
+fn http_acceptor(config: &Config, address: &Address) -> Result<Acceptor> {
+    let keytab = config
+        .security
+        .keytab_or_default(&config.security.http_keytab);
+    acceptor(config, keytab, http_principal(config, address)?)
+}
+
+fn acceptor(config: &Config, keytab: &Path, service: Service) -> Result<Acceptor> {
+    let context = format!(
+        "cannot accept tickets for {service} with {} (run `hadal doctor' for advice)",
+        keytab.display()
+    );
+    Acceptor::start(keytab, service, name_rules(config)?).context(context)
+}
+
+/// Applies `security.krb5_conf` to this process, and returns the default realm.
+///
+/// # Errors
+/// Fails if Kerberos is not installed or configured.
+pub fn default_realm(settings: &security::Security) -> Result<String, kerberos::Error> {
+    let path = &settings.krb5_conf;
+    if !path.as_os_str().is_empty() {
+        kerberos::use_config(path);
+    }
+    kerberos::default_realm()
+}
+
+/// Parses `security.auth_to_local`.
+///
+/// # Errors
+/// Fails if a rule is invalid, or if the default realm is unknown.
+pub fn name_rules(config: &Config) -> Result<NameRules> {
+    Ok(NameRules::parse(
+        &config.security.auth_to_local,
+        &default_realm(&config.security)?,
+    )?)
+}
+
+/// Returns a NameNode's principal, including its realm. May block on DNS.
+///
+/// # Errors
+/// Fails if the setting is malformed, or if the host name or the realm cannot be determined.
+pub fn namenode_principal(config: &Config, member: &Member) -> Result<Principal> {
+    principal(config, &config.security.namenode_principal, &member.address)
+        .context("security.namenode_principal")
+}
+
+/// Returns the principals of the HTTP server at `address`. May block on DNS.
+///
+/// # Errors
+/// Fails for the same reasons as [`namenode_principal`].
+pub fn http_principal(config: &Config, address: &Address) -> Result<Service> {
+    match config.security.http_principal.as_str() {
+        "*" => Ok(Service::AnyHttp),
+        pattern => principal(config, pattern, address)
+            .map(Service::Principal)
+            .context("security.http_principal"),
+    }
+}
+
+fn principal(config: &Config, pattern: &str, address: &Address) -> Result<Principal> {
+    let principal = if pattern.contains("_HOST") {
+        Principal::for_host(pattern, &host_name(address)?)?
+    } else {
+        Principal::parse(pattern)?
+    };
+    Ok(match principal.realm() {
+        Some(_) => principal,
+        None => principal.or_realm(&default_realm(&config.security)?),
+    })
+}
+
+/// Returns the name that `_HOST` stands for. As in HDFS, a configured name is used as it is.
+///
+/// # Errors
+/// Fails if the address is an IP address without a reverse DNS entry.
+pub fn host_name(address: &Address) -> Result<String> {
+    let Some(ip) = address.ip() else {
+        return Ok(address.host());
+    };
+    if ip.is_loopback() {
+        return Ok("localhost".into());
+    }
+    let lookup = || {
+        if !ip.is_unspecified() {
+            return Ok(dns_lookup::lookup_addr(&ip)?);
+        }
+        let own = (dns_lookup::get_hostname()?, 0).to_socket_addrs()?.next();
+        anyhow::Ok(dns_lookup::lookup_addr(
+            &own.context("this host has no address")?.ip(),
+        )?)
+    };
+    lookup().with_context(|| format!("cannot replace _HOST, because {ip} has no host name; configure the node's address by name"))
+}
+
+pub(crate) fn protections(levels: &[security::Protection]) -> Vec<Protection> {
+    let convert = |level: &security::Protection| match level {
+        security::Protection::Authentication => Protection::Authentication,
+        security::Protection::Integrity => Protection::Integrity,
+        security::Protection::Privacy => Protection::Privacy,
+    };
+    levels.iter().map(convert).collect()
+}
+
+pub(crate) fn ciphers(ciphers: &[security::WeakCipher]) -> Vec<WeakCipher> {
+    let convert = |cipher: &security::WeakCipher| match cipher {
+        security::WeakCipher::TripleDes => WeakCipher::TripleDes,
+        security::WeakCipher::Rc4 => WeakCipher::Rc4,
+    };
+    ciphers.iter().map(convert).collect()
+}
