@@ -32,11 +32,11 @@ public final class Settings {
   /**
    * Returns TOML values keyed by {@code section.key}.
    *
-   * @throws IOException if the test turns on a security feature that Hadal lacks
+   * @throws IOException if the test turns on a security feature that the runner does not set up
    */
   public static Map<String, String> translate(Configuration conf, String superuser) throws IOException {
     Settings translation = new Settings(conf);
-    translation.rejectMissingFeatures();
+    translation.rejectSecurity();
     translation.settings.put("cluster.superuser", quote(superuser));
     translation.translateNamespace();
     translation.translateProxyUsers();
@@ -48,7 +48,7 @@ public final class Settings {
     return translation.settings;
   }
 
-  private void rejectMissingFeatures() throws IOException {
+  private void rejectSecurity() throws IOException {
     reject(!conf.get("hadoop.security.authentication").equals("simple"), "Kerberos");
     reject(conf.getBoolean("dfs.encrypt.data.transfer", false), "encrypted data transfer");
     reject(!conf.get("dfs.data.transfer.protection", "").isEmpty(), "SASL for data transfer");
@@ -58,7 +58,7 @@ public final class Settings {
   private static void reject(boolean requested, String feature) throws IOException {
     if (requested) {
       Hints.unsupported(feature);
-      throw new IOException("Hadal has no setting for " + feature);
+      throw new IOException("The runner does not set up " + feature);
     }
   }
 
