@@ -11,7 +11,7 @@
 //! half-working node never keeps serving. A stuck shard is reported in the log, and if it stays
 //! stuck, systemd's watchdog restarts the process.
 //!
-//! No other crate in the workspace uses tokio-uring or `unsafe`.
+//! No other crate in the workspace uses tokio-uring, and only `hadal_gssapi` also uses `unsafe`.
 
 mod cgroup;
 mod clock;
