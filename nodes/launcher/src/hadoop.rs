@@ -123,7 +123,7 @@ fn transfer_sasl(config: &Config, port: u16) -> Option<SaslPolicy> {
     let policy = SaslPolicy::BlockToken(levels);
     if !policy.is_required_on(port) {
         tracing::warn!(
-            "security.data_transfer_protection is not enforced, because Hadoop clients skip SASL on the privileged port {port}; use a port above 1024, or set security.encrypt_data_transfer"
+            "security.data_transfer_protection is not enforced, because Hadoop clients skip SASL on the privileged port {port}; use port 1024 or higher, or set security.encrypt_data_transfer"
         );
     }
     Some(policy)

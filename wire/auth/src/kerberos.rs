@@ -1,4 +1,4 @@
-//! Accepts Kerberos tickets. That reads the keytab and writes the replay cache, so it happens on
+//! Accepts Kerberos tickets. This reads the keytab and writes the replay cache, so it happens on
 //! dedicated threads, where a slow disk cannot stall a shard.
 
 mod fair_queue;

@@ -59,7 +59,7 @@ impl AccessControl {
     }
 
     /// Returns whether `origin` belongs to one of this cluster's NameNodes. `is_privileged` says
-    /// whether the browser has more access than the network position of its host gives it.
+    /// whether the browser has more access than an anonymous remote client.
     async fn is_namenode_origin(&self, origin: &str, is_privileged: bool) -> bool {
         let scheme = if self.https { "https://" } else { "http://" };
         let Some(site) = origin.strip_prefix(scheme) else {

@@ -217,7 +217,7 @@ async fn serve_calls<E: Sockets>(
         .token
         .clone()
         .map(|token| Box::pin(token.ended(front_end)));
-    // Once the token has ended, the running calls finish but no new ones start.
+    // Once the token is invalid, running calls finish but no new ones start.
     let mut token_fault = None;
     loop {
         if running == 0

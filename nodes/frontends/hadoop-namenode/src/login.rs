@@ -202,7 +202,7 @@ fn owner_of(identifier: &[u8]) -> Option<String> {
 
 impl<E: Sockets> FrontEnd<E> {
     pub(crate) fn log_sasl_error(&self, address: IpAddr, user: Option<&str>, error: &SaslError) {
-        // Clients find the active NameNode by trial, so a standby's answer is not a refusal.
+        // Clients try each NameNode in turn, so a standby's response is not a refusal.
         if error.class() != exception::STANDBY {
             self.log_refusal(address, user, error);
         }

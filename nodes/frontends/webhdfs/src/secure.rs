@@ -24,7 +24,7 @@ use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
 
 /// Maximum number of connections that have not had a request accepted yet. This is well below the
-/// limit for all connections, so strangers can never fill the server.
+/// limit for all connections, so anonymous clients cannot fill the server.
 const PENDING_MAX: usize = if cfg!(test) { 8 } else { 1024 };
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -25,7 +25,7 @@ use rcgen::{ExtendedKeyUsagePurpose, Issuer, PKCS_ED25519};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A login certificate cannot be revoked by itself, so it lasts no longer than this.
+/// A login certificate cannot be revoked individually, so it lasts no longer than this.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The key pair for a client's login certificates. It exists only in memory.
@@ -56,7 +56,7 @@ impl LoginKey {
         })
     }
 
-    /// The half to send to the NameNode.
+    /// The public key to send to the NameNode.
     #[must_use]
     pub fn public_key(&self) -> [u8; 32] {
         self.public

@@ -81,7 +81,7 @@ pub(super) fn has_signed(
     let Ok(details) = details(certificate) else {
         return false;
     };
-    // The certified key selects the algorithm, so a forger has no say in it.
+    // The certified key selects the algorithm, so an attacker cannot choose it.
     let key = match details.public_key.len() {
         32 => UnparsedPublicKey::new(&ED25519, details.public_key),
         _ => UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, details.public_key),

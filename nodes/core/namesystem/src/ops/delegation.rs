@@ -19,8 +19,8 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{HaState, Tick};
 
-/// How long an expired token is kept. During this time it allows no new logins, but existing
-/// connections keep working and a late renewal succeeds.
+/// How long an expired token is kept. During this time it allows no new logins, but calls that
+/// are already authenticated still run, and a late renewal succeeds.
 const EXPIRED_RETENTION_MS: u64 = 3_600_000;
 /// The interval between checks for expired tokens.
 const SWEEP_INTERVAL_MS: u64 = 60_000;

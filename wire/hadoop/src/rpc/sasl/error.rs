@@ -22,7 +22,7 @@ pub enum SaslError {
     /// The access rules exclude the address or the user.
     #[error(transparent)]
     Access(#[from] Refusal),
-    /// The node refused the token or the proxy user, or cannot judge them in its current state.
+    /// The node refused the token or the proxy user, or cannot check them in its current state.
     #[error("{}", .0.message)]
     Fault(Fault),
     /// The client chose a method that the server did not offer.

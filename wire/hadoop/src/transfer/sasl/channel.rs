@@ -105,7 +105,7 @@ impl Channel {
         self.check_pending(WRAPPED_LEN_MAX)
     }
 
-    /// Returns the full length of a message that has arrived in part, or 0 if there is none.
+    /// Returns the full length of a partially received message, or 0 if there is none.
     #[must_use]
     pub fn pending_len(&self) -> usize {
         match &self.0 {
