@@ -77,7 +77,7 @@ impl ValidToken {
     }
 
     /// Completes when the token has been cancelled or has expired, or when this NameNode can no
-    /// longer tell. Returns the fault that a new login would get.
+    /// longer tell. Returns the fault to close the connection with.
     pub(crate) async fn ended<E: Sockets>(mut self, front_end: &FrontEnd<E>) -> Fault {
         let env = &front_end.env;
         loop {
@@ -85,6 +85,13 @@ impl ValidToken {
             if let Err(fault) = self.refresh(front_end).await
                 && exception::class_of(&fault) != exception::RETRIABLE
             {
+                // A long-running job replaces its token before it expires, but keeps its connection.
+                // A retriable error makes it log in again instead of failing its pending calls.
+                if exception::class_of(&fault) == exception::INVALID_TOKEN
+                    && env.wall_ms() >= self.holder.expires_ms
+                {
+                    return Fault::new(FaultClass::Retry, fault.message);
+                }
                 return fault;
             }
         }
