@@ -158,13 +158,13 @@ pub(crate) fn quota_usage(summary: &ContentSummary) -> Value {
     }})
 }
 
-pub(crate) fn server_defaults(defaults: &ServerDefaults) -> Value {
+pub(crate) fn server_defaults(defaults: &ServerDefaults, encrypt_data_transfer: bool) -> Value {
     json!({"FsServerDefaults": {
         "blockSize": defaults.block_size,
         "bytesPerChecksum": bytes_per_checksum(defaults),
         "checksumType": CRC32C,
         "defaultStoragePolicyId": HOT_POLICY_ID,
-        "encryptDataTransfer": false,
+        "encryptDataTransfer": encrypt_data_transfer,
         "fileBufferSize": FILE_BUFFER_BYTES,
         "keyProviderUri": "",
         "replication": defaults.replication,
@@ -475,7 +475,9 @@ mod tests {
             ("blockSize", "integer"),
             ("bytesPerChecksum", "integer"),
         ];
-        assert_schema(&server_defaults(&defaults)["FsServerDefaults"], &fields);
+        let reply = server_defaults(&defaults, true);
+        assert_schema(&reply["FsServerDefaults"], &fields);
+        assert_eq!(reply["FsServerDefaults"]["encryptDataTransfer"], true);
         let numbers = [
             ("used", "integer"),
             ("remaining", "integer"),

@@ -132,6 +132,12 @@ impl Namenode {
             (Operation::Token(operation), _) => {
                 delegation::reply(&self.nameservice, &dfs, &admitted, operation).await
             }
+            (Operation::GetServerDefaults, _) => {
+                let defaults = dfs.server_defaults().await?;
+                let value =
+                    json::server_defaults(&defaults, self.nameservice.encrypt_data_transfer);
+                Ok(json::reply(&value).into_response())
+            }
             (operation, _) => {
                 let admitted = PathRequest {
                     dfs: &dfs,

@@ -28,8 +28,8 @@ pub(crate) struct PathRequest<'a> {
 }
 
 impl PathRequest<'_> {
-    /// Runs the operation. Operations that involve file data, block locations, DataNodes or tokens
-    /// are handled elsewhere.
+    /// Runs the operation. Operations that involve file data, block locations, DataNodes, tokens
+    /// or server settings are handled elsewhere.
     pub(crate) async fn reply(&self, operation: Operation) -> Result<Response, RemoteException> {
         let Self {
             dfs,
@@ -73,7 +73,6 @@ impl PathRequest<'_> {
                 serde_json::json!({"Path": moved})
             }
             Operation::RestoreFromTrash => json::path(&dfs.trash(user).restore(path).await?.to),
-            Operation::GetServerDefaults => json::server_defaults(&dfs.server_defaults().await?),
             Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
             Operation::CheckAccess => return self.check_access().await,
             Operation::Mkdirs => {
@@ -128,6 +127,7 @@ impl PathRequest<'_> {
             | Operation::Create
             | Operation::Append
             | Operation::Token(_)
+            | Operation::GetServerDefaults
             | Operation::GetFileChecksum
             | Operation::GetFileBlockLocations
             | Operation::GetBlockLocations => return Err(unsupported(&parameters.op())),

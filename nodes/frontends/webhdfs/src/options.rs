@@ -24,6 +24,8 @@ pub struct Options {
     pub hosts: Hosts,
     /// Whether the cluster's nodes serve HTTPS.
     pub https: bool,
+    /// Whether Hadoop clients must encrypt their block transfers. WebHDFS only reports this.
+    pub encrypt_data_transfer: bool,
     /// With Kerberos on, the authenticator that is passed to [`serve_secure`](crate::serve_secure).
     pub authenticator: Option<Arc<Authenticator>>,
 }

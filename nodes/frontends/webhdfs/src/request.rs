@@ -52,6 +52,7 @@ pub(crate) struct Nameservice {
     /// The cluster's name in URIs.
     pub(crate) authority: String,
     pub(crate) https: bool,
+    pub(crate) encrypt_data_transfer: bool,
     /// `None` if Kerberos is off.
     pub(crate) authenticator: Option<Arc<Authenticator>>,
 }
@@ -70,6 +71,7 @@ impl Nameservice {
             refusal_limit: LogLimit::default(),
             authority: options.authority,
             https: options.https,
+            encrypt_data_transfer: options.encrypt_data_transfer,
             authenticator: options.authenticator,
         }
     }

@@ -92,6 +92,7 @@ async fn rejected_requests_never_reach_a_namenode() {
             access: access.clone(),
             hosts: Hosts::default(),
             https: false,
+            encrypt_data_transfer: false,
             authenticator: None,
         };
         let local_namenode = NamenodeAddress {
