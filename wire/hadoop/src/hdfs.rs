@@ -5,7 +5,7 @@ mod block_token;
 mod conversions;
 mod erasure;
 
-pub use block_token::{CarriesBlockTokens, block_token_credential};
+pub use block_token::{CarriesBlocks, block_token_credential};
 pub use conversions::{
     BYTES_PER_CHECKSUM, HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of,
     parse_storage,
@@ -36,7 +36,8 @@ pub struct ExtendedBlockProto {
 /// A token that is issued to a client, which presents it in later requests.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct TokenProto {
-    /// The public part. A block token has one only if security is on (see [`CarriesBlockTokens`]).
+    /// The public part. A block token has one only if security is on (see
+    /// [`LocatedBlockProto::add_identifiers`]).
     #[prost(bytes = "bytes", required, tag = "1")]
     pub identifier: Bytes,
     /// The secret part, which is opaque to clients.

@@ -341,7 +341,7 @@ fn datanode_info(node: &DatanodeStatus, now_ms: u64, https: bool) -> DatanodeInf
         http_port: node.http_address.port(),
     });
     if https {
-        info.id.info_secure_port = Some(std::mem::take(&mut info.id.info_port));
+        info.id.use_https();
     }
     let sum = |part: fn(&StorageReport) -> u64| node.storages.iter().map(part).sum::<u64>();
     let (capacity, used, remaining) = (

@@ -5,15 +5,23 @@ use crate::rpc_call::RpcCall;
 use hadal_env::Sockets;
 use hadal_hadoop::client::{DataEncryptionKeyProto, GetDataEncryptionKeyResponseProto};
 use hadal_hadoop::exception;
-use hadal_hadoop::hdfs::CarriesBlockTokens;
+use hadal_hadoop::hdfs::CarriesBlocks;
 use hadal_proto::client::{Request, Response};
 
 impl<E: Sockets> RpcCall<'_, E> {
-    /// Gives the message's block tokens their identifiers, if clients need them.
-    pub(crate) fn with_identifiers<M: CarriesBlockTokens>(&self, mut message: M) -> M {
-        if self.front_end.options().block_token_identifiers {
-            message.add_identifiers();
-        }
+    /// Adapts the message's block tokens and DataNode ports to the security settings.
+    pub(crate) fn with_security<M: CarriesBlocks>(&self, mut message: M) -> M {
+        let options = self.front_end.options();
+        message.for_each_block(|block| {
+            if options.block_token_identifiers {
+                block.add_identifiers();
+            }
+            if options.https {
+                for datanode in &mut block.locs {
+                    datanode.id.use_https();
+                }
+            }
+        });
         message
     }
 

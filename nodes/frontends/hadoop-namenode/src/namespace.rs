@@ -58,7 +58,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         });
         let status = parts!(answer.await?, Response::FileInfo { status } => status);
         let fs = status.map(HdfsFileStatusProto::unnamed);
-        let fs = fs.map(|status| self.with_identifiers(status));
+        let fs = fs.map(|status| self.with_security(status));
         response(&FileResponseProto { fs })
     }
 
@@ -166,7 +166,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let mut file = parts!(answer.await?, Response::Locations { locations } => locations);
         file.end_at_recorded_length(offset);
         response(&GetBlockLocationsResponseProto {
-            locations: Some(self.with_identifiers(LocatedBlocksProto::new(&file))),
+            locations: Some(self.with_security(LocatedBlocksProto::new(&file))),
         })
     }
 

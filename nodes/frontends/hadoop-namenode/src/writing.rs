@@ -112,7 +112,7 @@ impl<E: Sockets> RpcCall<'_, E> {
     }
 
     async fn located(&self, located: &LocatedBlock) -> Result<LocatedBlockProto, Failure> {
-        Ok(self.with_identifiers(LocatedBlockProto::new(&self.pool().await?, located)))
+        Ok(self.with_security(LocatedBlockProto::new(&self.pool().await?, located)))
     }
 
     /// Returns the writer's host, or `None` if the writer does not want a local replica.
@@ -214,9 +214,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         );
         let added = parts!(added?, Response::LocatedBlock { block: Some(block) } => block);
         let block = match &args.previous {
-            Some(previous) => {
-                self.with_identifiers(LocatedBlockProto::new(&previous.pool(), &added))
-            }
+            Some(previous) => self.with_security(LocatedBlockProto::new(&previous.pool(), &added)),
             None => self.located(&added).await?,
         };
         response(&LocatedBlockResponseProto { block })
@@ -313,7 +311,8 @@ impl<E: Sockets> RpcCall<'_, E> {
             ..args.block.block()
         };
         let mut block = unlocated(&args.block.pool_id, &renewed);
-        block.block_token = self.with_identifiers(TokenProto::from_block_token(&token));
+        block.block_token = TokenProto::from_block_token(&token);
+        block = self.with_security(block);
         if let Some(located) = group {
             // The writer needs a token for each index, but it already knows the DataNodes.
             block = block.into_group((0..located.group.policy.width()).collect());
@@ -369,7 +368,7 @@ impl<E: Sockets> RpcCall<'_, E> {
         let added = self.forward_as_writer(&args.client_name, request).await?;
         let added = parts!(added, Response::LocatedBlock { block: Some(block) } => block);
         response(&LocatedBlockResponseProto {
-            block: self.with_identifiers(LocatedBlockProto::new(&args.blk.pool(), &added)),
+            block: self.with_security(LocatedBlockProto::new(&args.blk.pool(), &added)),
         })
     }
 

@@ -33,16 +33,8 @@ impl TokenProto {
         };
         BlockToken { bytes }
     }
-}
 
-/// A message that contains block tokens.
-pub trait CarriesBlockTokens {
-    /// Moves each token's signed bytes into its identifier, leaving the HMAC as the password.
-    fn add_identifiers(&mut self);
-}
-
-impl CarriesBlockTokens for TokenProto {
-    fn add_identifiers(&mut self) {
+    fn add_identifier(&mut self) {
         if let Some(length @ 1..) = self.password.len().checked_sub(size_of::<KeySecret>()) {
             let signed = self.password.split_to(length);
             self.identifier = [IDENTIFIER_PREFIX, &signed[..]].concat().into();
@@ -50,27 +42,40 @@ impl CarriesBlockTokens for TokenProto {
     }
 }
 
-impl CarriesBlockTokens for LocatedBlockProto {
-    fn add_identifiers(&mut self) {
-        self.block_token.add_identifiers();
+impl LocatedBlockProto {
+    /// Moves each token's signed bytes into its identifier, leaving the HMAC as the password.
+    pub fn add_identifiers(&mut self) {
+        self.block_token.add_identifier();
         for token in &mut self.block_tokens {
-            token.add_identifiers();
+            token.add_identifier();
         }
     }
 }
 
-impl CarriesBlockTokens for LocatedBlocksProto {
-    fn add_identifiers(&mut self) {
+/// A message that contains located blocks.
+pub trait CarriesBlocks {
+    /// Calls `change` on each block.
+    fn for_each_block(&mut self, change: impl Fn(&mut LocatedBlockProto));
+}
+
+impl CarriesBlocks for LocatedBlockProto {
+    fn for_each_block(&mut self, change: impl Fn(&mut Self)) {
+        change(self);
+    }
+}
+
+impl CarriesBlocks for LocatedBlocksProto {
+    fn for_each_block(&mut self, change: impl Fn(&mut LocatedBlockProto)) {
         for block in self.blocks.iter_mut().chain(&mut self.last_block) {
-            block.add_identifiers();
+            change(block);
         }
     }
 }
 
-impl CarriesBlockTokens for HdfsFileStatusProto {
-    fn add_identifiers(&mut self) {
+impl CarriesBlocks for HdfsFileStatusProto {
+    fn for_each_block(&mut self, change: impl Fn(&mut LocatedBlockProto)) {
         if let Some(locations) = &mut self.locations {
-            locations.add_identifiers();
+            locations.for_each_block(change);
         }
     }
 }
@@ -85,7 +90,7 @@ mod tests {
             bytes: (0..70_u8).collect(),
         };
         let mut proto = TokenProto::from_block_token(&token);
-        proto.add_identifiers();
+        proto.add_identifier();
         assert_eq!(proto.password, token.bytes.slice(38..));
         assert_eq!(
             block_token_credential(&proto.identifier),

@@ -118,6 +118,11 @@ impl DatanodeIdProto {
         }
     }
 
+    /// Reports the DataNode's web port as an HTTPS port.
+    pub fn use_https(&mut self) {
+        self.info_secure_port = Some(std::mem::take(&mut self.info_port));
+    }
+
     /// Returns the DataNode's UUID, or `None` if this is not a Hadal DataNode.
     #[must_use]
     pub fn uuid(&self) -> Option<DatanodeUuid> {
