@@ -100,6 +100,7 @@ impl Challenge {
             proof: directives.require("response")?.to_owned(),
             exchange: Exchange {
                 user: directives.require("username")?.to_owned(),
+                authorization_id: directives.get("authzid").map(str::to_owned),
                 client_nonce: directives.require("cnonce")?.to_owned(),
                 realm: self.realm,
                 digest_uri: self.digest_uri,
@@ -161,6 +162,7 @@ pub fn respond(
     let (realm, nonce) = (directives.require("realm")?, directives.require("nonce")?);
     let exchange = Exchange {
         user: user.to_owned(),
+        authorization_id: None,
         realm: realm.to_owned(),
         digest_uri: digest_uri.to_owned(),
         nonce: nonce.to_owned(),
@@ -193,6 +195,8 @@ fn qop(protection: Protection) -> &'static str {
 /// The parameters that both sides have agreed on.
 struct Exchange {
     user: String,
+    /// Java clients send this to DataNodes. It is part of the key, but grants nothing.
+    authorization_id: Option<String>,
     realm: String,
     digest_uri: String,
     nonce: String,
@@ -205,9 +209,15 @@ struct Exchange {
 impl Exchange {
     /// Computes the RFC's `H(A1)`.
     fn session_key(&self, password: &[u8]) -> [u8; 16] {
-        let hash = |parts: [&[u8]; 3]| Md5::digest(parts.join(&b':'));
-        let secret = hash([self.user.as_bytes(), self.realm.as_bytes(), password]);
-        hash([&secret, self.nonce.as_bytes(), self.client_nonce.as_bytes()]).into()
+        let hash = |parts: &[&[u8]]| Md5::digest(parts.join(&b':'));
+        let secret = hash(&[self.user.as_bytes(), self.realm.as_bytes(), password]);
+        let mut parts = vec![
+            &secret[..],
+            self.nonce.as_bytes(),
+            self.client_nonce.as_bytes(),
+        ];
+        parts.extend(self.authorization_id.as_deref().map(str::as_bytes));
+        hash(&parts).into()
     }
 
     /// Computes the RFC's `response-value`.
@@ -293,6 +303,16 @@ mod tests {
             fresh().read(response).err(),
             Some(AuthError::Directive("nonce"))
         );
+    }
+
+    #[test]
+    fn response_from_java_with_an_authorization_id_is_verified() {
+        let response = br#"charset=utf-8,username="ann",realm="0",
+            nonce="BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH",nc=00000001,
+            cnonce="SrHrHRIFVtTQ6dsP1+GB7orRnj7gw6n7defc7f0X",digest-uri="hdfs/0",maxbuf=65536,
+            response=244209376aee6e4a38870aba28050a6c,qop=auth-int,authzid="ann""#;
+        let response = challenge(&[]).read(response).unwrap();
+        assert!(response.verify(b"secret").is_ok());
     }
 
     #[test]
