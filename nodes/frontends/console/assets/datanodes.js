@@ -20,7 +20,7 @@ const ago = (ms) => `${ms < 90_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms
 
 function volumes(node) {
   return el('div', { class: 'volumes' },
-    el('p', { class: 'note' }, `${node.address}, rack ${node.rack}, version ${node.software || 'unknown'}. `, node.page && el('a', { href: `${location.protocol}//${node.page}/` }, 'Open its web UI')),
+    el('p', { class: 'note' }, `${node.address}, rack ${node.rack}, version ${node.software || 'unknown'}. `, node.page && el('a', { href: location.protocol === 'https:' ? `/datanodes/${encodeURIComponent(node.page)}` : `http://${node.page}/` }, 'Open its web UI')),
     [...node.slow, ...node.heldUp].length > 0 && el('ul', null, [...node.slow, ...node.heldUp].map((line) => el('li', null, line))),
     node.volumes.map((volume) => {
       const fraction = volume.used / (volume.used + volume.remaining || 1);

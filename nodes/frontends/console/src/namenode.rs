@@ -10,16 +10,16 @@ use crate::session::{self, Session, for_superusers};
 use crate::snapshot::wall_ms;
 use crate::watch::{Source, Watch};
 use crate::{api, assets, health, jmx, log};
-use axum::extract::{Query, Request, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
 use hadal_client::ClientError;
 use hadal_hadoop::access::HadoopProtocol;
 use hadal_proto::client;
 use hadal_types::InodeId;
-use hadal_webhdfs::Authenticated;
+use hadal_webhdfs::{Authenticated, ReverseDns};
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
@@ -29,6 +29,7 @@ struct Console<S> {
     access_control: Arc<AccessControl>,
     configuration: Vec<Setting>,
     has_webhdfs: bool,
+    host_names: ReverseDns,
     is_superuser: Option<SuperuserCheck>,
 }
 
@@ -47,6 +48,7 @@ pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Rou
         access_control,
         configuration: options.configuration,
         has_webhdfs: options.has_webhdfs,
+        host_names: ReverseDns::default(),
         is_superuser: options.is_superuser,
     }))
 }
@@ -56,6 +58,7 @@ fn routes<S: Source>(console: Console<S>) -> Router {
     Router::new()
         .route("/", get(assets::namenode))
         .route("/assets/{name}", get(assets::asset))
+        .route("/datanodes/{address}", get(datanode_page::<S>))
         .route("/api/overview", get(overview::<S>))
         .route("/api/datanodes", get(datanodes::<S>))
         .route("/api/samples", get(samples::<S>))
@@ -92,6 +95,26 @@ async fn datanodes<S: Source>(
 ) -> Json<Value> {
     let snapshot = console.source.snapshot().await;
     Json(api::datanodes(&snapshot.report.nodes, &params))
+}
+
+/// Redirects to the HTTPS web UI of the DataNode at an HTTP address. The browser needs the host name
+/// to check the certificate and to request a ticket.
+async fn datanode_page<S: Source>(
+    State(console): ConsoleState<S>,
+    Path(wanted): Path<String>,
+) -> Response {
+    let snapshot = console.source.snapshot().await;
+    let found = snapshot
+        .report
+        .nodes
+        .iter()
+        .filter_map(|node| node.http_address.0)
+        .find(|address| address.to_string() == wanted);
+    let Some(address) = found else {
+        return error_response(StatusCode::NOT_FOUND, &"no DataNode has this address");
+    };
+    let authority = console.host_names.authority(address).await;
+    Redirect::temporary(&format!("https://{authority}/")).into_response()
 }
 
 /// A pagination cursor.

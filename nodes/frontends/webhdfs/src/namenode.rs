@@ -12,6 +12,7 @@ use crate::operation::Operation;
 use crate::options::{DataPath, Options};
 use crate::parameters::{NAMESERVICE, PREFIX, escape_path};
 use crate::request::{Admitted, Nameservice, finish, split_request};
+use crate::reverse_dns::ReverseDns;
 use crate::transfer;
 use crate::upload::Upload;
 use crate::url_token::DELEGATION;
@@ -28,6 +29,7 @@ use hadal_client::{
 use hadal_hadoop::exception::AUTHORIZATION;
 use hadal_proto::{check_new_path, client};
 use hadal_types::HaState;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Timeout for checking whether the local NameNode is active.
@@ -42,6 +44,7 @@ struct Namenode {
     /// A client that talks only to the local NameNode.
     local_namenode: Dfs,
     datanodes: Datanodes,
+    host_names: ReverseDns,
     data: DataPath,
 }
 
@@ -71,6 +74,7 @@ pub fn namenode(
         nameservice: Nameservice::new(options),
         local_namenode: local.clone(),
         datanodes: Datanodes::new(local, local_namenode),
+        host_names: ReverseDns::default(),
         data,
     };
     let routes = Router::new()
@@ -116,7 +120,12 @@ impl Namenode {
                 DataPath::Datanodes,
             ) => {
                 let address = self.datanode_for(&dfs, &admitted).await?;
-                self.redirect(&admitted, &address, &[])
+                let authority = if self.nameservice.https {
+                    self.host_names.authority(address).await
+                } else {
+                    address.to_string()
+                };
+                self.redirect(&admitted, &authority, &[])
             }
             (Operation::GetFileChecksum, DataPath::Namenode) => {
                 transfer::checksum(&dfs, &admitted.path).await
@@ -172,7 +181,7 @@ impl Namenode {
         &self,
         dfs: &Dfs,
         admitted: &Admitted,
-    ) -> Result<String, RemoteException> {
+    ) -> Result<SocketAddr, RemoteException> {
         let excluded = Excluded::parse(admitted.parameters.text("excludedatanodes"));
         check_new_path(&admitted.path).map_err(ClientError::Fault)?;
         let nodes = self.datanodes.all().await?;
@@ -180,11 +189,11 @@ impl Namenode {
             let located = locations(dfs, admitted, Some((offset, 1))).await?;
             let replicas = located.blocks.first().map(|block| &*block.locations);
             if let Some(node) = nearest_holder(&nodes, replicas.unwrap_or_default(), &excluded) {
-                return Ok(node.http.to_string());
+                return Ok(node.http);
             }
         }
         let node = self.datanodes.any(&nodes, admitted.peer, &excluded)?;
-        Ok(node.http.to_string())
+        Ok(node.http)
     }
 
     /// Redirects the client to the server at `address`, or returns the URL in the body if the

@@ -110,13 +110,20 @@ impl Nameservice {
         origin: Origin,
         parameters: &Parameters,
     ) -> Result<ProxiedUser, RemoteException> {
+        let login = request.extensions.get::<Authenticated>();
+        // Browsers never attach a grant on their own, so other sites cannot abuse one. The NameNode
+        // chose the URL's host name, which this node may not know as its own.
+        if let Some(login) = login
+            && login.credential == Credential::Grant
+        {
+            return Ok(login.user.clone());
+        }
         let hosts = &self.hosts;
         let checked = hosts.check(&request.method, &request.headers, origin);
         checked.map_err(|reason| RemoteException::new(AUTHORIZATION, reason))?;
         if self.authenticator.is_none() {
             return admit(&self.access, origin, parameters);
         }
-        let login = request.extensions.get::<Authenticated>();
         login
             .map(|login| login.user.clone())
             .ok_or_else(|| RemoteException::new(AUTHORIZATION, "the request is not authenticated"))

@@ -205,6 +205,7 @@ fn server(snapshot: Snapshot, access: Access) -> Router {
         access_control,
         configuration: Vec::new(),
         has_webhdfs: true,
+        host_names: ReverseDns::default(),
         is_superuser: None,
     })
 }
@@ -232,6 +233,7 @@ async fn logged_in_users_need_superuser_privileges_for_the_log_and_settings() {
         access_control: AccessControl::new(Access::default(), Hosts::default(), &[]),
         configuration: Vec::new(),
         has_webhdfs: true,
+        host_names: ReverseDns::default(),
         is_superuser: Some(Arc::new(|user: &str| Ok(user == "hdfs"))),
     });
     for path in ["log", "settings", "open-files"] {
