@@ -6,6 +6,7 @@ use crate::common::session;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Config, Member, Nameservice};
 use hadal_config::{Duration, Size};
+use hadal_env::Address;
 use hadal_quic::pki::KeyType;
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
@@ -263,6 +264,17 @@ impl Layout {
             .into()
     }
 
+    /// Returns a node's HTTP address for the configuration. With Kerberos, it has the same host as
+    /// [`Self::web_ui`], because browsers tie cookies and SPNEGO permissions to the host name.
+    fn configured_http(&self, id: &str) -> Address {
+        let address = self.http(id);
+        if !self.has_kdc() {
+            return address.into();
+        }
+        let named = format!("localhost:{}", address.port());
+        named.parse().expect("localhost is a valid host name")
+    }
+
     /// Returns the URL of a node's web UI.
     pub(crate) fn web_ui(&self, id: &str) -> Result<String> {
         let config = session::load_config(Some(&self.client_config()))?.config;
@@ -339,7 +351,7 @@ impl Layout {
     fn write_configuration(&self) -> Result<()> {
         let namenode = |node: NodeId| Member {
             address: self.address(&node.id).into(),
-            http: Some(self.http(&node.id).into()),
+            http: Some(self.configured_http(&node.id)),
             id: node.id,
         };
         let journalnodes = |nameservice: u16| -> Vec<Member> {
@@ -348,7 +360,7 @@ impl Layout {
             let member = |node: NodeId| Member {
                 address: self.journal_address(&node.id, nameservice).into(),
                 // The web UI shows only the first nameservice's journal.
-                http: (nameservice == 0).then(|| self.http(&node.id).into()),
+                http: (nameservice == 0).then(|| self.configured_http(&node.id)),
                 id: node.id,
             };
             nodes.into_iter().map(member).collect()
@@ -418,7 +430,7 @@ impl Layout {
                     config.datanode.dirs = vec![data];
                     config.datanode.state_dir = self.dir.join("state");
                     config.datanode.address = self.address(&node.id).into();
-                    config.datanode.http = self.http(&node.id).into();
+                    config.datanode.http = self.configured_http(&node.id);
                 }
             }
             self.write_config(&self.config(&node.id), &config)?;
