@@ -40,13 +40,15 @@ pub(super) fn check(config: &Config) -> Vec<Finding> {
             roles.insert(member.id.clone(), Some(role));
         }
     }
+    let for_https =
+        config.security.https && config.security.https_certificate.as_os_str().is_empty();
     let roles = roles.iter();
     roles
-        .map(|(name, role)| certificate(dir, name, *role))
+        .map(|(name, role)| certificate(dir, name, *role, for_https))
         .collect()
 }
 
-fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
+fn certificate(dir: &Path, name: &str, role: Option<Role>, for_https: bool) -> Finding {
     let path = dir.join(format!("{name}.pem"));
     let key = dir.join(format!("{name}-key.pem"));
     let check = format!("certificate {}", path.display());
@@ -88,7 +90,21 @@ fn certificate(dir: &Path, name: &str, role: Option<Role>) -> Finding {
             ),
         );
     }
-    check_expiry(check, holder, identity.days_left(SystemTime::now()))
+    let days = identity.days_left(SystemTime::now());
+    let is_node = matches!(
+        holder.role,
+        Role::Namenode | Role::Datanode | Role::Journalnode
+    );
+    // An approaching expiry is more urgent.
+    if for_https
+        && is_node
+        && days >= RENEW_DAYS
+        && let Some(problem) = identity.https_problem()
+    {
+        let remedy = "replace the certificate, or set security.https_certificate";
+        return Finding::new(check, Verdict::Poor, problem.to_owned(), remedy);
+    }
+    check_expiry(check, holder, days)
 }
 
 fn check_expiry(check: String, holder: &Principal, days: i64) -> Finding {
@@ -130,6 +146,21 @@ mod tests {
             [Verdict::Good, Verdict::Poor, Verdict::Bad],
             "{found:?}"
         );
+    }
+
+    #[test]
+    fn node_certificate_without_host_name_is_reported_for_https() {
+        let dir = tempfile::tempdir().unwrap();
+        let authority = ClusterCa::init(dir.path(), "test").unwrap();
+        for (role, name, expected) in [
+            (Role::Client, "me", Verdict::Good),
+            (Role::Datanode, "dn1", Verdict::Poor),
+        ] {
+            authority
+                .issue_to(dir.path(), role, name, &[], Validity::days(100))
+                .unwrap();
+            assert_eq!(certificate(dir.path(), name, None, true).verdict, expected);
+        }
     }
 
     #[test]
