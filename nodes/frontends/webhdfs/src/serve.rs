@@ -22,6 +22,9 @@ use tower_service::Service;
 
 /// Maximum number of connections. Additional connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 4096;
+/// Length of the kernel's queue of connections that wait to be accepted. Tokio's default of 128
+/// overflows when a job's tasks connect at once, and each dropped attempt costs a second or more.
+const BACKLOG: i32 = 4096;
 /// How long a client has to send the headers of its next request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// A client that reads nothing for this long is disconnected.
@@ -49,6 +52,9 @@ pub(crate) async fn accept_connections<F>(
 ) where
     F: Future<Output = io::Result<()>> + Send + 'static,
 {
+    if let Err(error) = rustix::net::listen(&listener, BACKLOG) {
+        tracing::warn!("cannot raise the HTTP listener's backlog: {error}");
+    }
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let permit = Arc::clone(&permits).acquire_owned().await;
