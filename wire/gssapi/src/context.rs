@@ -3,6 +3,7 @@
 use crate::Error;
 use crate::ffi::{self, Api, Handle, Input, api};
 use crate::handles::{Buffer, Credential, Name, ServiceName, call};
+use crate::krb5::has_cache;
 use std::path::Path;
 use std::ptr::null_mut;
 use std::time::Duration;
@@ -163,6 +164,10 @@ impl ServiceKeys {
 const FIND_TICKET: &str = "find a Kerberos ticket";
 
 fn user_credential(cache: Option<&Path>) -> Result<Credential, Error> {
+    if cache.is_none() {
+        // MIT Kerberos 1.20 crashes if it searches a cache that it cannot read, so fail first.
+        has_cache()?;
+    }
     let file = cache.map(|cache| (c"ccache", cache));
     Credential::acquire(
         FIND_TICKET,

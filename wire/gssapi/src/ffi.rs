@@ -21,6 +21,8 @@ pub(crate) const INITIATE: c_int = 1;
 pub(crate) const ACCEPT: c_int = 2;
 /// Mutual authentication, replay and sequence detection, confidentiality and integrity.
 pub(crate) const FULL_PROTECTION: u32 = 2 | 4 | 8 | 16 | 32;
+pub(crate) const CACHE_NOT_FOUND: i32 = -1_765_328_243;
+pub(crate) const CACHE_FILE_NOT_FOUND: i32 = -1_765_328_189;
 pub(crate) const KEYTAB_END: i32 = -1_765_328_202;
 
 pub(crate) const KERBEROS: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
@@ -155,6 +157,10 @@ functions! {
     krb5_free_default_realm(context: Handle, realm: *mut c_char);
     krb5_unparse_name(context: Handle, principal: Handle, name: &mut *mut c_char) -> i32;
     krb5_free_unparsed_name(context: Handle, name: *mut c_char);
+    krb5_free_principal(context: Handle, principal: Handle);
+    krb5_cc_default(context: Handle, cache: &mut Handle) -> i32;
+    krb5_cc_get_principal(context: Handle, cache: Handle, principal: &mut Handle) -> i32;
+    krb5_cc_close(context: Handle, cache: Handle) -> i32;
     krb5_kt_resolve(context: Handle, name: *const c_char, keytab: &mut Handle) -> i32;
     krb5_kt_close(context: Handle, keytab: Handle) -> i32;
     krb5_kt_start_seq_get(context: Handle, keytab: Handle, cursor: &mut Handle) -> i32;

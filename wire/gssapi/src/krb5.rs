@@ -1,4 +1,4 @@
-//! The Kerberos configuration and keytab contents, which GSSAPI does not expose.
+//! The Kerberos configuration, ticket cache and keytab contents, which GSSAPI does not expose.
 
 use crate::Error;
 use crate::ffi::{self, Api, Handle, KeytabEntry, api};
@@ -104,6 +104,33 @@ pub fn default_realm() -> Result<String, Error> {
     unsafe {
         session.check((api.krb5_get_default_realm)(session.raw, &mut realm))?;
         Ok(session.take(realm, api.krb5_free_default_realm))
+    }
+}
+
+/// Returns whether the default credential cache exists. Its tickets may have expired.
+///
+/// # Errors
+/// Fails if `krb5.conf` is invalid, or if the cache is empty, corrupt or unreadable.
+pub fn has_cache() -> Result<bool, Error> {
+    let session = Session::open("read the Kerberos ticket cache")?;
+    let (api, context) = (session.api, session.raw);
+    let (mut cache, mut principal) = (null_mut(), null_mut());
+    // SAFETY: Each object is used only if the call that creates it succeeds, and is freed once.
+    let code = unsafe {
+        // This fails if the host does not provide the configured type of cache, such as KCM.
+        if (api.krb5_cc_default)(context, &mut cache) != 0 {
+            return Ok(false);
+        }
+        let code = (api.krb5_cc_get_principal)(context, cache, &mut principal);
+        if code == 0 {
+            (api.krb5_free_principal)(context, principal);
+        }
+        (api.krb5_cc_close)(context, cache);
+        code
+    };
+    match code {
+        ffi::CACHE_NOT_FOUND | ffi::CACHE_FILE_NOT_FOUND => Ok(false),
+        _ => session.check(code).map(|()| true),
     }
 }
 

@@ -16,4 +16,4 @@ mod krb5;
 pub use context::{Context, Initiator, Login, ServiceKeys, Ticket, ticket};
 pub use error::Error;
 pub use handles::{Buffer, ServiceName};
-pub use krb5::{default_realm, keytab_principals, use_config};
+pub use krb5::{default_realm, has_cache, keytab_principals, use_config};
