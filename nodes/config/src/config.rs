@@ -587,7 +587,7 @@ section! {
         /// have been revoked, `crl.pem`. Nodes pick up changes automatically.
         pub dir: PathBuf = "/etc/hadal/tls".into(),
         /// Name of the certificate that clients use. A daemon uses the certificate named after its
-        /// node ID.
+        /// node ID. If empty, clients need a Kerberos ticket.
         pub name: String = "client".into(),
         /// With `security.kerberos`, log in with the user's ticket if there is one, instead of
         /// using the certificate `name`. Setting `name` with `-D` or in the environment turns this

@@ -9,7 +9,8 @@ use crate::rules::NameRules;
 use async_channel::{Receiver, Sender};
 use fair_queue::FairQueue;
 pub use hadal_gssapi::{
-    Context, Error, Initiator, Ticket, default_realm, keytab_principals, ticket, use_config,
+    Context, Error, Initiator, Ticket, default_realm, has_cache, keytab_principals, ticket,
+    use_config,
 };
 use hadal_gssapi::{ServiceKeys, ServiceName};
 use std::fmt;

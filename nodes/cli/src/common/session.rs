@@ -69,6 +69,7 @@ pub(crate) fn load_config_with(
     // A file is shared by many users and commands, so the certificate it names is only a default.
     if let Some(origin @ (Origin::Flag | Origin::Environment(_))) =
         loaded.origins.get("tls.name").cloned()
+        && !loaded.config.tls.name.is_empty()
     {
         loaded.config.tls.prefer_ticket = false;
         loaded.origins.insert("tls.prefer_ticket".into(), origin);
@@ -88,9 +89,20 @@ pub(crate) fn identity(config: &Config) -> Result<Identity> {
     match kerberos::ticket() {
         // A failed login does not fall back to the certificate, which may belong to another user.
         Ok(_) => log_in(config),
+        Err(error) if config.tls.name.is_empty() || has_run_kinit() => {
+            bail!("{error}; run `kinit', or select a certificate with -D tls.name=NAME")
+        }
         Err(error) => certificate(config)
             .with_context(|| format!("no Kerberos ticket or certificate; run `kinit' ({error})")),
     }
+}
+
+/// Returns whether the user appears to have obtained a ticket, even if it is no longer usable.
+fn has_run_kinit() -> bool {
+    !matches!(
+        kerberos::has_cache(),
+        Ok(false) | Err(kerberos::Error::Library(_))
+    )
 }
 
 fn log_in(config: &Config) -> Result<Identity> {
@@ -197,6 +209,7 @@ mod tests {
             loaded.config.tls.prefer_ticket
         };
         assert!(prefers_ticket(&[]));
+        assert!(prefers_ticket(&[("tls.name".into(), String::new())]));
         assert!(!prefers_ticket(&[("tls.name".into(), "bob".into())]));
     }
 
