@@ -175,6 +175,12 @@ impl TestClient {
 
     fn identity(&self) -> Identity {
         let (dir, name) = (&self.config.tls.dir, &self.config.tls.name);
+        // With Kerberos, the generated configuration names no certificate.
+        let name = if name.is_empty() {
+            &self.config.cluster.superuser
+        } else {
+            name
+        };
         let path = |name: String| dir.join(name);
         let (certificate, key) = (format!("{name}.pem"), format!("{name}-key.pem"));
         Identity::load(&path("ca.pem".into()), &path(certificate), &path(key))

@@ -91,14 +91,18 @@ impl TestCluster {
     }
 
     /// Starts a cluster with one DataNode that requires Kerberos, privacy and HTTPS. `variables`
-    /// are set for all nodes and commands.
+    /// are set for all nodes and commands. Commands use the superuser's certificate.
     ///
     /// # Panics
     ///
     /// Panics if the MIT KDC is not installed or the cluster does not become ready.
     pub fn start_with_kerberos(namenodes: u16, variables: &[(&str, &str)]) -> Self {
         let options = &["--kerberos", "--protection", "privacy"];
-        Self::launch(1, namenodes, 1, variables, options)
+        let mut cluster = Self::launch(1, namenodes, 1, variables, options);
+        cluster
+            .environment
+            .extend([("HADAL_TLS__NAME".into(), "hdfs".into())]);
+        cluster
     }
 
     fn launch(

@@ -192,7 +192,7 @@ fn prepare_namenode(layout: &Layout, id: &str, flag: &str) -> Result<()> {
 /// Waits until each nameservice has an active NameNode that has left safe mode and registered all
 /// DataNodes. The other NameNodes must be in standby.
 fn wait_ready(layout: &Layout) -> Result<()> {
-    let config = session::load_config(Some(&layout.client_config()))?.config;
+    let config = layout.admin_config()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

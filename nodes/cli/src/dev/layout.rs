@@ -305,6 +305,15 @@ impl Layout {
         self.dir.join("client.toml")
     }
 
+    /// Loads the client configuration, and selects the superuser's certificate if it names none.
+    pub(crate) fn admin_config(&self) -> Result<Config> {
+        let mut config = session::load_config(Some(&self.client_config()))?.config;
+        if config.tls.name.is_empty() {
+            config.tls.name = self.superuser();
+        }
+        Ok(config)
+    }
+
     fn tls_dir(&self) -> PathBuf {
         self.dir.join("tls")
     }
@@ -389,6 +398,8 @@ impl Layout {
         common.tls.name = user;
         if let Some(protection) = self.shape.kerberos {
             common.security = kerberos::settings(&self.dir, protection);
+            // A user who forgets to run kinit must not become the superuser.
+            common.tls.name.clear();
         }
         let socket = self.dir.join("run").join("dn._PORT").display().to_string();
         common.hadoop.domain_socket = if socket.len() <= SOCKET_PATH_MAX {

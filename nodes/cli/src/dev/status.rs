@@ -41,7 +41,7 @@ struct Process {
 /// `hadal dev status`.
 pub(crate) fn status(dir: &Path, json: bool) -> Result<i32> {
     let layout = Layout::require(dir)?;
-    let config = session::load_config(Some(&layout.client_config()))?.config;
+    let config = layout.admin_config()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

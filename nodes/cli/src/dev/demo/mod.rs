@@ -85,7 +85,7 @@ pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
         "cluster: 2 NameNodes, 3 JournalNodes, {DATANODES} DataNodes ready after {:.1} s",
         started.elapsed().as_secs_f64()
     );
-    let config = session::load_config(Some(&cluster.layout.client_config()))?.config;
+    let config = cluster.layout.admin_config()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
