@@ -7,6 +7,7 @@
 mod blocks;
 mod connection;
 mod logins;
+mod native;
 mod rpc;
 mod secrets;
 mod target;
@@ -36,6 +37,15 @@ fn attacks_are_refused_and_audited() {
     web::forged_cookie(&target);
     logins::flood(&target);
     secrets::assert_none_leaked(&target);
+}
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
+fn native_clients_act_as_the_owner_of_their_ticket() {
+    let target = Target::start(1, &[]);
+    native::users_and_roles(&target);
+    native::foreign_realm(&target);
+    native::unusable_tickets(&target);
 }
 
 #[test]

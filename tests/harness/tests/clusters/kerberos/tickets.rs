@@ -27,6 +27,12 @@ pub(super) fn valid(cluster: &TestCluster, user: &str) -> PathBuf {
     fill_cache(cluster, user, &script)
 }
 
+/// Returns the cache of a user who last ran `kinit` too long ago.
+pub(super) fn stale(cluster: &TestCluster) -> PathBuf {
+    let script = r#"kinit -l -1h -kt "$root/keytabs/alice.keytab" alice"#;
+    fill_cache(cluster, "stale", script)
+}
+
 /// Obtains a ticket for `service` that expired an hour ago, well beyond the allowed clock skew.
 pub(super) fn expired(cluster: &TestCluster, service: &str) -> PathBuf {
     let script = format!(r#"kinit -l -1h -S {service} -kt "$root/keytabs/alice.keytab" alice"#);
