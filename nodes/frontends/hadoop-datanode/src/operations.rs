@@ -102,7 +102,7 @@ pub(crate) async fn serve<E: Sockets>(
                 }
                 perform(&client, &mut input, operation).await
             }
-            Ok(Some(Request::Rpc)) => match Box::pin(rpc::serve(&client, &mut input)).await {
+            Ok(Some(Request::Rpc)) => match Box::pin(rpc::serve(&mut client, &mut input)).await {
                 // Do not linger, or a flood of evicted logins could use up all connections.
                 Ok(()) => return,
                 Err(error) => Err(error),

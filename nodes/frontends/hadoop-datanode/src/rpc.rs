@@ -6,6 +6,7 @@ mod login;
 
 use crate::client::{Client, ClientError, Input};
 use crate::front_end::{FrontEnd, Job};
+use crate::protected::Security;
 use bytes::BytesMut;
 use hadal_env::{Address, Net, Sockets, TcpStream};
 use hadal_hadoop::access::Origin;
@@ -31,6 +32,7 @@ use hadal_proto::{Fault, FaultClass, admin};
 use login::{Caller, log_in, log_refusal, refuse};
 use prost::Message;
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// Maximum size of a call. The supported calls need only about 200 bytes.
@@ -63,10 +65,11 @@ const SUPPORTED: Protocol = Protocol {
 
 /// Serves calls until the client disconnects.
 pub(crate) async fn serve<E: Sockets>(
-    client: &Client<E>,
+    client: &mut Client<E>,
     input: &mut Input,
 ) -> Result<(), ClientError> {
-    if let Some(policy) = &client.front_end.options().rpc_policy {
+    let front_end = Rc::clone(&client.front_end);
+    if let Some(policy) = &front_end.options().rpc_policy {
         return serve_authenticated(client, input, policy).await;
     }
     let outcome = serve_calls(client, input).await;
@@ -104,13 +107,18 @@ async fn serve_calls<E: Sockets>(client: &Client<E>, input: &mut Input) -> Resul
 }
 
 async fn serve_authenticated<E: Sockets>(
-    client: &Client<E>,
+    client: &mut Client<E>,
     input: &mut Input,
     policy: &Policy,
 ) -> Result<(), ClientError> {
     let mut channel = RefCell::new(Channel::default());
     let caller = log_in(client, policy, channel.get_mut(), input).await;
-    let session = Session::new(client, caller.ok_or(ClientError::Disconnected)?);
+    let caller = caller.ok_or(ClientError::Disconnected)?;
+    if client.security.is_anonymous() {
+        // From now on, a flood of anonymous connections cannot evict this one.
+        client.security = Security::Authenticated;
+    }
+    let session = Session::new(client, caller);
     let timeout_ms = client.front_end.options().first_operation_ms;
     let error = loop {
         let take = |buffer: &mut BytesMut| take_protected_call(&mut channel.borrow_mut(), buffer);
