@@ -58,9 +58,18 @@ pub fn class(code: u64) -> Option<FaultClass> {
 #[must_use]
 pub fn fault(code: u64, detail: &str) -> Option<Fault> {
     let class = class(code)?;
+    let hint = match class {
+        FaultClass::Forbidden => {
+            "; admin commands need an admin certificate or a superuser's ticket"
+        }
+        _ => "",
+    };
     Some(Fault::new(
         class,
-        format!("the peer rejected the stream ({}): {detail}", class.name()),
+        format!(
+            "the peer rejected the stream ({}): {detail}{hint}",
+            class.name()
+        ),
     ))
 }
 
