@@ -7,6 +7,7 @@ mod digest_layer;
 mod directives;
 pub mod gssapi;
 mod layer;
+mod triple_des;
 
 pub use aes_ctr::AesCtr;
 pub use layer::Layer;

@@ -140,7 +140,7 @@ impl Response {
         let reply = format!("rspauth={}", self.exchange.proof(&key, SERVER_METHOD));
         Ok((
             reply.into(),
-            self.exchange.layer(&key, [TO_CLIENT, TO_SERVER]),
+            self.exchange.layer(&key, [TO_CLIENT, TO_SERVER])?,
         ))
     }
 }
@@ -180,7 +180,7 @@ pub fn respond(
     );
     Ok((
         response.into(),
-        exchange.layer(&key, [TO_SERVER, TO_CLIENT]),
+        exchange.layer(&key, [TO_SERVER, TO_CLIENT])?,
     ))
 }
 
@@ -237,14 +237,20 @@ impl Exchange {
         ])
     }
 
-    fn layer(&self, session_key: &[u8; 16], directions: [&str; 2]) -> Option<Layer> {
-        (self.protection > Protection::Authentication).then(|| Layer {
-            mechanism: Mechanism::Digest(
-                DigestLayer::new(session_key, directions, self.cipher).into(),
-            ),
+    fn layer(
+        &self,
+        session_key: &[u8; 16],
+        directions: [&str; 2],
+    ) -> Result<Option<Layer>, AuthError> {
+        if self.protection == Protection::Authentication {
+            return Ok(None);
+        }
+        let layer = DigestLayer::new(session_key, directions, self.cipher)?;
+        Ok(Some(Layer {
+            mechanism: Mechanism::Digest(layer.into()),
             protection: self.protection,
             peer_buffer: self.peer_buffer,
-        })
+        }))
     }
 }
 

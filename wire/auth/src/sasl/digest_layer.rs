@@ -4,25 +4,23 @@
 //! the number 1 (two bytes), and the sequence number (four bytes, big-endian). With privacy, all but
 //! the last two fields are encrypted.
 
+use super::triple_des::{BLOCK_LEN, Decryptor, Encryptor};
 use crate::error::AuthError;
 use crate::protection::WeakCipher;
 use bytes::{BufMut, BytesMut};
-use cbc::cipher::{Array, BlockModeDecrypt, BlockModeEncrypt, KeyIvInit, StreamCipher};
-use des::TdesEde2;
 use hmac::{Hmac, Mac};
 use md5::{Digest, Md5};
-use rc4::Rc4;
+use rc4::{Rc4, StreamCipher};
 
 const MAC_LEN: usize = 10;
-const DES_BLOCK: usize = 8;
 
 /// The directions, as they are spelled in the key derivation.
 pub(super) const TO_CLIENT: &str = "server-to-client";
 pub(super) const TO_SERVER: &str = "client-to-server";
 
 pub(super) struct DigestLayer {
-    sending: Direction<cbc::Encryptor<TdesEde2>>,
-    receiving: Direction<cbc::Decryptor<TdesEde2>>,
+    sending: Direction<Encryptor>,
+    receiving: Direction<Decryptor>,
 }
 
 struct Direction<Cbc> {
@@ -41,8 +39,13 @@ enum Cipher<Cbc> {
     Rc4(Rc4),
 }
 
-impl<Cbc: KeyIvInit> Direction<Cbc> {
-    fn new(session_key: &[u8; 16], direction: &str, cipher: Option<WeakCipher>) -> Self {
+impl<Cbc> Direction<Cbc> {
+    fn new(
+        session_key: &[u8; 16],
+        direction: &str,
+        cipher: Option<WeakCipher>,
+        cbc: fn([u8; 16]) -> Option<Cbc>,
+    ) -> Result<Self, AuthError> {
         let derive = |label: String| {
             Md5::new()
                 .chain_update(session_key)
@@ -56,17 +59,15 @@ impl<Cbc: KeyIvInit> Direction<Cbc> {
             "Digest H(A1) to {direction} sealing key magic constant"
         ));
         let cipher = cipher.map(|cipher| match cipher {
-            WeakCipher::TripleDes => Cbc::new_from_slices(&des_keys(sealing.into()), &sealing[8..])
-                .map(Cipher::TripleDes),
-            WeakCipher::Rc4 => rc4::KeyInit::new_from_slice(&sealing).map(Cipher::Rc4),
+            WeakCipher::TripleDes => cbc(sealing.into()).map(Cipher::TripleDes),
+            WeakCipher::Rc4 => rc4::KeyInit::new_from_slice(&sealing).ok().map(Cipher::Rc4),
         });
-        Self {
+        let weak_key = AuthError::Malformed("its nonce results in a weak key");
+        Ok(Self {
             mac: Hmac::new_from_slice(&signing).expect("HMAC accepts keys of any length"),
-            cipher: cipher
-                .transpose()
-                .expect("both ciphers accept 16-byte keys"),
+            cipher: cipher.map(|cipher| cipher.ok_or(weak_key)).transpose()?,
             sequence: 0,
-        }
+        })
     }
 
     /// Starts the next message. Returns its HMAC, which still needs the contents, and its trailer.
@@ -78,21 +79,16 @@ impl<Cbc: KeyIvInit> Direction<Cbc> {
     }
 }
 
-/// Spreads the first 112 bits of `key` over two DES keys, which use the high 7 bits of each byte.
-fn des_keys(key: [u8; 16]) -> [u8; 16] {
-    std::array::from_fn(|at| (u128::from_be_bytes(key) << (7 * at)).to_be_bytes()[0])
-}
-
 impl DigestLayer {
     pub(super) fn new(
         session_key: &[u8; 16],
         [sending, receiving]: [&str; 2],
         cipher: Option<WeakCipher>,
-    ) -> Self {
-        Self {
-            sending: Direction::new(session_key, sending, cipher),
-            receiving: Direction::new(session_key, receiving, cipher),
-        }
+    ) -> Result<Self, AuthError> {
+        Ok(Self {
+            sending: Direction::new(session_key, sending, cipher, Encryptor::new)?,
+            receiving: Direction::new(session_key, receiving, cipher, Decryptor::new)?,
+        })
     }
 
     pub(super) fn cipher(&self) -> Option<WeakCipher> {
@@ -105,16 +101,16 @@ impl DigestLayer {
     pub(super) fn wrap(&mut self, plain: &[u8], out: &mut BytesMut) -> Result<(), AuthError> {
         let (mac, trailer) = self.sending.advance()?;
         let start = out.len();
-        out.reserve(plain.len() + DES_BLOCK + MAC_LEN + trailer.len());
+        out.reserve(plain.len() + BLOCK_LEN + MAC_LEN + trailer.len());
         out.put_slice(plain);
         if let Some(Cipher::TripleDes(_)) = self.sending.cipher {
-            let padding = DES_BLOCK - (plain.len() + MAC_LEN) % DES_BLOCK;
+            let padding = BLOCK_LEN - (plain.len() + MAC_LEN) % BLOCK_LEN;
             out.put_bytes(padding as u8, padding);
         }
         out.put_slice(&mac.chain_update(plain).finalize().into_bytes()[..MAC_LEN]);
         let body = &mut out[start..];
         match &mut self.sending.cipher {
-            Some(Cipher::TripleDes(cbc)) => cbc.encrypt_blocks(Array::slice_as_chunks_mut(body).0),
+            Some(Cipher::TripleDes(cbc)) => cbc.encrypt(body),
             Some(Cipher::Rc4(rc4)) => rc4.apply_keystream(body),
             None => {}
         }
@@ -137,12 +133,9 @@ impl DigestLayer {
         let mut padding = 0;
         match &mut self.receiving.cipher {
             Some(Cipher::TripleDes(cbc)) => {
-                let (blocks, []) = Array::slice_as_chunks_mut(body) else {
-                    return None;
-                };
-                cbc.decrypt_blocks(blocks);
+                cbc.decrypt(body)?;
                 // Bad padding must not fail sooner than a bad HMAC, or it would reveal plaintext.
-                padding = usize::from(body[end - 1]).clamp(1, DES_BLOCK.min(end));
+                padding = usize::from(body[end - 1]).clamp(1, BLOCK_LEN.min(end));
             }
             Some(Cipher::Rc4(rc4)) => rc4.apply_keystream(body),
             None => {}
