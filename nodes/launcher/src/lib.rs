@@ -35,7 +35,8 @@ pub use journalnode::journalnode;
 pub use namenode::namenode;
 pub use process::{endpoint, transport};
 pub use security::{
-    default_realm, host_name, http_principal, name_rules, namenode_principal, reachable,
+    datanode_principal, default_realm, host_name, http_principal, name_rules, namenode_principal,
+    reachable,
 };
 pub use startup_options::{
     FormatArgs, bootstrap_standby, format, initialize_shared_edits, recover, roll_back,

@@ -60,7 +60,7 @@ impl NodeSecurity {
     pub(crate) fn for_datanode(config: &Config) -> Self {
         let (settings, datanode) = (&config.security, &config.datanode);
         let rpc = optional(config, "Hadoop's dfsadmin", || {
-            let principal = principal(config, &settings.datanode_principal, &datanode.address)?;
+            let principal = datanode_principal(config)?;
             acceptor(
                 config,
                 settings.keytab_or_default(&settings.datanode_keytab),
@@ -153,6 +153,19 @@ pub fn name_rules(config: &Config) -> Result<NameRules> {
 pub fn namenode_principal(config: &Config, member: &Member) -> Result<Principal> {
     principal(config, &config.security.namenode_principal, &member.address)
         .context("security.namenode_principal")
+}
+
+/// Returns the principal of this host's DataNode. May block on DNS.
+///
+/// # Errors
+/// Fails for the same reasons as [`namenode_principal`].
+pub fn datanode_principal(config: &Config) -> Result<Principal> {
+    principal(
+        config,
+        &config.security.datanode_principal,
+        &config.datanode.address,
+    )
+    .context("security.datanode_principal")
 }
 
 /// Returns the principals of the HTTP server at `address`. May block on DNS.

@@ -84,7 +84,8 @@ pub(crate) async fn serve<E: Sockets>(
         LoginError::Io(_) | LoginError::Ticket(AuthError::Busy) => return,
         // The library's message may describe the keytab, and the client is not authenticated.
         LoginError::Ticket(AuthError::Kerberos(_)) => {
-            "the ticket was refused; see the NameNode's log for the cause".into()
+            "the ticket was refused; run `kinit' again, or see the NameNode's log for the cause"
+                .into()
         }
         error => error.to_string(),
     };

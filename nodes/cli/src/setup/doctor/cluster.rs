@@ -10,6 +10,7 @@ use hadal_config::Config;
 use hadal_config::config::Member;
 use hadal_env::{Address, Expect};
 use hadal_failover::{LeaseFit, LeaseTiming};
+use hadal_proto::FaultClass;
 use hadal_proto::admin::{DatanodeState, Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::{HaState, Role};
@@ -66,7 +67,7 @@ pub(super) struct Cluster {
     /// How well the active lease suits the round trip from this host to the JournalNodes.
     lease: Option<Finding>,
     /// The reason no nodes could be queried, if any.
-    problem: Option<String>,
+    problem: Option<Finding>,
 }
 
 fn wall_ms() -> i64 {
@@ -92,6 +93,9 @@ async fn status(dfs: &Dfs, address: &Address, expect: &Expect) -> QueryResult {
             }
         }
         Ok(other) => QueryResult::Rejected(format!("unexpected response {}", other.name())),
+        Err(ClientError::Fault(fault)) if fault.class == FaultClass::Forbidden => {
+            QueryResult::Rejected("only admins can see its status".into())
+        }
         Err(ClientError::Fault(fault)) => QueryResult::Rejected(fault.to_string()),
         Err(ClientError::Unreachable { reason, .. }) => QueryResult::NoResponse(reason),
         Err(error) => QueryResult::NoResponse(error.to_string()),
@@ -111,23 +115,27 @@ fn local_datanode_address(config: &Config) -> SocketAddr {
 impl Cluster {
     /// Queries all nodes concurrently.
     pub(super) fn query(config: &Config) -> Result<Self> {
-        let not_queried = |problem: String| Self {
+        let not_queried = |problem: Finding| Self {
             problem: Some(problem),
             ..Self::default()
         };
+        let skipped = |reason: &str| not_queried(Finding::skipped("cluster", reason));
         let nodes = &config.cluster;
         if nodes.namenodes.is_empty() {
-            return Ok(not_queried(
-                "no NameNode is configured (cluster.namenodes)".into(),
-            ));
+            return Ok(skipped("no NameNode is configured (cluster.namenodes)"));
         }
         let mut client_config = config.clone();
         client_config.client.retry_window.0 = RESPONSE_TIMEOUT_MS;
         let identity = match session::identity(&client_config) {
             Ok(identity) => identity,
-            Err(error) if config.security.kerberos => return Ok(not_queried(error.to_string())),
+            // The user has a ticket, but no NameNode accepted it. The error includes the remedy.
+            Err(error) if error.is::<ClientError>() => {
+                let finding = Finding::new("Kerberos login", Verdict::Bad, error.to_string(), "");
+                return Ok(not_queried(finding));
+            }
+            Err(error) if config.security.kerberos => return Ok(skipped(&error.to_string())),
             // The certificate check reports the details.
-            Err(_) => return Ok(not_queried("no usable certificate to connect with".into())),
+            Err(_) => return Ok(skipped("no usable certificate to connect with")),
         };
         let options = hadal_launcher::client_options(&client_config)?;
         let runtime = session::runtime()?;
@@ -195,7 +203,7 @@ impl Cluster {
 
     pub(super) fn findings(&self) -> Vec<Finding> {
         if let Some(problem) = &self.problem {
-            return vec![Finding::skipped("cluster", problem)];
+            return vec![problem.clone()];
         }
         let is_up = self
             .queried
@@ -416,7 +424,7 @@ fn node(queried: &QueriedNode, is_up: bool) -> Finding {
         }
         QueryResult::Status { .. } => return Finding::good(check, "responding"),
         QueryResult::Rejected(message) => {
-            return Finding::good(check, format!("responding with an error: {message}"));
+            return Finding::good(check, format!("responding ({message})"));
         }
         QueryResult::NoResponse(reason) => reason,
     };

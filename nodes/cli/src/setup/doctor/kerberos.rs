@@ -8,7 +8,9 @@ use crate::setup::hadoop_security::reverse_lookup;
 use hadal_auth::NameRules;
 use hadal_auth::kerberos::{self, Service};
 use hadal_config::{Address, Config};
-use hadal_launcher::{http_principal, name_rules, namenode_principal, reachable};
+use hadal_launcher::{
+    datanode_principal, http_principal, name_rules, namenode_principal, reachable,
+};
 use hadal_quic::host;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -93,7 +95,12 @@ fn keytabs(config: &Config, kdc_responds: bool) -> Vec<Finding> {
     let mut required: BTreeMap<&Path, Vec<Service>> = BTreeMap::new();
     let datanode = security.keytab_or_default(&security.datanode_keytab);
     if datanode.exists() {
-        required.insert(datanode, Vec::new());
+        // This key is optional, but must be current if the keytab has it.
+        let present = kerberos::keytab_principals(datanode).unwrap_or_default();
+        let principal = datanode_principal(config)
+            .ok()
+            .filter(|it| present.contains(&it.to_string()));
+        required.insert(datanode, Vec::from_iter(principal.map(Service::Principal)));
     }
     for (path, service) in services {
         match service {
