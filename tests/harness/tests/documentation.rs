@@ -47,6 +47,10 @@ fn links(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.match_indices("](").filter_map(|(at, _)| {
         let label = text[..at].rfind('[').map(|start| &text[start + 1..at])?;
         let target = &text[at + 2..];
+        // An `auth_to_local` rule only looks like a link.
+        if text[..at - label.len()].ends_with("RULE:[") {
+            return None;
+        }
         Some((label, &target[..target.find(')')?]))
     })
 }
@@ -61,7 +65,8 @@ fn comments(text: &str) -> impl Iterator<Item = &str> {
 /// Returns the guarantee IDs in `text`, such as `J-12`.
 fn ids(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
-    words.filter(|word| {
+    let is_curve = |word: &str| word == "P-256";
+    words.filter(move |word| !is_curve(word)).filter(|word| {
         word.split_once('-').is_some_and(|(area, number)| {
             area.len() == 1
                 && area.bytes().all(|it| it.is_ascii_uppercase())
