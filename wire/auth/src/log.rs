@@ -1,14 +1,14 @@
 //! Records refused logins and the use of weak ciphers.
 
 use crate::protection::WeakCipher;
-use hadal_types::{LogLimit, Tick};
+use hadal_types::{LogLimit, SuppressedCount, Tick};
 use std::collections::HashMap;
 use std::fmt::{self, Display};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Refusals are spread over this many rate limits.
+/// This many kinds of refusal can have their own rate limit at a time.
 const LIMITS: usize = 256;
 /// Text that a client can influence is cut off after this many characters.
 const TEXT_MAX: usize = 500;
@@ -39,20 +39,28 @@ pub struct LoginLog {
     audit: Option<Arc<Audit>>,
 }
 
+#[derive(Default)]
 struct Limits {
     hasher: RandomState,
-    refusals: [LogLimit; LIMITS],
+    /// The limit for each kind of refusal from each host, by hash.
+    refusals: Mutex<HashMap<u64, LogLimit>>,
+    /// The limit shared by the refusals that do not fit in `refusals`.
+    overflow: LogLimit,
     /// When each use of a weak cipher was last logged, by hash.
     warned: Mutex<HashMap<u64, Tick>>,
 }
 
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            hasher: RandomState::new(),
-            refusals: std::array::from_fn(|_| LogLimit::default()),
-            warned: Mutex::default(),
+impl Limits {
+    fn admit(&self, now: Tick, kind: impl Hash) -> Option<SuppressedCount> {
+        let key = self.hasher.hash_one(kind);
+        let mut limits = self.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        if limits.len() == LIMITS && !limits.contains_key(&key) {
+            limits.retain(|_, limit| !limit.is_idle(now));
+            if limits.len() == LIMITS {
+                return self.overflow.admit(now);
+            }
         }
+        limits.entry(key).or_default().admit(now)
     }
 }
 
@@ -78,8 +86,7 @@ impl LoginLog {
             .filter(char::is_ascii_alphabetic)
             .take(32)
             .collect();
-        let slot = self.limits.hasher.hash_one((address, protocol, kind)) as usize % LIMITS;
-        let Some(suppressed) = self.limits.refusals[slot].admit(now) else {
+        let Some(suppressed) = self.limits.admit(now, (address, protocol, kind)) else {
             return;
         };
         let (cause, user) = (format!("{cause}{suppressed}"), login.user.map(printable));
@@ -156,5 +163,18 @@ mod tests {
             lines[20..],
             ["bad ticket (similar messages suppressed: 980)"]
         );
+    }
+
+    #[test]
+    fn floods_hide_no_other_kind_and_stay_bounded() {
+        let limits = Limits::default();
+        let flood = |now, kind: usize| (0..100).filter_map(|_| limits.admit(now, kind)).count();
+        for kind in 0..=LIMITS {
+            assert_eq!(flood(Tick(0), kind), 20, "kind {kind}");
+        }
+        assert_eq!(flood(Tick(0), LIMITS + 1), 0);
+        for kind in LIMITS..2 * LIMITS {
+            assert_eq!(flood(Tick::from_ms(60_000), kind), 20, "kind {kind}");
+        }
     }
 }

@@ -38,6 +38,12 @@ impl LogLimit {
         }
         Some(SuppressedCount(self.suppressed.swap(0, Relaxed)))
     }
+
+    /// Returns whether a full burst is available again.
+    #[must_use]
+    pub fn is_idle(&self, now: Tick) -> bool {
+        self.spent_until.load(Relaxed) <= now.0
+    }
 }
 
 /// A log line suffix that reports how many earlier lines were suppressed. Displays as an empty
