@@ -1,0 +1,2 @@
+//! Takes over an HDFS cluster in place.
+#![forbid(unsafe_code)]
