@@ -170,6 +170,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
             extent_bytes: 1 << 20,
             allocate_step: 64 << 10,
             block_bytes_max: 1 << 20,
+            cached_replicas: index % 3,
             ..StoreOptions::default()
         },
         scanner: ScannerConfig::default(),

@@ -30,6 +30,9 @@ pub struct StoreOptions {
     pub capacity_bytes: u64,
     /// Maximum block size, in bytes. Defaults to 16 GiB.
     pub block_bytes_max: u64,
+    /// Roughly how many unused FINALIZED replicas each shard keeps unpacked in memory. With 0, every
+    /// lookup packs them all, which is useful only in tests. Defaults to 64.
+    pub cached_replicas: usize,
 }
 
 impl Default for StoreOptions {
@@ -44,6 +47,7 @@ impl Default for StoreOptions {
             reserved_bytes: 0,
             capacity_bytes: u64::MAX,
             block_bytes_max: 16 << 30,
+            cached_replicas: 64,
         }
     }
 }

@@ -130,7 +130,7 @@ fn layout_crc(layout: &(impl IntoBytes + Immutable)) -> U32 {
 }
 
 /// Encodes the checksum type and chunk size, or zeros if the writer did not choose any.
-fn encode_writer_crc(settings: Option<WriterCrc>) -> (u8, U32) {
+pub(crate) fn encode_writer_crc(settings: Option<WriterCrc>) -> (u8, U32) {
     let Some(settings) = settings else {
         return (0, U32::ZERO);
     };
@@ -144,7 +144,7 @@ fn encode_writer_crc(settings: Option<WriterCrc>) -> (u8, U32) {
 
 /// Decodes the writer's checksum settings. An unknown type is treated as if the writer had not
 /// chosen one, which affects only the file checksum and not the data.
-fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
+pub(crate) fn decode_writer_crc(crc_type: u8, chunk: U32) -> Option<WriterCrc> {
     let crc_type = match crc_type {
         1 => CrcType::Crc32,
         2 => CrcType::Crc32c,

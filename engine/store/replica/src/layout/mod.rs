@@ -3,3 +3,4 @@
 pub(crate) mod format;
 pub(crate) mod geometry;
 pub(crate) mod identity;
+pub(crate) mod packed;

@@ -46,18 +46,21 @@ pub(crate) struct TailRef {
     pub(crate) bytes: u32,
 }
 
-/// The state of a [`ReplicaFile`] as plain data that can be sent to another shard.
-#[derive(Clone, Copy, Debug)]
+/// The state of a [`ReplicaFile`] as plain data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FileSnapshot {
-    data_length: u64,
-    meta_length: u64,
-    in_place: u64,
-    tail: Option<TailRef>,
-    durable_tail: Option<u8>,
-    next_page: u8,
-    name_durable: bool,
-    has_stale_trailing_data: bool,
-    tail_floor: u64,
+    pub(crate) data_length: u64,
+    pub(crate) meta_length: u64,
+    pub(crate) in_place: u64,
+    pub(crate) tail: Option<TailRef>,
+    pub(crate) durable_tail: Option<u8>,
+    pub(crate) next_page: u8,
+    pub(crate) name_durable: bool,
+    pub(crate) has_stale_trailing_data: bool,
+    pub(crate) tail_floor: u64,
+    pub(crate) dirty: bool,
+    pub(crate) direct_end: u64,
+    pub(crate) was_scanned: bool,
 }
 
 /// A replica's data file and meta file. They are modified only while the replica's body is locked.
@@ -174,6 +177,9 @@ impl<D: Disk> ReplicaFile<D> {
             name_durable: self.name_durable.get(),
             has_stale_trailing_data: self.has_stale_trailing_data.get(),
             tail_floor: self.tail_floor.get(),
+            dirty: self.dirty.get(),
+            direct_end: self.direct_end.get(),
+            was_scanned: self.was_scanned.get(),
         }
     }
 
@@ -188,6 +194,9 @@ impl<D: Disk> ReplicaFile<D> {
         self.has_stale_trailing_data
             .set(snapshot.has_stale_trailing_data);
         self.tail_floor.set(snapshot.tail_floor);
+        self.dirty.set(snapshot.dirty);
+        self.direct_end.set(snapshot.direct_end);
+        self.was_scanned.set(snapshot.was_scanned);
     }
 
     /// The combined size of both files on disk, in bytes.

@@ -1,11 +1,11 @@
 //! Individual replicas: their in-memory state, their write buffers, and their files.
-//!
-//! This file also defines the replica map. Like block reports, the map is sorted by `mix(id)`.
 
 pub(crate) mod body;
 pub(crate) mod file;
 pub(crate) mod gather;
+pub(crate) mod idle;
 pub(crate) mod load;
+pub(crate) mod map;
 pub(crate) mod names;
 pub(crate) mod placement;
 
@@ -18,10 +18,9 @@ use body::Body;
 use file::ReplicaFile;
 use futures_util::lock::Mutex;
 use hadal_env::Disk;
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use std::cell::{Cell, Ref, RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, DerefMut, RangeInclusive};
+use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 
 /// Where a replica's data is stored.
@@ -259,78 +258,5 @@ impl<D: Disk> Replica<D> {
         let part = meta.reservation.min(bytes);
         meta.reservation -= part;
         self.volume.shared.release(part);
-    }
-}
-
-/// All replicas in a store.
-pub(crate) struct ReplicaMap<D: Disk> {
-    by_key: BTreeMap<u64, Rc<Replica<D>>>,
-    /// The replicas that were removed because their volume failed.
-    pub(crate) on_failed_volumes: BTreeSet<BlockId>,
-}
-
-impl<D: Disk> ReplicaMap<D> {
-    pub(crate) fn new() -> Self {
-        Self {
-            by_key: BTreeMap::new(),
-            on_failed_volumes: BTreeSet::new(),
-        }
-    }
-
-    pub(crate) fn get(&self, id: BlockId) -> Option<Rc<Replica<D>>> {
-        self.by_key.get(&mix(id)).cloned()
-    }
-
-    pub(crate) fn insert(&mut self, replica: Rc<Replica<D>>) {
-        let displaced = self.by_key.insert(mix(replica.id), replica.clone());
-        if let Some(displaced) = displaced {
-            displaced.meta.set_listed(false);
-        }
-        replica.meta.set_listed(true);
-    }
-
-    /// Removes this instance from the map. If the map holds a different instance of the block, that
-    /// instance stays.
-    pub(crate) fn remove(&mut self, replica: &Rc<Replica<D>>) {
-        replica.meta.borrow_mut().gone = true;
-        if self
-            .by_key
-            .get(&mix(replica.id))
-            .is_some_and(|current| Rc::ptr_eq(current, replica))
-        {
-            self.by_key.remove(&mix(replica.id));
-            replica.meta.set_listed(false);
-        }
-    }
-
-    /// Removes all replicas on failed volumes.
-    pub(crate) fn drop_failed(&mut self) {
-        self.by_key.retain(|_, replica| {
-            let keep = !replica.volume.is_failed();
-            if !keep {
-                self.on_failed_volumes.insert(replica.id);
-                replica.meta.borrow_mut().gone = true;
-                replica.meta.set_listed(false);
-            }
-            keep
-        });
-    }
-
-    /// Iterates in order over the replicas whose key is greater than `after`.
-    pub(crate) fn iter_after(&self, after: Option<u64>) -> impl Iterator<Item = &Rc<Replica<D>>> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let from = after.map_or(Unbounded, Excluded);
-        self.by_key
-            .range((from, Unbounded))
-            .map(|(_, replica)| replica)
-    }
-
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Rc<Replica<D>>> {
-        self.by_key.values()
-    }
-
-    /// Iterates in order over the replicas whose key is in `keys`.
-    pub(crate) fn range(&self, keys: RangeInclusive<u64>) -> impl Iterator<Item = &Rc<Replica<D>>> {
-        self.by_key.range(keys).map(|(_, replica)| replica)
     }
 }

@@ -63,16 +63,15 @@ impl<D: Disk> ReplicaStore<D> {
                 findings.lost_extents.push(path);
             }
         }
-        let mut after = None;
-        loop {
-            let page: Vec<Rc<Replica<D>>> = {
-                let map = self.inner.map.borrow();
-                map.iter_after(after).take(BATCH_SIZE).cloned().collect()
-            };
-            let Some(last) = page.last() else { break };
-            after = Some(mix(last.id));
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let page: Vec<(StorageUuid, Block)> =
+                self.with_finalized(from, |replicas| replicas.take(BATCH_SIZE).collect());
+            let Some((_, last)) = page.last() else { break };
+            next = mix(last.id).checked_add(1);
             pace(page.len()).await;
-            for replica in page {
+            let on_volume = page.iter().filter(|(on, _)| *on == storage);
+            for replica in on_volume.filter_map(|(_, block)| self.find(block.id).ok()) {
                 if Rc::ptr_eq(&replica.volume, &volume)
                     && replica.state() == ReplicaState::Finalized
                 {
@@ -152,7 +151,7 @@ impl<D: Disk> ReplicaStore<D> {
     /// Returns whether `replica` is still the FINALIZED replica of its block, is in the same
     /// location, and is not being modified.
     fn is_unchanged(&self, replica: &Rc<Replica<D>>, location: &Location<D>) -> bool {
-        let current = self.inner.map.borrow().get(replica.id);
+        let current = self.inner.map.borrow_mut().get(replica.id);
         current.is_some_and(|current| Rc::ptr_eq(&current, replica))
             && replica.state() == ReplicaState::Finalized
             && replica.body.try_lock().is_some_and(|body| body.is_none())

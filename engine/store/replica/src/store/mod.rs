@@ -14,8 +14,9 @@ pub(crate) mod writer;
 
 use crate::layout::geometry::{Geometry, PAGE};
 use crate::replica::body::Body;
+use crate::replica::map::ReplicaMap;
 use crate::replica::names::{self, meta_path};
-use crate::replica::{Location, Meta, MetaCell, Replica, ReplicaMap};
+use crate::replica::{Location, Meta, MetaCell, Replica};
 use crate::volume::Volume;
 use crate::volume::counters::Counters;
 use crate::volume::slot_lease::extent_path;
@@ -26,7 +27,7 @@ use futures_util::lock::Mutex;
 use hadal_env::{Disk, DiskHealth};
 use hadal_types::{
     Block, BlockId, DigestTree, FormatVersion, GenerationStamp, ReplicaState, StorageUuid, TxId,
-    shard_of,
+    mix, shard_of,
 };
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -75,8 +76,8 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Self {
         Self {
             inner: Rc::new(Inner {
+                map: RefCell::new(ReplicaMap::new(volumes.clone(), options.cached_replicas)),
                 volumes,
-                map: RefCell::new(ReplicaMap::new()),
                 options,
                 counters,
                 next_instance: Cell::new(1),
@@ -101,7 +102,7 @@ impl<D: Disk> ReplicaStore<D> {
         self.forget_failed();
         self.inner
             .map
-            .borrow()
+            .borrow_mut()
             .get(id)
             .ok_or(StoreError::NotFound { id })
     }
@@ -121,28 +122,34 @@ impl<D: Disk> ReplicaStore<D> {
     /// Returns the FINALIZED replicas on a storage, sorted by `mix(id)` (block report order).
     #[must_use]
     pub fn finalized(&self, storage: StorageUuid) -> Vec<Block> {
+        self.finalized_in(storage, 0..=u64::MAX)
+    }
+
+    /// Calls `inspect` with the FINALIZED replicas of all storages, sorted by `mix(id)` and starting
+    /// at the key `from`. Unlike [`Self::finalized`], this builds no list. `inspect` must not use
+    /// the store.
+    pub fn with_finalized<R>(
+        &self,
+        from: u64,
+        inspect: impl FnOnce(&mut dyn Iterator<Item = (StorageUuid, Block)>) -> R,
+    ) -> R {
         self.forget_failed();
         let map = self.inner.map.borrow();
-        map.iter()
-            .filter(|replica| {
-                replica.volume.storage == storage && replica.state() == ReplicaState::Finalized
-            })
-            .map(|replica| replica.block())
-            .collect()
+        let mut replicas = map.finalized_from(from);
+        inspect(&mut replicas)
     }
 
     /// Returns the FINALIZED replicas on a storage whose key, `mix(id)`, is in `keys`, sorted by
     /// key. The cost is proportional to the number of replicas in that range across all storages.
     #[must_use]
     pub fn finalized_in(&self, storage: StorageUuid, keys: RangeInclusive<u64>) -> Vec<Block> {
-        self.forget_failed();
-        let map = self.inner.map.borrow();
-        map.range(keys)
-            .filter(|replica| {
-                replica.volume.storage == storage && replica.state() == ReplicaState::Finalized
-            })
-            .map(|replica| replica.block())
-            .collect()
+        self.with_finalized(*keys.start(), |replicas| {
+            replicas
+                .take_while(|(_, block)| mix(block.id) <= *keys.end())
+                .filter(|(on, _)| *on == storage)
+                .map(|(_, block)| block)
+                .collect()
+        })
     }
 
     /// Calls `inspect` with a storage's digest tree, which covers exactly the replicas that
@@ -164,10 +171,8 @@ impl<D: Disk> ReplicaStore<D> {
     pub fn open_replicas(&self, storage: StorageUuid) -> Vec<ReplicaInfo> {
         self.forget_failed();
         let map = self.inner.map.borrow();
-        map.iter()
-            .filter(|replica| {
-                replica.volume.storage == storage && replica.state() != ReplicaState::Finalized
-            })
+        map.unfinalized()
+            .filter(|replica| replica.volume.storage == storage)
             .map(|replica| replica.info())
             .collect()
     }
@@ -469,14 +474,15 @@ impl<D: Disk> Drop for Inner<D> {
         }
         for volume in self.volumes.iter().filter(|volume| !volume.is_failed()) {
             let map = self.map.borrow();
-            let actual = || map.iter().filter(|it| Rc::ptr_eq(&it.volume, volume));
+            let finalized = || map.finalized_from(0).filter(|it| it.0 == volume.storage);
             if volume.shared.shards() == 1 {
-                assert_eq!(volume.shared.listed(), actual().count());
+                let open = map
+                    .unfinalized()
+                    .filter(|it| Rc::ptr_eq(&it.volume, volume));
+                assert_eq!(volume.shared.listed(), finalized().count() + open.count());
             }
             let mut tree = volume.digest.borrow().clone();
-            actual()
-                .filter(|replica| replica.state() == ReplicaState::Finalized)
-                .for_each(|replica| tree.remove(&replica.block()));
+            finalized().for_each(|(_, block)| tree.remove(&block));
             let remainder = (tree.replicas(), tree.root());
             assert_eq!(
                 remainder,

@@ -17,14 +17,12 @@ impl<D: Disk> ReplicaStore<D> {
     /// Returns the FINALIZED replica on `storage` with the lowest `mix(id)` greater than `after`.
     #[must_use]
     pub fn next_finalized(&self, storage: StorageUuid, after: Option<u64>) -> Option<ReplicaInfo> {
+        let from = after.map_or(Some(0), |key| key.checked_add(1))?;
         self.forget_failed();
         let map = self.inner.map.borrow();
-        let mut remaining = map.iter_after(after);
-        remaining
-            .find(|replica| {
-                replica.volume.storage == storage && replica.state() == ReplicaState::Finalized
-            })
-            .map(|replica| replica.info())
+        let (_, block) = map.finalized_from(from).find(|(on, _)| *on == storage)?;
+        drop(map);
+        self.get(block.id)
     }
 
     /// Reads a FINALIZED replica and verifies every chunk. An unreadable chunk is treated as

@@ -2,15 +2,15 @@
 //! sends each replica's metadata to the shard that owns it. The number of shards can therefore
 //! change at any restart without moving data.
 
-use crate::layout::geometry::{Geometry, SlotClass};
-use crate::replica::file::{FileSnapshot, ReplicaFile};
-use crate::replica::{Location, Meta, Replica};
+use crate::layout::geometry::SlotClass;
+use crate::replica::idle::IdleReplica;
+use crate::replica::map::MapPart;
 use crate::volume::counters::Counters;
-use crate::volume::slot_lease::SlotLease;
 use crate::volume::{Volume, VolumeParts};
-use crate::{ReplicaStore, StoreError, StoreOptions};
+use crate::{ReplicaStore, StoreOptions};
 use hadal_env::Disk;
-use hadal_types::{BlockId, GenerationStamp, ReplicaState, shard_of};
+use hadal_types::{shard_of, unmix};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// One shard's part of a store, as plain data that can be sent between threads.
@@ -19,57 +19,24 @@ use std::rc::Rc;
 pub struct StorePart {
     shard: u16,
     options: StoreOptions,
-    volumes: Vec<(VolumeParts, Vec<IdleReplica>)>,
+    volumes: Vec<VolumeParts>,
+    replicas: MapPart,
+    next_instance: u64,
 }
 
-/// A replica with no readers or writers.
-#[derive(Debug)]
-struct IdleReplica {
-    id: BlockId,
-    stamp: GenerationStamp,
-    state: ReplicaState,
-    length: u64,
-    acked: u64,
-    durable: u64,
-    geometry: Geometry,
-    place: IdleLocation,
+/// Returns the lowest key that belongs to `shard` or a later shard. A key's top byte selects its
+/// partition, and shards own consecutive partitions.
+fn first_key(shard: u16, shards: u16) -> Option<u64> {
+    let mut partitions = (0..=u8::MAX).map(|partition| u64::from(partition) << 56);
+    partitions.find(|key| shard_of(unmix(*key), shards) >= shard)
 }
 
-#[derive(Debug)]
-enum IdleLocation {
-    Slot {
-        class: SlotClass,
-        extent: u32,
-        slot: u32,
-        overstated: Option<u64>,
-    },
-    File(FileSnapshot),
-}
-
-impl IdleReplica {
-    fn from_replica<D: Disk>(replica: &Replica<D>) -> Self {
-        let meta = replica.meta.borrow();
-        let place = match &meta.location {
-            Location::Slot(lease) => IdleLocation::Slot {
-                class: lease.extent.class,
-                extent: lease.extent.number,
-                slot: lease.slot,
-                overstated: lease.overstated,
-            },
-            Location::File(file) => IdleLocation::File(file.snapshot()),
-            Location::Memory => unreachable!("a replica found at startup is always on disk"),
-        };
-        Self {
-            id: replica.id,
-            stamp: meta.stamp,
-            state: meta.state,
-            length: meta.on_disk,
-            acked: meta.acked,
-            durable: meta.durable,
-            geometry: replica.geometry,
-            place,
-        }
-    }
+/// Returns the extents that hold these replicas, each with the position of its volume.
+fn extents_of(replicas: impl Iterator<Item = IdleReplica>) -> BTreeSet<(usize, (SlotClass, u32))> {
+    // `collect` would first build a list with an entry for every replica.
+    let mut extents = BTreeSet::new();
+    extents.extend(replicas.filter_map(|replica| Some((replica.volume, replica.extent()?))));
+    extents
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -83,27 +50,23 @@ impl<D: Disk> ReplicaStore<D> {
         volumes
             .iter()
             .for_each(|volume| volume.shared.set_shards(shards));
-        let empty = |shard| StorePart {
-            shard,
-            options: self.inner.options,
-            volumes: volumes.iter().map(|it| (it.parts(), Vec::new())).collect(),
-        };
-        let mut parts: Vec<StorePart> = (1..shards).map(empty).collect();
         let mut map = self.inner.map.borrow_mut();
-        let moved_replicas = map.iter().filter(|it| shard_of(it.id, shards) > 0);
-        let moved_replicas: Vec<Rc<Replica<D>>> = moved_replicas.cloned().collect();
-        for replica in moved_replicas {
-            let part = &mut parts[usize::from(shard_of(replica.id, shards)) - 1];
-            let volume_parts = volumes.iter().zip(&mut part.volumes);
-            volume_parts
-                .filter(|(volume, _)| Rc::ptr_eq(volume, &replica.volume))
-                .for_each(|(_, (_, replicas))| replicas.push(IdleReplica::from_replica(&replica)));
-            map.remove(&replica);
+        let mut parts = Vec::new();
+        for shard in (1..shards).rev() {
+            let replicas = first_key(shard, shards).map(|key| map.split_off(key));
+            parts.push(StorePart {
+                shard,
+                options: self.inner.options,
+                volumes: volumes.iter().map(|volume| volume.parts()).collect(),
+                replicas: replicas.unwrap_or_default(),
+                next_instance: self.inner.next_instance.get(),
+            });
         }
-        drop(map);
-        volumes
-            .iter()
-            .for_each(|volume| volume.close_idle_extents());
+        parts.reverse();
+        let needed = extents_of(map.idle().iter_from(0));
+        for (position, volume) in volumes.iter().enumerate() {
+            volume.close_idle_extents(|extent| needed.contains(&(position, extent)));
+        }
         parts
     }
 
@@ -112,59 +75,20 @@ impl<D: Disk> ReplicaStore<D> {
     pub async fn open_part(disk: &D, part: StorePart) -> Self {
         let counters = Rc::new(Counters::default());
         let (shard, options) = (part.shard, part.options);
-        let (parts, replicas): (Vec<_>, Vec<_>) = part.volumes.into_iter().unzip();
         let open = |parts| Volume::new(disk, parts, shard, options, counters.clone(), None);
-        let volumes: Vec<Rc<Volume<D>>> = parts.into_iter().map(open).collect();
+        let volumes: Vec<Rc<Volume<D>>> = part.volumes.into_iter().map(open).collect();
         let store = Self::new(shard, volumes, options, counters);
-        for (volume, replicas) in store.inner.volumes.iter().zip(replicas) {
-            for replica in replicas {
-                if let Err(error) = store.load_idle_replica(volume, replica).await {
-                    volume.fail(&error);
-                    break;
-                }
+        store.inner.next_instance.set(part.next_instance);
+        for (position, (class, number)) in extents_of(part.replicas.replicas()) {
+            let volume = &store.inner.volumes[position];
+            if !volume.is_failed()
+                && let Err(error) = volume.extent(class, number).await
+            {
+                volume.fail(&error);
             }
         }
+        store.inner.map.borrow_mut().load(part.replicas);
+        store.forget_failed();
         store
-    }
-
-    async fn load_idle_replica(
-        &self,
-        volume: &Rc<Volume<D>>,
-        found: IdleReplica,
-    ) -> Result<(), StoreError> {
-        let IdleReplica { id, geometry, .. } = found;
-        let location = match found.place {
-            IdleLocation::Slot {
-                class,
-                extent,
-                slot,
-                overstated,
-            } => {
-                let extent = volume.extent(class, extent).await?;
-                let lease = SlotLease::counted(volume, &extent, slot, overstated);
-                Location::Slot(Rc::new(lease))
-            }
-            IdleLocation::File(snapshot) => {
-                let file = ReplicaFile::new(volume, id, volume.replica_path(id), geometry);
-                file.restore_snapshot(snapshot);
-                Location::File(Rc::new(file))
-            }
-        };
-        let meta = Meta {
-            stamp: found.stamp,
-            state: found.state,
-            recovery: None,
-            received: found.length,
-            on_disk: found.length,
-            acked: found.acked,
-            durable: found.durable,
-            location,
-            stale: Vec::new(),
-            writer: 0,
-            gone: false,
-            reservation: 0,
-        };
-        self.admit(volume, id, geometry, meta, None);
-        Ok(())
     }
 }

@@ -67,14 +67,8 @@ impl<D: Disk> ReplicaStore<D> {
                 _ => Err(StoreError::NoVolume),
             };
         }
-        let map = store.inner.map.borrow();
-        for replica in map.iter().filter(|replica| !replica.volume.is_failed()) {
-            match replica.state() {
-                ReplicaState::Finalized => report.finalized += 1,
-                _ => report.waiting += 1,
-            }
-        }
-        drop(map);
+        report.finalized = store.with_finalized(0, |replicas| replicas.count());
+        report.waiting = store.inner.map.borrow().unfinalized().count();
         Ok((store, report))
     }
 
@@ -270,7 +264,7 @@ impl<D: Disk> ReplicaStore<D> {
             gone: false,
             reservation: 0,
         };
-        let other = self.inner.map.borrow().get(kept.block.id);
+        let other = self.inner.map.borrow_mut().get(kept.block.id);
         let rank =
             |replica: &Replica<D>| (replica.stamp(), replica.state(), replica.block().length);
         let replica = self.admit(volume, kept.block.id, geometry, meta, None);

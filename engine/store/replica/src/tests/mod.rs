@@ -35,6 +35,7 @@ fn small() -> StoreOptions {
         small_bytes: 16 << 10,
         extent_bytes: 48 << 10,
         allocate_step: 32 << 10,
+        cached_replicas: 0,
         ..StoreOptions::default()
     }
 }

@@ -185,10 +185,10 @@ impl<D: Disk> Volume<D> {
     }
 
     /// Closes each extent that belongs to another shard, unless it holds one of this shard's
-    /// replicas.
-    pub(crate) fn close_idle_extents(&self) {
-        self.extents.borrow_mut().retain(|(_, number), extent| {
-            Rc::strong_count(extent) > 1 || self.shared.home(*number) == self.shard
+    /// replicas. `has_idle` tells whether an extent holds idle replicas, which have no lease.
+    pub(crate) fn close_idle_extents(&self, has_idle: impl Fn((SlotClass, u32)) -> bool) {
+        self.extents.borrow_mut().retain(|key, extent| {
+            Rc::strong_count(extent) > 1 || has_idle(*key) || self.shared.home(key.1) == self.shard
         });
     }
 

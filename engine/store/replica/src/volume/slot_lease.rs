@@ -165,6 +165,10 @@ impl<D: Disk> SlotLease<D> {
         self.extent.slot_location(&self.volume, self.slot)
     }
 
+    pub(crate) fn is_detached(&self) -> bool {
+        self.detached.get()
+    }
+
     pub(crate) fn offset(&self) -> u64 {
         self.extent.offset(self.slot)
     }
