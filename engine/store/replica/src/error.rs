@@ -265,6 +265,14 @@ pub enum StoreError {
         /// A description of the corruption.
         what: &'static str,
     },
+    /// The list of the replicas that were adopted from HDFS is corrupt.
+    #[error("{}: file is corrupt ({what}); restore it, or replace the volume", .path.display())]
+    BadIndex {
+        /// The path of the index or of its tombstones.
+        path: PathBuf,
+        /// A description of the corruption.
+        what: &'static str,
+    },
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),

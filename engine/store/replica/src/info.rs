@@ -30,7 +30,8 @@ pub struct ReplicaInfo {
     pub bytes_durable: u64,
     /// Bytes visible to readers.
     pub visible_length: u64,
-    /// Bytes per checksum.
+    /// Bytes per checksum. For a replica adopted from HDFS, this and `writer_crc` are placeholders
+    /// unless they come from [`crate::ReplicaStore::describe`].
     pub bytes_per_checksum: u32,
     /// See [`crate::CreateSpec::writer_crc`].
     pub writer_crc: Option<WriterCrc>,
@@ -81,6 +82,7 @@ pub struct Deleted {
     /// Bytes freed by the deletion.
     pub bytes: u64,
     pub(crate) path: Option<PathBuf>,
+    pub(crate) is_adopted: bool,
 }
 
 /// The status of a volume, as reported in heartbeats.
@@ -132,6 +134,11 @@ pub struct StartupReport {
     pub unreadable_slots: Vec<(PathBuf, u64)>,
     /// Files in the data directories that do not belong to the store. They are left untouched.
     pub foreign: Vec<PathBuf>,
+    /// Open replicas of HDFS that could not be copied, usually for lack of space. They are not in
+    /// the map, and the next startup tries again.
+    pub postponed: Vec<(Block, StoreError)>,
+    /// Number of corrupt tombstones. The adopted replicas that they hid are in the map again.
+    pub damaged_tombstones: usize,
 }
 
 /// A corrupt replica found at startup.
@@ -217,8 +224,12 @@ pub struct StoreCounters {
 /// the same host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalReplicaFile {
-    /// The current path of the data file. See [`crate::meta_path`] for the meta file.
+    /// The current path of the data file.
     pub path: PathBuf,
+    /// The current path of the meta file.
+    pub meta_path: PathBuf,
+    /// Whether the meta file has HDFS's format ([`crate::adopted::MetaHeader`]).
+    pub is_adopted: bool,
     /// Block ID, generation stamp and length.
     pub block: Block,
     /// The on-disk layout of the replica.

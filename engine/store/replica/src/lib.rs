@@ -15,6 +15,7 @@
 //! * `recovery`: determines the state of each replica at startup.
 //! * `replica`: the replica map, and the buffers and files of each replica.
 //! * `volume`: one data directory, with its extents, slots, and group commit.
+//! * `adopted`: the formats of the read-only layer that holds the files of an imported HDFS volume.
 //! * `options`: options for the store, its volumes, and new replicas.
 //! * `space`: disk space accounting.
 //! * `info`: types that report on replicas and volumes.
@@ -22,6 +23,7 @@
 //! * `error`: [`StoreError`].
 #![forbid(unsafe_code)]
 
+pub mod adopted;
 mod error;
 mod info;
 mod layout;

@@ -75,6 +75,17 @@ impl Geometry {
         })
     }
 
+    /// Chooses the chunk size for data that Hadoop checksummed in chunks of `chunk` bytes: the same
+    /// size if it aligns well with pages, and HDFS's default otherwise.
+    #[must_use]
+    pub fn stored_chunk(chunk: u32) -> u32 {
+        if chunk.is_power_of_two() && (64..=65536).contains(&chunk) {
+            chunk
+        } else {
+            512
+        }
+    }
+
     pub(crate) fn with_writer_crc(self, writer_crc: Option<WriterCrc>) -> Self {
         Self { writer_crc, ..self }
     }

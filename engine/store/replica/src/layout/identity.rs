@@ -11,7 +11,7 @@ use std::path::Path;
 use std::str::FromStr;
 use store_record::checksum::crc32c;
 
-const NAME: &str = "VERSION";
+pub(crate) const NAME: &str = "VERSION";
 const NEW_NAME: &str = "VERSION.new";
 /// Maximum size of an identity file, in bytes.
 const BYTES_MAX: usize = 4096;
@@ -32,7 +32,7 @@ pub struct VolumeIdentity {
 }
 
 impl VolumeIdentity {
-    fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let mut text = String::new();
         let n = &self.namespace;
         let lines: [(&str, &dyn Display); 7] = [

@@ -1,5 +1,6 @@
 //! Replicas that are not in use, as plain data. Converting in either direction needs no I/O.
 
+use super::adopted::AdoptedReplica;
 use super::file::{FileSnapshot, ReplicaFile, TailRef};
 use super::{Location, Meta, MetaCell, Replica};
 use crate::layout::format::{decode_writer_crc, encode_writer_crc};
@@ -55,6 +56,7 @@ impl<D: Disk> Replica<D> {
             Location::Memory => false,
             Location::Slot(lease) => Rc::strong_count(lease) == 1 && !lease.is_detached(),
             Location::File(file) => Rc::strong_count(file) == 1,
+            Location::Adopted(adopted) => Rc::strong_count(adopted) == 1,
         };
         is_location_idle
             && meta.stale.is_empty()
@@ -76,6 +78,9 @@ impl IdleReplica {
                 overstated: lease.overstated,
             },
             Location::File(file) => IdleLocation::File(geometry, file.snapshot()),
+            Location::Adopted(adopted) => IdleLocation::Adopted {
+                was_scanned: adopted.was_scanned.get(),
+            },
         };
         Self {
             volume,
@@ -105,7 +110,12 @@ impl IdleReplica {
                 file.restore_snapshot(snapshot);
                 (geometry, Location::File(Rc::new(file)))
             }
-            IdleLocation::Adopted { .. } => unreachable!("no volume has adopted replicas"),
+            IdleLocation::Adopted { was_scanned } => {
+                let adopted = AdoptedReplica::new(volume, self.block);
+                adopted.was_scanned.set(was_scanned);
+                let placeholder = Geometry::new(512, 0).expect("a supported chunk size");
+                (placeholder, Location::Adopted(Rc::new(adopted)))
+            }
         };
         let meta = Meta {
             stamp: self.block.generation_stamp,

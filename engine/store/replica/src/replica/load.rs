@@ -29,6 +29,7 @@ impl<D: Disk> Body<D> {
         );
         match location {
             Location::Memory => {}
+            Location::Adopted(_) => unreachable!("an adopted replica is copied before it changes"),
             Location::Slot(lease) => body.load_slot(replica, &lease, on_disk, length).await?,
             Location::File(file) => body.load_file(replica, file, on_disk, length).await?,
         }

@@ -23,7 +23,8 @@ pub(crate) struct ReplicaMap<D: Disk> {
     cached: usize,
     /// The number of inflated replicas at which the next lookup deflates the unused ones.
     deflate_at: usize,
-    /// The replicas that were removed because their volume failed.
+    /// The replicas that were removed because their volume failed, and those in
+    /// [`crate::StartupReport::postponed`].
     pub(crate) on_failed_volumes: BTreeSet<BlockId>,
 }
 
@@ -181,12 +182,18 @@ impl<D: Disk> ReplicaMap<D> {
             let meta = replica.meta.borrow();
             others.push((plain, meta.state, meta.acked));
         }
-        MapPart { idle, others }
+        let unavailable = self.on_failed_volumes.extract_if(.., |id| mix(*id) >= key);
+        MapPart {
+            idle,
+            others,
+            on_failed_volumes: unavailable.collect(),
+        }
     }
 
     /// Fills an empty map. The replicas' extents must be open, except on volumes that have failed.
     pub(crate) fn load(&mut self, part: MapPart) {
         self.idle = part.idle;
+        self.on_failed_volumes = part.on_failed_volumes;
         for (volume, block) in self.idle.blocks_from(0) {
             list(&self.volumes[volume], &block);
         }
@@ -213,6 +220,7 @@ pub(crate) struct MapPart {
     idle: IdleTable,
     /// The replicas that were inflated, each with its state and its acknowledged length.
     others: Vec<(IdleReplica, ReplicaState, u64)>,
+    on_failed_volumes: BTreeSet<BlockId>,
 }
 
 impl MapPart {

@@ -1,5 +1,6 @@
 //! Individual replicas: their in-memory state, their write buffers, and their files.
 
+pub(crate) mod adopted;
 pub(crate) mod body;
 pub(crate) mod file;
 pub(crate) mod gather;
@@ -14,6 +15,7 @@ use crate::volume::Volume;
 use crate::volume::loans::Recall;
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReplicaInfo, StoreError};
+use adopted::AdoptedReplica;
 use body::Body;
 use file::ReplicaFile;
 use futures_util::lock::Mutex;
@@ -31,6 +33,9 @@ pub(crate) enum Location<D: Disk> {
     Slot(Rc<SlotLease<D>>),
     /// In the replica's own files.
     File(Rc<ReplicaFile<D>>),
+    /// In HDFS's files, which are read-only. The replica is FINALIZED, and [`Replica::geometry`] is
+    /// a placeholder.
+    Adopted(Rc<AdoptedReplica<D>>),
 }
 
 impl<D: Disk> Clone for Location<D> {
@@ -39,6 +44,7 @@ impl<D: Disk> Clone for Location<D> {
             Self::Memory => Self::Memory,
             Self::Slot(lease) => Self::Slot(lease.clone()),
             Self::File(file) => Self::File(file.clone()),
+            Self::Adopted(adopted) => Self::Adopted(adopted.clone()),
         }
     }
 }

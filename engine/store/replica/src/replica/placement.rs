@@ -326,7 +326,7 @@ impl<D: Disk> Body<D> {
             (meta.location.clone(), meta.on_disk)
         };
         match location {
-            Location::Memory => return Ok(()),
+            Location::Memory | Location::Adopted(_) => return Ok(()),
             Location::Slot(lease) => lease.sync().await?,
             Location::File(file) => file.sync().await?,
         }

@@ -63,6 +63,7 @@ impl<D: Disk> ReplicaStore<D> {
                 findings.lost_extents.push(path);
             }
         }
+        let mut adopted = Vec::new();
         let mut next = Some(0);
         while let Some(from) = next {
             let page: Vec<(StorageUuid, Block)> =
@@ -76,6 +77,7 @@ impl<D: Disk> ReplicaStore<D> {
                     && replica.state() == ReplicaState::Finalized
                 {
                     findings.compared += 1;
+                    adopted.extend(replica.adopted().map(|it| it.block));
                     self.compare(&replica, &files, &extent_files, &mut findings)
                         .await?;
                 }
@@ -96,6 +98,8 @@ impl<D: Disk> ReplicaStore<D> {
                 }
             }
         }
+        self.compare_adopted(&volume, adopted, pace, &mut findings)
+            .await?;
         volume.alive()?;
         Ok(findings)
     }
@@ -111,7 +115,7 @@ impl<D: Disk> ReplicaStore<D> {
         let location = replica.meta.borrow().location.clone();
         // `None` means that a file is missing.
         let is_long_enough = match &location {
-            Location::Memory => return Ok(()),
+            Location::Memory | Location::Adopted(_) => return Ok(()),
             Location::Slot(lease) => {
                 let path = extent_path(volume, lease.extent.class, lease.extent.number);
                 let end = lease.offset() + lease.extent.class.slot();

@@ -10,7 +10,7 @@ use crate::volume::loans::{Borrower, LentData, Loan};
 use crate::{ReplicaStore, StoreError};
 use bytes::Bytes;
 use hadal_env::{Disk, File};
-use hadal_types::{BlockId, GenerationStamp, ReplicaState};
+use hadal_types::{BlockId, CrcType, GenerationStamp, ReplicaState};
 use std::sync::Arc;
 
 impl<D: Disk> ReplicaStore<D> {
@@ -26,7 +26,7 @@ impl<D: Disk> ReplicaStore<D> {
         borrower: &Arc<dyn Borrower>,
     ) -> Result<Loan, StoreError> {
         let replica = self.find(id)?;
-        let _guard = replica.body.lock().await;
+        let guard = replica.body.lock().await;
         replica.check_present()?;
         let (state, actual) = (replica.state(), replica.stamp());
         if state != ReplicaState::Finalized {
@@ -46,6 +46,11 @@ impl<D: Disk> ReplicaStore<D> {
                 LentData::File(file.path.clone()),
                 prepare(&file, length).await?,
             ),
+            Location::Adopted(adopted) => {
+                // These files never change, and holding the lock would make a copy-up fail.
+                drop(guard);
+                return adopted.loan().await;
+            }
             Location::Slot(lease) if length > 0 => {
                 let part = read_slot(&replica, &lease, 0, length).await?;
                 // Copy the data so that a slow borrower does not tie up a pooled buffer.
@@ -58,6 +63,7 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(Loan {
             data,
             bytes_per_checksum,
+            crc_type: CrcType::Crc32c,
             checksums,
         })
     }

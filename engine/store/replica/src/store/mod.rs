@@ -1,7 +1,9 @@
 //! [`ReplicaStore`] and its operations: startup, writes, reads, scans, deletion and the trash.
 
+mod adoption;
 pub(crate) mod create;
 pub(crate) mod directory;
+mod imported;
 pub(crate) mod lend;
 pub(crate) mod operations;
 pub(crate) mod reader;
@@ -12,6 +14,7 @@ pub(crate) mod startup;
 pub(crate) mod trash;
 pub(crate) mod writer;
 
+use crate::adopted::tombstones::Fate;
 use crate::layout::geometry::{Geometry, PAGE};
 use crate::replica::body::Body;
 use crate::replica::map::ReplicaMap;
@@ -221,12 +224,15 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// # Errors
     /// Returns [`StoreError::NotFound`] or [`StoreError::StaleStamp`].
-    pub fn local_file(
+    pub async fn local_file(
         &self,
         id: BlockId,
         stamp: GenerationStamp,
     ) -> Result<Option<LocalReplicaFile>, StoreError> {
         let replica = self.find(id)?;
+        if let Some(adopted) = replica.adopted().filter(|_| replica.stamp() >= stamp) {
+            return adopted.local_file().await;
+        }
         let meta = replica.meta.borrow();
         if meta.stamp < stamp {
             return Err(StoreError::StaleStamp {
@@ -247,6 +253,8 @@ impl<D: Disk> ReplicaStore<D> {
             .map_or(0, |tail| file.geometry.tail_offset(tail.slot));
         Ok(Some(LocalReplicaFile {
             path: file.path.clone(),
+            meta_path: meta_path(&file.path),
+            is_adopted: false,
             block: Block {
                 id,
                 generation_stamp: meta.stamp,
@@ -267,6 +275,10 @@ impl<D: Disk> ReplicaStore<D> {
         let location = replica.meta.borrow().location.clone();
         match location {
             Location::Memory => None,
+            Location::Adopted(adopted) => {
+                let [data, _] = adopted.paths();
+                Some((data, 0))
+            }
             Location::Slot(lease) => {
                 let extent = &lease.extent;
                 let path = extent_path(&replica.volume, extent.class, extent.number);
@@ -408,6 +420,9 @@ impl<D: Disk> ReplicaStore<D> {
             lease.detach().await?;
             bytes += lease.extent.class.slot();
         }
+        if let Location::Adopted(adopted) = &location {
+            replica.volume.retire(adopted.block, Fate::Deleted).await?;
+        }
         let file = match &location {
             Location::File(file) => Some(file.clone()),
             _ => file,
@@ -446,14 +461,15 @@ impl<D: Disk> ReplicaStore<D> {
             instance: replica.instance,
             bytes,
             path,
+            is_adopted: replica.adopted().is_some(),
         }
     }
 
     /// Reclaims the disk space of a deleted replica.
     pub async fn collect(&self, deleted: Deleted) -> Result<(), StoreError> {
-        let Some(path) = deleted.path else {
+        if deleted.path.is_none() && !deleted.is_adopted {
             return Ok(());
-        };
+        }
         let volume = self
             .inner
             .volumes
@@ -461,7 +477,10 @@ impl<D: Disk> ReplicaStore<D> {
             .find(|volume| volume.storage == deleted.storage);
         let volume = volume.ok_or(StoreError::NoStorage(deleted.storage))?;
         volume.alive()?;
-        names::remove(volume, &path).await
+        match deleted.path {
+            Some(path) => names::remove(volume, &path).await,
+            None => volume.collect_adopted().await,
+        }
     }
 }
 

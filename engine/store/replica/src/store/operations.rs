@@ -93,7 +93,7 @@ impl<D: Disk> ReplicaStore<D> {
         new_stamp: GenerationStamp,
         expected_length: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
-        let replica = self.find(block.id)?;
+        let replica = self.find_writable(block.id).await?;
         let mut guard = self.lock(&replica).await?;
         let state = replica.state();
         if state != ReplicaState::Finalized {
@@ -273,7 +273,7 @@ impl<D: Disk> ReplicaStore<D> {
         new_stamp: GenerationStamp,
         expected_length: u64,
     ) -> Result<ReplicaWriter<D>, StoreError> {
-        let replica = self.find(block.id)?;
+        let replica = self.find_writable(block.id).await?;
         let mut guard = self.lock(&replica).await?;
         self.check_recover(&replica, block, new_stamp)?;
         if replica.state() == ReplicaState::Finalized {
@@ -300,7 +300,7 @@ impl<D: Disk> ReplicaStore<D> {
         block: Block,
         new_stamp: GenerationStamp,
     ) -> Result<Block, StoreError> {
-        let replica = self.find(block.id)?;
+        let replica = self.find_writable(block.id).await?;
         let mut guard = self.lock(&replica).await?;
         self.check_recover(&replica, block, new_stamp)?;
         replica.take_over();
@@ -358,7 +358,7 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         new_stamp: GenerationStamp,
     ) -> Result<(), StoreError> {
-        let replica = self.find(id)?;
+        let replica = self.find_writable(id).await?;
         let mut guard = self.lock(&replica).await?;
         let state = replica.state();
         if !matches!(state, ReplicaState::Finalized | ReplicaState::Rbw) {
@@ -429,7 +429,7 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         recovery_id: GenerationStamp,
     ) -> Result<RecoveryInfo, StoreError> {
-        let replica = self.find(id)?;
+        let replica = self.find_writable(id).await?;
         let mut guard = self.lock(&replica).await?;
         let (state, running) = {
             let meta = replica.meta.borrow();

@@ -1,7 +1,8 @@
 //! Reads a replica in parts, with one part of read-ahead.
 
 use crate::layout::format::{Found, SlotHeader, verified};
-use crate::layout::geometry::{PAGE, round_up};
+use crate::layout::geometry::{Geometry, PAGE, round_up};
+use crate::replica::adopted::AdoptedFiles;
 use crate::replica::file::{Access, Handles, ReplicaFile};
 use crate::replica::load::read_tail;
 use crate::replica::{Location, Replica};
@@ -10,7 +11,8 @@ use crate::{ReadPart, ReplicaStore, StoreError};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, ready};
 use hadal_env::{Disk, File};
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, WriterCrc};
+use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
@@ -38,6 +40,22 @@ pub enum CachePolicy {
     HotData,
 }
 
+impl CachePolicy {
+    /// Chooses how to read `length` bytes, and notes a client's long read in `was_scanned`.
+    fn access(self, length: u64, was_scanned: &Cell<bool>) -> Access {
+        let is_cached = match self {
+            Self::Never => false,
+            Self::ShortReads => length < LONG_READ,
+            Self::HotData => length < LONG_READ || was_scanned.replace(true),
+        };
+        if is_cached {
+            Access::Cached
+        } else {
+            Access::Direct
+        }
+    }
+}
+
 /// A part of a replica that is in the page cache and can be sent from there without copying.
 pub struct CachedPart<D: Disk> {
     /// The data file.
@@ -54,6 +72,8 @@ pub struct ReplicaReader<D: Disk> {
     replica: Rc<Replica<D>>,
     location: Location<D>,
     handles: Option<Handles<D>>,
+    adopted: Option<Rc<AdoptedFiles<D>>>,
+    geometry: Geometry,
     policy: CachePolicy,
     /// The preferred access mode for the data file. It is overridden if the file has unsynced
     /// writes that used the other mode.
@@ -156,27 +176,25 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<ReplicaReader<D>, StoreError> {
         let end = offset + length;
         let actual = replica.stamp();
-        let chunk = replica.geometry.bytes_per_checksum as u64;
+        let location = replica.meta.borrow().location.clone();
+        let (mut handles, mut adopted, mut access) = (None, None, Access::Cached);
+        if let Location::Adopted(source) = &location {
+            access = policy.access(length, &source.was_scanned);
+            adopted = Some(source.open(access).await?);
+        }
+        let geometry = adopted.as_ref().map_or(replica.geometry, |it| it.geometry);
+        let chunk = geometry.bytes_per_checksum as u64;
         let (position, end) = if length == 0 {
             (offset, offset)
         } else {
             (offset / chunk * chunk, round_up(end, chunk).min(visible))
         };
-        let location = replica.meta.borrow().location.clone();
-        let (mut handles, mut access) = (None, Access::Cached);
         if let Location::File(file) = &location
             && position < end
         {
-            let is_cached = match policy {
-                CachePolicy::Never => false,
-                CachePolicy::ShortReads => length < LONG_READ,
-                CachePolicy::HotData => length < LONG_READ || file.was_scanned.replace(true),
-            };
-            if !is_cached {
-                access = Access::Direct;
-            }
+            access = policy.access(length, &file.was_scanned);
             let mut opened = file.open().await?;
-            if !is_cached || file.required_access(position) == Some(Access::Direct) {
+            if access == Access::Direct || file.required_access(position) == Some(Access::Direct) {
                 opened.direct = Some(file.open_data(Access::Direct).await?);
             }
             handles = Some(opened);
@@ -185,6 +203,8 @@ impl<D: Disk> ReplicaStore<D> {
             replica,
             location,
             handles,
+            adopted,
+            geometry,
             policy,
             access,
             stamp: actual,
@@ -232,7 +252,13 @@ impl<D: Disk> ReplicaReader<D> {
     /// Bytes per checksum.
     #[must_use]
     pub fn bytes_per_checksum(&self) -> u32 {
-        self.replica.geometry.bytes_per_checksum as u32
+        self.geometry.bytes_per_checksum as u32
+    }
+
+    /// See [`crate::CreateSpec::writer_crc`].
+    #[must_use]
+    pub fn writer_crc(&self) -> Option<WriterCrc> {
+        self.geometry.writer_crc
     }
 
     /// The byte range that remains to be read. It starts on a chunk boundary.
@@ -311,16 +337,20 @@ impl<D: Disk> ReplicaReader<D> {
             .is_none()
             .then(|| self.cached_range())
             .flatten();
-        let (Some(range), Location::File(file), Some(handles)) =
-            (range, &self.location, &self.handles)
-        else {
+        let Some(range) = range else {
             return Ok(None);
         };
-        let checksums = file.read_checksums(range.clone()).await?;
+        let (checksums, file) = match (&self.location, &self.handles, &self.adopted) {
+            (Location::File(file), Some(handles), _) => {
+                (file.read_checksums(range.clone()).await?, &handles.data)
+            }
+            (_, _, Some(files)) => (files.read_checksums(range.clone()).await?, &files.data),
+            _ => return Ok(None),
+        };
         self.position = range.end;
         let counters = &self.replica.volume.counters;
         counters.update(|c| c.bytes_read += range.end - range.start);
-        let file = handles.data.clone();
+        let file = file.clone();
         Ok(Some(CachedPart {
             file,
             range,
@@ -331,6 +361,13 @@ impl<D: Disk> ReplicaReader<D> {
     /// Returns the range of the next part, if that part can be sent straight from the page cache by
     /// [`Self::next_cached`].
     fn cached_range(&self) -> Option<Range<u64>> {
+        if let (CachePolicy::HotData, Some(files)) = (self.policy, &self.adopted) {
+            let chunk = self.geometry.bytes_per_checksum as u64;
+            let range = self.position..files.part_end(self.position, self.end / chunk * chunk);
+            let is_worthwhile =
+                range.end >= range.start + CACHED_PART_MIN && files.keeps_checksums();
+            return (is_worthwhile && files.data.is_cached(range.clone())).then_some(range);
+        }
         let (CachePolicy::HotData, Location::File(file)) = (self.policy, &self.location) else {
             return None;
         };
@@ -349,7 +386,7 @@ impl<D: Disk> ReplicaReader<D> {
             return Ok(None);
         };
         let checksums: Vec<u32> = part.crcs().collect();
-        let chunk = self.replica.geometry.bytes_per_checksum;
+        let chunk = self.geometry.bytes_per_checksum;
         if verified(chunk, &part.data, &checksums) < part.data.len() {
             return Err(StoreError::Corrupt {
                 id: self.replica.id,
@@ -366,6 +403,10 @@ impl<D: Disk> ReplicaReader<D> {
                 id: replica.id,
                 what: "no data on disk",
             }))),
+            Location::Adopted(_) => {
+                let files = self.adopted.clone().expect("opened with the reader");
+                Box::pin(async move { files.read_part(position, end, access).await })
+            }
             Location::Slot(lease) => Box::pin(async move {
                 match read_slot(&replica, &lease, position, end).await {
                     // This is not corruption. The replica was deleted or moved, and its slot was

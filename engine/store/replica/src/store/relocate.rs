@@ -7,7 +7,7 @@
 
 use super::writer::BodyGuard;
 use crate::replica::Replica;
-use crate::{CreateSpec, ReadPart, ReplicaStore, ReplicaWriter, StoreError};
+use crate::{CreateSpec, ReadPart, Recall, ReplicaStore, ReplicaWriter, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState, StorageUuid};
@@ -30,7 +30,7 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// # Errors
     /// Fails if the replica is already on `storage`, is already moving, or does not fit there.
-    pub fn begin_move(
+    pub async fn begin_move(
         &self,
         block: Block,
         storage: StorageUuid,
@@ -45,6 +45,20 @@ impl<D: Disk> ReplicaStore<D> {
                 stamp,
             });
         }
+        self.begin_copy(original, block, storage).await
+    }
+
+    /// Like [`Self::begin_move`], but the copy of an adopted replica may be on the same storage.
+    pub(super) async fn begin_copy(
+        &self,
+        original: Rc<Replica<D>>,
+        block: Block,
+        storage: StorageUuid,
+    ) -> Result<ReplicaMove<D>, StoreError> {
+        let (id, stamp) = (block.id, block.generation_stamp);
+        let info = original.describe().await?;
+        // If the original was deleted meanwhile, a new replica may be using the block's file names.
+        original.check_present()?;
         let spec = CreateSpec {
             bytes_per_checksum: info.bytes_per_checksum,
             writer_crc: info.writer_crc,
@@ -133,6 +147,13 @@ impl<D: Disk> ReplicaMove<D> {
         // Do not wait for the lock, because operations that queued up behind the move would fail.
         let guard = self.original.body.try_lock();
         let guard = guard.ok_or(StoreError::Fenced { id: self.block.id })?;
+        if Rc::ptr_eq(&self.original.volume, &self.copy.volume) {
+            // This is a copy-up, so the block is about to differ from the files that were lent.
+            self.copy
+                .volume
+                .loans
+                .recall(self.block.id, Recall::Changed);
+        }
         self.store.list(self.copy.clone());
         Ok(guard)
     }

@@ -49,7 +49,6 @@ impl<D: Disk> ReplicaStore<D> {
         if before.state != ReplicaState::Finalized {
             return Ok(VerifyOutcome::Gone);
         }
-        let chunk = replica.geometry.bytes_per_checksum;
         let length = before.block.length;
         let stamp = before.block.generation_stamp;
         let mut reader = match self
@@ -59,11 +58,14 @@ impl<D: Disk> ReplicaStore<D> {
             Ok(reader) => Some(reader.without_read_ahead()),
             // The replica's file is missing.
             Err(StoreError::Corrupt { .. }) => None,
+            // The header of an adopted replica is unreadable.
+            Err(StoreError::Disk(error)) if error.op == DiskOp::Read => None,
             Err(error) => return Err(error),
         };
         let mut bytes = 0;
         let mut corrupt_chunk = reader.is_none().then_some(0);
         while let Some(reader) = reader.as_mut().filter(|reader| !reader.range().is_empty()) {
+            let chunk = reader.bytes_per_checksum();
             ready().await;
             match reader.next_verified().await {
                 Ok(Some(part)) => {

@@ -61,6 +61,7 @@ impl<D: Disk> ReplicaStore<D> {
                 report.failed.push((volume.dir.clone(), error));
             }
         }
+        store.adopt_volumes(&mut report).await;
         if store.inner.volumes.iter().all(|volume| volume.is_failed()) {
             return match report.failed.pop() {
                 Some((_, error)) if volumes.len() == 1 => Err(error),

@@ -6,6 +6,7 @@
 //! recorded in the header instead. An upgrade is identified by the txid of the edit that started
 //! it.
 
+use crate::adopted::tombstones::Fate;
 use crate::layout::format::StoredState;
 use crate::layout::geometry::PAGE;
 use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
@@ -126,7 +127,8 @@ impl<D: Disk> ReplicaStore<D> {
             return Ok(());
         }
         match location {
-            Location::Memory => return Ok(()),
+            // Block recovery has already replaced an adopted replica with a copy.
+            Location::Memory | Location::Adopted(_) => return Ok(()),
             Location::Slot(lease) => copy_slot(&replica, &lease, upgrade).await?,
             Location::File(file) => copy_file(&file, upgrade).await?,
         }
@@ -248,6 +250,14 @@ impl<D: Disk> ReplicaStore<D> {
     ) -> Result<usize, StoreError> {
         let mut restored = 0;
         for (trashed, found) in versions {
+            if let TrashPlace::Adopted(block) = trashed.place {
+                if self.make_way(volume, trashed, block, discarded).await? {
+                    volume.set_fate(block, Fate::Live).await?;
+                    self.list_adopted(volume, block);
+                    restored += 1;
+                }
+                continue;
+            }
             match found {
                 Some(found) => {
                     let is_restored = self.restore(volume, trashed, found, discarded).await?;
@@ -260,6 +270,26 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(restored)
     }
 
+    /// If the block also has a replica in the map, removes the worse of the two. Returns whether
+    /// the one in the trash remains.
+    async fn make_way(
+        &self,
+        volume: &Rc<Volume<D>>,
+        trashed: Trashed,
+        block: Block,
+        discarded: DiscardedStamps,
+    ) -> Result<bool, StoreError> {
+        if let Ok(live) = self.find(block.id) {
+            if discarded.rank(&live.block()) >= discarded.rank(&block) {
+                remove(volume, trashed).await?;
+                return Ok(false);
+            }
+            let deleted = self.delete_replica(&live).await?;
+            self.collect(deleted).await?;
+        }
+        Ok(true)
+    }
+
     /// Restores one replica to the map, unless the existing replica is a better match. The caller
     /// must make the change durable.
     async fn restore(
@@ -270,13 +300,11 @@ impl<D: Disk> ReplicaStore<D> {
         discarded: DiscardedStamps,
     ) -> Result<bool, StoreError> {
         let id = found.block.id;
-        if let Ok(live) = self.find(id) {
-            if discarded.rank(&live.block()) >= discarded.rank(&found.block) {
-                remove(volume, trashed).await?;
-                return Ok(false);
-            }
-            let deleted = self.delete_replica(&live).await?;
-            self.collect(deleted).await?;
+        if !self
+            .make_way(volume, trashed, found.block, discarded)
+            .await?
+        {
+            return Ok(false);
         }
         match &mut found.location {
             CandidateLocation::Slot(extent, slot) => {
@@ -341,6 +369,10 @@ async fn move_to_trash<D: Disk>(
             volume.sync_replicas_dir().await?;
             let (data, meta) = (file.data_length.get(), file.meta_length.get());
             Trashed::file(upgrade, replica.id, sequence, data, meta)
+        }
+        Location::Adopted(adopted) => {
+            volume.retire(adopted.block, Fate::Trashed(upgrade)).await?;
+            Trashed::adopted(upgrade, adopted.block)
         }
         Location::Slot(_) | Location::Memory => return Ok(false),
     };
@@ -445,6 +477,8 @@ async fn inspect_trashed<D: Disk>(
     trashed: &Trashed,
 ) -> Result<Option<Candidate<D>>, StoreError> {
     let found = match trashed.place {
+        // This is restored without inspection, just as it is loaded at startup.
+        TrashPlace::Adopted(_) => return Ok(None),
         TrashPlace::Slot {
             extent: (class, number),
             slot,
@@ -515,6 +549,10 @@ async fn remove_all<D: Disk>(
 async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(), StoreError> {
     volume.alive()?;
     match trashed.place {
+        TrashPlace::Adopted(block) => {
+            volume.set_fate(block, Fate::Deleted).await?;
+            volume.collect_adopted().await
+        }
         TrashPlace::Slot {
             extent: (class, number),
             slot,

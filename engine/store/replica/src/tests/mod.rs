@@ -1,5 +1,6 @@
 //! Store tests that run on an in-memory disk with injected failures and crashes.
 
+mod adopted;
 mod caching;
 mod crash;
 mod directory;

@@ -2,7 +2,7 @@
 //! through the DataNode.
 
 use bytes::Bytes;
-use hadal_types::BlockId;
+use hadal_types::{BlockId, CrcType};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -41,7 +41,9 @@ pub struct Loan {
     pub data: LentData,
     /// Data bytes per checksum.
     pub bytes_per_checksum: u32,
-    /// The stored CRC32C of each chunk, so that the borrower can detect corruption.
+    /// CRC32C, unless the replica was adopted from HDFS.
+    pub crc_type: CrcType,
+    /// The stored checksum of each chunk, so that the borrower can detect corruption.
     pub checksums: Vec<u32>,
 }
 

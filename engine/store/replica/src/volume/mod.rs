@@ -4,6 +4,7 @@ pub(crate) mod counters;
 pub(crate) mod extent;
 pub(crate) mod group_sync;
 pub(crate) mod loans;
+pub(crate) mod lower;
 pub(crate) mod shared;
 pub(crate) mod slot_lease;
 pub(crate) mod trashed;
@@ -18,6 +19,7 @@ use group_sync::GroupSync;
 use hadal_env::{Disk, DiskError, DiskHealth, DiskOp, File};
 use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid};
 use loans::Loans;
+use lower::TombstoneLog;
 use shared::SharedVolumeState;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -64,6 +66,7 @@ pub(crate) struct Volume<D: Disk> {
     /// Digest tree of this shard's FINALIZED replicas.
     pub(crate) digest: RefCell<DigestTree>,
     pub(crate) loans: Loans,
+    tombstones: TombstoneLog<D>,
     /// The instance number of the last replica for which this volume was chosen. This keeps the
     /// rotation fair when successive replicas are restricted to different volumes.
     pub(crate) last_chosen: Cell<u64>,
@@ -139,6 +142,7 @@ impl<D: Disk> Volume<D> {
             extents: RefCell::default(),
             digest: RefCell::new(DigestTree::new(parts.digest_key)),
             loans: Loans::default(),
+            tombstones: TombstoneLog::default(),
             last_chosen: Cell::new(0),
             growing: Mutex::new(()),
             _lock: lock,

@@ -1,6 +1,7 @@
 //! Per-volume state that all shards share: failure status, space accounting, write ordering and
 //! free slots.
 
+use super::lower::LowerLayer;
 use super::trashed::Trashed;
 use crate::layout::geometry::SlotClass;
 use crate::space::{DiskSpace, subtract};
@@ -26,6 +27,8 @@ pub(crate) struct SharedVolumeState {
     slots: Mutex<Slots>,
     /// The replicas in the trash, by upgrade.
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
+    /// Set at startup if the volume was imported from HDFS.
+    pub(crate) lower: OnceLock<LowerLayer>,
 }
 
 /// The slots of all extents. Each extent has a home shard that allocates its slots, so a shard
@@ -77,6 +80,7 @@ impl SharedVolumeState {
             shards: AtomicU16::new(1),
             slots: Mutex::default(),
             trash: Mutex::default(),
+            lower: OnceLock::new(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! The record of a replica that is kept in the trash during a rolling upgrade.
 
 use super::extent::Extent;
+use super::lower::bytes_of;
 use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
-use hadal_types::{BlockId, TxId};
+use hadal_types::{Block, BlockId, TxId};
 
 /// A replica in the trash.
 #[derive(Clone, Copy, Debug)]
@@ -27,9 +28,20 @@ pub(crate) enum TrashPlace {
         extent: (SlotClass, u32),
         slot: u32,
     },
+    /// Still in HDFS's files, hidden by a tombstone.
+    Adopted(Block),
 }
 
 impl Trashed {
+    pub(crate) fn adopted(upgrade: TxId, block: Block) -> Self {
+        Self {
+            upgrade,
+            id: block.id,
+            bytes: bytes_of(block),
+            place: TrashPlace::Adopted(block),
+        }
+    }
+
     pub(crate) fn slot<D: Disk>(upgrade: TxId, id: BlockId, extent: &Extent<D>, slot: u32) -> Self {
         Self {
             upgrade,

@@ -1,0 +1,70 @@
+//! HDFS's meta file, which holds a replica's checksums.
+
+use super::index::FormatError;
+use bytes::Buf;
+use hadal_types::CrcType;
+use store_record::checksum::crc32c;
+
+/// HDFS cannot have received a larger chunk, because its packets are limited to this size.
+const CHUNK_MAX: u32 = 16 << 20;
+
+/// The start of a meta file: version 1 (2 bytes), checksum type (1) and bytes per checksum (4).
+/// One CRC per chunk follows, unless the type is NULL. All numbers are big-endian.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MetaHeader {
+    /// The algorithm that the writer chose.
+    pub crc_type: CrcType,
+    /// The chunk size, which is never zero.
+    pub bytes_per_checksum: u32,
+}
+
+impl MetaHeader {
+    /// The length of the header.
+    pub const BYTES: usize = 7;
+
+    /// Parses the first [`Self::BYTES`] bytes of a meta file.
+    pub fn decode(mut bytes: &[u8]) -> Result<Self, FormatError> {
+        // HDFS only logs a warning if the version is not 1, and so still serves such a replica.
+        bytes.try_get_u16()?;
+        let crc_type = match bytes.try_get_u8()? {
+            0 => CrcType::Null,
+            1 => CrcType::Crc32,
+            2 => CrcType::Crc32c,
+            _ => return Err(FormatError("unknown checksum type in the meta file")),
+        };
+        let bytes_per_checksum = bytes.try_get_u32()?;
+        if !(1..=CHUNK_MAX).contains(&bytes_per_checksum) {
+            return Err(FormatError("invalid chunk size in the meta file"));
+        }
+        Ok(Self {
+            crc_type,
+            bytes_per_checksum,
+        })
+    }
+
+    /// Returns the offset in the meta file just past the checksums of the first `length` bytes.
+    #[must_use]
+    pub fn meta_length(self, length: u64) -> u64 {
+        let crcs = match self.crc_type {
+            CrcType::Null => 0,
+            _ => length.div_ceil(self.bytes_per_checksum.into()),
+        };
+        Self::BYTES as u64 + 4 * crcs
+    }
+
+    /// Returns how many leading bytes of `data`, which starts at a chunk boundary, match `crcs`,
+    /// which is the corresponding part of the meta file.
+    #[must_use]
+    pub fn verified(self, data: &[u8], crcs: &[u8]) -> usize {
+        let compute: fn(&[u8]) -> u32 = match self.crc_type {
+            CrcType::Null => return data.len(),
+            CrcType::Crc32 => crc32fast::hash,
+            CrcType::Crc32c => crc32c,
+        };
+        data.chunks(self.bytes_per_checksum as usize)
+            .zip(crcs.chunks_exact(4))
+            .take_while(|&(chunk, crc)| compute(chunk).to_be_bytes() == *crc)
+            .map(|(chunk, _)| chunk.len())
+            .sum()
+    }
+}

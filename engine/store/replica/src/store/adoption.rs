@@ -1,0 +1,172 @@
+//! Adds the replicas that HDFS left on the volumes to the map at startup.
+
+use crate::adopted::IndexEntry;
+use crate::adopted::tombstones::Fate;
+use crate::replica::adopted::{AdoptedFiles, AdoptedReplica};
+use crate::replica::file::Access;
+use crate::volume::Volume;
+use crate::volume::lower::bytes_of;
+use crate::volume::trashed::Trashed;
+use crate::{CorruptReplica, CreateSpec, ReplicaStore, ReplicaWriter, StartupReport, StoreError};
+use bytes::Bytes;
+use hadal_env::Disk;
+use hadal_types::{Block, ReplicaState};
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl<D: Disk> ReplicaStore<D> {
+    /// Loads the lower layer of each imported volume. The store's own replicas must be in the map.
+    pub(super) async fn adopt_volumes(&self, report: &mut StartupReport) {
+        for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
+            if let Err(error) = self.adopt_volume(volume, report).await {
+                volume.fail(&error);
+                report.failed.push((volume.dir.clone(), error));
+            }
+        }
+    }
+
+    async fn adopt_volume(
+        &self,
+        volume: &Rc<Volume<D>>,
+        report: &mut StartupReport,
+    ) -> Result<(), StoreError> {
+        let Some((entries, tombstones)) = volume.open_lower().await? else {
+            return Ok(());
+        };
+        report.damaged_tombstones += tombstones.damaged;
+        if entries.iter().any(|it| !tombstones.contains(it.block().id)) {
+            volume.check_lower().await?;
+        }
+        // A crash can tear a copy, but that is no reason to report the original as corrupt.
+        report.corrupt.retain(|corrupt| {
+            corrupt.storage != volume.storage
+                || tombstones.contains(corrupt.id)
+                || !entries.iter().any(|it| it.block().id == corrupt.id)
+        });
+        for entry in entries {
+            let block = entry.block();
+            match tombstones.fate(block.id) {
+                Fate::Live => self.adopt(volume, &entry, report).await?,
+                Fate::Trashed(upgrade) => volume.shared.add_trash(Trashed::adopted(upgrade, block)),
+                Fate::Deleted => volume.lower().hold(block),
+                Fate::Unlinked => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn adopt(
+        &self,
+        volume: &Rc<Volume<D>>,
+        entry: &IndexEntry,
+        report: &mut StartupReport,
+    ) -> Result<(), StoreError> {
+        let block = entry.block();
+        let state = if entry.is_open {
+            ReplicaState::Rwr
+        } else {
+            ReplicaState::Finalized
+        };
+        // Either HDFS had the block on two volumes, or a crash interrupted a copy.
+        if let Ok(other) = self.find(block.id) {
+            report.removed += 1;
+            let rank = (block.generation_stamp, state, block.length);
+            if (other.stamp(), other.state(), other.block().length) >= rank {
+                return volume.set_fate(block, Fate::Deleted).await;
+            }
+            let deleted = self.delete_replica(&other).await?;
+            self.collect(deleted).await?;
+        }
+        if entry.is_open {
+            return Box::pin(self.adopt_open(volume, block, report)).await;
+        }
+        self.list_adopted(volume, block);
+        Ok(())
+    }
+
+    /// Puts a FINALIZED replica of the lower layer in the map.
+    pub(super) fn list_adopted(&self, volume: &Rc<Volume<D>>, block: Block) {
+        volume.lower().live.fetch_add(1, Relaxed);
+        volume.shared.use_bytes(bytes_of(block));
+        let is_new = self.inner.map.borrow_mut().insert_adopted(volume, block);
+        debug_assert!(is_new, "{block} was already in the map");
+    }
+
+    /// Replaces a replica that was being written with an RWR replica in Hadal's format.
+    async fn adopt_open(
+        &self,
+        volume: &Rc<Volume<D>>,
+        block: Block,
+        report: &mut StartupReport,
+    ) -> Result<(), StoreError> {
+        let Err(error) = self.copy_open(volume, block).await else {
+            return volume.set_fate(block, Fate::Deleted).await;
+        };
+        if let Ok(partial) = self.find(block.id) {
+            let deleted = self.delete_replica(&partial).await?;
+            self.collect(deleted).await?;
+        }
+        let what = match &error {
+            StoreError::Corrupt { what, .. } => *what,
+            StoreError::ChecksumMismatch { .. } => "data does not match its checksums",
+            _ => {
+                volume.alive()?;
+                // Block recovery must not conclude that this DataNode never had the replica.
+                self.inner
+                    .map
+                    .borrow_mut()
+                    .on_failed_volumes
+                    .insert(block.id);
+                report.postponed.push((block, error));
+                return Ok(());
+            }
+        };
+        // HDFS does not write the header of the meta file until the first data arrives.
+        if block.length > 0 {
+            report.corrupt.push(CorruptReplica {
+                id: block.id,
+                known: Some((block.generation_stamp, block.length)),
+                storage: volume.storage,
+                kept: None,
+                what,
+            });
+        }
+        volume.set_fate(block, Fate::Deleted).await
+    }
+
+    async fn copy_open(&self, volume: &Rc<Volume<D>>, block: Block) -> Result<(), StoreError> {
+        let source = AdoptedReplica::new(volume, block);
+        let files = source.open(Access::Cached).await?;
+        let length = files.open_length().await?;
+        let spec = CreateSpec {
+            bytes_per_checksum: files.geometry.bytes_per_checksum as u32,
+            writer_crc: files.geometry.writer_crc,
+            expected_length: length,
+            storage: Some(volume.storage),
+        };
+        let writer = self
+            .create_rbw(block.id, block.generation_stamp, spec)
+            .await?;
+        copy_prefix(&files, length, writer).await?;
+        let copy = self.find(block.id)?;
+        copy.release_reservation(length);
+        copy.meta.borrow_mut().state = ReplicaState::Rwr;
+        Ok(())
+    }
+}
+
+async fn copy_prefix<D: Disk>(
+    files: &AdoptedFiles<D>,
+    length: u64,
+    mut writer: ReplicaWriter<D>,
+) -> Result<(), StoreError> {
+    for offset in (0..length).step_by(files.geometry.group) {
+        let mut part = files.read_part(offset, length, Access::Cached).await?;
+        // Return the read buffer to the pool first, because the write may have to wait for one.
+        part.data = Bytes::copy_from_slice(&part.data);
+        writer.write(offset, &[part.data], &part.checksums).await?;
+    }
+    writer.sync().await?;
+    writer.set_visible_length(length);
+    writer.keep_for_recovery().await
+}

@@ -1,0 +1,155 @@
+//! Operations on the replicas that were adopted from HDFS: copy-up, scanning and finalization.
+
+use crate::replica::Replica;
+use crate::replica::names::length_in;
+use crate::volume::Volume;
+use crate::{DirectoryFindings, ReplicaInfo, ReplicaStore, StoreError};
+use hadal_env::Disk;
+use hadal_types::{Block, BlockId};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl<D: Disk> ReplicaStore<D> {
+    fn imported_volumes(&self) -> impl Iterator<Item = &Rc<Volume<D>>> {
+        let volumes = self.inner.volumes.iter();
+        volumes.filter(|it| !it.is_failed() && it.shared.lower.get().is_some())
+    }
+
+    /// Returns the number of adopted replicas, the size of HDFS's files that are no longer needed
+    /// but still exist, and whether no volume awaits finalization. The figures cover all shards.
+    #[must_use]
+    pub fn import_status(&self) -> (u64, u64, bool) {
+        let layers = || self.imported_volumes().map(|volume| volume.lower());
+        (
+            layers().map(|it| it.live.load(Relaxed)).sum(),
+            layers().map(|it| it.held_bytes.load(Relaxed)).sum(),
+            layers().all(|it| it.is_finalized.load(Relaxed)),
+        )
+    }
+
+    /// Durably marks every imported volume as finalized, and then runs [`Self::free_held_bytes`].
+    /// One shard does this for all of them.
+    pub async fn finalize_import(&self) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
+        for volume in self.imported_volumes() {
+            outcome = outcome.and(volume.mark_finalized().await);
+        }
+        outcome.and(self.free_held_bytes().await)
+    }
+
+    /// Unlinks the files that are no longer needed on the volumes that are finalized. This can take
+    /// long. Call it after each startup, to finish what an earlier process began.
+    pub async fn free_held_bytes(&self) -> Result<(), StoreError> {
+        let mut outcome = Ok(());
+        for volume in self.imported_volumes() {
+            if volume.lower().is_finalized.load(Relaxed) {
+                outcome = outcome.and(volume.unlink_deleted(usize::MAX).await);
+                outcome = outcome.and(volume.unlink_leftovers().await);
+            }
+        }
+        outcome
+    }
+
+    /// Returns whether the block's replica is in HDFS's files.
+    #[must_use]
+    pub fn is_adopted(&self, id: BlockId) -> bool {
+        self.find(id).is_ok_and(|it| it.adopted().is_some())
+    }
+
+    /// Like [`Self::get`], but also gives the checksum settings of an adopted replica, which must
+    /// be read from disk.
+    pub async fn describe(&self, id: BlockId) -> Result<ReplicaInfo, StoreError> {
+        self.find(id)?.describe().await
+    }
+
+    /// Looks up a replica in order to change it.
+    pub(super) async fn find_writable(&self, id: BlockId) -> Result<Rc<Replica<D>>, StoreError> {
+        let replica = self.find(id)?;
+        if replica.adopted().is_none() {
+            return Ok(replica);
+        }
+        Box::pin(self.copy_up(id)).await?;
+        self.find(id)
+    }
+
+    /// Replaces an adopted replica with a verified copy in Hadal's format, on the same volume. Does
+    /// nothing for other replicas.
+    ///
+    /// Every operation that changes a replica does this first. Canceling it wastes the copy's space
+    /// until the next startup, so a caller with a timeout should run it first, in its own task.
+    pub async fn copy_up(&self, id: BlockId) -> Result<(), StoreError> {
+        let replica = self.find(id)?;
+        let Some(adopted) = replica.adopted() else {
+            return Ok(());
+        };
+        let _copying = adopted.copying.lock().await;
+        if !self.is_adopted(id) {
+            return Ok(());
+        }
+        if self.inner.moving.borrow().contains(&id) {
+            // Writers have priority, so stop the move to another volume. A retry then succeeds.
+            replica.take_over();
+            return Err(StoreError::Moving { id });
+        }
+        let (block, storage) = (adopted.block, replica.volume.storage);
+        let reader = self.open_reader(id, block.generation_stamp, 0, block.length);
+        let mut reader = reader.await?.without_read_ahead();
+        let copy = self.begin_copy(replica, block, storage).await?;
+        let written = async {
+            while let Some(part) = reader.next_verified().await? {
+                copy.write(part).await?;
+            }
+            Ok::<(), StoreError>(())
+        };
+        match written.await {
+            Ok(()) => copy.commit(async {}).await,
+            Err(error) => copy.abort().await.and(Err(error)),
+        }
+    }
+
+    /// Does the work of [`Self::compare_directories`] for the adopted replicas in `blocks`.
+    pub(super) async fn compare_adopted(
+        &self,
+        volume: &Rc<Volume<D>>,
+        mut blocks: Vec<Block>,
+        mut pace: impl AsyncFnMut(usize),
+        findings: &mut DirectoryFindings,
+    ) -> Result<(), StoreError> {
+        let Some(lower) = volume.shared.lower.get() else {
+            return Ok(());
+        };
+        blocks.sort_unstable_by_key(|it| lower.layout.subdirs(it.id.signed()));
+        let (mut listed, mut listing) = (PathBuf::new(), Vec::new());
+        for block in blocks {
+            let [data, meta] = lower.paths(block);
+            if let Some(dir) = data.parent().filter(|dir| *dir != listed.as_path()) {
+                listing = match volume.disk.read_dir(dir).await {
+                    Err(error) if error.is_not_found() => {
+                        volume.check_lower().await?;
+                        Vec::new()
+                    }
+                    other => volume.check(other)?,
+                };
+                listed = dir.to_owned();
+                pace(listing.len()).await;
+            }
+            let length = length_in(&listing, &data);
+            if length >= Some(block.length) && length_in(&listing, &meta).is_some() {
+                continue;
+            }
+            // The replica may have been deleted or copied since the scan began.
+            let current = self.find(block.id).ok();
+            let Some(replica) = current.filter(|it| it.adopted().is_some()) else {
+                continue;
+            };
+            if length.is_some() {
+                findings.short.push(block.id);
+            } else if let Ok(deleted) = self.delete_replica(&replica).await {
+                self.collect(deleted).await?;
+                findings.missing.push(block);
+            }
+        }
+        Ok(())
+    }
+}

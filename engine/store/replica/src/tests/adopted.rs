@@ -1,0 +1,320 @@
+//! Tests for the replicas that were adopted from HDFS.
+
+use super::*;
+use crate::adopted::{FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover};
+use crate::testing::{Fault, Keep, block_on};
+use crate::{Borrower, LentData, Recall, VerifyOutcome};
+use hadal_types::{CrcType, TxId, WriterCrc};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+const LENGTH: u64 = 40_003;
+const UPGRADE: TxId = TxId(5);
+
+/// Builds an imported volume.
+struct Hdfs {
+    disk: TestDisk,
+    dir: PathBuf,
+    index: Index,
+}
+
+impl Hdfs {
+    fn new(disk: &TestDisk, number: u128) -> Self {
+        let index = Index {
+            root: format!("../hdfs/{number}").into(),
+            layout: Layout::Narrow,
+            replicas: Vec::new(),
+            leftovers: Vec::new(),
+        };
+        Self {
+            disk: disk.clone(),
+            dir: volume(number).dir,
+            index,
+        }
+    }
+
+    fn add(&mut self, entry: IndexEntry) -> [PathBuf; 2] {
+        self.add_with(entry, CrcType::Crc32c, 512)
+    }
+
+    fn add_with(&mut self, entry: IndexEntry, crc_type: CrcType, chunk: u32) -> [PathBuf; 2] {
+        let bytes = data(entry.block().id.0, entry.length);
+        let chunks = bytes.chunks(chunk as usize);
+        let (code, crcs): (u8, Vec<u32>) = match crc_type {
+            CrcType::Null => (0, Vec::new()),
+            CrcType::Crc32 => (1, chunks.map(crc32fast::hash).collect()),
+            CrcType::Crc32c => (2, chunks.map(crc32c).collect()),
+        };
+        let mut meta = vec![0, 1, code];
+        meta.extend([chunk].into_iter().chain(crcs).flat_map(u32::to_be_bytes));
+        let paths: [PathBuf; 2] = entry.paths(self.index.layout).into();
+        let paths = paths.map(|path| self.index.root_in(&self.dir).join(path));
+        self.disk.put(&paths[0], bytes);
+        self.disk.put(&paths[1], meta);
+        self.index.replicas.push(entry);
+        self.disk
+            .put(&self.dir.join(INDEX_FILE), self.index.encode());
+        paths
+    }
+}
+
+fn entry(hdfs_id: i64, length: u64) -> IndexEntry {
+    IndexEntry {
+        hdfs_id,
+        stamp: gs(10),
+        length,
+        is_open: false,
+        dir: None,
+    }
+}
+
+fn open_entry(hdfs_id: i64) -> IndexEntry {
+    IndexEntry {
+        is_open: true,
+        dir: Some("current/rbw".into()),
+        ..entry(hdfs_id, LENGTH)
+    }
+}
+
+fn data(n: u64, length: u64) -> Vec<u8> {
+    content(n, length as usize)
+}
+
+fn hdfs_files(disk: &TestDisk) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = disk
+        .files()
+        .into_iter()
+        .filter(|it| it.starts_with("/hdfs"));
+    paths.map(|it| (it.clone(), disk.content(&it))).collect()
+}
+
+#[test]
+fn files_are_named_as_in_hdfs() {
+    let meta = |layout| entry(-2, 0).paths(layout).1;
+    assert!(meta(Layout::Wide).ends_with("subdir255/subdir255/blk_-2_10.meta"));
+    assert!(meta(Layout::Narrow).ends_with("subdir31/subdir31/blk_-2_10.meta"));
+    assert_eq!(
+        FileName::parse("blk_-2_10.meta"),
+        Some(FileName::Meta(-2, gs(10)))
+    );
+    for name in ["blk_02", "blk_+2", "blk_2.meta", "blk_2.unlinked"] {
+        assert_eq!(FileName::parse(name), None, "{name}");
+    }
+}
+
+#[test]
+fn damaged_index_is_rejected() {
+    let mut hdfs = Hdfs::new(&TestDisk::default(), 1);
+    hdfs.add(open_entry(1));
+    let bytes = hdfs.index.encode();
+    assert_eq!(Index::decode(&bytes), Ok(hdfs.index));
+    for at in 0..bytes.len() {
+        let mut damaged = bytes.clone();
+        damaged[at] ^= 1;
+        assert!(Index::decode(&damaged).is_err() && Index::decode(&bytes[..at]).is_err());
+    }
+}
+
+#[test]
+fn every_checksum_setting_is_read_and_survives_a_copy() {
+    block_on(async {
+        for crc_type in [CrcType::Crc32c, CrcType::Crc32, CrcType::Null] {
+            for bytes_per_crc in [100, 512, 513, 4096, 1 << 20] {
+                let disk = TestDisk::default();
+                let [path, _] =
+                    Hdfs::new(&disk, 1).add_with(entry(1, LENGTH), crc_type, bytes_per_crc);
+                let (store, _) = open(&disk, small()).await;
+                if crc_type != CrcType::Null {
+                    disk.flip(&path, 20_000, 1);
+                    assert!(read_all(&store, 1).await.is_err());
+                    let copied = store.copy_up(id(1)).await;
+                    assert!(matches!(copied, Err(StoreError::Corrupt { .. })));
+                    disk.flip(&path, 20_000, 1);
+                }
+                for is_adopted in [true, false] {
+                    assert_eq!(store.is_adopted(id(1)), is_adopted);
+                    let info = store.describe(id(1)).await.unwrap();
+                    assert_eq!(
+                        info.writer_crc,
+                        Some(WriterCrc {
+                            crc_type,
+                            bytes_per_crc
+                        })
+                    );
+                    for (from, to) in [(0, LENGTH), (700, 17_000), (LENGTH - 1, LENGTH)] {
+                        let bytes = read(&store, 1, from, to - from).await.unwrap();
+                        assert!(bytes == data(1, to)[from as usize..]);
+                    }
+                    let outcome = store.verify(id(1)).await.unwrap();
+                    assert_eq!(outcome, VerifyOutcome::Ok { bytes: LENGTH });
+                    store.copy_up(id(1)).await.unwrap();
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn best_duplicate_is_served_on_any_shard_wherever_its_files_are() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let (mut first, mut second) = (Hdfs::new(&disk, 1), Hdfs::new(&disk, 2));
+        let ids = [1, 2, 3, -77, 1 << 41, i64::MAX];
+        for hdfs_id in ids {
+            first.add(entry(hdfs_id, 900));
+            let dir = (hdfs_id == 2).then(|| "current/finalized/subdir9".into());
+            second.add(IndexEntry {
+                stamp: gs(11),
+                dir,
+                ..entry(hdfs_id, 700)
+            });
+        }
+        let volumes = vec![volume(1), volume(2)];
+        let (store, _) = Store::open(disk.clone(), volumes, identity(), small())
+            .await
+            .unwrap();
+        let other = Store::open_part(&disk, store.split(2).remove(0)).await;
+        assert_eq!(other.import_status(), (6, 6 * 915, false));
+        for id in ids.map(BlockId::from_hdfs) {
+            let owner = if store.owns(id) { &store } else { &other };
+            assert_eq!(read_all(owner, id.0).await.unwrap(), data(id.0, 700));
+            let deleted = owner.delete(id, gs(11)).await.unwrap();
+            owner.collect(deleted).await.unwrap();
+        }
+        assert_eq!(hdfs_files(&disk).len(), 24);
+        store.finalize_import().await.unwrap();
+        assert!(hdfs_files(&disk).is_empty());
+    });
+}
+
+#[test]
+fn damaged_files_are_found() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let mut hdfs = Hdfs::new(&disk, 1);
+        disk.remove(&hdfs.add(entry(1, 900))[0]);
+        disk.remove(&hdfs.add(entry(2, 900))[1]);
+        disk.edit(&hdfs.add(entry(3, 900))[0], |it| it.truncate(899));
+        disk.flip(&hdfs.add(open_entry(4))[0], LENGTH as usize - 1, 1);
+        disk.flip(&hdfs.add(open_entry(5))[0], 20_000, 1);
+        let (store, report) = open(&disk, small()).await;
+        assert!(read_recovered(&store, 4).await.unwrap() == data(4, LENGTH / 512 * 512));
+        assert_eq!((report.corrupt[0].id, state(&store, 5)), (id(5), None));
+        let found = store
+            .compare_directories(StorageUuid(1), async |_| {})
+            .await
+            .unwrap();
+        assert_eq!(found.missing, [block(1, 10, 900)]);
+        assert_eq!(found.short.len(), 2);
+        for id in found.short {
+            assert_eq!(
+                store.verify(id).await.unwrap(),
+                VerifyOutcome::Corrupt { chunk: 0 }
+            );
+        }
+    });
+}
+
+#[test]
+fn hdfs_file_is_lent_and_recalled_before_an_append() {
+    struct Reader(OnceLock<Recall>);
+    impl Borrower for Reader {
+        fn recall(&self, reason: Recall) {
+            self.0.set(reason).unwrap();
+        }
+    }
+    block_on(async {
+        let disk = TestDisk::default();
+        let [path, _] = Hdfs::new(&disk, 1).add_with(entry(1, 90), CrcType::Crc32, 100);
+        let (store, _) = open(&disk, small()).await;
+        let reader = Arc::new(Reader(OnceLock::new()));
+        let borrower: Arc<dyn Borrower> = reader.clone();
+        let loan = store.lend(id(1), gs(10), &borrower).await.unwrap();
+        assert_eq!(
+            (loan.data, loan.crc_type),
+            (LentData::File(path), CrcType::Crc32)
+        );
+        assert_eq!(loan.checksums, [crc32fast::hash(&data(1, 90))]);
+        store.append(block(1, 10, 90), gs(11), 0).await.unwrap();
+        assert_eq!(reader.0.get(), Some(&Recall::Changed));
+    });
+}
+
+/// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
+async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
+    let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;
+    let mut writer = store.append(block(1, 10, 900), gs(11), 0).await?;
+    send(&mut writer, &data(1, 2000), 900, 2000).await?;
+    writer.finish(true).await?;
+    *done = 1;
+    store.init_recovery(id(2), gs(10), gs(11)).await?;
+    store
+        .update_recovered(id(2), gs(11), LENGTH, 20_000)
+        .await?;
+    *done = 2;
+    store.copy_up(id(3)).await?;
+    store.collect(store.delete(id(3), gs(10)).await?).await?;
+    *done = 3;
+    store
+        .collect(store.set_aside(id(4), gs(10), UPGRADE).await?)
+        .await?;
+    *done = 4;
+    store.finalize_import().await
+}
+
+async fn check_after_crash(disk: &TestDisk, done: u64) {
+    let (store, report) = open(disk, small()).await;
+    assert_eq!(report.corrupt, []);
+    for n in 3..=done {
+        assert_eq!(state(&store, n), None, "block {n} reappeared");
+    }
+    store.finalize_import().await.unwrap();
+    store.restore_from_trash(UPGRADE, gs(20), gs(20)).await;
+    for (n, before, after) in [
+        (1, 900, 2000),
+        (2, LENGTH, 20_000),
+        (4, 900, 900),
+        (5, LENGTH, LENGTH),
+    ] {
+        let bytes = read_recovered(&store, n).await.unwrap();
+        let length = bytes.len() as u64;
+        assert!(bytes == data(n, length), "block {n} has wrong bytes");
+        assert!(length == after || (done < n && length >= before.min(after)));
+    }
+    let (adopted, held_bytes, _) = store.import_status();
+    assert_eq!(
+        (hdfs_files(disk).len() as u64, held_bytes),
+        (2 * adopted, 0)
+    );
+}
+
+#[test]
+fn adopted_replicas_survive_a_crash_at_any_operation() {
+    let imported = TestDisk::default();
+    let mut hdfs = Hdfs::new(&imported, 1);
+    imported.put(Path::new("/hdfs/1/tmp/blk_9"), vec![1]);
+    hdfs.index.leftovers.push(Leftover {
+        path: "tmp/blk_9".into(),
+        bytes: 1,
+    });
+    for (hdfs_id, length) in [(1, 900), (2, LENGTH), (3, 900), (4, 900)] {
+        hdfs.add(entry(hdfs_id, length));
+    }
+    hdfs.add(open_entry(5));
+    let (original, marker) = (hdfs_files(&imported), hdfs.dir.join(FINALIZED_FILE));
+    for operation in 0..2000 {
+        let (disk, mut done) = (imported.after_crash(Keep::All), 0);
+        disk.inject(operation, Fault::Crash);
+        let outcome = block_on(workload(&disk, &mut done));
+        for keep in [Keep::Mask(0), Keep::Torn(operation), Keep::All] {
+            let crashed = disk.after_crash(keep);
+            assert!(crashed.files().contains(&marker) || hdfs_files(&disk) == original);
+            block_on(check_after_crash(&crashed, done));
+        }
+        if outcome.is_ok() {
+            return;
+        }
+    }
+    panic!("the workload fails even without a crash");
+}
