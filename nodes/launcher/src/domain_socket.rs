@@ -17,7 +17,6 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use store_replica::meta_path;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
@@ -99,12 +98,12 @@ async fn send_descriptors(
     mut stream: UnixStream,
 ) -> Result<()> {
     let ticket = stream.read_u128_le().await?;
-    let path = reads
+    let [data, meta] = reads
         .redeem(clock.now(), ticket)
         .context("its ticket is invalid or has expired")?;
     let open =
         |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
-    let (data, meta) = (open(&path)?, open(&meta_path(&path))?);
+    let (data, meta) = (open(&data)?, open(&meta)?);
     let sent = stream
         .async_io(tokio::io::Interest::WRITABLE, || {
             let files = [data.as_fd(), meta.as_fd()];
@@ -147,8 +146,8 @@ mod tests {
     #[tokio::test]
     async fn only_a_valid_ticket_opens_a_file_and_only_once() {
         let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("blk_1");
-        for path in [&file, &meta_path(&file)] {
+        let files = ["blk_1", "blk_1.meta"].map(|name| dir.path().join(name));
+        for path in &files {
             File::create(path).unwrap();
         }
         let reads = LocalReads::new("here", 0);
@@ -158,8 +157,8 @@ mod tests {
                 generation_stamp: GenerationStamp(1),
                 length: 0,
             };
-            let (path, replica) = (file.clone(), (StorageUuid(1), block));
-            reads.issue(Tick(0), ticket, path, replica).unwrap();
+            let (paths, replica) = (files.clone(), (StorageUuid(1), block));
+            reads.issue(Tick(0), ticket, paths, replica).unwrap();
         }
         for (case, ms, ticket, is_valid) in [
             ("never issued", 1, 9, false),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hadal_datastream::ReadAhead;
 use hadal_env::{LocalFiles, Reading};
 use hadal_proto::transfer::LocalReplica;
-use hadal_types::{Block, chunk_salt};
+use hadal_types::{Block, CrcType, chunk_salt};
 use std::collections::VecDeque;
 
 /// `TAIL_PAGE` is the offset of the data within a tail record, and `TAIL_CHECKSUMS` is the offset
@@ -24,7 +24,7 @@ pub(crate) fn check(layout: &LocalReplica, expected: Block) -> Result<(), String
         && (chunk..=PART_MAX).contains(&group)
         && group.is_multiple_of(chunk)
         && (group / chunk * 4..=PART_MAX).contains(&head)
-        && layout.whole.is_multiple_of(chunk)
+        && (layout.whole.is_multiple_of(chunk) || layout.whole == length)
         && layout.whole <= length
         && length - layout.whole <= PART_MAX
         && (length - layout.whole).div_ceil(chunk) as usize * 4 <= TAIL_PAGE - TAIL_CHECKSUMS
@@ -159,7 +159,12 @@ impl ReplicaFile {
             let number = first + index as u64;
             let stored =
                 u32::from_le_bytes(stored.try_into().expect("a checksum is four bytes long"));
-            if crc32c::crc32c(bytes) ^ chunk_salt(id, number) != stored {
+            let computed = match self.layout.hdfs_crc.map(|it| it.crc_type) {
+                None => crc32c::crc32c(bytes) ^ chunk_salt(id, number),
+                Some(CrcType::Crc32) => crc32fast::hash(bytes).swap_bytes(),
+                Some(_) => crc32c::crc32c(bytes).swap_bytes(),
+            };
+            if computed != stored {
                 return Err(format!("chunk {number} does not match its checksum"));
             }
         }
@@ -193,7 +198,7 @@ impl ReplicaFile {
         let checksums = self
             .files
             .meta
-            .read(file_offset, ((to - from) / chunk * 4) as usize);
+            .read(file_offset, ((to - from).div_ceil(chunk) * 4) as usize);
         Part {
             from,
             to,
@@ -217,7 +222,7 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use hadal_env::LocalFile;
-    use hadal_types::{BlockId, GenerationStamp};
+    use hadal_types::{BlockId, GenerationStamp, WriterCrc};
     use std::sync::{Arc, Mutex};
 
     const CHUNK: usize = 512;
@@ -300,6 +305,7 @@ mod tests {
             group: GROUP as u32,
             tail: TAIL as u64,
             cached,
+            hdfs_crc: None,
         };
         let data = Arc::clone(&file);
         let replica = ReplicaFile::new(LocalFiles { data, meta }, layout, LENGTH as u64);
@@ -335,6 +341,37 @@ mod tests {
                     "wrong bytes when reading from offset {from}"
                 );
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn files_written_by_hdfs_are_read() {
+        for crc_type in [CrcType::Crc32, CrcType::Crc32c] {
+            let compute: fn(&[u8]) -> u32 = match crc_type {
+                CrcType::Crc32 => crc32fast::hash,
+                _ => crc32c::crc32c,
+            };
+            let mut content = vec![0; 7];
+            content.extend(
+                block()
+                    .chunks(CHUNK)
+                    .flat_map(|it| compute(it).to_be_bytes()),
+            );
+            let (mut replica, _) = replica(block(), true);
+            replica.files.meta = Arc::new(FakeFile {
+                content,
+                bypasses: Mutex::default(),
+                reads: Mutex::default(),
+            });
+            let layout = &mut replica.layout;
+            (layout.whole, layout.first_head) = (LENGTH as u64, 7);
+            layout.head = (GROUP / CHUNK * 4) as u32;
+            layout.hdfs_crc = Some(WriterCrc {
+                crc_type,
+                bytes_per_crc: CHUNK as u32,
+            });
+            check(&replica.layout, replica.layout.block).unwrap();
+            assert!(read_to_end(&mut replica, 600).await.unwrap() == block()[600..]);
         }
     }
 

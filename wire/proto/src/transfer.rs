@@ -462,6 +462,9 @@ wire_struct! {
         /// file system supports it. All of the offsets above are multiples of 4096, as direct I/O
         /// requires. This is only a hint, and the data is the same either way.
         pub cached: bool,
+        /// Set if HDFS wrote the files. The checksums are then of this type, big-endian and
+        /// unsalted, `whole` covers the entire block, and offsets in the meta file are unaligned.
+        @since(6, None) pub hdfs_crc: Option<WriterCrc>,
     }
 }
 

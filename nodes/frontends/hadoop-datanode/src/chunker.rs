@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use hadal_hadoop::transfer::{DataChecksum, Packet};
 use hadal_proto::{Fault, FaultClass};
-use store_replica::checksums_of;
+use store_replica::{Geometry, checksums_of};
 
 /// The maximum amount of data in one frame.
 const FRAME_BYTES: usize = 1 << 20;
@@ -12,12 +12,7 @@ const FRAME_BYTES: usize = 1 << 20;
 /// otherwise. Only certain sizes are supported because the replica store aligns chunks to pages.
 /// Readers accept whichever size a DataNode announces.
 pub(crate) fn stored_chunk(client: DataChecksum) -> u32 {
-    let chunk = client.chunk();
-    if chunk.is_power_of_two() && (64..=64 << 10).contains(&chunk) {
-        chunk
-    } else {
-        hadal_hadoop::hdfs::BYTES_PER_CHECKSUM
-    }
+    Geometry::stored_chunk(client.chunk())
 }
 
 /// Data to store at `offset`, with a little-endian CRC32C for each chunk of the replica.

@@ -7,6 +7,7 @@
 
 use super::{BaseHeaderProto, Status};
 use crate::hdfs::ChecksumTypeProto;
+use hadal_types::CrcType;
 
 /// The format version of HDFS's block and checksum files.
 pub const BLOCK_FORMAT_VERSION: u32 = 1;
@@ -18,13 +19,13 @@ pub const SLOT_BYTES: u64 = 64;
 /// The size of a checksum file's header.
 pub const CHECKSUM_HEADER_BYTES: u64 = 7;
 
-/// Builds a checksum file: `{version u16, type u8, bytes per checksum u32}` followed by a CRC32C
+/// Builds a checksum file: `{version u16, type u8, bytes per checksum u32}` followed by a CRC
 /// for each chunk. All values are big-endian.
 #[must_use]
-pub fn checksum_file(bytes_per_checksum: u32, checksums: &[u32]) -> Vec<u8> {
+pub fn checksum_file(crc_type: CrcType, bytes_per_checksum: u32, checksums: &[u32]) -> Vec<u8> {
     let mut file = Vec::with_capacity(CHECKSUM_HEADER_BYTES as usize + 4 * checksums.len());
     file.extend((BLOCK_FORMAT_VERSION as u16).to_be_bytes());
-    file.push(ChecksumTypeProto::ChecksumCrc32c as u8);
+    file.push(ChecksumTypeProto::from(crc_type) as u8);
     file.extend(bytes_per_checksum.to_be_bytes());
     file.extend(checksums.iter().flat_map(|crc| crc.to_be_bytes()));
     file

@@ -114,6 +114,13 @@ impl Common {
             .filter(|config| config.disk_timeout_ms > 0);
         let watches =
             dirs.flat_map(|config| config.dirs.iter().cloned().zip(self.disks.iter().cloned()));
+        // An import puts the data directory next to HDFS's `current`, which holds adopted replicas.
+        let watches = watches.flat_map(|(dir, watch)| {
+            let hdfs = dir
+                .ends_with("hadal")
+                .then(|| (dir.with_file_name("current"), watch.clone()));
+            [(dir, watch)].into_iter().chain(hdfs)
+        });
         WatchedDisk::new(disk.clone(), watches)
     }
 

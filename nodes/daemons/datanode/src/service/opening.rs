@@ -79,6 +79,14 @@ impl<E: Env> BlockPoolService<E> {
         let volumes = store.volumes().into_iter();
         let alive = volumes.filter(|volume| volume.failed.is_none());
         let alive = alive.map(|volume| (volume.dir, volume.storage)).collect();
+        if let (_, 1.., _) = store.import_status() {
+            let store = store.clone();
+            self.env.spawn("datanode free held bytes", async move {
+                if let Err(error) = store.free_held_bytes().await {
+                    tracing::warn!("cannot free the space of HDFS's deleted replicas: {error}");
+                }
+            });
+        }
         self.first.open(store, identity);
         let (disk, known) = (self.env.disk(), self.known_volumes.clone());
         known.remember(disk, &self.config, &alive).await;
@@ -107,6 +115,17 @@ impl<E: Env> BlockPoolService<E> {
         }
         for corrupt in &report.corrupt {
             tracing::warn!("{} is corrupt: {}", corrupt.id, corrupt.what);
+        }
+        for (block, error) in &report.postponed {
+            tracing::warn!(
+                "HDFS's open replica of {block} is unavailable until the next restart: {error}"
+            );
+        }
+        if report.damaged_tombstones > 0 {
+            tracing::warn!(
+                "{} tombstones are corrupt, so deleted replicas of HDFS have reappeared",
+                report.damaged_tombstones
+            );
         }
         for (extent, offset) in &report.unreadable_slots {
             let extent = extent.display();

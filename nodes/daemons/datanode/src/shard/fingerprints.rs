@@ -28,7 +28,14 @@ pub(super) async fn verify<E: Env>(
     let Some(info) = store.get(id) else {
         return Ok(VerifyOutcome::Gone);
     };
-    let mut running = begin(&info);
+    // If the checksum settings cannot be read, the verification fails too and reports the replica.
+    let described = if id.is_grouped() {
+        store.describe(id).await.ok()
+    } else {
+        None
+    };
+    let info = described.unwrap_or(info);
+    let mut running = described.as_ref().and_then(begin);
     let inspect = |part: &ReadPart| {
         if let Some(running) = &mut running {
             running.add(part.offset, part.data.len() as u64, &part.checksums);

@@ -3,6 +3,7 @@
 //! A shard handles its blocks all the way from the network to the disk. Only [`Common`] is shared
 //! with other threads. With multiple nameservices, [`pools`] selects the right shard.
 
+pub(crate) mod copy_up;
 pub(crate) mod deletions;
 pub(crate) mod fingerprints;
 pub(crate) mod hangs;

@@ -6,16 +6,15 @@
 //! with other replicas are read over the network, because a descriptor would expose other users'
 //! blocks.
 
-use crate::error::fault_of;
 use hadal_blockpool::OpenedBlocks;
-use hadal_env::Disk;
 use hadal_proto::transfer::LocalReplica;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, StorageUuid, Tick};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use store_replica::ReplicaStore;
+use store_replica::LocalReplicaFile;
+use store_replica::adopted::MetaHeader;
 
 /// How long a ticket is valid.
 const TICKET_MS: u64 = 10_000;
@@ -23,7 +22,7 @@ const TICKET_MS: u64 = 10_000;
 const TICKETS_MAX: usize = 4_096;
 
 struct Ticket {
-    path: PathBuf,
+    paths: [PathBuf; 2],
     expires: Tick,
 }
 
@@ -62,25 +61,23 @@ impl LocalReads {
         self.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the data file for a ticket, or `None` if the ticket is unknown, used, or expired.
-    /// Each ticket works only once.
+    /// Returns the data file and the meta file for a ticket, or `None` if the ticket is unknown,
+    /// used, or expired. Each ticket works only once.
     #[must_use]
-    pub fn redeem(&self, now: Tick, ticket: u128) -> Option<PathBuf> {
+    pub fn redeem(&self, now: Tick, ticket: u128) -> Option<[PathBuf; 2]> {
         let ticket = self.issued().tickets.remove(&ticket)?;
-        (now < ticket.expires).then_some(ticket.path)
+        (now < ticket.expires).then_some(ticket.paths)
     }
 
     /// Issues a ticket for a replica's file. `ticket` must be a random number.
-    pub(crate) fn open<D: Disk>(
+    pub(crate) fn open(
         &self,
         now: Tick,
         ticket: u128,
-        store: &ReplicaStore<D>,
+        storage: StorageUuid,
+        file: Option<LocalReplicaFile>,
         block: Block,
     ) -> Result<LocalReplica, Fault> {
-        let file = store
-            .local_file(block.id, block.generation_stamp)
-            .map_err(|error| fault_of(&error))?;
         let Some(file) = file else {
             return Err(Fault::new(
                 FaultClass::NotFound,
@@ -92,20 +89,28 @@ impl LocalReads {
         let geometry = &file.geometry;
         let to_u32 =
             |value: usize| u32::try_from(value).expect("a group is much smaller than 4 GiB");
-        let storage = store.get(block.id).map(|info| info.storage);
-        let opened = (storage.unwrap_or_default(), file.block);
-        let cached = self.issue(now, ticket, file.path, opened)?;
+        let (first_head, head) = if file.is_adopted {
+            (
+                MetaHeader::BYTES as u64,
+                4 * geometry.chunks(geometry.group),
+            )
+        } else {
+            (geometry.head_offset(0), geometry.head)
+        };
+        let opened = (storage, file.block);
+        let cached = self.issue(now, ticket, [file.path, file.meta_path], opened)?;
         Ok(LocalReplica {
             socket: self.socket.to_string(),
             ticket,
             block: file.block,
             bytes_per_checksum: to_u32(geometry.bytes_per_checksum),
             whole: file.whole,
-            first_head: geometry.head_offset(0),
-            head: to_u32(geometry.head),
+            first_head,
+            head: to_u32(head),
             group: to_u32(geometry.group),
             tail: file.tail,
             cached,
+            hdfs_crc: geometry.writer_crc.filter(|_| file.is_adopted),
         })
     }
 
@@ -119,7 +124,7 @@ impl LocalReads {
         &self,
         now: Tick,
         ticket: u128,
-        path: PathBuf,
+        paths: [PathBuf; 2],
         (storage, block): (StorageUuid, Block),
     ) -> Result<bool, Fault> {
         let mut issued = self.issued();
@@ -134,7 +139,7 @@ impl LocalReads {
             ));
         }
         let expires = now.after_ms(TICKET_MS);
-        tickets.insert(ticket, Ticket { path, expires });
+        tickets.insert(ticket, Ticket { paths, expires });
         Ok(opened.handle_opened((storage, block.id), block.length))
     }
 }
@@ -143,6 +148,10 @@ impl LocalReads {
 mod tests {
     use super::*;
     use hadal_types::GenerationStamp;
+
+    fn paths(name: &str) -> [PathBuf; 2] {
+        [name.into(), format!("{name}.meta").into()]
+    }
 
     fn block(id: u64) -> (StorageUuid, Block) {
         let block = Block {
@@ -157,10 +166,10 @@ mod tests {
     fn ticket_works_once_and_expires() {
         let reads = LocalReads::new("here", 0);
         let at = |ms| Tick(0).after_ms(ms);
-        reads.issue(at(0), 7, "a".into(), block(1)).unwrap();
-        reads.issue(at(0), 8, "b".into(), block(2)).unwrap();
+        reads.issue(at(0), 7, paths("a"), block(1)).unwrap();
+        reads.issue(at(0), 8, paths("b"), block(2)).unwrap();
         assert_eq!(reads.redeem(at(1), 9), None);
-        assert_eq!(reads.redeem(at(1), 7), Some("a".into()));
+        assert_eq!(reads.redeem(at(1), 7), Some(paths("a")));
         assert_eq!(reads.redeem(at(1), 7), None);
         assert_eq!(reads.redeem(at(TICKET_MS), 8), None);
     }
@@ -169,24 +178,21 @@ mod tests {
     fn tickets_are_bounded_and_expired_ones_make_room() {
         let reads = LocalReads::new("here", 0);
         for ticket in 0..TICKETS_MAX as u128 {
-            reads.issue(Tick(0), ticket, "a".into(), block(1)).unwrap();
+            reads.issue(Tick(0), ticket, paths("a"), block(1)).unwrap();
         }
         let fault = reads
-            .issue(Tick(0), 1 << 64, "a".into(), block(1))
+            .issue(Tick(0), 1 << 64, paths("a"), block(1))
             .unwrap_err();
         assert_eq!(fault.class, FaultClass::Retry);
         let later = Tick(0).after_ms(TICKET_MS);
-        reads.issue(later, 1 << 64, "b".into(), block(2)).unwrap();
-        assert_eq!(reads.redeem(later, 1 << 64), Some("b".into()));
+        reads.issue(later, 1 << 64, paths("b"), block(2)).unwrap();
+        assert_eq!(reads.redeem(later, 1 << 64), Some(paths("b")));
     }
 
     #[test]
     fn reopened_replica_is_read_through_the_cache() {
         let reads = LocalReads::new("here", 20);
-        let open = |ticket: u64, id| {
-            let path = PathBuf::from("a");
-            reads.issue(Tick(0), ticket.into(), path, block(id))
-        };
+        let open = |ticket: u64, id| reads.issue(Tick(0), ticket.into(), paths("a"), block(id));
         assert!(!open(1, 1).unwrap());
         assert!(open(2, 1).unwrap());
         assert!(!open(3, 2).unwrap());
@@ -199,6 +205,6 @@ mod tests {
         }
         assert!(open(0, 9).is_err());
         let later = Tick(0).after_ms(TICKET_MS);
-        assert!(!reads.issue(later, 0, "a".into(), block(9)).unwrap());
+        assert!(!reads.issue(later, 0, paths("a"), block(9)).unwrap());
     }
 }

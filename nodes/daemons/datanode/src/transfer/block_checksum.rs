@@ -50,16 +50,15 @@ async fn stored_checksum<E: Env>(
     kind: BlockChecksumKind,
 ) -> Result<BlockChecksum, Fault> {
     let store = shard.store()?;
-    let info = store.get(block.id).ok_or_else(|| not_found(block))?;
-    let mut checksum = PrefixChecksum::new(block, kind, info.writer_crc)?;
     // Request the full length, so that a replica that is too short causes an error. Otherwise, the
     // checksum of a partial replica would be mistaken for the checksum of the whole block.
     let mut reader = store
         .open_located(block, 0, block.length, CachePolicy::ShortReads)
         .await
         .map_err(|error| fault_of(&error))?;
+    let mut checksum = PrefixChecksum::new(block, kind, reader.writer_crc())?;
     while let Some(part) = reader.next().await.map_err(|error| fault_of(&error))? {
-        if let Err(fault) = checksum.update(&part, info.bytes_per_checksum) {
+        if let Err(fault) = checksum.update(&part, reader.bytes_per_checksum()) {
             shard.check_replica(block.id).await;
             return Err(fault);
         }

@@ -159,9 +159,13 @@ pub(crate) async fn transfer<E: Env>(
                     format!("short-circuit reads are disabled on {name} (datanode.local_reads)");
                 Fault::new(FaultClass::Unsupported, message)
             })?;
+            let store = store?;
+            let file = store.local_file(block.id, block.generation_stamp);
+            let file = super::read::step(shard, block, file).await?;
+            let storage = store.get(block.id).map(|it| it.storage).unwrap_or_default();
             let (now, high) = (shard.env.now(), shard.env.random_u64());
             let ticket = u128::from(high) << 64 | u128::from(shard.env.random_u64());
-            let local = tickets.open(now, ticket, &store?, block)?;
+            let local = tickets.open(now, ticket, storage, file, block)?;
             shard.common.background.handle_client(now);
             Ok(Response::Local { local })
         }

@@ -142,7 +142,10 @@ pub(crate) async fn copy_block<E: Env>(
         length: info.visible_length,
         ..info.block
     };
-    let sent = send(shard, block, &info, stage, targets);
+    let sent = async {
+        let source = store.describe(id).await.map_err(CopyFailure::Source)?;
+        send(shard, block, &source, stage, targets).await
+    };
     match shard.unless_reads_hang(id, sent).await? {
         Ok(()) => Ok(()),
         Err(CopyFailure::Source(error)) => {

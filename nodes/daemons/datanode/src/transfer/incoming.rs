@@ -1,6 +1,7 @@
 //! Opens the replica for an incoming stream, and cleans up if the stream breaks.
 
 use crate::error::fault_of;
+use crate::shard::copy_up::copy_up;
 use crate::shard::{Shard, VolumeDisk};
 use hadal_blockpool::PipelineError;
 use hadal_env::{DiskHealth, Env};
@@ -62,6 +63,9 @@ async fn open_writer<E: Env>(
         generation_stamp: stamp,
         length,
     } = header.block;
+    if !is_copy(header) && header.stage != WriteStage::Create {
+        copy_up(shard, id).await.map_err(PipelineError::here)?;
+    }
     if let Some(info) = store.get(id)
         && !is_copy(header)
         && info.bytes_per_checksum != header.bytes_per_checksum

@@ -312,7 +312,7 @@ async fn open_stored<E: Env>(
         // The stream often waits for the other members, and should not tie up a buffer meanwhile.
         reader = reader.without_read_ahead();
     }
-    let chunk = info.bytes_per_checksum;
-    let reply = ReadReply::covering(header.offset, length, visible, chunk, info.writer_crc);
+    let (chunk, writer_crc) = (reader.bytes_per_checksum(), reader.writer_crc());
+    let reply = ReadReply::covering(header.offset, length, visible, chunk, writer_crc);
     Ok((reply, Reader::Stored(reader, info.storage)))
 }

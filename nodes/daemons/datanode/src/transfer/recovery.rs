@@ -5,6 +5,7 @@
 use super::truncate_copy::init_copy;
 use crate::error::fault_of;
 use crate::shard::Shard;
+use crate::shard::copy_up::copy_up;
 use futures_util::future::join_all;
 use hadal_blockpool::recovery::{
     LocationResponse, Participant, RecoveryError, conclude, locations, plan,
@@ -247,7 +248,9 @@ pub(crate) async fn freeze_replica<E: Env>(
     recovery_id: GenerationStamp,
 ) -> Result<Option<ReplicaInfo>, Fault> {
     let store = shard.store()?;
+    let owner = Rc::clone(shard);
     let init = async move {
+        copy_up(&owner, block.id).await?;
         let found = store.init_recovery(block.id, block.generation_stamp, recovery_id);
         let Some(found) = found.await.map_err(|error| fault_of(&error))? else {
             return Ok(None);

@@ -53,9 +53,10 @@ async fn move_replica<E: Env>(
     let wanted = block.length;
     let to = shard.storage_like(target, wanted);
     let to = to.ok_or_else(|| fault_of(&StoreError::OutOfSpace { wanted }))?;
-    let moving = store
-        .begin_move(block, to)
-        .map_err(|error| fault_of(&error))?;
+    let moving = match store.begin_move(block, to).await {
+        corrupt @ Err(StoreError::Corrupt { .. }) => checked(shard, block, corrupt).await?,
+        other => other.map_err(|error| fault_of(&error))?,
+    };
     if let Err(fault) = copy_data(shard, &moving, block, from).await {
         moving.abort().await.map_err(|error| fault_of(&error))?;
         return Err(fault);

@@ -147,8 +147,7 @@ async fn send_parts<E: Env>(
 ) -> Result<(), Fault> {
     let (store, id) = (shard.store()?, block.id);
     shard.disk_of(id).check(DiskHealth::ReadsHang)?;
-    let source = store.get(id);
-    let source = source.ok_or_else(|| fault_of(&StoreError::NotFound { id }))?;
+    let source = step(shard, block, store.describe(id)).await?;
     let reader = store.open_reader(id, block.generation_stamp, 0, block.length);
     let mut reader = step(shard, block, reader).await?.without_read_ahead();
     let detach = |part: ReadPart| {

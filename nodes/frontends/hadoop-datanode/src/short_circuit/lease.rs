@@ -85,7 +85,7 @@ impl Lease {
                 publish(self.copy.get_or_init(|| copy), bytes)?
             }
         };
-        let content = checksum_file(loan.bytes_per_checksum, &loan.checksums);
+        let content = checksum_file(loan.crc_type, loan.bytes_per_checksum, &loan.checksums);
         let checksums = publish(&self.checksums, &content)?;
         // The lock is passed along with the descriptor and is released when the client closes the
         // descriptor.
