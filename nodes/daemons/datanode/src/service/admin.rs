@@ -6,7 +6,7 @@ use hadal_env::{Conn, Env};
 use hadal_proto::admin::{self, AdminProtocol, NodeStatus, ReplicaStatus};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallRequests;
-use hadal_types::{Block, BlockPoolId, HaState, mix};
+use hadal_types::{Block, BlockId, BlockPoolId, HaState, mix};
 use std::rc::Rc;
 
 /// The maximum number of replicas in one page of `debug dn-replicas`.
@@ -40,27 +40,28 @@ fn replicas<E: Env>(
     limit: usize,
 ) -> Result<Vec<ReplicaStatus>, Fault> {
     let store = shard.store()?;
-    let mut all: Vec<ReplicaStatus> = Vec::new();
+    let is_later = |id: &BlockId| after == 0 || mix(*id) > after;
+    let mut ids: Vec<BlockId> = store.with_finalized(after, |replicas| {
+        let ids = replicas.map(|(_, block)| block.id);
+        ids.filter(is_later).take(limit + 1).collect()
+    });
     for volume in store.volumes() {
-        let finalized = store.finalized(volume.storage).into_iter();
         let open = store.open_replicas(volume.storage).into_iter();
-        let ids = finalized
-            .map(|block| block.id)
-            .chain(open.map(|replica| replica.block.id))
-            .filter(|id| after == 0 || mix(*id) > after);
-        for info in ids.filter_map(|id| store.get(id)) {
-            let (file, file_offset) = store.locate(info.block.id).unwrap_or_default();
-            all.push(ReplicaStatus {
-                block: Block {
-                    length: info.visible_length,
-                    ..info.block
-                },
-                state: info.state,
-                storage: info.storage,
-                file: file.display().to_string(),
-                file_offset,
-            });
-        }
+        ids.extend(open.map(|replica| replica.block.id).filter(is_later));
+    }
+    let mut all: Vec<ReplicaStatus> = Vec::new();
+    for info in ids.into_iter().filter_map(|id| store.get(id)) {
+        let (file, file_offset) = store.locate(info.block.id).unwrap_or_default();
+        all.push(ReplicaStatus {
+            block: Block {
+                length: info.visible_length,
+                ..info.block
+            },
+            state: info.state,
+            storage: info.storage,
+            file: file.display().to_string(),
+            file_offset,
+        });
     }
     all.sort_unstable_by_key(|replica| mix(replica.block.id));
     all.truncate(limit + 1);

@@ -231,14 +231,24 @@ fn being_deleted<E: Env>(
         .collect()
 }
 
-/// Returns all of a shard's replicas on a storage.
+/// The number of replicas in each piece of a full report's snapshot. A single growing list would
+/// need several times its final size.
+const PIECE_REPLICAS: usize = 2048;
+
+/// Returns all of a shard's replicas on a storage, with the FINALIZED ones in pieces.
 fn all_replicas<E: Env>(
     shard: &Rc<Shard<E>>,
     storage: StorageUuid,
-) -> Result<(Vec<Block>, Vec<OpenReplica>), Fault> {
+) -> Result<(Vec<Vec<Block>>, Vec<OpenReplica>), Fault> {
     let store = shard.store()?;
-    let mut finalized = store.finalized(storage);
-    finalized.retain(|block| !shard.is_being_deleted(block));
+    let finalized: Vec<Vec<Block>> = store.with_finalized(0, |replicas| {
+        let mut blocks = replicas
+            .filter(|(on, block)| *on == storage && !shard.is_being_deleted(block))
+            .map(|(_, block)| block);
+        std::iter::repeat_with(|| blocks.by_ref().take(PIECE_REPLICAS).collect::<Vec<_>>())
+            .take_while(|piece| !piece.is_empty())
+            .collect()
+    });
     Ok((finalized, open_replicas::<E>(&store, storage)))
 }
 
@@ -262,15 +272,16 @@ pub(crate) async fn full<E: Env>(
         finalized.extend(shard_part);
         open.extend(shard_open);
     }
-    let parts = finalized.len().div_ceil(REPORT_PART_MAX).max(1);
+    let count: usize = finalized.iter().map(Vec::<Block>::len).sum();
+    let parts = count.div_ceil(REPORT_PART_MAX).max(1);
     let generated = service.env.now();
-    let mut rest = finalized.as_slice();
+    let mut rest = finalized.into_iter().flatten();
     for part in 0..parts {
-        let (now, tail) = rest.split_at(rest.len().min(REPORT_PART_MAX));
-        rest = tail;
-        let mut packed = Vec::with_capacity(now.len() * ReportEntries::ENTRY_LEN);
-        now.iter()
-            .for_each(|block| ReportEntries::push(&mut packed, block));
+        let entries = (count - part * REPORT_PART_MAX).min(REPORT_PART_MAX);
+        let mut packed = Vec::with_capacity(entries * ReportEntries::ENTRY_LEN);
+        for block in rest.by_ref().take(entries) {
+            ReportEntries::push(&mut packed, &block);
+        }
         let report = BlockReport {
             uuid: service.uuid,
             storage,
@@ -289,8 +300,7 @@ pub(crate) async fn full<E: Env>(
         client.call(&Request::BlockReport { report }).await?;
     }
     tracing::info!(
-        "sent a full block report for {storage} (replicas: {}, parts: {parts}); it took {} ms to generate and {} ms to send and process",
-        finalized.len(),
+        "sent a full block report for {storage} (replicas: {count}, parts: {parts}); it took {} ms to generate and {} ms to send and process",
         generated.ms_since(started),
         service.env.now().ms_since(generated)
     );
