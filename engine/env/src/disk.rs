@@ -261,6 +261,19 @@ pub trait Disk: Clone + 'static {
     /// Lists a directory, sorted by name.
     fn read_dir(&self, path: &Path) -> impl Future<Output = Result<Vec<DirEntry>, DiskError>>;
 
+    /// Like [`Disk::read_dir`], but in no particular order. A real disk does not hold the whole
+    /// listing in memory.
+    fn visit_dir(
+        &self,
+        path: &Path,
+        visit: impl FnMut(DirEntry),
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        async move {
+            self.read_dir(path).await?.into_iter().for_each(visit);
+            Ok(())
+        }
+    }
+
     /// Renames a file, replacing the target. Durable after [`Disk::sync_dir`].
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = Result<(), DiskError>>;
 

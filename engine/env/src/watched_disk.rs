@@ -126,6 +126,14 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         self.disk.read_dir(path)
     }
 
+    fn visit_dir(
+        &self,
+        path: &Path,
+        visit: impl FnMut(DirEntry),
+    ) -> impl Future<Output = Result<(), DiskError>> {
+        self.disk.visit_dir(path, visit)
+    }
+
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = Result<(), DiskError>> {
         self.track(from, IoClass::Write, self.disk.rename(from, to))
     }

@@ -8,6 +8,9 @@ use std::io;
 use std::panic::resume_unwind;
 use std::path::Path;
 
+/// The number of directory entries that a blocking thread hands to the shard at a time.
+const BATCH_SIZE: usize = 2048;
+
 /// Runs `work` on a blocking thread. If it panics, the panic is propagated to the caller.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let unpinned = move || {
@@ -59,30 +62,53 @@ fn is_denied_or_unsupported(error: &io::Error) -> bool {
     )
 }
 
-/// Lists a directory, sorted by name. Skips broken links and files that disappear during the
-/// listing.
+/// Lists a directory, sorted by name.
 pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
-    let to_disk_error = |source| DiskError::new(DiskOp::Directory, path, source);
+    let mut entries = fs::read_dir(path)
+        .and_then(|mut dir| read_entries(&mut dir, usize::MAX))
+        .map_err(|source| DiskError::new(DiskOp::Directory, path, source))?;
+    entries.sort();
+    Ok(entries)
+}
+
+/// Visits a directory's entries, holding only one batch in memory.
+pub(crate) async fn visit_entries(path: &Path, mut visit: impl FnMut(DirEntry)) -> io::Result<()> {
+    let path = path.to_owned();
+    let mut dir = blocking(move || fs::read_dir(path)).await?;
+    loop {
+        let (batch, rest) = blocking(move || (read_entries(&mut dir, BATCH_SIZE), dir)).await;
+        let batch = batch?;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        batch.into_iter().for_each(&mut visit);
+        dir = rest;
+    }
+}
+
+/// Reads up to `limit` entries. Skips broken links and files that disappear during the listing.
+fn read_entries(dir: &mut fs::ReadDir, limit: usize) -> io::Result<Vec<DirEntry>> {
     let mut entries = Vec::new();
-    for entry in fs::read_dir(path).map_err(to_disk_error)? {
-        let Ok(name) = entry.map_err(to_disk_error)?.file_name().into_string() else {
+    while entries.len() < limit
+        && let Some(entry) = dir.next().transpose()?
+    {
+        let Ok(name) = entry.file_name().into_string() else {
             continue;
         };
-        match fs::metadata(path.join(&name)) {
-            Ok(found) if found.is_dir() => entries.push(DirEntry {
-                name,
-                is_dir: true,
-                length: 0,
-            }),
+        // Asking the entry avoids resolving the whole path, but does not follow links.
+        let found = match entry.metadata() {
+            Ok(found) if found.is_symlink() => fs::metadata(entry.path()),
+            found => found,
+        };
+        match found {
             Ok(found) => entries.push(DirEntry {
                 name,
-                is_dir: false,
-                length: found.len(),
+                is_dir: found.is_dir(),
+                length: if found.is_dir() { 0 } else { found.len() },
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(to_disk_error(error)),
+            Err(error) => return Err(error),
         }
     }
-    entries.sort();
     Ok(entries)
 }

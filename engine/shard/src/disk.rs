@@ -1,6 +1,6 @@
 //! A shard's disk implementation.
 
-use crate::directory::{blocking, create_all, list};
+use crate::directory::{blocking, create_all, list, visit_entries};
 use crate::page_cache;
 use crate::ring::submitted;
 use crate::{Pool, ShardBuf, ShardFile};
@@ -104,6 +104,12 @@ impl Disk for ShardDisk {
     async fn read_dir(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
         let path = path.to_owned();
         blocking(move || list(&path)).await
+    }
+
+    async fn visit_dir(&self, path: &Path, visit: impl FnMut(DirEntry)) -> Result<(), DiskError> {
+        visit_entries(path, visit)
+            .await
+            .map_err(|source| DiskError::new(DiskOp::Directory, path, source))
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {

@@ -288,6 +288,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
         &endpoints.identity,
         || endpoints.listening(0),
         first.is_shutting_down(),
+        first.before_exit(),
         |env| async {
             http::start_for_datanode(&config, &id, &endpoints.identity, report_times, &security)?;
             let local = if local_reads {

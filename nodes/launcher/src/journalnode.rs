@@ -117,6 +117,7 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         &identity,
         || journal.endpoints.listening(0),
         || false,
+        async {},
         |env| async {
             journal.start_http()?;
             Ok(hadal_journalnode::run(env, journal.settings.clone()).await?)

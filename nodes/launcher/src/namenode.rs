@@ -356,6 +356,7 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         node_identity,
         make_endpoint,
         || false,
+        async {},
         |env| async {
             http::start_for_namenode(&config, member, &endpoints.identity, &security)?;
             // If there are no network shards, one front end is left over and runs on this shard.

@@ -331,12 +331,13 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a daemon's future on a shard until it completes or the process receives SIGTERM or SIGINT.
 /// If `is_shutting_down` returns true when the signal arrives, the daemon gets time to finish
-/// first.
+/// first. Otherwise, `before_exit` is awaited.
 pub(crate) fn run_daemon<F>(
     shard: ShardOptions,
     identity: &Identity,
     endpoint: impl FnOnce() -> Result<QuicNet>,
     is_shutting_down: impl Fn() -> bool,
+    before_exit: impl Future<Output = ()>,
     daemon: impl FnOnce(ShardEnv<QuicNet>) -> F,
 ) -> Result<i32>
 where
@@ -367,6 +368,7 @@ where
         {
             return result;
         }
+        before_exit.await;
         close_connections(&net).await;
         Ok(())
     };

@@ -171,6 +171,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
             allocate_step: 64 << 10,
             block_bytes_max: 1 << 20,
             cached_replicas: index % 3,
+            index_replicas_min: 0,
             ..StoreOptions::default()
         },
         scanner: ScannerConfig::default(),

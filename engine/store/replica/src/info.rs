@@ -118,6 +118,8 @@ pub struct StartupReport {
     pub failed: Vec<(PathBuf, StoreError)>,
     /// Number of FINALIZED replicas.
     pub finalized: usize,
+    /// Number of replicas that were loaded from a restart index instead of their headers.
+    pub indexed: usize,
     /// Number of RBW replicas that became RWR.
     pub waiting: usize,
     /// Number of leftovers removed: TEMPORARY replicas, deleted replicas, replicas whose creation

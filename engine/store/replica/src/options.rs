@@ -33,6 +33,9 @@ pub struct StoreOptions {
     /// Roughly how many unused FINALIZED replicas each shard keeps unpacked in memory. With 0, every
     /// lookup packs them all, which is useful only in tests. Defaults to 64.
     pub cached_replicas: usize,
+    /// A volume gets a restart index only if it has at least this many replicas. Smaller volumes
+    /// are quick to scan, and a scan also finds damaged headers. Defaults to 10,000.
+    pub index_replicas_min: usize,
 }
 
 impl Default for StoreOptions {
@@ -48,6 +51,7 @@ impl Default for StoreOptions {
             capacity_bytes: u64::MAX,
             block_bytes_max: 16 << 30,
             cached_replicas: 64,
+            index_replicas_min: 10_000,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::error::RunError;
 use crate::frontends::local::LocalShard;
 use crate::frontends::quic;
 use crate::service::{
-    BlockPoolService, actors, admin, failed_volumes, hung_volumes, notices, peer_probes,
+    BlockPoolService, actors, admin, failed_volumes, hung_volumes, notices, peer_probes, shutdown,
 };
 use crate::shard::jobs::{JobReceiver, JobSender, jobs};
 use crate::shard::notice::{NoticeReceiver, NoticeSender, notices};
@@ -17,7 +17,8 @@ use crate::volumes;
 use hadal_env::Env;
 use hadal_proto::admin::ReportTimes;
 use hadal_types::DatanodeUuid;
-use std::rc::Rc;
+use std::cell::OnceCell;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 /// The first shard of a DataNode. It opens the volumes and talks to the NameNodes on behalf of all
@@ -25,6 +26,8 @@ use std::sync::Arc;
 pub struct FirstShard<E: Env> {
     /// The shard's state for each nameservice.
     parts: Vec<FirstPart<E>>,
+    /// The first nameservice's service, once it is running.
+    service: Rc<OnceCell<Weak<BlockPoolService<E>>>>,
 }
 
 /// The first shard's state for one nameservice.
@@ -99,7 +102,8 @@ pub fn federated_shards<E: Env>(
             others: senders,
         });
     }
-    (FirstShard { parts }, others)
+    let service = Rc::default();
+    (FirstShard { parts, service }, others)
 }
 
 /// Runs a single-shard DataNode until the process exits.
@@ -138,6 +142,17 @@ impl<E: Env> FirstShard<E> {
             .first()
             .map(|part| Arc::clone(&part.common.shutdown));
         move || shutdown.as_ref().is_some_and(|it| it.get().is_some())
+    }
+
+    /// Returns a future that makes the next startup faster. Await it just before stopping the
+    /// process, because the DataNode may reject writes afterward. It takes a few seconds at most.
+    pub fn before_exit(&self) -> impl Future<Output = ()> + use<E> {
+        let service = Rc::clone(&self.service);
+        async move {
+            if let Some(service) = service.get().and_then(Weak::upgrade) {
+                shutdown::shut_down_stores(&service).await;
+            }
+        }
     }
 
     /// Returns a function that lists how long heartbeats and block reports have taken, by NameNode
@@ -224,6 +239,7 @@ impl<E: Env> FirstShard<E> {
         if let Some(first) = services.first() {
             env.spawn("datanode admin", admin::serve_forwarded(Rc::clone(first)));
             hung_volumes::start(first);
+            self.service.get_or_init(|| Rc::downgrade(first));
         }
         let pools = Pools::new(shards);
         front_end(LocalShard::new(pools.clone()));

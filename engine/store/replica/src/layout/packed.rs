@@ -38,6 +38,7 @@ pub(crate) fn records(mut bytes: &[u8]) -> impl Iterator<Item = (u64, Fields<'_>
 }
 
 /// The fields of one record.
+#[derive(Clone)]
 pub(crate) struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {

@@ -7,7 +7,7 @@ use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, StoredState, TailRecord, decode_checksums, verified,
 };
 use crate::layout::geometry::{Geometry, PAGE, TAIL_SLOTS};
-use crate::replica::file::{ReplicaFile, TailRef};
+use crate::replica::file::{FileSnapshot, ReplicaFile, TailRef};
 use crate::replica::names::meta_path;
 use crate::volume::Volume;
 use hadal_env::{Disk, File, OpenOptions};
@@ -70,16 +70,25 @@ impl InspectedFile {
     /// Converts the inspection result into a `ReplicaFile` for a replica of `length` bytes.
     pub(crate) fn into_file<D: Disk>(self, volume: &Rc<Volume<D>>, length: u64) -> ReplicaFile<D> {
         let geometry = self.geometry.expect("a valid replica has a geometry");
+        let snapshot = self.snapshot(&geometry, length);
         let file = ReplicaFile::new(volume, self.id, self.path, geometry);
-        file.data_length.set(self.data_length);
-        file.meta_length.set(self.meta_length);
+        file.restore_snapshot(snapshot);
         volume.shared.use_bytes(file.bytes());
-        file.in_place.set(geometry.whole(length));
-        file.tail.set(self.tail);
-        file.durable_tail.set(self.tail.map(|tail| tail.slot));
-        file.next_page.set(self.next_page);
-        file.has_stale_trailing_data.set(true);
         file
+    }
+
+    /// Returns the state of the files, for a replica of `length` bytes.
+    pub(crate) fn snapshot(&self, geometry: &Geometry, length: u64) -> FileSnapshot {
+        FileSnapshot {
+            data_length: self.data_length,
+            meta_length: self.meta_length,
+            in_place: geometry.whole(length),
+            tail: self.tail,
+            durable_tail: self.tail.map(|tail| tail.slot),
+            next_page: self.next_page,
+            has_stale_trailing_data: true,
+            ..FileSnapshot::default()
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Examines what a volume holds at startup, and decides what state each replica is in.
 
 pub(crate) mod candidate;
+pub(crate) mod index;
 pub(crate) mod inspect;
 pub(crate) mod slots;
 pub(crate) mod table;

@@ -3,12 +3,11 @@
 use super::candidate::{Candidate, CandidateLocation};
 use super::table::{Data, Decision, Evidence, Header, LocationKind, decide};
 use super::unreadable::Unreadable;
+use crate::StoreError;
 use crate::layout::format::{Found, SlotHeader, StoredState, verified};
 use crate::layout::geometry::{Geometry, PAGE};
-use crate::volume::extent::{Extent, parse_extent_name};
-use crate::volume::slot_lease::extent_path;
-use crate::volume::{EXTENTS, Volume};
-use crate::{StartupReport, StoreError};
+use crate::volume::Volume;
+use crate::volume::extent::Extent;
 use futures_util::stream::{self, StreamExt};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, TxId};
@@ -19,11 +18,11 @@ const SCAN_BYTES: u64 = 1 << 20;
 /// Slots up to this size are read sequentially and in full. Reading only the headers would save
 /// little, because headers make up much of the extent.
 const FULL_READ_MAX_BYTES: u64 = 32 << 10;
-/// Maximum number of reads in flight during the scan.
+/// Maximum number of reads in flight during the scan, for full reads and for single headers.
 const SCAN_READS: usize = 8;
+const HEADER_READS: usize = 32;
 
-/// A slot's header, kept between the two passes. The first pass finds the highest synced sequence
-/// number, and the second uses it to classify the slots.
+/// A slot's header, before it is classified.
 pub(crate) struct ScannedSlot<D: Disk> {
     pub(crate) extent: Rc<Extent<D>>,
     pub(crate) slot: u32,
@@ -31,6 +30,15 @@ pub(crate) struct ScannedSlot<D: Disk> {
 }
 
 impl<D: Disk> ScannedSlot<D> {
+    /// The sequence number of the write, or 0 if it is unknown.
+    pub(crate) fn sequence(&self) -> u64 {
+        match &self.found {
+            Found::Valid(header) => header.sequence,
+            Found::Damaged(Some((_, sequence))) => *sequence,
+            Found::Damaged(None) | Found::Empty => 0,
+        }
+    }
+
     /// If the slot is in the trash, returns the upgrade that it is being retained for, along with
     /// the slot's block ID.
     pub(crate) fn set_aside(&self) -> Option<(TxId, BlockId)> {
@@ -41,56 +49,38 @@ impl<D: Disk> ScannedSlot<D> {
     }
 }
 
-/// Reads the headers of all slots.
-pub(crate) async fn scan_extents<D: Disk>(
+/// Reads the headers of `slots`, which must be sorted. Also returns the slots that are unreadable.
+pub(crate) async fn scan_slots<D: Disk>(
     volume: &Rc<Volume<D>>,
+    extent: &Rc<Extent<D>>,
+    slots: &[u32],
     unreadable: &Unreadable,
-    report: &mut StartupReport,
-) -> Result<Vec<ScannedSlot<D>>, StoreError> {
-    let dir = volume.dir.join(EXTENTS);
-    // A killed process may have created an extent without syncing the directory. Sync it now,
-    // before any of its slots are written.
-    volume.sync_extents_dir().await?;
-    let mut slots = Vec::new();
-    for entry in volume.check(volume.disk.read_dir(&dir).await)? {
-        let Some((class, number)) = parse_extent_name(&entry.name).filter(|_| !entry.is_dir) else {
-            report.foreign.push(dir.join(entry.name));
-            continue;
-        };
-        let extent = volume.extent(class, number).await?;
-        let per_read = if class.slot() <= FULL_READ_MAX_BYTES {
-            (SCAN_BYTES / class.slot()) as u32
-        } else {
-            1
-        };
-        let batch_starts = (0..extent.slots).step_by(per_read as usize);
-        let reads = batch_starts.map(|first| {
-            let count = per_read.min(extent.slots - first);
-            read_headers_with_fallback(volume, &extent, first, count, unreadable)
+) -> Result<(Vec<ScannedSlot<D>>, Vec<u32>), StoreError> {
+    let (per_read, in_flight) = match extent.class.slot() {
+        bytes if bytes <= FULL_READ_MAX_BYTES => ((SCAN_BYTES / bytes) as usize, SCAN_READS),
+        _ => (1, HEADER_READS),
+    };
+    let reads = slots
+        .chunk_by(|a, b| a + 1 == *b)
+        .flat_map(|run| run.chunks(per_read))
+        .map(|run| {
+            read_headers_with_fallback(volume, extent, run[0], run.len() as u32, unreadable)
         });
-        let mut reads = stream::iter(reads).buffered(SCAN_READS);
-        while let Some(found) = reads.next().await {
-            for (slot, found) in found? {
-                match found {
-                    Some(found) => slots.push(ScannedSlot {
-                        extent: extent.clone(),
-                        slot,
-                        found,
-                    }),
-                    None => {
-                        // The slot's sequence number is unknown, so treat everything from sequence
-                        // 1 onward as unsynced. As a result, no header that this process writes
-                        // will mark any slot as durable, and the next startup will verify all
-                        // slots.
-                        volume.shared.mark_unsynced(1);
-                        let path = extent_path(volume, class, number);
-                        report.unreadable_slots.push((path, extent.offset(slot)));
-                    }
-                }
+    let mut reads = stream::iter(reads).buffered(in_flight);
+    let (mut scanned, mut failed) = (Vec::with_capacity(slots.len()), Vec::new());
+    while let Some(found) = reads.next().await {
+        for (slot, found) in found? {
+            match found {
+                Some(found) => scanned.push(ScannedSlot {
+                    extent: extent.clone(),
+                    slot,
+                    found,
+                }),
+                None => failed.push(slot),
             }
         }
     }
-    Ok(slots)
+    Ok((scanned, failed))
 }
 
 /// Reads the headers of `count` slots, with `None` for each unreadable one. If the combined read

@@ -141,6 +141,15 @@ impl IdleReplica {
         })
     }
 
+    /// The space that the replica takes in the store's own files.
+    pub(crate) fn bytes(&self) -> u64 {
+        match self.location {
+            IdleLocation::Slot { extent, .. } => extent.0.slot(),
+            IdleLocation::File(_, file) => file.data_length + file.meta_length,
+            IdleLocation::Adopted { .. } => 0,
+        }
+    }
+
     /// The class and number of the extent that holds the replica, if any.
     pub(crate) fn extent(&self) -> Option<(SlotClass, u32)> {
         match self.location {
@@ -151,7 +160,8 @@ impl IdleReplica {
 
     /// Returns the fields of the replica's record, whose key is `mix(id)`. Values that are usually
     /// close to the length are XORed with it to keep them short. An optional value is stored plus
-    /// one, with 0 for `None`.
+    /// one, with 0 for `None`. The restart index stores these fields, so a change needs a new
+    /// magic number there.
     pub(crate) fn encode(&self) -> Vec<u64> {
         let (stamp, length) = (self.block.generation_stamp.0, self.block.length);
         let mut out: Vec<u64> = Vec::with_capacity(24);
@@ -320,6 +330,18 @@ impl IdleTable {
     pub(crate) fn iter_from(&self, key: u64) -> impl Iterator<Item = IdleReplica> {
         let records = self.0.iter_from(key);
         records.map(|(key, fields)| IdleReplica::decode(key, fields).expect(WELL_FORMED))
+    }
+
+    /// Like [`Self::iter_from`], but skips the replicas of other volumes without decoding them.
+    pub(crate) fn on_volume_from(
+        &self,
+        volume: usize,
+        key: u64,
+    ) -> impl Iterator<Item = IdleReplica> {
+        self.0
+            .iter_from(key)
+            .filter(move |(_, fields)| fields.clone().read::<usize>() == Some(volume))
+            .map(|(key, fields)| IdleReplica::decode(key, fields).expect(WELL_FORMED))
     }
 
     /// Like [`Self::iter_from`], but decodes only the volume and the block.

@@ -5,6 +5,7 @@ pub(crate) mod body;
 pub(crate) mod file;
 pub(crate) mod gather;
 pub(crate) mod idle;
+pub(crate) mod listing;
 pub(crate) mod load;
 pub(crate) mod map;
 pub(crate) mod names;
@@ -241,11 +242,15 @@ impl<D: Disk> Replica<D> {
         }
     }
 
-    /// Fails if the replica has been removed from the map or its volume has failed.
+    /// Fails if the replica has been removed from the map, or its volume has failed or is sealed.
+    /// Every change to a FINALIZED replica must start with this check.
     pub(crate) fn check_present(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
         if self.meta.borrow().gone {
             return Err(StoreError::NotFound { id: self.id });
+        }
+        if self.volume.is_sealed.get() {
+            return Err(StoreError::ShuttingDown { id: self.id });
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 //! `trash_`, `del_` or `bad_`. The meta file has the same name plus `.meta`. If a crash leaves the
 //! two names out of sync, [`repair_meta_names`] fixes the meta file's name at the next startup.
 
+use super::listing::Listing;
 use crate::StoreError;
 use crate::volume::Volume;
 use hadal_env::{DirEntry, Disk, DiskError};
@@ -57,14 +58,14 @@ fn parse_block_id(name: &str) -> Option<&str> {
 
 /// Completes interrupted moves into and out of the trash, and removes orphaned meta files. Returns
 /// the updated directory listing.
-pub(crate) async fn repair_meta_names<D: Disk>(
-    volume: &Volume<D>,
-) -> Result<Vec<DirEntry>, StoreError> {
+pub(crate) async fn repair_meta_names<D: Disk>(volume: &Volume<D>) -> Result<Listing, StoreError> {
     let dir = volume.replicas_dir();
-    let listing = volume.check(volume.disk.read_dir(&dir).await)?;
-    let files = listing.iter().filter(|entry| !entry.is_dir);
+    let listing = Listing::read(volume, |_| true).await?;
+    let unpaired = listing.unpaired();
+    let files = listing.others.iter().filter(|entry| !entry.is_dir);
     let (mut data, mut metas) = (BTreeSet::new(), BTreeSet::new());
-    for name in files.map(|entry| entry.name.as_str()) {
+    let names = files.map(|entry| &entry.name).chain(&unpaired);
+    for name in names.map(String::as_str) {
         match name.strip_suffix(META_SUFFIX) {
             Some(name) => metas.insert(name),
             None => data.insert(name),
@@ -85,7 +86,8 @@ pub(crate) async fn repair_meta_names<D: Disk>(
         })?;
     }
     volume.sync_replicas_dir().await?;
-    volume.check(volume.disk.read_dir(&dir).await)
+    drop(listing);
+    Listing::read(volume, |_| true).await
 }
 
 /// Looks up the length of the file at `path` in a sorted listing of its directory.

@@ -1,6 +1,7 @@
 //! Compares the files on disk with the replica map, for the directory scanner (HDFS
 //! `DirectoryScanner`).
 
+use crate::replica::listing::Listing;
 use crate::replica::names::{length_in, meta_path};
 use crate::replica::{Location, Replica};
 use crate::volume::slot_lease::extent_path;
@@ -54,8 +55,8 @@ impl<D: Disk> ReplicaStore<D> {
         volume.alive()?;
         let mut findings = DirectoryFindings::default();
         let extents = volume.extents();
-        let (dir, extents_dir) = (volume.replicas_dir(), volume.dir.join(EXTENTS));
-        let files = volume.check(volume.disk.read_dir(&dir).await)?;
+        let extents_dir = volume.dir.join(EXTENTS);
+        let files = Listing::read(&volume, |id| id.is_some_and(|id| self.owns(id))).await?;
         let extent_files = volume.check(volume.disk.read_dir(&extents_dir).await)?;
         for extent in extents {
             let path = extent_path(&volume, extent.class, extent.number);
@@ -83,17 +84,17 @@ impl<D: Disk> ReplicaStore<D> {
                 }
             }
         }
-        for batch in files.chunks(BATCH_SIZE) {
+        let mut ids = files.data_files().map(|(id, _)| id).peekable();
+        let is_unknown = |id| !self.inner.map.borrow().contains(id);
+        while ids.peek().is_some() {
+            let batch: Vec<BlockId> = ids.by_ref().take(BATCH_SIZE).collect();
             pace(batch.len()).await;
-            for entry in batch.iter().filter(|entry| !entry.is_dir) {
-                let id = parse_block_id(&entry.name).filter(|id| self.owns(*id));
-                let Some(id) = id else { continue };
+            for id in batch {
                 // Deletion renames the file before removing the replica from the map, and creation
                 // adds the replica to the map before creating the file. To avoid racing with
                 // either, check the map both before and after checking that the file exists.
-                let path = dir.join(&entry.name);
-                if self.find(id).is_err() && exists(&volume, &path).await? && self.find(id).is_err()
-                {
+                let path = volume.replica_path(id);
+                if is_unknown(id) && exists(&volume, &path).await? && is_unknown(id) {
                     findings.extra.push(path);
                 }
             }
@@ -107,7 +108,7 @@ impl<D: Disk> ReplicaStore<D> {
     async fn compare(
         &self,
         replica: &Rc<Replica<D>>,
-        files: &[DirEntry],
+        files: &Listing,
         extents: &[DirEntry],
         findings: &mut DirectoryFindings,
     ) -> Result<(), StoreError> {
@@ -124,14 +125,20 @@ impl<D: Disk> ReplicaStore<D> {
                 Some(length_in(extents, &path).is_none_or(|length| length >= end))
             }
             Location::File(file) => {
-                let has_min_length = async |path: &Path, end: u64| match length_in(files, path) {
+                let listed = files.lengths(replica.id);
+                let has_min_length = async |path: &Path, length: Option<u64>, end: u64| match length
+                {
                     Some(length) => Ok::<_, StoreError>(Some(length >= end)),
                     None => Ok(exists(volume, path).await?.then_some(true)),
                 };
                 let (length, geometry) = (replica.block().length, file.geometry);
-                let data = has_min_length(&file.path, geometry.whole(length)).await?;
-                let meta =
-                    has_min_length(&meta_path(&file.path), geometry.checksums_end(length)).await?;
+                let data = has_min_length(&file.path, listed.data, geometry.whole(length)).await?;
+                let meta = has_min_length(
+                    &meta_path(&file.path),
+                    listed.meta,
+                    geometry.checksums_end(length),
+                )
+                .await?;
                 // If only the meta file is missing, report the replica as corrupt rather than
                 // missing. Its data may still be salvageable.
                 data.map(|data| data && meta == Some(true))
@@ -169,10 +176,4 @@ impl<D: Disk> ReplicaStore<D> {
 
 async fn exists<D: Disk>(volume: &Rc<Volume<D>>, path: &Path) -> Result<bool, StoreError> {
     volume.check(volume.disk.exists(path).await)
-}
-
-/// Parses the block ID from a file name.
-pub(super) fn parse_block_id(name: &str) -> Option<BlockId> {
-    let id = BlockId::from_signed(name.strip_prefix("blk_")?.parse().ok()?);
-    (name == id.to_string()).then_some(id)
 }

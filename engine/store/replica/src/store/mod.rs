@@ -9,8 +9,10 @@ pub(crate) mod operations;
 pub(crate) mod reader;
 pub(crate) mod relocate;
 pub(crate) mod scanner;
+pub(crate) mod shutdown;
 pub(crate) mod split;
 pub(crate) mod startup;
+pub(crate) mod survey;
 pub(crate) mod trash;
 pub(crate) mod writer;
 

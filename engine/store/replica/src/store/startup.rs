@@ -4,33 +4,24 @@
 //! cache. Startup therefore syncs everything it depends on, so that a later power failure cannot
 //! undo those writes.
 
-use crate::layout::format::Found;
-use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
-use crate::recovery::inspect::{self, InspectedFile};
-use crate::recovery::slots::{SlotVerdict, classify_slot, scan_extents};
-use crate::recovery::table::{Decision, Header, Version, choose};
-use crate::recovery::unreadable::Unreadable;
-use crate::replica::names::{self, META_SUFFIX, length_in, meta_path};
+use super::survey::{Findings, survey};
+use crate::recovery::candidate::{Candidate, CandidateLocation};
+use crate::recovery::table::{Decision, Version, choose};
+use crate::replica::names::{self, meta_path};
 use crate::replica::{Location, Meta, Replica};
 use crate::volume::Volume;
 use crate::volume::counters::Counters;
-use crate::volume::extent::Extent;
 use crate::volume::slot_lease::SlotLease;
-use crate::volume::trashed::Trashed;
 use crate::{
     CorruptReplica, ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions,
     VolumeSpec,
 };
-use futures_util::stream::{self, StreamExt};
+use futures_util::future::join_all;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{BlockId, ReplicaState};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::rc::Rc;
-
-/// Number of replica files to inspect concurrently.
-const MAX_CONCURRENT_FILES: usize = 8;
 
 impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
@@ -55,8 +46,14 @@ impl<D: Disk> ReplicaStore<D> {
             }
         }
         let store = Self::new(0, open, options, counters);
-        for volume in store.inner.volumes.clone() {
-            if let Err(error) = store.recover_volume(&volume, &mut report).await {
+        let report = RefCell::new(report);
+        let surveys = store.inner.volumes.iter().enumerate();
+        let surveys = join_all(surveys.map(|(at, volume)| survey(volume, at, &report))).await;
+        let mut report = report.into_inner();
+        // Take the volumes in order, so that the first of two equal replicas is always kept.
+        for (volume, found) in store.inner.volumes.iter().zip(surveys) {
+            let recovered = async { store.recover_volume(volume, found?, &mut report).await }.await;
+            if let Err(error) = recovered {
                 volume.fail(&error);
                 report.failed.push((volume.dir.clone(), error));
             }
@@ -76,75 +73,22 @@ impl<D: Disk> ReplicaStore<D> {
     async fn recover_volume(
         &self,
         volume: &Rc<Volume<D>>,
+        found: Findings<D>,
         report: &mut StartupReport,
     ) -> Result<(), StoreError> {
-        let mut blocks: BTreeMap<BlockId, Vec<Candidate<D>>> = BTreeMap::new();
-        let unreadable = Unreadable::default();
-        let slots = scan_extents(volume, &unreadable, report).await?;
-        let files = list_files(volume, &unreadable, report).await?;
-        let mut synced = 0;
-        for slot in &slots {
-            let (sequence, slot_synced_sequence) = match &slot.found {
-                Found::Valid(header) => (header.sequence, header.synced_sequence),
-                Found::Damaged(Some((_, sequence))) => (*sequence, 0),
-                Found::Damaged(None) | Found::Empty => (0, 0),
-            };
-            volume.shared.raise_sequence(sequence);
-            synced = synced.max(slot_synced_sequence);
-        }
-        let mut free: BTreeMap<(u8, u32), BTreeSet<u32>> = BTreeMap::new();
-        for slot in slots {
-            if let Some(trashed) = Trashed::in_slot(&slot) {
-                volume.shared.use_bytes(trashed.bytes);
-                volume.shared.add_trash(trashed);
-                continue;
+        let mut duplicates = Vec::new();
+        found.idle.drain(|replica| {
+            volume.shared.use_bytes(replica.bytes());
+            if !self.inner.map.borrow_mut().insert_idle(&replica) {
+                duplicates.push(replica);
             }
-            match classify_slot(volume, &unreadable, slot, synced).await? {
-                SlotVerdict::Free(extent, index) => {
-                    free.entry((extent.class.0, extent.number))
-                        .or_default()
-                        .insert(index);
-                }
-                SlotVerdict::Unknown(extent, index) => {
-                    report.damaged_slots += 1;
-                    SlotLease::found(volume, &extent, index).detach().await?;
-                }
-                SlotVerdict::Candidate(candidate) => blocks
-                    .entry(candidate.block.id)
-                    .or_default()
-                    .push(candidate),
-            }
+        });
+        for duplicate in duplicates {
+            let other = self.inner.map.borrow_mut().get(duplicate.block.id);
+            let replica = self.list(duplicate.inflate(volume));
+            self.keep_better(replica, other, report).await?;
         }
-        for found in files {
-            volume.shared.raise_sequence(found.last_sequence);
-            let candidate = classify_file(found);
-            blocks
-                .entry(candidate.block.id)
-                .or_default()
-                .push(candidate);
-        }
-        let extents = volume.extents();
-        let pool = |extent: Rc<Extent<D>>| {
-            let slots = free.remove(&(extent.class.0, extent.number));
-            async move {
-                let slots = slots.unwrap_or_default();
-                // Sync before reusing free slots, because the write that freed a slot may still be
-                // only in the page cache. Otherwise, a power failure could leave the old replica's
-                // header paired with the new replica's data.
-                if !slots.is_empty() {
-                    extent.sync(volume).await?;
-                }
-                let free = slots.into_iter().rev();
-                volume.shared.free_slots(extent.class, extent.number, free);
-                Ok::<(), StoreError>(())
-            }
-        };
-        let mut pooled = stream::iter(extents.into_iter().map(pool)).buffered(MAX_CONCURRENT_FILES);
-        while let Some(pooled) = pooled.next().await {
-            pooled?;
-        }
-        drop(pooled);
-        for (id, candidates) in blocks {
+        for (id, candidates) in found.candidates {
             self.recover_block(volume, id, candidates, report).await?;
         }
         volume.sync_replicas_dir().await
@@ -266,9 +210,19 @@ impl<D: Disk> ReplicaStore<D> {
             reservation: 0,
         };
         let other = self.inner.map.borrow_mut().get(kept.block.id);
+        let replica = self.admit(volume, kept.block.id, geometry, meta, None);
+        self.keep_better(replica, other, report).await
+    }
+
+    /// Chooses between `replica` and the one that it has just displaced from the map, if any.
+    async fn keep_better(
+        &self,
+        replica: Rc<Replica<D>>,
+        other: Option<Rc<Replica<D>>>,
+        report: &mut StartupReport,
+    ) -> Result<(), StoreError> {
         let rank =
             |replica: &Replica<D>| (replica.stamp(), replica.state(), replica.block().length);
-        let replica = self.admit(volume, kept.block.id, geometry, meta, None);
         if let Some(other) = other {
             // The block exists on two volumes, for example because one of them was unplugged for a
             // while. Keep the better replica.
@@ -319,62 +273,6 @@ async fn remove<D: Disk>(
             volume.sync_replicas_dir().await
         }
     }
-}
-
-/// Opens and inspects every replica file, and removes the files of deleted replicas.
-async fn list_files<D: Disk>(
-    volume: &Rc<Volume<D>>,
-    unreadable: &Unreadable,
-    report: &mut StartupReport,
-) -> Result<Vec<InspectedFile>, StoreError> {
-    let dir = volume.replicas_dir();
-    let mut ids = Vec::new();
-    let listing = names::repair_meta_names(volume).await?;
-    for entry in &listing {
-        let id = super::directory::parse_block_id(&entry.name);
-        let path = dir.join(&entry.name);
-        if let Some(data) = entry.name.strip_suffix(META_SUFFIX) {
-            if data.starts_with("del_") {
-                volume.check(volume.disk.remove_file(&path).await)?;
-            } else if !data.starts_with("bad_") && length_in(&listing, &dir.join(data)).is_none() {
-                report.foreign.push(path);
-            }
-            continue;
-        }
-        // `del_`, `bad_` and `trash_` names end in a sequence number. Advance the volume's sequence
-        // counter past that number, so that new names are unique.
-        if let Some((_, sequence)) = entry.name.rsplit_once('_').filter(|_| id.is_none()) {
-            volume.shared.raise_sequence(sequence.parse().unwrap_or(0));
-        }
-        let meta_length = length_in(&listing, &meta_path(&path)).unwrap_or(0);
-        if let Some(trashed) = Trashed::in_file(&entry.name, entry.length, meta_length) {
-            volume.shared.use_bytes(trashed.bytes);
-            volume.shared.add_trash(trashed);
-            continue;
-        }
-        match id {
-            Some(id) if !entry.is_dir => ids.push((id, path, entry.length)),
-            _ if entry.name.starts_with("del_") && !entry.is_dir => {
-                report.removed += 1;
-                volume.check(volume.disk.remove_file(&path).await)?;
-            }
-            _ if entry.name.starts_with("bad_") => {}
-            _ => report.foreign.push(path),
-        }
-    }
-    let inspect = |(id, path, length): (BlockId, PathBuf, u64)| async move {
-        let found = unreadable.retry(|| inspect::inspect(volume, id, path.clone(), length));
-        let found = found.await?;
-        Ok::<_, StoreError>(
-            found.unwrap_or_else(|| InspectedFile::without_header(id, path, Header::Unreadable)),
-        )
-    };
-    let mut found = Vec::new();
-    let mut all = stream::iter(ids.into_iter().map(inspect)).buffered(MAX_CONCURRENT_FILES);
-    while let Some(file) = all.next().await {
-        found.push(file?);
-    }
-    Ok(found)
 }
 
 /// Writes back the part of a valid version that replaces the older versions, which are all small

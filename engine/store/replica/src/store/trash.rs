@@ -208,6 +208,7 @@ impl<D: Disk> ReplicaStore<D> {
         if trash.is_empty() {
             return Ok(0);
         }
+        volume.restores.set(volume.restores.get() + 1);
         let unreadable = &Unreadable::default();
         let mut restored = 0;
         for batch in trash.chunks(RESTORE_BATCH_SIZE) {
@@ -238,6 +239,7 @@ impl<D: Disk> ReplicaStore<D> {
             extent.sync(volume).await?;
         }
         volume.sync_replicas_dir().await?;
+        volume.restores.set(volume.restores.get() - 1);
         Ok(restored)
     }
 

@@ -70,6 +70,11 @@ pub(crate) struct Volume<D: Disk> {
     /// The instance number of the last replica for which this volume was chosen. This keeps the
     /// rotation fair when successive replicas are restricted to different volumes.
     pub(crate) last_chosen: Cell<u64>,
+    /// Set once this shard starts writing its restart index.
+    pub(crate) is_sealed: Cell<bool>,
+    /// The number of unfinished restores from the trash. Their replicas are in the map before they
+    /// are durable, so no index may be written.
+    pub(crate) restores: Cell<usize>,
     /// Held while an extent is being added.
     pub(crate) growing: Mutex<()>,
     /// The directory lock, which the first shard holds on behalf of all shards.
@@ -144,6 +149,8 @@ impl<D: Disk> Volume<D> {
             loans: Loans::default(),
             tombstones: TombstoneLog::default(),
             last_chosen: Cell::new(0),
+            is_sealed: Cell::new(false),
+            restores: Cell::new(0),
             growing: Mutex::new(()),
             _lock: lock,
         })

@@ -123,6 +123,15 @@ impl SharedVolumeState {
         (sequence, first - 1)
     }
 
+    /// Returns the watermark that the next slot write would record.
+    pub(crate) fn slot_watermark(&self) -> u64 {
+        let slots = self.slots();
+        slots
+            .unsynced
+            .first()
+            .map_or(self.sequence.load(Relaxed), |first| first - 1)
+    }
+
     /// Marks a write as not durable until its sequence number is passed to [`Self::slots_durable`].
     /// Until then, the watermark in new slot headers stays below this write. The next startup
     /// therefore verifies this slot and every slot written after it.

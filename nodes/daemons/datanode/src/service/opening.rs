@@ -134,14 +134,16 @@ impl<E: Env> BlockPoolService<E> {
             );
         }
         tracing::info!(
-            "replica store: {} finalized, {} waiting for recovery, {} leftover files removed",
+            "replica store: {} finalized, {} waiting for recovery, {} leftover files removed, {} loaded from the restart index",
             report.finalized,
             report.waiting,
-            report.removed
+            report.removed,
+            report.indexed
         );
+        store.with_finalized(0, |replicas| {
+            replicas.for_each(|(_, block)| self.note_replica(&block));
+        });
         for storage in alive_storages(store) {
-            let finalized = store.finalized(storage);
-            finalized.iter().for_each(|block| self.note_replica(block));
             let open = store.open_replicas(storage);
             open.iter().for_each(|open| self.note_replica(&open.block));
         }

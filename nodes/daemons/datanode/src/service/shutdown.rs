@@ -9,11 +9,13 @@ use super::BlockPoolService;
 use crate::common::Shutdown;
 use crate::shard::Shard;
 use crate::volumes::restart_meta;
+use futures_util::future::select;
 use hadal_env::{Disk, Env};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, ReplicaState};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::rc::Rc;
 use store_replica::VolumeStatus;
 
@@ -23,6 +25,8 @@ const WRITERS_WAIT_MS: u64 = 1_500;
 const POLL_MS: u64 = 20;
 /// How long to wait before exiting, so that the final messages have time to leave this host.
 const FLUSH_MS: u64 = 300;
+/// How long to wait for the restart indexes. The next startup uses whatever was written by then.
+const INDEX_WAIT_MS: u64 = 5_000;
 
 impl<E: Env> BlockPoolService<E> {
     /// Evicts the writers, then exits the process with code 0 (`dfsadmin -shutdownDatanode`).
@@ -97,6 +101,29 @@ async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     }
 }
 
+/// Writes the restart indexes of all shards and nameservices. The process must exit afterward.
+pub(crate) async fn shut_down_stores<E: Env>(service: &BlockPoolService<E>) {
+    let (running, finished) = async_channel::bounded::<()>(1);
+    for service in service.all() {
+        let running = running.clone();
+        service.on_each(move |shard| {
+            let Ok(store) = shard.store() else { return };
+            let running = running.clone();
+            shard.env.spawn("datanode restart index", async move {
+                if let Err(error) = store.shut_down().await {
+                    tracing::warn!("cannot write the restart index: {error}");
+                }
+                drop(running);
+            });
+        });
+    }
+    drop(running);
+    let deadline = service.env.now().after_ms(INDEX_WAIT_MS);
+    // Nothing is ever sent. `recv` returns when the last sender is dropped.
+    let finished = pin!(finished.recv());
+    select(finished, pin!(service.env.sleep_until(deadline))).await;
+}
+
 async fn finish_shutdown<E: Env>(service: Rc<BlockPoolService<E>>, for_upgrade: bool) {
     let deadline = service.env.now().after_ms(WRITERS_WAIT_MS);
     while service.common.writers.get() > 0 && service.env.now() < deadline {
@@ -110,6 +137,7 @@ async fn finish_shutdown<E: Env>(service: Rc<BlockPoolService<E>>, for_upgrade: 
     }
     let flushed = service.env.now().after_ms(FLUSH_MS);
     service.env.sleep_until(flushed).await;
+    shut_down_stores(&service).await;
     let reason = if for_upgrade {
         "shut down for an upgrade"
     } else {

@@ -1,0 +1,376 @@
+//! The first stage of startup, which finds the replicas on one volume.
+//!
+//! Nearly every block has a single, intact, FINALIZED version. These are packed as they are found,
+//! so startup needs little more memory than the map. If a second version of a block turns up, the
+//! packed one is read again, and both go to the second stage as candidates.
+
+use crate::layout::format::Found;
+use crate::layout::geometry::SlotClass;
+use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
+use crate::recovery::index;
+use crate::recovery::inspect::{self, InspectedFile};
+use crate::recovery::slots::{ScannedSlot, SlotVerdict, classify_slot, scan_slots};
+use crate::recovery::table::{Decision, Header};
+use crate::recovery::unreadable::Unreadable;
+use crate::replica::idle::{IdleLocation, IdleReplica, IdleTable};
+use crate::replica::listing::Listing;
+use crate::replica::names::{self, META_SUFFIX, length_in, meta_path};
+use crate::volume::extent::{Extent, parse_extent_name};
+use crate::volume::slot_lease::{SlotLease, extent_path};
+use crate::volume::trashed::Trashed;
+use crate::volume::{EXTENTS, Volume};
+use crate::{StartupReport, StoreError};
+use futures_util::stream::{self, StreamExt};
+use hadal_env::{DirEntry, Disk};
+use hadal_types::BlockId;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Number of files to inspect or sync concurrently on each volume.
+const MAX_CONCURRENT_FILES: usize = 16;
+
+/// The replicas on a volume. No block is in both collections.
+pub(super) struct Findings<D: Disk> {
+    /// The replicas that need no recovery. Their space has not been counted yet.
+    pub(super) idle: IdleTable,
+    pub(super) candidates: BTreeMap<BlockId, Vec<Candidate<D>>>,
+}
+
+struct SurveyedExtent<D: Disk> {
+    extent: Rc<Extent<D>>,
+    /// For each slot that the file had before it was opened, whether the index lists it.
+    indexed: Vec<bool>,
+    free: Vec<u32>,
+    has_unsettled: bool,
+}
+
+struct Survey<'a, D: Disk> {
+    volume: &'a Rc<Volume<D>>,
+    position: usize,
+    report: &'a RefCell<StartupReport>,
+    unreadable: &'a Unreadable,
+    extents: BTreeMap<(SlotClass, u32), SurveyedExtent<D>>,
+    /// The highest watermark seen so far. All slot writes up to it were durable.
+    synced: u64,
+    found: Findings<D>,
+}
+
+/// Finds the replicas, the trash and the free slots of the volume at `position` in the store.
+pub(super) async fn survey<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    position: usize,
+    report: &RefCell<StartupReport>,
+) -> Result<Findings<D>, StoreError> {
+    let unreadable = &Unreadable::default();
+    let mut survey = Survey {
+        volume,
+        position,
+        report,
+        unreadable,
+        extents: BTreeMap::new(),
+        synced: 0,
+        found: Findings {
+            idle: IdleTable::default(),
+            candidates: BTreeMap::new(),
+        },
+    };
+    survey.open_extents().await?;
+    let mut listing = names::repair_meta_names(volume).await?;
+    let others = std::mem::take(&mut listing.others);
+    for number in others.iter().filter_map(|it| index::parse_name(&it.name)) {
+        let synced = index::read(volume, number, |it| survey.add_indexed(it, &mut listing)).await;
+        survey.synced = survey.synced.max(synced);
+    }
+    survey.sort_out(&others).await?;
+    // The index must be gone for good before any replica changes. Sync even if there was none,
+    // because a killed process may have just removed it.
+    volume.sync_replicas_dir().await?;
+    survey.scan_extents().await?;
+    survey.scan_files(&listing).await?;
+    survey.reread_contested().await?;
+    let pool = |extent| pool_free_slots(volume, extent);
+    let mut pooled =
+        stream::iter(survey.extents.into_values().map(pool)).buffered(MAX_CONCURRENT_FILES);
+    while let Some(pooled) = pooled.next().await {
+        pooled?;
+    }
+    Ok(survey.found)
+}
+
+impl<D: Disk> Survey<'_, D> {
+    async fn open_extents(&mut self) -> Result<(), StoreError> {
+        let volume = self.volume;
+        let dir = volume.dir.join(EXTENTS);
+        // A killed process may have created an extent without syncing the directory. Sync it now,
+        // before any of its slots are written.
+        volume.sync_extents_dir().await?;
+        for entry in volume.check(volume.disk.read_dir(&dir).await)? {
+            let Some((class, number)) = parse_extent_name(&entry.name).filter(|_| !entry.is_dir)
+            else {
+                self.report.borrow_mut().foreign.push(dir.join(entry.name));
+                continue;
+            };
+            let surveyed = SurveyedExtent {
+                extent: volume.extent(class, number).await?,
+                indexed: vec![false; (entry.length / class.slot()) as usize],
+                free: Vec::new(),
+                has_unsettled: false,
+            };
+            self.extents.insert((class, number), surveyed);
+        }
+        Ok(())
+    }
+
+    fn surveyed(&mut self, extent: &Extent<D>) -> &mut SurveyedExtent<D> {
+        self.extents
+            .get_mut(&(extent.class, extent.number))
+            .expect("the survey opened every extent")
+    }
+
+    /// Accepts a replica from the index and excludes it from the scans, unless its files were
+    /// removed or resized while the DataNode was stopped.
+    fn add_indexed(&mut self, mut replica: IdleReplica, listing: &mut Listing) {
+        match &mut replica.location {
+            IdleLocation::Slot { extent, slot, .. } => {
+                let surveyed = self.extents.get_mut(&*extent);
+                let Some(indexed) = surveyed.and_then(|it| it.indexed.get_mut(*slot as usize))
+                else {
+                    return;
+                };
+                *indexed = true;
+            }
+            IdleLocation::File(_, file) => {
+                let actual = listing.lengths(replica.block.id);
+                if (actual.data, actual.meta) != (Some(file.data_length), Some(file.meta_length)) {
+                    return;
+                }
+                listing.remove(replica.block.id);
+                // As after an inspection, assume that the last unsynced writes may have been lost.
+                file.has_stale_trailing_data = true;
+                file.was_scanned = false;
+            }
+            IdleLocation::Adopted { .. } => return,
+        }
+        (replica.volume, replica.instance) = (self.position, 0);
+        self.found.idle.insert(&replica);
+        self.report.borrow_mut().indexed += 1;
+    }
+
+    /// Handles the entries that are not live replicas. Registers the trash, and removes the index
+    /// and the files of deleted replicas.
+    async fn sort_out(&self, entries: &[DirEntry]) -> Result<(), StoreError> {
+        let volume = self.volume;
+        let dir = volume.replicas_dir();
+        for entry in entries {
+            let path = dir.join(&entry.name);
+            if let Some(data) = entry.name.strip_suffix(META_SUFFIX) {
+                if data.starts_with("del_") {
+                    volume.check(volume.disk.remove_file(&path).await)?;
+                } else if !data.starts_with("bad_") && length_in(entries, &dir.join(data)).is_none()
+                {
+                    self.report.borrow_mut().foreign.push(path);
+                }
+                continue;
+            }
+            // `del_`, `bad_` and `trash_` names end in a sequence number. Advance the volume's
+            // sequence counter past that number, so that new names are unique.
+            if let Some((_, sequence)) = entry.name.rsplit_once('_') {
+                volume.shared.raise_sequence(sequence.parse().unwrap_or(0));
+            }
+            let meta_length = length_in(entries, &meta_path(&path)).unwrap_or(0);
+            if let Some(trashed) = Trashed::in_file(&entry.name, entry.length, meta_length) {
+                self.add_trash(trashed);
+            } else if entry.name.starts_with("del_") && !entry.is_dir {
+                if index::parse_name(&entry.name).is_none() {
+                    self.report.borrow_mut().removed += 1;
+                }
+                volume.check(volume.disk.remove_file(&path).await)?;
+            } else if !entry.name.starts_with("bad_") {
+                self.report.borrow_mut().foreign.push(path);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_trash(&self, trashed: Trashed) {
+        self.volume.shared.use_bytes(trashed.bytes);
+        self.volume.shared.add_trash(trashed);
+    }
+
+    async fn scan_extents(&mut self) -> Result<(), StoreError> {
+        let mut postponed = Vec::new();
+        for extent in self.volume.extents() {
+            let indexed = std::mem::take(&mut self.surveyed(&extent).indexed);
+            let slots = (0..extent.slots).filter(|slot| indexed.get(*slot as usize) != Some(&true));
+            let mut unsettled = Vec::new();
+            for slot in self.read_slots(&extent, slots.collect()).await? {
+                // A header in a later extent may still show that this slot was durable.
+                if slot.sequence() > self.synced {
+                    unsettled.push(slot.slot);
+                } else if let Some(candidate) = self.classify(slot).await? {
+                    self.add(candidate);
+                }
+            }
+            postponed.push((extent, unsettled));
+        }
+        for (extent, slots) in postponed {
+            for slot in self.read_slots(&extent, slots).await? {
+                if let Some(candidate) = self.classify(slot).await? {
+                    self.add(candidate);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the readable headers of `slots`, and takes note of their sequence numbers.
+    async fn read_slots(
+        &mut self,
+        extent: &Rc<Extent<D>>,
+        slots: Vec<u32>,
+    ) -> Result<Vec<ScannedSlot<D>>, StoreError> {
+        let volume = self.volume;
+        let (scanned, unreadable) = scan_slots(volume, extent, &slots, self.unreadable).await?;
+        for slot in unreadable {
+            // The slot's sequence number is unknown, so treat everything from sequence 1 onward as
+            // unsynced. As a result, no header that this process writes will mark any slot as
+            // durable, and the next startup will verify all slots.
+            volume.shared.mark_unsynced(1);
+            let path = extent_path(volume, extent.class, extent.number);
+            self.report
+                .borrow_mut()
+                .unreadable_slots
+                .push((path, extent.offset(slot)));
+        }
+        for slot in &scanned {
+            volume.shared.raise_sequence(slot.sequence());
+            if let Found::Valid(header) = &slot.found {
+                self.synced = self.synced.max(header.synced_sequence);
+            }
+        }
+        Ok(scanned)
+    }
+
+    /// Returns the version of a block that a slot holds. Any other kind of slot is handled here.
+    async fn classify(&mut self, slot: ScannedSlot<D>) -> Result<Option<Candidate<D>>, StoreError> {
+        if let Some(trashed) = Trashed::in_slot(&slot) {
+            self.add_trash(trashed);
+            return Ok(None);
+        }
+        let verdict = classify_slot(self.volume, self.unreadable, slot, self.synced).await?;
+        match verdict {
+            SlotVerdict::Free(extent, slot) => self.surveyed(&extent).free.push(slot),
+            SlotVerdict::Unknown(extent, slot) => {
+                self.report.borrow_mut().damaged_slots += 1;
+                SlotLease::found(self.volume, &extent, slot)
+                    .detach()
+                    .await?;
+            }
+            SlotVerdict::Candidate(candidate) => return Ok(Some(candidate)),
+        }
+        Ok(None)
+    }
+
+    async fn scan_files(&mut self, listing: &Listing) -> Result<(), StoreError> {
+        let (volume, unreadable) = (self.volume, self.unreadable);
+        let inspections = listing
+            .data_files()
+            .map(|(id, length)| inspect_file(volume, unreadable, id, length));
+        let mut inspections = stream::iter(inspections).buffered(MAX_CONCURRENT_FILES);
+        while let Some(candidate) = inspections.next().await {
+            self.add(candidate?);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, candidate: Candidate<D>) {
+        let block = candidate.block;
+        let can_pack = candidate.decision == Decision::Finalized
+            && candidate.intact
+            && self.found.idle.get(block.id).is_none();
+        let location = match (candidate.geometry, &candidate.location) {
+            (Some(geometry), CandidateLocation::Slot(extent, slot)) if can_pack => {
+                self.surveyed(extent).has_unsettled |= !candidate.settled;
+                IdleLocation::Slot {
+                    geometry,
+                    extent: (extent.class, extent.number),
+                    slot: *slot,
+                    overstated: None,
+                }
+            }
+            (Some(geometry), CandidateLocation::File(file)) if can_pack && candidate.settled => {
+                IdleLocation::File(geometry, file.snapshot(&geometry, block.length))
+            }
+            _ => return self.add_candidate(candidate),
+        };
+        self.found.idle.insert(&IdleReplica {
+            volume: self.position,
+            block,
+            instance: 0,
+            durable: candidate.durable.min(block.length),
+            location,
+        });
+    }
+
+    fn add_candidate(&mut self, candidate: Candidate<D>) {
+        let versions = self.found.candidates.entry(candidate.block.id);
+        versions.or_default().push(candidate);
+    }
+
+    /// Turns packed replicas back into candidates if their blocks have other versions.
+    async fn reread_contested(&mut self) -> Result<(), StoreError> {
+        let Findings { idle, candidates } = &mut self.found;
+        let contested: Vec<_> = candidates.keys().filter_map(|id| idle.take(*id)).collect();
+        for replica in contested {
+            match replica.location {
+                IdleLocation::Slot { extent, slot, .. } => {
+                    let extent = self.extents[&extent].extent.clone();
+                    for slot in self.read_slots(&extent, vec![slot]).await? {
+                        if let Some(candidate) = self.classify(slot).await? {
+                            self.add_candidate(candidate);
+                        }
+                    }
+                }
+                IdleLocation::File(_, file) => {
+                    let (id, length) = (replica.block.id, file.data_length);
+                    let candidate = inspect_file(self.volume, self.unreadable, id, length).await?;
+                    self.add_candidate(candidate);
+                }
+                IdleLocation::Adopted { .. } => unreachable!("a survey finds only slots and files"),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn inspect_file<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    unreadable: &Unreadable,
+    id: BlockId,
+    data_length: u64,
+) -> Result<Candidate<D>, StoreError> {
+    let path = || volume.replica_path(id);
+    let found = unreadable.retry(|| inspect::inspect(volume, id, path(), data_length));
+    let found = found
+        .await?
+        .unwrap_or_else(|| InspectedFile::without_header(id, path(), Header::Unreadable));
+    volume.shared.raise_sequence(found.last_sequence);
+    Ok(classify_file(found))
+}
+
+async fn pool_free_slots<D: Disk>(
+    volume: &Rc<Volume<D>>,
+    surveyed: SurveyedExtent<D>,
+) -> Result<(), StoreError> {
+    let extent = surveyed.extent;
+    // Sync before reusing free slots, because the write that freed a slot may still be only in the
+    // page cache. Otherwise, a power failure could leave the old replica's header paired with the
+    // new replica's data. Also sync unsettled slots, which the next header will declare durable.
+    if !surveyed.free.is_empty() || surveyed.has_unsettled {
+        extent.sync(volume).await?;
+    }
+    let free = surveyed.free.into_iter().rev();
+    volume.shared.free_slots(extent.class, extent.number, free);
+    Ok(())
+}
