@@ -44,6 +44,7 @@ pub mod pipeline;
 pub mod plot;
 pub mod quic;
 pub mod recovery;
+pub mod replicas;
 pub mod report;
 pub mod restart;
 pub mod settings;

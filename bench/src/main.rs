@@ -10,7 +10,7 @@ use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
     background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
     fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot, quic,
-    recovery, restart, small_files, snapshots, standby,
+    recovery, replicas, restart, small_files, snapshots, standby,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -49,6 +49,8 @@ enum Benchmark {
     Namespace,
     /// Creating, writing and closing 64 KiB files.
     SmallFiles,
+    /// DataNode memory per replica, and restart time.
+    Replicas,
     /// First and repeated block reports.
     BlockReport,
     /// Saving and loading the namespace.
@@ -250,6 +252,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
         Benchmark::Edits => edits::run(settings),
         Benchmark::Namespace => namespace::run(settings),
         Benchmark::SmallFiles => small_files::run(settings),
+        Benchmark::Replicas => replicas::run(settings),
         Benchmark::BlockReport => block_report::run(settings),
         Benchmark::Image => image::run(settings),
         Benchmark::Restart => restart::run(settings),
@@ -268,7 +271,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Benchmark; 20] = [
+const ALL: [Benchmark; 21] = [
     Benchmark::Disk,
     Benchmark::Quic,
     Benchmark::Edits,
@@ -279,6 +282,7 @@ const ALL: [Benchmark; 20] = [
     Benchmark::Image,
     Benchmark::Restart,
     Benchmark::Memory,
+    Benchmark::Replicas,
     Benchmark::Failover,
     Benchmark::Endurance,
     Benchmark::Fairness,
