@@ -57,11 +57,16 @@ impl BlockId {
     }
 
     /// Returns the value that the counter had when this ID was allocated. Use this instead of the
-    /// ID to determine which of two blocks is newer.
+    /// ID to determine which of two blocks is newer. Legacy IDs predate the counter and return 0.
+    ///
+    /// HDFS counts groups separately, so an imported group may share its serial with a replicated
+    /// block. Serials are unique only among groups.
     #[must_use]
     pub const fn serial(self) -> Self {
         if self.is_grouped() {
             Self((self.0 ^ GROUP_BASE) >> INDEX_BITS)
+        } else if self.is_legacy() {
+            Self(0)
         } else {
             self
         }
@@ -94,6 +99,31 @@ impl BlockId {
     #[must_use]
     pub const fn internal(self, index: u8) -> Self {
         Self(self.0 | (index % GROUP_WIDTH_MAX) as u64)
+    }
+}
+
+/// No HDFS cluster has counted this many blocks, so an ID with a higher serial is random.
+const HDFS_SERIAL_LIMIT: u64 = 1 << 40;
+
+/// Legacy IDs. Hadoop 1 gave blocks random 64-bit IDs, which they keep through every upgrade.
+impl BlockId {
+    /// Returns whether this ID lies outside the ranges of both counted blocks and groups.
+    #[must_use]
+    pub const fn is_legacy(self) -> bool {
+        self.0 > U48::MAX && !self.is_grouped()
+    }
+
+    /// Returns the ID under which Hadal knows an HDFS block. That is the same number, except for
+    /// about one random ID in 4,000, which would pass for a group or for a block that has not been
+    /// allocated yet. Such an ID is moved into the legacy range.
+    #[must_use]
+    pub const fn from_hdfs(number: i64) -> Self {
+        let id = Self::from_signed(number);
+        if id.serial().0 >= HDFS_SERIAL_LIMIT {
+            Self(id.0 ^ (1 << 62))
+        } else {
+            id
+        }
     }
 }
 
@@ -156,6 +186,27 @@ pub const fn shard_of(id: BlockId, shards: u16) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counted_hdfs_ids_are_kept() {
+        for (number, serial) in [(1 << 30, 1 << 30), (i64::MIN + 18, 1)] {
+            let id = BlockId::from_hdfs(number);
+            assert_eq!((id.signed(), id.serial().0), (number, serial));
+            assert!(!id.is_legacy());
+        }
+    }
+
+    #[test]
+    fn random_hdfs_ids_are_neither_groups_nor_newer_than_any_block() {
+        let kept = [-1, i64::MAX, 1 << 48, i64::MIN + (1 << 52)];
+        let moved = [1 << 40, (1 << 48) - 1, i64::MIN + (1 << 44)];
+        for number in kept.into_iter().chain(moved) {
+            let id = BlockId::from_hdfs(number);
+            assert!(id.is_legacy() && id.split().is_none(), "{number}");
+            assert_eq!(id.serial(), BlockId(0));
+            assert_eq!(id.signed() == number, kept.contains(&number));
+        }
+    }
 
     #[test]
     fn mix_is_bijective_and_spreads_sequential_ids() {

@@ -85,6 +85,12 @@ pub struct Dispatch {
     pub too_large: u64,
 }
 
+/// The internal blocks of a group share a key, so two of them cannot be sent to the same target at
+/// once.
+fn moved_key(block: BlockId) -> BlockId {
+    block.split().map_or(block, |(group, _)| group)
+}
+
 impl Dispatch {
     /// Starts an iteration with the tasks in `plan`. `racks` maps every DataNode to its rack.
     /// Blocks in `moved` are skipped.
@@ -162,9 +168,7 @@ impl Dispatch {
         let Move { source, target, .. } = next;
         self.levels.shift(source, target, next.block.length);
         self.running.insert(next.block.id, next);
-        // The internal blocks of a group share a serial number, so two of them cannot be sent to
-        // the same target at once.
-        self.moved.insert(next.block.id.serial());
+        self.moved.insert(moved_key(next.block.id));
         Some(next)
     }
 
@@ -186,7 +190,7 @@ impl Dispatch {
             let mut too_large = false;
             let mut chosen = None;
             let occupied = [&candidate.holders[..], &candidate.siblings].concat();
-            if candidate.holders.contains(&id) && !self.moved.contains(&block.id.serial()) {
+            if candidate.holders.contains(&id) && !self.moved.contains(&moved_key(block.id)) {
                 for (index, task) in source.tasks.iter().enumerate() {
                     if !self.may_move(&occupied, task) {
                         continue;

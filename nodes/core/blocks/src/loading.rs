@@ -124,7 +124,7 @@ impl Staged {
         if added.is_open {
             part.open.push(key);
         }
-        part.newest = part.newest.max(block.id.0);
+        part.newest = part.newest.max(block.id.serial().0);
     }
 }
 

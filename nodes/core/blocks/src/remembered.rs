@@ -50,7 +50,7 @@ pub(crate) struct Remembered {
     /// The original version of each block that has changed since the image was loaded. The value is
     /// `None` if the block was open at load time.
     changed: BTreeMap<u64, Option<Block>>,
-    /// The highest block ID in the image. Blocks with higher IDs have no remembered locations.
+    /// The highest [`BlockId::serial`] in the image. Newer blocks have no remembered locations.
     newest: u64,
 }
 
@@ -77,14 +77,15 @@ impl Remembered {
     pub(crate) fn note_loaded(&mut self, block: BlockId) {
         // Internal blocks have no remembered locations.
         if !block.is_grouped() {
-            self.newest = self.newest.max(block.0);
+            self.newest = self.newest.max(block.serial().0);
         }
     }
 
     /// Records that a block is about to change. `block` returns its current version, or `None` if
     /// it is open.
     fn note_change(&mut self, key: u64, block: impl FnOnce() -> Option<Block>) {
-        if self.sums.is_empty() || unmix(key).0 > self.newest || self.changed.contains_key(&key) {
+        let is_loaded = |id: BlockId| !id.is_grouped() && id.serial().0 <= self.newest;
+        if self.sums.is_empty() || !is_loaded(unmix(key)) || self.changed.contains_key(&key) {
             return;
         }
         if self.changed.len() < CHANGED_MAX {

@@ -21,7 +21,7 @@ use hadal_blocks::ConversionPhase;
 use hadal_proto::erasure::{BlockGroup, Verification};
 use hadal_proto::wire_struct;
 use hadal_types::{Block, BlockId, InodeId, U48};
-use rpds::RedBlackTreeSetSync;
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 wire_struct! {
     /// A group that adds parity to some of a file's blocks.
@@ -126,6 +126,8 @@ pub(crate) struct Groups {
     // The remaining fields are derived, so images do not store them.
     /// The converted group of each data block.
     members: Radix<Sparse<BlockId>>,
+    /// The same for legacy IDs, each of which would need several kilobytes of radix nodes.
+    legacy_members: RedBlackTreeMapSync<BlockId, BlockId>,
     files: Radix<Sparse<FileTotals>>,
     /// The groups whose parity is still being built, oldest first.
     pub(crate) encoding: RedBlackTreeSetSync<BlockId>,
@@ -145,7 +147,11 @@ impl Groups {
 
     /// Returns the converted group that a data block belongs to.
     pub(crate) fn containing(&self, block: BlockId) -> Option<&Arc<ConvertedGroup>> {
-        self.get(*self.members.get(block.0)?)
+        let group = match block.is_legacy() {
+            true => self.legacy_members.get(&block),
+            false => self.members.get(block.0),
+        };
+        self.get(*group?)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<ConvertedGroup>> {
@@ -211,7 +217,11 @@ impl Groups {
     pub(crate) fn insert(&mut self, converted: Arc<ConvertedGroup>) {
         let (id, encoded) = (converted.id(), converted.encoded());
         for block in &converted.group.converted {
-            self.members.insert(block.id.0, id);
+            if block.id.is_legacy() {
+                self.legacy_members.insert_mut(block.id, id);
+            } else {
+                self.members.insert(block.id.0, id);
+            }
         }
         let mut totals = self
             .files
@@ -234,7 +244,11 @@ impl Groups {
         let converted = self.converted.remove(id.serial().0);
         let converted = converted.unwrap_or_else(|| panic!("{id} is not a converted group"));
         for block in &converted.group.converted {
-            self.members.remove(block.id.0);
+            if block.id.is_legacy() {
+                self.legacy_members.remove_mut(&block.id);
+            } else {
+                self.members.remove(block.id.0);
+            }
         }
         let encoded = converted.encoded();
         let totals = self

@@ -14,7 +14,7 @@ pub(crate) struct PackedBlock {
 const _: () = assert!(size_of::<PackedBlock>() == 18 && align_of::<PackedBlock>() == 1);
 
 impl PackedBlock {
-    /// Returns whether the block's ID is small enough to be packed. A group's ID never is.
+    /// Returns whether the block's ID is small enough to be packed. Group and legacy IDs never are.
     pub(crate) const fn fits(block: Block) -> bool {
         block.id.0 <= U48::MAX
     }
