@@ -167,6 +167,7 @@ impl FakeDatanode {
             executed: 0,
             round_trips: Vec::new(),
             set_aside: Vec::new(),
+            adopted: None,
             impairments: Vec::new(),
         };
         Request::Heartbeat { heartbeat }

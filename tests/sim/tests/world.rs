@@ -290,7 +290,9 @@ fn cluster_upholds_invariants() {
     }
     // Erasure coding and tokens need different clusters, so they have their own scenarios.
     let others = ["erasure", "tokens"].map(|name| find(Some(name)).expect("the scenario exists"));
-    let sent_elsewhere = others.map(|scenario| scenario.floors()).concat();
+    let mut sent_elsewhere = others.map(|scenario| scenario.floors()).concat();
+    // These need an imported cluster, which `ha/import.rs` provides.
+    sent_elsewhere.extend(["FinalizeImport", "AbandonImport"]);
     for (call, kind) in Request::KINDS {
         let is_mutation = matches!(kind, Kind::Mutation { .. });
         assert!(

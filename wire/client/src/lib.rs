@@ -55,6 +55,7 @@ mod feed;
 mod file_changes;
 mod file_checksum;
 mod file_handle;
+mod import;
 mod input;
 mod kerberos;
 mod local;

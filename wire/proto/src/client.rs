@@ -15,6 +15,7 @@ use crate::erasure::{
     LocatedGroup, PolicyInfo,
 };
 use crate::feed::EventPage;
+use crate::import::{ImportStatus, ImportSummary, RollbackLoss};
 use crate::protocol::{Protocol, ProtocolId};
 pub use crate::proxied_user::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
 use crate::quota::{SnapshotUsage, TypeUsage};
@@ -213,6 +214,10 @@ wire_enum! {
         @since(4) 43 => Topology { is_supported: bool, message: String },
         /// Response to `Convert`.
         @since(4) 44 => Conversion { page: ConversionPage },
+        /// Response to `GetImportStatus`. There is no status if the cluster was not imported.
+        @since(6) 52 => ImportStatus { status: Option<ImportStatus> },
+        /// Response to `ListRollbackLosses`. A page may be empty even though `next` is set.
+        @since(6) 53 => RollbackLosses { losses: Vec<RollbackLoss>, next: Option<InodeId> },
     }
 }
 
@@ -615,6 +620,8 @@ wire_struct! {
         pub map_bytes: u64,
         /// The counters for erasure coding.
         @since(4, GroupStats::default()) pub groups: GroupStats,
+        /// Set if the cluster was imported from HDFS.
+        @since(6, None) pub import: Option<Box<ImportSummary>>,
     }
 }
 

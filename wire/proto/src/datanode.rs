@@ -7,6 +7,7 @@ use crate::codec::{DecodeError, Input, Output, Wire, get_string, put_str};
 use crate::erasure::{
     GroupOutcome, GroupWork, LocatedGroup, LocatedMember, ReplicaFingerprint, Verification,
 };
+use crate::import::AdoptedReplicas;
 use crate::protocol::{Protocol, ProtocolId};
 use crate::storage::StorageType;
 pub use crate::upgrade::RolledBack;
@@ -362,6 +363,8 @@ wire_struct! {
         /// The conditions that currently prevent the DataNode from being fully operational.
         @since(2, Vec::new())
         pub impairments: Vec<Impairment>,
+        /// Set if any of the DataNode's volumes was imported from HDFS.
+        @since(6, None) pub adopted: Option<AdoptedReplicas>,
     }
 }
 
@@ -603,6 +606,8 @@ wire_enum! {
         10 => EmptyTrash { upgrade: TxId },
         /// Rebuild members of an erasure coding group, or check its parity.
         @since(4) 11 => ProcessGroup { work: Box<GroupWork> },
+        /// Record that the import is finalized, and remove HDFS's files that are no longer used.
+        @since(6) 12 => FinalizeImport,
     }
 }
 

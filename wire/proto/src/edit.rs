@@ -10,6 +10,7 @@ use crate::client::{AclEntry, XAttr};
 use crate::delegation::{TokenHolder, TokenIdentifier, TokenKey};
 use crate::erasure::{BlockGroup, ConversionRule, EcPolicy, FileLayout, PolicyInfo, Verification};
 use crate::feed::Subject;
+use crate::import::ImportPhase;
 use crate::quota::Quota;
 use crate::storage::StoragePolicy;
 use crate::{wire_enum, wire_struct};
@@ -225,6 +226,8 @@ wire_enum! {
         @since(5) 72 => RenewToken { sequence: u32, expires_ms: u64 },
         /// Removes delegation tokens that were cancelled or have expired.
         @since(5) 73 => RemoveTokens { sequences: Vec<u32> },
+        /// Finalizes or abandons the open import from HDFS.
+        @since(6) 74 => EndImport { phase: ImportPhase },
         /// Attaches a note to the namespace. This edit exists only in the next format version, for
         /// use in upgrade tests.
         @since(FormatVersion::NEXT.0, cfg(debug_assertions))

@@ -26,6 +26,7 @@ pub mod feed;
 pub mod frame;
 pub mod ha;
 pub mod image;
+pub mod import;
 mod path;
 mod primitives;
 pub mod protocol;

@@ -6,6 +6,7 @@ use core::fmt;
 /// and files. Version 2 adds health information to messages, and stores the same data as version 1.
 /// Version 3 adds quotas, ACLs, extended attributes, snapshots, storage policies and the change feed.
 /// Version 4 adds erasure coding. Version 5 adds Kerberos logins and delegation tokens.
+/// Version 6 adds imports from HDFS.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct FormatVersion(pub u16);
 
@@ -24,7 +25,7 @@ impl FormatVersion {
     pub const NEWEST: Self = Self::RELEASED;
 
     /// The newest version that nodes use by default. Its format is frozen.
-    pub const RELEASED: Self = Self(5);
+    pub const RELEASED: Self = Self(6);
 
     /// A placeholder for the next version, used in tests.
     #[cfg(debug_assertions)]

@@ -136,6 +136,8 @@ faults! {
     SkipReplication,
     /// An excess replica counts as live again after it moves to another volume of its DataNode.
     ForgetExcessOnMove,
+    /// DataNodes are told to finalize an import before that decision is committed.
+    FinalizeImportBeforeCommit,
 
     // Erasure coding.
     /// A group's excess replicas are chosen without regard to their indices.

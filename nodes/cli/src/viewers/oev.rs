@@ -17,6 +17,7 @@ use clap::{Args, ValueEnum};
 use hadal_proto::acl::access_symbols;
 use hadal_proto::client::{AclEntry, XAttr};
 use hadal_proto::edit::{Edit, EditOp, PipelineMember};
+use hadal_proto::import::ImportPhase;
 use hadal_proto::quota::{Quota, TypeQuota};
 use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{DecodeError, decode_versioned};
@@ -225,6 +226,12 @@ impl Render for Quota {
     }
 }
 
+impl Render for ImportPhase {
+    fn render(&self) -> Value {
+        self.to_string().into()
+    }
+}
+
 impl Render for TypeQuota {
     fn render(&self) -> Value {
         json!({ "STORAGETYPE": self.storage_type.hdfs_name(), "DSQUOTA": self.limit })
@@ -334,6 +341,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         IssueToken "OP_GET_DELEGATION_TOKEN" { identifier "DELEGATION_TOKEN_IDENTIFIER", holder "HOLDER" }
         RenewToken "OP_RENEW_DELEGATION_TOKEN" { sequence "SEQUENCE_NUMBER", expires_ms "EXPIRY_TIME" }
         RemoveTokens "OP_CANCEL_DELEGATION_TOKEN" { sequences "SEQUENCE_NUMBER" }
+        EndImport "OP_END_IMPORT" { phase "PHASE" }
         #[cfg(debug_assertions)]
         Note "OP_NOTE" { text "TEXT" }
     };

@@ -359,6 +359,7 @@ impl BlockManager {
         entry.streams = heartbeat.streams;
         entry.is_transferring = heartbeat.transfers > 0;
         entry.failed_volumes = heartbeat.failed_volumes;
+        entry.adopted = heartbeat.adopted;
         entry.acknowledged = heartbeat.acknowledged;
         entry.registered_epoch = heartbeat.registered_epoch;
         entry
@@ -403,6 +404,7 @@ impl BlockManager {
             storage.reported && !storage.lost && (storage.content_stale || storage.has_unknown)
         });
         let upgrade = self.upgrades.upgrade_at(committed);
+        let must_finalize_import = self.must_finalize_import(node, committed);
         let (config, partitions) = (&self.config, &self.partitions);
         let entry = &mut self.nodes.nodes[node as usize];
         // Request the report only after the DataNode has acknowledged this epoch. An earlier report
@@ -431,6 +433,9 @@ impl BlockManager {
         }
         if let Some(upgrade) = finalized_upgrade.filter(|_| entry.outbox.has_room()) {
             entry.outbox.send(Action::EmptyTrash { upgrade });
+        }
+        if must_finalize_import && entry.outbox.has_room() {
+            entry.outbox.send(Action::FinalizeImport);
         }
         if entry.outbox.has_room() && !entry.suspects.is_empty() {
             let suspects = core::mem::take(&mut entry.suspects);

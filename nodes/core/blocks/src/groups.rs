@@ -6,6 +6,7 @@
 //! [`review`] then looks at the whole group, and [`repair`] schedules the work that it needs.
 
 mod edits;
+mod imported;
 mod locate;
 mod placement;
 mod recovery;
@@ -204,6 +205,8 @@ pub(crate) struct Groups {
     changed: BTreeSet<BlockId>,
     /// The next group to visit in a full scan.
     scan: Option<BlockId>,
+    /// Imported groups from this ID on are not queued for a parity check yet.
+    next_imported: BlockId,
     /// The groups that may need an edit.
     to_journal: BTreeSet<BlockId>,
     progress: BTreeMap<BlockId, Progress>,

@@ -43,6 +43,7 @@ mod failed_copies;
 mod groups;
 mod helpers;
 mod impairments;
+mod import;
 mod loading;
 mod manager;
 mod merge;

@@ -7,6 +7,7 @@ use crate::departures::Departure;
 use crate::entry::Entry;
 use crate::groups::Groups;
 use crate::helpers::Helpers;
+use crate::import::Import;
 use crate::partition::{Counters, Partition, PartitionCommand};
 use crate::refused_datanodes::Refusals;
 use crate::registry::Registry;
@@ -22,6 +23,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::cell::RefCell;
 use hadal_proto::datanode::Claim;
+use hadal_proto::import::ImportPhase;
 use hadal_types::{
     Block, BlockId, DigestKey, Epoch, FormatVersion, GenerationStamp, HaState, InodeId,
     NamespaceInfo, PARTITION_COUNT, Random, Tick, TxId, mix, partition_of, unmix,
@@ -90,6 +92,7 @@ pub struct BlockManager {
     pub(crate) queued: u64,
     pub(crate) newer: Newer,
     pub(crate) upgrades: Upgrades,
+    pub(crate) import: Option<Import>,
     /// DataNodes whose latest report overflowed the queue of reports waiting for edits.
     overflow: Vec<u32>,
     events: VecDeque<BlockEvent>,
@@ -142,6 +145,7 @@ impl BlockManager {
             queued: 0,
             newer: Newer::default(),
             upgrades: Upgrades::new(),
+            import: None,
             overflow: Vec::new(),
             events: VecDeque::new(),
             effects: Vec::new(),
@@ -573,6 +577,11 @@ impl BlockManager {
             return;
         }
         let progress = self.progress();
+        // The extension lets late DataNodes report before their replicas are replaced. After an
+        // import, it would be most of the downtime, so skip it if there is nothing to wait for.
+        self.safe_mode.skips_extension = self.import_is(ImportPhase::Open)
+            && progress.is_complete(self.totals.under, &self.config)
+            && self.unreported() == 0;
         if self.safe_mode.check(self.now, progress, &self.config) {
             self.event(BlockEvent::LeftSafeMode {
                 safe: progress.safe,

@@ -10,6 +10,7 @@ use alloc::vec::Vec;
 use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
+use hadal_proto::import::AdoptedReplicas;
 use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 
@@ -57,6 +58,7 @@ pub(crate) struct Datanode {
     pub(crate) disconnected: bool,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
+    pub(crate) adopted: Option<AdoptedReplicas>,
     /// The impairments in the last heartbeat.
     pub(crate) impairments: Vec<Impairment>,
     /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
@@ -314,6 +316,7 @@ impl Registry {
                     disconnected: false,
                     streams: 0,
                     failed_volumes: 0,
+                    adopted: None,
                     impairments: Vec::new(),
                     round_trips: Vec::new(),
                     sending: 0,

@@ -159,6 +159,7 @@ impl BlockManager {
                     }
                 }
                 self.abandon_jobs(Pending::has_timed_out);
+                self.admit_imported_groups();
                 if !Planted::SkipReplication.is_on() {
                     self.replication.begin(PERIODIC_MISSES_MAX);
                 }

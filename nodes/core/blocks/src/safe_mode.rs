@@ -17,6 +17,14 @@ pub(crate) struct Progress {
     pub(crate) live: u64,
 }
 
+impl Progress {
+    /// Returns whether every block is safe, and the fully replicated ones alone meet the threshold.
+    pub(crate) fn is_complete(self, under_replicated: u64, config: &BlockConfig) -> bool {
+        self.safe >= self.total
+            && self.total.saturating_sub(under_replicated) >= needed(self.total, config)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Phase {
     /// The image and edits are being loaded.
@@ -34,6 +42,8 @@ enum Phase {
 pub(crate) struct SafeMode {
     phase: Phase,
     manual: bool,
+    /// Whether startup ends as soon as the thresholds are met.
+    pub(crate) skips_extension: bool,
 }
 
 impl SafeMode {
@@ -41,6 +51,7 @@ impl SafeMode {
         Self {
             phase: Phase::Loading,
             manual: false,
+            skips_extension: false,
         }
     }
 
@@ -99,7 +110,7 @@ impl SafeMode {
             _ => return false,
         };
         // As in HDFS, an empty namespace skips the extension.
-        let immediately = reached.is_none() && progress.total == 0;
+        let immediately = self.skips_extension || (reached.is_none() && progress.total == 0);
         if immediately || now.ms_since(since) >= config.safe_mode_extension_ms {
             self.phase = Phase::Off;
             return true;

@@ -2,6 +2,7 @@
 
 use crate::decommission::AdminState;
 use crate::entry::Entry;
+use crate::import::ABANDONED;
 use crate::partition::Partition;
 use crate::redundancy::{MISPLACED, UPKEEP};
 use crate::{BlockManager, BlockStats, StoredBlock};
@@ -11,6 +12,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats};
 use hadal_proto::client::FsStats;
+use hadal_proto::import::ImportPhase;
 use hadal_types::{BlockId, BlockState, InodeId, PARTITION_COUNT, Tick, mix, partition_of, unmix};
 
 /// The number of example blocks in the safe mode message.
@@ -57,21 +59,27 @@ impl BlockManager {
     /// Returns whether startup or manual safe mode is on.
     #[must_use]
     pub fn in_safe_mode(&self) -> bool {
-        self.safe_mode.is_on() || self.newer.has_stale_metadata
+        self.safe_mode.is_on() || self.is_read_only()
+    }
+
+    /// Returns whether journaled state forbids changes, which leaving safe mode cannot override.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.newer.has_stale_metadata || self.import_is(ImportPhase::Abandoned)
     }
 
     /// Returns whether safe mode is on and will end automatically once enough blocks are reported.
     #[must_use]
     pub fn safe_mode_ends_automatically(&self) -> bool {
-        self.safe_mode.ends_automatically() && !self.newer.has_stale_metadata
+        self.safe_mode.ends_automatically() && !self.is_read_only()
     }
 
     /// Explains why safe mode is on, using the HDFS wording plus examples of what is missing.
     /// Returns an empty string if safe mode is off.
     #[must_use]
     pub fn safe_mode_message(&self) -> String {
-        if self.newer.has_stale_metadata {
-            return self.stale_metadata_message();
+        if self.is_read_only() {
+            return self.safe_mode_summary();
         }
         if !self.safe_mode.is_on() {
             return String::new();
@@ -108,6 +116,9 @@ impl BlockManager {
     /// Like [`Self::safe_mode_message`], but omits the examples to avoid searching the map.
     #[must_use]
     pub fn safe_mode_summary(&self) -> String {
+        if self.import_is(ImportPhase::Abandoned) {
+            return ABANDONED.into();
+        }
         if self.newer.has_stale_metadata {
             return self.stale_metadata_message();
         }
@@ -246,6 +257,7 @@ impl BlockManager {
             blocks: counts.blocks,
             map_bytes: self.map_bytes(),
             groups: self.group_stats(),
+            import: self.import_summary().map(Box::new),
             ..FsStats::default()
         };
         for storage in &self.nodes.storages {

@@ -48,6 +48,10 @@ impl State {
             | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }
             | EditOp::RollBack { .. } => self.apply_to_history(op, time_ms),
+            EditOp::EndImport { phase } => {
+                let import = self.tree.import.as_mut();
+                import.expect("the namespace was imported").phase = *phase;
+            }
             EditOp::StartUpgrade => {
                 self.format.upgrade = Some(OpenUpgrade {
                     started_ms: time_ms,

@@ -157,6 +157,7 @@ impl Namesystem {
             next_reclaim: Tick::default(),
         };
         namesystem.update_block_format();
+        namesystem.update_block_import();
         namesystem
     }
 
@@ -250,6 +251,9 @@ impl Namesystem {
     }
 
     fn update_block_history_after(&mut self, op: &EditOp) {
+        if matches!(op, EditOp::EndImport { .. }) {
+            self.update_block_import();
+        }
         if matches!(
             op,
             EditOp::StartSegment { .. }

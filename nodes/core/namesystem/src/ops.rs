@@ -13,6 +13,7 @@ mod delegation;
 mod discard;
 mod ec_policy;
 mod held_recoveries;
+mod import;
 mod kept_stamp;
 mod listing;
 mod locations;
@@ -48,6 +49,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::client::{FileStatus, Request, Response, Retry};
+use hadal_proto::import::ImportPhase;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
@@ -374,6 +376,10 @@ impl Namesystem {
                 to,
                 start_after,
             } => self.diff_snapshots(caller, &path, [&from, &to], &start_after),
+            Request::GetImportStatus => self.import_status(caller),
+            Request::FinalizeImport => self.end_import(context, ImportPhase::Finalized),
+            Request::AbandonImport => self.end_import(context, ImportPhase::Abandoned),
+            Request::ListRollbackLosses { from } => self.list_rollback_losses(caller, from),
             Request::CheckSuperuser { .. } => {
                 self.checker(context.caller).superuser()?;
                 Ok(Response::Done)

@@ -203,6 +203,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         EditOp::BeginConversion { .. }
         | EditOp::BeginRestore { .. }
         | EditOp::RenewToken { .. }
+        | EditOp::EndImport { .. }
         | EditOp::DissolveGroup { .. } => return None,
         // These edits never result from a client call.
         EditOp::StartSegment { .. }

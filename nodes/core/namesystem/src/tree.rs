@@ -19,6 +19,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::erasure::EcPolicy;
+use hadal_proto::import::ImportInfo;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{InodeId, Planted};
 use rpds::RedBlackTreeSetSync;
@@ -75,6 +76,8 @@ pub(crate) struct Tree {
     pub(crate) counts: Counts,
     pub(crate) ec_policies: EcPolicies,
     pub(crate) tokens: TokenTable,
+    /// Set if the namespace was imported from HDFS.
+    pub(crate) import: Option<ImportInfo>,
     pub(crate) features: FeatureCounts,
     pub(crate) snapshots: Snapshots,
     pub(crate) counters: UsageCounters,
@@ -494,7 +497,12 @@ impl Tree {
 
     /// Iterates over all inodes in ID order.
     pub(crate) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
-        let mut from = Some(0);
+        self.entries_from(InodeId(0))
+    }
+
+    /// Like [`Self::entries`], but skips the IDs below `first`.
+    pub(crate) fn entries_from(&self, first: InodeId) -> impl Iterator<Item = Entry<'_>> {
+        let mut from = Some(first.0);
         core::iter::from_fn(move || {
             let (base, page) = self.next_page(from?)?;
             from = base.checked_add(crate::radix::PAGE_IDS);
@@ -507,6 +515,7 @@ impl Tree {
                 name: name.as_bytes(),
             })
         })
+        .skip_while(move |entry| entry.id < first)
     }
 
     /// Computes the tree's heap usage in bytes by walking it. Excludes allocator overhead.

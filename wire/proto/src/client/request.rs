@@ -581,6 +581,28 @@ calls! {
     }
     where kind = Read, paths = [path], audit = Audit::always("computeSnapshotDiff"), cost = Listing;
 
+    // Imports from HDFS. These calls require superuser privileges.
+
+    /// Returns the import's phase and what each DataNode holds for HDFS.
+    @since(6) 114 => GetImportStatus
+    where kind = ActiveOnly, paths = [], audit = Audit::denials("getImportStatus"),
+        cost = LongResponse;
+
+    /// Gives up the option of returning to HDFS.
+    @since(6) 115 => FinalizeImport
+    where kind = mutation("Cannot finalize the import", Retry::Execute), paths = [],
+        audit = Audit::always("finalizeImport"), cost = Small;
+
+    /// Makes the namespace permanently read-only. This is the only mutation that safe mode allows.
+    @since(6) 116 => AbandonImport
+    where kind = mutation("Cannot abandon the import", Retry::Execute), paths = [],
+        audit = Audit::always("abandonImport"), cost = Small;
+
+    /// Returns one page of the paths that returning to HDFS would affect, starting at inode `from`.
+    @since(6) 117 => ListRollbackLosses { from: InodeId }
+    where kind = ActiveOnly, paths = [], audit = Audit::denials("listRollbackLosses"),
+        cost = Listing;
+
     // Cluster-wide calls.
 
     /// Returns the defaults for new files.

@@ -145,7 +145,8 @@ impl BlockManager {
             self.groups.to_journal.insert(id);
             is_waiting = true;
         }
-        is_waiting |= has_corrupt || (group.relies_on_parity() && !group.is_verified());
+        let needs_check = group.relies_on_parity() && !group.is_verified();
+        is_waiting |= has_corrupt || (needs_check && !self.is_check_deferred(id));
         let level = self
             .urgency(group, &survey)
             .or(is_waiting.then_some(UPKEEP));

@@ -193,6 +193,7 @@ impl World {
             registered_epoch: Epoch(0),
             round_trips: vec![],
             set_aside: vec![],
+            adopted: None,
             impairments: Vec::new(),
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap();

@@ -1,5 +1,6 @@
 //! Tests for erasure coding groups, with scripted DataNodes that carry out every command.
 
+use crate::import::set_phase;
 use crate::maintenance::{kill_all_except, set_maintenance};
 use crate::world::{World, config};
 use hadal_blocks::{ConversionPhase, PlacementRequest};
@@ -10,6 +11,7 @@ use hadal_proto::erasure::{
     BlockGroup, EcPolicy, Fingerprint, GroupHealth, GroupOutcome, GroupWork, ReplicaFingerprint,
     Verification,
 };
+use hadal_proto::import::ImportPhase;
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, HaState, InodeId};
 use std::collections::BTreeSet;
 
@@ -482,4 +484,20 @@ fn inconsistent_group_is_retried_with_a_new_fingerprint_or_source() {
         w.settle();
         assert_eq!(w.health(&group), GroupHealth::Verified);
     }
+}
+
+#[test]
+fn imported_groups_are_checked_gradually_and_do_not_delay_new_ones() {
+    let mut w = World::active(config(), &[RACK; 5]);
+    let all = [0, 1, 2, 3, 4];
+    for _ in 0..40 {
+        w.striped_on(10 << 20, &all);
+    }
+    set_phase(&mut w, ImportPhase::Open);
+    w.verified_on(&all);
+    assert!((10..40).contains(&w.m.group_stats().unverified));
+    for _ in 0..3 {
+        w.settle();
+    }
+    assert_eq!(w.m.group_stats().unverified, 0);
 }

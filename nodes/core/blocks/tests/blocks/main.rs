@@ -8,6 +8,7 @@ mod digest;
 mod failed_copies;
 mod groups;
 mod impairments;
+mod import;
 mod maintenance;
 mod placement;
 mod recovery;

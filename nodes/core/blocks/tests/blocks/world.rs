@@ -7,6 +7,7 @@ use hadal_proto::datanode::{
     OpenReplica, Registration, ReplicaChange, ReportEntries, Request, Response, RoundTrip,
     StorageReport,
 };
+use hadal_proto::import::AdoptedReplicas;
 use hadal_proto::storage::StorageType;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{
@@ -42,6 +43,7 @@ pub(crate) struct Dn {
     pub(crate) round_trips: Vec<RoundTrip>,
     pub(crate) impairments: Vec<Impairment>,
     pub(crate) set_aside: Vec<TxId>,
+    pub(crate) adopted: Option<AdoptedReplicas>,
 }
 
 pub(crate) struct World {
@@ -108,6 +110,7 @@ impl World {
                 round_trips: Vec::new(),
                 impairments: Vec::new(),
                 set_aside: Vec::new(),
+                adopted: None,
             })
             .collect();
         Self {
@@ -204,6 +207,7 @@ impl World {
             registered_epoch: it.registered_epoch,
             round_trips: it.round_trips.clone(),
             set_aside: it.set_aside.clone(),
+            adopted: it.adopted,
             impairments: it.impairments.clone(),
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap()

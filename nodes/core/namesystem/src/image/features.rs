@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::delegation::TokenKey;
 use hadal_proto::erasure::{PolicyInfo, Verification};
+use hadal_proto::import::ImportInfo;
 use hadal_proto::{Input, Output, Wire, wire_enum};
 use hadal_types::{Block, FormatVersion, InodeId, U48};
 
@@ -42,6 +43,8 @@ wire_enum! {
         /// Stored for the root, before the tokens that use the key.
         @since(5) 18 => TokenKey { key: TokenKey },
         @since(5) 19 => Token { token: StoredToken },
+        /// Stored for the root, if the namespace was imported from HDFS.
+        @since(6) 20 => Import { info: ImportInfo },
     }
 }
 
@@ -53,6 +56,7 @@ pub(super) fn is_used(tree: &Tree) -> bool {
         || tree.ec_policies.edited().next().is_some()
         || !tree.groups.is_empty()
         || tree.tokens.newest_key().is_some()
+        || tree.import.is_some()
 }
 
 /// Encodes records, and starts a new chunk whenever the current one is full.
@@ -156,6 +160,9 @@ impl<'a> FeatureWriter<'a> {
                 self.put(id, &Fact::Policy { info });
             }
             self.put_tokens();
+            if let Some(info) = self.tree.import {
+                self.put(id, &Fact::Import { info });
+            }
         }
         if inode.is_dir() && snapshots.is_allowed(id) {
             self.put(id, &Fact::Snapshottable);
@@ -229,6 +236,7 @@ pub(super) fn load(
             }
             Fact::SameExtras if last_extras.is_some() => tree.set_extras(id, last_extras.clone()),
             Fact::Policy { info } => tree.ec_policies.put(info),
+            Fact::Import { info } => tree.import = Some(info),
             Fact::LastToken { sequence } => tree.tokens.last_sequence = sequence,
             Fact::TokenKey { key } => tree.tokens.insert_key(key),
             Fact::Token { token } if tree.tokens.can_insert(&token) => tree.tokens.insert(token),

@@ -243,7 +243,8 @@ impl Namesystem {
                 };
                 return Ok(Reply { txid, response });
             }
-            if self.blocks.in_safe_mode() {
+            // An import that never leaves safe mode is the one most likely to be abandoned.
+            if self.blocks.in_safe_mode() && !matches!(request, Request::AbandonImport) {
                 // HDFS has a separate call, and a separate message, for each state.
                 let refusal = match &request {
                     Request::SetPolicyState {
@@ -281,9 +282,9 @@ impl Namesystem {
     /// Builds the HDFS error for an operation that safe mode blocks. `summary` is the first
     /// sentence of the message.
     pub(crate) fn safe_mode_fault(&self, summary: &str) -> Fault {
-        // Shells print only the first line of an error. If the metadata is stale, keep the
+        // Shells print only the first line of an error. If the cause is unusual, keep the
         // explanation on the first line so that the operator sees it.
-        let separator = if self.blocks.has_stale_metadata() {
+        let separator = if self.blocks.is_read_only() {
             ' '
         } else {
             '\n'

@@ -123,6 +123,7 @@ impl Node {
             registered_epoch: Epoch(0),
             round_trips: Vec::new(),
             set_aside: Vec::new(),
+            adopted: None,
             impairments: Vec::new(),
         };
         match self.ask(world, FromNode::Heartbeat { heartbeat }) {

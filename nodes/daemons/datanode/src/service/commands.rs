@@ -1,6 +1,6 @@
 //! Executes NameNode commands.
 
-use super::{ActorSlot, BlockPoolService, trash};
+use super::{ActorSlot, BlockPoolService, import, trash};
 use crate::shard::{Shard, VolumeDisk, scanner};
 use crate::transfer::{copy, group, recovery};
 use futures_util::StreamExt;
@@ -56,6 +56,7 @@ fn run<E: Env>(service: &Rc<BlockPoolService<E>>, slot: &ActorSlot, action: Acti
         Action::Invalidate { blocks } => delete(service, blocks, None),
         Action::SetAside { blocks, upgrade } => delete(service, blocks, Some(upgrade)),
         Action::EmptyTrash { upgrade } => trash::empty(service, upgrade),
+        Action::FinalizeImport => import::finalize(service),
         Action::Transfer { work } => {
             for work in work {
                 service.on(service.owner(work.block.id), |shard| {

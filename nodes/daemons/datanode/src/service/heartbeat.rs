@@ -1,6 +1,6 @@
 //! Builds the registrations and heartbeats sent to NameNodes, including the state of the volumes.
 
-use super::{ActorSlot, BlockPoolService, advertised, hung_volumes};
+use super::{ActorSlot, BlockPoolService, advertised, hung_volumes, import};
 use hadal_blockpool::Isolation;
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::datanode::{
@@ -79,6 +79,7 @@ pub(crate) async fn heartbeat<E: Env>(
         newest,
         registered_epoch,
         round_trips: round_trips(service),
+        adopted: import::adopted(service),
         set_aside: service
             .store()
             .map(|store| store.trash_upgrades())

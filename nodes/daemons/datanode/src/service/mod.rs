@@ -10,6 +10,7 @@ pub(crate) mod failed_volumes;
 mod fingerprints;
 pub(crate) mod heartbeat;
 pub(crate) mod hung_volumes;
+mod import;
 pub(crate) mod info;
 pub(crate) mod notices;
 mod opening;
@@ -121,6 +122,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     opening: Cell<bool>,
     /// A lock that is held while restoring replicas from the trash.
     pub(crate) restore_lock: Mutex<()>,
+    is_finalizing_import: Cell<bool>,
     /// Reloads the list of NameNodes from the configuration.
     namenodes: Option<NamenodeList>,
     /// Tickets for short-circuit reads, if enabled.
@@ -174,6 +176,7 @@ impl<E: Env> BlockPoolService<E> {
             known_volumes: found.known,
             opening: Cell::new(false),
             restore_lock: Mutex::default(),
+            is_finalizing_import: Cell::new(false),
             namenodes,
             local,
             env,

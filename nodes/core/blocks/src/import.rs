@@ -1,0 +1,85 @@
+//! Tracks an import from HDFS: what DataNodes hold for HDFS, and when they may let go of it.
+
+use crate::BlockManager;
+use alloc::vec::Vec;
+use hadal_proto::import::{DatanodeImport, ImportInfo, ImportPhase, ImportStatus, ImportSummary};
+use hadal_types::{BlockId, Planted, TxId, mix, partition_of};
+
+/// The safe mode message of an abandoned namespace.
+pub(crate) const ABANDONED: &str = "The import from HDFS was abandoned, so this namespace is \
+    permanently read-only. Stop Hadal and run \"hadal import rollback\" on every host.";
+
+/// The block manager's copy of the namespace's import state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Import {
+    pub(crate) info: ImportInfo,
+    /// The phase could still be lost in a failover until this txid is committed.
+    since: TxId,
+}
+
+impl BlockManager {
+    /// Sets the import state that the namespace has as of `txid`.
+    pub fn set_import(&mut self, txid: TxId, info: ImportInfo) {
+        self.import = Some(Import { info, since: txid });
+    }
+
+    pub(crate) fn import_is(&self, phase: ImportPhase) -> bool {
+        self.import
+            .as_ref()
+            .is_some_and(|it| it.info.phase == phase)
+    }
+
+    /// Returns whether a DataNode still has to learn that the import is finalized. Its heartbeats
+    /// decide this, so a DataNode or volume that was away is told whenever it returns.
+    pub(crate) fn must_finalize_import(&self, node: u32, committed: TxId) -> bool {
+        let is_committed =
+            |it: Import| it.since <= committed || Planted::FinalizeImportBeforeCommit.is_on();
+        let adopted = self.nodes.node(node).adopted;
+        self.import_is(ImportPhase::Finalized)
+            && self.import.is_some_and(is_committed)
+            && adopted.is_some_and(|it| !it.is_finalized)
+    }
+
+    /// Returns whether a block is available, but only from DataNodes that hold nothing for HDFS.
+    #[must_use]
+    pub fn is_stranded(&self, block: BlockId) -> bool {
+        if self.entry(block).is_none() {
+            return false;
+        }
+        let storages = self.partitions[partition_of(block)].live_replicas(mix(block));
+        let is_new = |storage: &u32| self.nodes.owner(*storage).adopted.is_none();
+        !storages.is_empty() && storages.iter().all(is_new)
+    }
+
+    pub(crate) fn import_summary(&self) -> Option<ImportSummary> {
+        let mut summary = ImportSummary {
+            info: self.import?.info,
+            ..ImportSummary::default()
+        };
+        let alive = self.nodes.alive.iter();
+        for adopted in alive.filter_map(|node| self.nodes.node(*node).adopted) {
+            summary.adopted_replicas = summary.adopted_replicas.saturating_add(adopted.replicas);
+            summary.held_bytes = summary.held_bytes.saturating_add(adopted.held_bytes);
+            summary.unfinalized_datanodes += u64::from(!adopted.is_finalized);
+        }
+        Some(summary)
+    }
+
+    /// Returns the status of the import, or `None` if the namespace was not imported.
+    #[must_use]
+    pub fn import_status(&self) -> Option<ImportStatus> {
+        let summary = self.import_summary()?;
+        let mut datanodes: Vec<DatanodeImport> = (0..self.nodes.nodes.len() as u32)
+            .filter(|node| self.nodes.is_known(*node))
+            .map(|node| self.nodes.node(node))
+            .map(|node| DatanodeImport {
+                name: node.name.clone(),
+                is_live: node.alive,
+                failed_volumes: node.failed_volumes,
+                adopted: node.adopted,
+            })
+            .collect();
+        datanodes.sort_by(|a, b| a.name.cmp(&b.name));
+        Some(ImportStatus { summary, datanodes })
+    }
+}
