@@ -50,6 +50,13 @@ export function findIssues(state) {
     const progress = blocks.copying > 0 ? `Replication is in progress for ${plural(blocks.copying, 'block')}.` : 'Replication will start as soon as a suitable DataNode is available.';
     add('warn', plural(blocks.underReplicated, 'under-replicated block'), progress);
   }
+  // The safe mode message already explains an abandoned import.
+  if (state.import?.phase === 'open') {
+    const { importedMs, adoptedReplicas, heldBytes } = state.import;
+    add('busy', `Import from HDFS open since ${timestamp(importedMs)}`, `DataNodes serve ${plural(adoptedReplicas, 'replica')} from HDFS's files and hold ${bytes(heldBytes)} of deleted data. Run "hadal import finalize" to free that space once you no longer need to return to HDFS.`);
+  } else if (state.import?.phase === 'finalized' && state.import.unfinalizedDatanodes > 0) {
+    add('busy', 'Finalizing the import from HDFS', `Waiting for ${plural(state.import.unfinalizedDatanodes, 'DataNode')}.`);
+  }
   if (state.upgrade) {
     add('busy', `Rolling upgrade in progress since ${timestamp(state.upgrade.startedMs)}`, state.upgrade.hasImage
       ? 'Restart the nodes with the new version, one at a time. Finalize the upgrade once you no longer need to roll back.'

@@ -8,11 +8,22 @@ use hadal_namesystem::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
 use hadal_proto::client::OpenFile;
 use hadal_proto::erasure::GroupStats;
+use hadal_proto::import::ImportSummary;
 use hadal_types::{HaState, InodeId};
 use serde_json::{Value, json};
 
 /// The maximum number of threads in one response.
 const THREADS_MAX: usize = 40;
+
+fn import(summary: &ImportSummary) -> Value {
+    json!({
+        "phase": summary.info.phase.to_string(),
+        "importedMs": summary.info.imported_ms,
+        "adoptedReplicas": summary.adopted_replicas,
+        "heldBytes": summary.held_bytes,
+        "unfinalizedDatanodes": summary.unfinalized_datanodes,
+    })
+}
 
 /// Builds the overview, which covers everything except the long lists.
 pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> Value {
@@ -48,6 +59,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
                 "hasImage": stats.has_rollback_image,
             }))
         }),
+        "import": fs.import.as_deref().map(import),
         "capacity": {
             "total": fs.capacity,
             "used": fs.used,

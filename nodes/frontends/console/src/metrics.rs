@@ -1,6 +1,7 @@
 //! Serves OpenMetrics for Prometheus at `/metrics`.
 
 mod groups;
+mod import;
 
 use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
@@ -178,6 +179,7 @@ impl Collector for NamenodeMetrics {
         out.build(&local.status.software)?;
         namespace_metrics(out, snapshot, &local.stats)?;
         groups::encode(out, &local.stats.groups)?;
+        import::encode(out, snapshot.report.stats.import.as_deref())?;
         journal(out, snapshot, &local.stats)?;
         out.scalar(
             MetricType::Counter,

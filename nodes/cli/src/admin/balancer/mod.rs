@@ -14,6 +14,7 @@ use clap::{Args, ValueEnum};
 use hadal_balancer::{NodeUsage, PlanOptions, Policy, plan};
 use hadal_env::Address;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus};
+use hadal_proto::import::ImportPhase;
 use hadal_proto::storage::StorageType;
 use hadal_quic::host;
 use hadal_types::DatanodeUuid;
@@ -34,6 +35,7 @@ pub(super) const NO_MOVE_PROGRESS: i32 = 253;
 const IO_EXCEPTION: i32 = 252;
 const ILLEGAL_ARGUMENTS: i32 = 251;
 const INTERRUPTED: i32 = 250;
+const UNFINALIZED_UPGRADE: i32 = 249;
 
 /// After an iteration, the balancer pauses up to this many times while the source DataNodes delete
 /// the moved replicas. Once the limit is reached, the next iteration starts anyway.
@@ -298,6 +300,16 @@ async fn balance(operator: &Operator, args: &BalancerArgs) -> Result<i32> {
     let selection = Selection::read(args)?;
 
     let mut totals = Totals::default();
+    let (stats, _) = operator.datanodes().await?;
+    if stats
+        .import
+        .is_some_and(|it| it.info.phase != ImportPhase::Finalized)
+    {
+        let message = "Moving replicas frees no space until the import from HDFS is finalized \
+                       (hadal import finalize). Exiting...";
+        report(console, UNFINALIZED_UPGRADE, message, &totals);
+        return Ok(UNFINALIZED_UPGRADE);
+    }
 
     print_row(
         console,

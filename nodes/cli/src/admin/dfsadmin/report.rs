@@ -7,6 +7,7 @@ use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, SafeM
 use hadal_proto::client::FsStats;
 use hadal_proto::datanode::StorageReport;
 use hadal_proto::erasure::GroupStats;
+use hadal_proto::import::ImportSummary;
 use serde_json::{Value, json};
 
 /// Selects which DataNodes to show. If no flag is set, all are shown.
@@ -91,6 +92,7 @@ pub(crate) async fn run(operator: &Operator, selection: NodeFilter) -> Result<i3
             "corrupt_blocks": stats.corrupt_blocks,
             "missing_blocks": stats.missing_blocks,
             "groups": groups_json(&stats.groups),
+            "import": stats.import.as_deref().map(import_json),
             "inodes": stats.inodes,
             "blocks": stats.blocks,
             "bytes_per_inode": bytes_per_unit(stats.tree_bytes, stats.inodes),
@@ -137,9 +139,9 @@ fn lines(
         format!("\tBlocks with corrupt replicas: {corrupt}"),
         format!("\tMissing blocks: {missing}"),
         group_section(groups),
-        String::new(),
-        "-".repeat(49),
     ];
+    lines.extend(stats.import.as_deref().map(import_section));
+    lines.extend([String::new(), "-".repeat(49)]);
     let mut group = |title: &str, is_selected: bool, belongs: &dyn Fn(&DatanodeStatus) -> bool| {
         let members: Vec<&DatanodeStatus> = nodes.iter().filter(|node| belongs(node)).collect();
         let show_if_empty = is_selected && !selection.all();
@@ -174,6 +176,27 @@ fn lines(
     group("Slow", selection.slow, &is_slow);
     group("Refused", false, &is_refused);
     lines
+}
+
+fn import_section(import: &ImportSummary) -> String {
+    let lines = [
+        format!("Import from HDFS: {}", import.info.phase),
+        format!("Imported: {}", report_time(import.info.imported_ms)),
+        format!("Adopted replicas: {}", import.adopted_replicas),
+        format!("Space held for HDFS: {}", report_size(import.held_bytes)),
+        format!("Unfinalized datanodes: {}", import.unfinalized_datanodes),
+    ];
+    lines.join("\n\t")
+}
+
+fn import_json(import: &ImportSummary) -> Value {
+    json!({
+        "phase": import.info.phase.to_string(),
+        "imported_ms": import.info.imported_ms,
+        "adopted_replicas": import.adopted_replicas,
+        "held_bytes": import.held_bytes,
+        "unfinalized_datanodes": import.unfinalized_datanodes,
+    })
 }
 
 fn group_section(groups: &GroupStats) -> String {
