@@ -58,6 +58,8 @@ pub(crate) struct Setup {
     /// If a rollback is requested here, the next NameNode to start rolls back the current upgrade
     /// instead of serving.
     pub(crate) rollback: Rc<Rollback>,
+    /// Whether the first NameNode imports a namespace from HDFS instead of formatting one.
+    pub(crate) is_imported: bool,
 }
 
 /// A request to run `namenode -rollingUpgrade rollback`, and its outcome.
@@ -100,6 +102,7 @@ pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
             Ok(()) => return env.stop(0, "ended"),
         }
         let done = match index {
+            0 if setup.is_imported => crate::import::import_namespace(&env, &config).await,
             0 => {
                 let options = FormatOptions {
                     cluster_id: "CID-sim".into(),
@@ -370,6 +373,7 @@ pub(crate) fn manual() -> Setup {
         lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
         purges_eagerly: false,
         rollback: Rc::default(),
+        is_imported: false,
     }
 }
 

@@ -6,6 +6,7 @@ mod checkpoints;
 mod cluster;
 mod election;
 mod feed;
+mod import;
 mod promotion;
 mod roles;
 mod sickness;

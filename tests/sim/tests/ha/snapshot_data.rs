@@ -14,11 +14,11 @@ use std::time::Duration;
 const SHARDS: u16 = 3;
 const FILE: &str = "/d/f";
 
-fn content(length: u64) -> Vec<u8> {
+pub(crate) fn content(length: u64) -> Vec<u8> {
     (0..length).map(|at| (at % 251) as u8).collect()
 }
 
-fn run<T: 'static, F: Future<Output = T> + 'static>(
+pub(crate) fn run<T: 'static, F: Future<Output = T> + 'static>(
     cluster: &Cluster,
     task: impl FnOnce(Dfs) -> F,
 ) -> T {
@@ -73,7 +73,7 @@ fn snapshot(cluster: &Cluster, name: &str) -> String {
 }
 
 #[track_caller]
-fn assert_content(cluster: &Cluster, path: &str, length: u64) {
+pub(crate) fn assert_content(cluster: &Cluster, path: &str, length: u64) {
     let file = path.to_owned();
     let data = run(cluster, |dfs| async move {
         dfs.open(&file).await?.read_to_end().await
@@ -84,7 +84,7 @@ fn assert_content(cluster: &Cluster, path: &str, length: u64) {
     );
 }
 
-fn power_cycle(cluster: &Cluster, nodes: &[NodeId]) {
+pub(crate) fn power_cycle(cluster: &Cluster, nodes: &[NodeId]) {
     for node in nodes {
         cluster.world.crash(*node, Crash::Power);
         cluster.world.restart(*node);

@@ -1,0 +1,342 @@
+//! Tests that an imported cluster keeps HDFS's files intact until finalization is committed.
+
+use crate::cluster::{Cluster, Setup, Task, automatic};
+use crate::snapshot_data::{assert_content, content, power_cycle, run};
+use hadal_client::{AppendOptions, ClientError};
+use hadal_env::{Clock, Disk, Env, File, OpenOptions, until};
+use hadal_namenode::{CheckedImport, NamenodeConfig};
+use hadal_namesystem::import::{Attributes, Builder, FileAttributes};
+use hadal_namesystem::{Extras, LastIds};
+use hadal_proto::admin::{Request, SafeModeAction};
+use hadal_proto::import::{ImportPhase, ImportSummary, LossKind};
+use hadal_proto::upgrade::UpgradeAction;
+use hadal_types::{
+    BlockId, BlockPoolId, ClusterId, DatanodeUuid, FormatVersion, GenerationStamp, InodeId,
+    NamespaceInfo, Role, StorageUuid, TxId,
+};
+use sim::daemons::{datanode_address, datanode_config, datanode_name, run_sharded_datanode};
+use sim::{Crash, NodeId, NodeSpec, SimEnv};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use store_record::checksum::crc32c;
+use store_replica::VolumeIdentity;
+use store_replica::adopted::{INDEX_FILE, Index, IndexEntry, Layout, VERSION_FILE, version_file};
+
+const COUNTED: i64 = (1 << 30) + 1;
+/// The blocks of `/f0`, `/f1` and so on. The last ID is random, but looks like a group's.
+const HDFS_IDS: [i64; 4] = [COUNTED, -77, i64::MAX - 5, i64::MIN + (1 << 50)];
+const LENGTH: u64 = 40_001;
+const STAMP: GenerationStamp = GenerationStamp(1 << 41);
+const HDFS_TXID: TxId = TxId(500);
+const POOL_DIR: &str = "/data/current/BP-1";
+const STORE_DIR: &str = "/data/hadal/current";
+
+fn namespace() -> NamespaceInfo {
+    NamespaceInfo {
+        namespace_id: 7,
+        cluster_id: ClusterId("CID-hdfs".into()),
+        block_pool_id: BlockPoolId("BP-1".into()),
+        created_ms: 0,
+    }
+}
+
+fn replica(hdfs_id: i64) -> IndexEntry {
+    IndexEntry {
+        hdfs_id,
+        stamp: STAMP,
+        length: LENGTH,
+        is_open: false,
+        dir: None,
+    }
+}
+
+/// Does what `hadal import namenode` does, and returns whether it succeeded.
+pub(crate) async fn import_namespace(env: &SimEnv, config: &NamenodeConfig) -> bool {
+    let inodes = [1, 2, 3, 4].map(|number| InodeId(InodeId::ROOT.0 + number));
+    let last = LastIds {
+        inode: inodes[3],
+        block: BlockId::from_hdfs(COUNTED),
+        generation_stamp: STAMP,
+    };
+    let mut builder = Builder::new(HDFS_TXID, last).unwrap();
+    let owner = builder.owner("hdfs", "supergroup").unwrap();
+    let attributes = |file| Attributes {
+        owner,
+        permission: 0o755,
+        modified_ms: 0,
+        accessed_ms: 0,
+        extras: Extras::default(),
+        file,
+    };
+    builder.add(InodeId::ROOT, "", attributes(None)).unwrap();
+    for (at, hdfs_id) in HDFS_IDS.into_iter().enumerate() {
+        let file = FileAttributes {
+            replication: 3,
+            block_size: 1 << 20,
+            is_open: false,
+            blocks: vec![replica(hdfs_id).block()],
+        };
+        builder
+            .add(inodes[at], &format!("f{at}"), attributes(Some(file)))
+            .unwrap();
+    }
+    builder.link(InodeId::ROOT, &inodes).unwrap();
+    let view = builder.finish(env.wall_ms()).unwrap();
+    env.disk().create_dir_all(&config.dir).await.unwrap();
+    match CheckedImport::new(env, config, namespace(), HDFS_TXID, false, true).await {
+        Ok(import) => import.run(env.clone(), config.clone(), view).await.is_ok(),
+        Err(_) => false,
+    }
+}
+
+/// Returns the paths and contents of a replica's data file and meta file.
+fn hdfs_files(hdfs_id: i64) -> [(PathBuf, Vec<u8>); 2] {
+    let data = content(LENGTH);
+    // Version 1, with a CRC32C for every 512 bytes.
+    let mut meta = vec![0, 1, 2, 0, 0, 2, 0];
+    meta.extend(data.chunks(512).flat_map(|it| crc32c(it).to_be_bytes()));
+    let (data_path, meta_path) = replica(hdfs_id).paths(Layout::Narrow);
+    let pool = Path::new(POOL_DIR);
+    [(pool.join(data_path), data), (pool.join(meta_path), meta)]
+}
+
+/// Writes what HDFS and `hadal import datanode` leave on a disk.
+async fn import_volume(disk: &impl Disk, uuid: u128) {
+    let index = Index {
+        root: "../../current/BP-1".into(),
+        layout: Layout::Narrow,
+        replicas: HDFS_IDS.map(replica).into(),
+        leftovers: Vec::new(),
+    };
+    let identity = VolumeIdentity {
+        format: FormatVersion::RELEASED,
+        datanode: DatanodeUuid(uuid),
+        storage: StorageUuid(uuid),
+        namespace: namespace(),
+    };
+    let own = [
+        (Path::new(STORE_DIR).join(INDEX_FILE), index.encode()),
+        (
+            Path::new(STORE_DIR).join(VERSION_FILE),
+            version_file(&identity),
+        ),
+    ];
+    for (path, bytes) in HDFS_IDS.into_iter().flat_map(hdfs_files).chain(own) {
+        disk.create_dir_all(path.parent().unwrap()).await.unwrap();
+        let file = disk.open(&path, OpenOptions::create()).await.unwrap();
+        let mut buf = disk.buf(bytes.len()).await;
+        buf.as_mut()[..bytes.len()].copy_from_slice(&bytes);
+        file.write_at(buf, 0..bytes.len(), 0).await.0.unwrap();
+        file.sync_data().await.unwrap();
+        for dir in path.ancestors().skip(1) {
+            disk.sync_dir(dir).await.unwrap();
+        }
+    }
+}
+
+async fn datanode(env: SimEnv, index: usize) {
+    if !env.disk().exists(Path::new(STORE_DIR)).await.unwrap() {
+        import_volume(env.disk(), index as u128 + 1).await;
+    }
+    let mut config = datanode_config(index, 2);
+    (config.dirs, config.shards) = (vec!["/data/hadal".into()], 2);
+    run_sharded_datanode(env, config).await;
+}
+
+fn start(seed: u64) -> (Cluster, [NodeId; 3]) {
+    let setup = Setup {
+        is_imported: true,
+        // An active NameNode that loses the journal must still answer a few heartbeats.
+        lease_ttl_ms: 5_000,
+        ..automatic()
+    };
+    let cluster = Cluster::start(seed, &setup);
+    let datanodes = [0, 1, 2].map(|index| {
+        let mut address = datanode_address(index);
+        let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
+        address.set_port(address.port() + 1);
+        spec.endpoints.push(address);
+        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
+        cluster.world.add_node_with(&spec, start)
+    });
+    await_writable(&cluster);
+    cluster.until("all replicas are adopted", |it| {
+        summary(it).adopted_replicas == 12
+    });
+    (cluster, datanodes)
+}
+
+fn await_writable(cluster: &Cluster) {
+    cluster.until("an active NameNode has left safe mode", |it| {
+        it.active().is_some_and(|nn| !it.stats(nn).safe_mode)
+    });
+}
+
+fn summary(cluster: &Cluster) -> ImportSummary {
+    let status = run(cluster, |dfs| async move { dfs.import_status().await });
+    status.unwrap().expect("the cluster was imported").summary
+}
+
+fn finalize(cluster: &Cluster) -> Result<(), ClientError> {
+    run(cluster, |dfs| async move { dfs.finalize_import().await })
+}
+
+fn abandon(cluster: &Cluster) -> Result<(), ClientError> {
+    run(cluster, |dfs| async move { dfs.abandon_import().await })
+}
+
+#[track_caller]
+fn assert_refused(result: Result<(), ClientError>, reason: &str) {
+    let message = result.unwrap_err().to_string();
+    assert!(message.contains(reason), "{message}");
+}
+
+#[track_caller]
+fn assert_intact(cluster: &Cluster, datanodes: &[NodeId], hdfs_ids: &[i64]) {
+    for (path, bytes) in hdfs_ids.iter().copied().flat_map(hdfs_files) {
+        for node in datanodes {
+            let found = cluster.world.disk_of(*node).peek(&path);
+            assert!(
+                found.as_ref() == Some(&bytes),
+                "HDFS's file changed: {path:?}"
+            );
+        }
+    }
+}
+
+/// Deletes `/f0`, appends to `/f1` and truncates `/f2`, with a power failure during the cleanup.
+fn change_files(cluster: &Cluster, datanodes: &[NodeId]) {
+    run(cluster, |dfs| async move {
+        let mut file = dfs.append("/f1", &AppendOptions::default()).await.unwrap();
+        let data = content(LENGTH + 999);
+        file.write_all(&data[LENGTH as usize..]).await.unwrap();
+        file.close().await.unwrap();
+        dfs.truncate("/f2", 777).await.unwrap();
+        dfs.delete("/f0", false).await.unwrap();
+    });
+    // Spread the failures over the heartbeat interval in which the commands arrive.
+    let delay_ms = cluster.world.seed() * 170 % 600;
+    cluster.world.run_for(Duration::from_millis(delay_ms));
+    power_cycle(cluster, datanodes);
+    // Leave time for a lost recovery to time out.
+    cluster.world.run_for(Duration::from_secs(45));
+    cluster.until("the truncation and the deletion are done", |it| {
+        let is_closed = run(it, |dfs| async move { dfs.is_file_closed("/f2").await });
+        is_closed.unwrap() && summary(it).held_bytes > 0
+    });
+}
+
+/// Makes the active NameNode apply a finalization that never reaches the journal.
+fn lose_finalization(cluster: &Cluster) {
+    let active = cluster.namenodes[cluster.active().unwrap()];
+    for journalnode in &cluster.journalnodes {
+        cluster.world.cut(active, *journalnode);
+    }
+    let env = cluster.world.env_of(cluster.admin);
+    let outcome = run(cluster, |dfs| async move {
+        until(&env, env.now().after_ms(2_000), dfs.finalize_import()).await
+    });
+    assert!(!matches!(outcome, Some(Ok(()))));
+    cluster.world.crash(active, Crash::Power);
+    await_writable(cluster);
+    cluster.world.heal();
+    cluster.world.restart(active);
+}
+
+fn finalize_under_faults(seed: u64) {
+    let (cluster, datanodes) = start(seed);
+    change_files(&cluster, &datanodes);
+    lose_finalization(&cluster);
+    assert_eq!(summary(&cluster).info.phase, ImportPhase::Open);
+    assert_intact(&cluster, &datanodes, &HDFS_IDS);
+
+    // One DataNode misses the decision, and the NameNodes restart before it returns.
+    cluster.world.crash(datanodes[0], Crash::Power);
+    finalize(&cluster).unwrap();
+    cluster.world.run_for(Duration::from_millis(seed * 130));
+    power_cycle(&cluster, &datanodes[1..]);
+    power_cycle(&cluster, &cluster.namenodes);
+    cluster.world.restart(datanodes[0]);
+    await_writable(&cluster);
+    for node in datanodes {
+        let disk = cluster.world.disk_of(node);
+        for (path, _) in hdfs_files(COUNTED) {
+            cluster.until("the deleted file is freed", |_| disk.peek(&path).is_none());
+        }
+    }
+    assert_intact(&cluster, &datanodes, &HDFS_IDS[3..]);
+    for (path, length) in [("/f1", LENGTH + 999), ("/f2", 777), ("/f3", LENGTH)] {
+        assert_content(&cluster, path, length);
+    }
+    finalize(&cluster).unwrap();
+    assert_refused(abandon(&cluster), "already been finalized");
+}
+
+#[test]
+fn hdfs_files_stay_until_finalization_is_committed() {
+    (1..=4).for_each(finalize_under_faults);
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "HDFS's file changed")]
+fn planted_early_finalization_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::FinalizeImportBeforeCommit]);
+    finalize_under_faults(1);
+}
+
+#[test]
+fn abandoned_import_lists_its_losses_and_stays_read_only() {
+    let (cluster, datanodes) = start(5);
+    let send = |request| {
+        cluster
+            .send_admin(cluster.active().unwrap(), request)
+            .unwrap()
+    };
+    change_files(&cluster, &datanodes);
+    cluster.mkdirs("/new");
+    let action = SafeModeAction::Enter;
+    send(Request::SafeMode { action });
+    abandon(&cluster).unwrap();
+    power_cycle(&cluster, &cluster.namenodes);
+    cluster.until("a NameNode is active", |it| it.active().is_some());
+    cluster.until("the DataNodes are back", |it| {
+        summary(it).unfinalized_datanodes == 3
+    });
+    let action = SafeModeAction::ForceExit;
+    send(Request::SafeMode { action });
+    let deleted = run(
+        &cluster,
+        |dfs| async move { dfs.delete("/f3", false).await },
+    );
+    assert_refused(deleted.map(drop), "abandoned");
+    assert_refused(finalize(&cluster), "abandoned");
+    abandon(&cluster).unwrap();
+
+    let losses = run(&cluster, |dfs| async move {
+        let mut losses = Vec::new();
+        dfs.for_each_rollback_loss(|it| losses.push((it.path, it.kind)))
+            .await
+            .unwrap();
+        losses
+    });
+    let expected = [
+        ("/", LossKind::Changed),
+        ("/f1", LossKind::Changed),
+        ("/f2", LossKind::Changed),
+        ("/new", LossKind::Created),
+    ];
+    assert_eq!(losses, expected.map(|(path, kind)| (path.to_owned(), kind)));
+    assert_intact(&cluster, &datanodes, &HDFS_IDS);
+}
+
+#[test]
+fn import_cannot_end_during_a_rolling_upgrade() {
+    let (cluster, _) = start(6);
+    let (active, action) = (cluster.active().unwrap(), UpgradeAction::Prepare);
+    cluster
+        .send_admin(active, Request::RollingUpgrade { action })
+        .unwrap();
+    assert_refused(finalize(&cluster), "rolling upgrade");
+    assert_refused(abandon(&cluster), "rolling upgrade");
+}
