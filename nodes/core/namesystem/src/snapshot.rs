@@ -328,6 +328,11 @@ impl Snapshots {
         });
     }
 
+    /// Sets the charge of a former entry. The caller must update the usage counters.
+    pub(crate) fn set_charge(&mut self, id: InodeId, at: usize, charge: Amount) {
+        self.update(id, |past| past.entries[at].charge = charge);
+    }
+
     fn remove_entry(&mut self, id: InodeId, at: usize) -> FormerEntry {
         let entry = self.update(id, |past| past.entries.remove(at));
         let mut others = self.past(id).into_iter().flat_map(|past| &past.entries);
