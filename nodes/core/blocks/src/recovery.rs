@@ -201,7 +201,8 @@ impl BlockManager {
     /// DataNodes are given one dead interval to register. The interval restarts whenever a DataNode
     /// returns, because whatever delayed that node, such as a network partition, may be delaying
     /// others too.
-    pub(crate) fn expects_datanodes(&self) -> bool {
+    #[must_use]
+    pub fn expects_datanodes(&self) -> bool {
         let since = self.active_since.max(self.nodes.last_joined_at);
         self.now.ms_since(since) < self.config.dead_interval_ms
     }

@@ -9,7 +9,7 @@ use crate::effect::{Cleanup, Effect};
 use crate::extras::Extras;
 use crate::inode::{BlockList, Body, FileBody, Inode};
 use crate::inode_page::FileMut;
-use crate::lease::TRUNCATE_HOLDER;
+use crate::lease::{IMPORT_HOLDER, TRUNCATE_HOLDER};
 use crate::snapshot::Snapshot;
 use crate::state::State;
 use alloc::boxed::Box;
@@ -408,7 +408,10 @@ impl State {
                 }
                 file.set_open(false);
                 self.tree.counters.set_between_blocks(*inode, false);
-                self.touch(*inode, time_ms);
+                // An import keeps modification times, and nothing has written to the file since.
+                if self.leases.holder(*inode) != Some(IMPORT_HOLDER) {
+                    self.touch(*inode, time_ms);
+                }
                 self.leases
                     .remove(*inode)
                     .expect("an open file has a lease");

@@ -13,10 +13,13 @@ pub const NAMENODE_HOLDER: ClientId = ClientId(u128::MAX);
 /// The holder is stored in edits and images, so a pending truncation survives restarts and
 /// failovers.
 pub const TRUNCATE_HOLDER: ClientId = ClientId(u128::MAX - 1);
+/// The lease holder for files that were open when they were imported from HDFS. It represents the
+/// NameNode, and marks the last block as under construction even though its pipeline is unknown.
+pub const IMPORT_HOLDER: ClientId = ClientId(u128::MAX - 2);
 
 /// Returns whether `holder` is the NameNode itself rather than a client.
 pub(crate) fn is_namenode(holder: ClientId) -> bool {
-    holder == NAMENODE_HOLDER || holder == TRUNCATE_HOLDER
+    matches!(holder, NAMENODE_HOLDER | TRUNCATE_HOLDER | IMPORT_HOLDER)
 }
 
 /// The bulk renewal table may hold two entries per open file, plus this many more. When the table

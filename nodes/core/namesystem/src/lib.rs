@@ -54,6 +54,7 @@ mod history;
 mod holders;
 mod image;
 mod impersonation;
+pub mod import;
 mod inode;
 mod inode_page;
 mod inode_view;
@@ -97,7 +98,7 @@ pub use image::{
 };
 pub use impersonation::{Allowed, ProxyUser};
 pub use inode_view::{FileView, InodeView, LastIds, SnapshotView};
-pub use lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
+pub use lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 pub use namesystem::Namesystem;
 pub use output::{Answer, Event, Output};
 pub use state::View;

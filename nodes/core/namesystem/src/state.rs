@@ -42,7 +42,7 @@ pub(crate) struct Format {
     /// The rolling upgrade in progress, if any.
     pub(crate) upgrade: Option<OpenUpgrade>,
     /// Whether the namespace was formatted before version 3, which introduced the trash emptier.
-    /// Upgrades do not change this.
+    /// Upgrades do not change this. It is also set for a namespace that was imported from HDFS.
     pub(crate) predates_trash: bool,
     /// See [`hadal_proto::edit::EditOp::Note`].
     #[cfg(debug_assertions)]

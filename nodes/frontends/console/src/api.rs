@@ -4,7 +4,7 @@ use crate::history::{ThreadActivity, quantile};
 use crate::process::FIRST_THREAD;
 use crate::query::Query;
 use crate::snapshot::{PollResult, Snapshot, count_dead, count_in};
-use hadal_namesystem::{NAMENODE_HOLDER, TRUNCATE_HOLDER};
+use hadal_namesystem::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, JournalStats};
 use hadal_proto::client::OpenFile;
 use hadal_proto::erasure::GroupStats;
@@ -213,7 +213,7 @@ fn datanode(node: &DatanodeStatus) -> Value {
 pub(crate) fn open_files(files: &[OpenFile], next: Option<InodeId>) -> Value {
     let rows = files.iter().map(|file| {
         let state = match file.holder {
-            NAMENODE_HOLDER => "recovering",
+            NAMENODE_HOLDER | IMPORT_HOLDER => "recovering",
             TRUNCATE_HOLDER => "truncating",
             _ => "writing",
         };

@@ -9,7 +9,7 @@ use super::{features, locations};
 use crate::children::{self, Children};
 use crate::config::NamesystemConfig;
 use crate::history::History;
-use crate::lease::{Leases, TRUNCATE_HOLDER};
+use crate::lease::{IMPORT_HOLDER, Leases, TRUNCATE_HOLDER};
 use crate::retry::{EditClock, RetryCache};
 use crate::state::{Counters, Format, State};
 use crate::tree::{Counts, NO_PARENT, Tree};
@@ -259,7 +259,8 @@ impl ImageLoader {
                 if file != Some(true) || self.leases.holder(inode).is_some() {
                     return Err(input.malformed("open file"));
                 }
-                let is_writing = !lease.pipeline.is_empty() || lease.holder == TRUNCATE_HOLDER;
+                let is_writing = !lease.pipeline.is_empty()
+                    || matches!(lease.holder, TRUNCATE_HOLDER | IMPORT_HOLDER);
                 self.tree.counters.set_between_blocks(inode, !is_writing);
                 self.leases.insert(inode, lease);
                 self.open += 1;

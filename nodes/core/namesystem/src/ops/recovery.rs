@@ -4,7 +4,7 @@
 //! recovery). `synchronization.rs` handles the result and closes the file.
 
 use crate::context::Context;
-use crate::lease::{NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
+use crate::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
 use crate::namesystem::Namesystem;
 use crate::output::Event;
 use crate::permission::{Access, Intent, WRITE};
@@ -288,6 +288,16 @@ impl Namesystem {
             }
             Err(RecoveryError::GivenUp(_)) => {
                 self.close_without_replicas(wall_ms, inode, holder, last);
+                return Ok(true);
+            }
+            // HDFS allocated the block, but no DataNode received it. Without a pipeline, there is
+            // no particular DataNode to keep waiting for.
+            Err(RecoveryError::NoReplica(_))
+                if holder == IMPORT_HOLDER
+                    && last.length == 0
+                    && !self.blocks.expects_datanodes() =>
+            {
+                self.drop_last(wall_ms, inode, holder, last.id);
                 return Ok(true);
             }
             Err(error) => {

@@ -22,6 +22,14 @@ impl Tree {
         parent
     }
 
+    /// Deletes a subtree during an import, before there are snapshots or usage counters.
+    pub(crate) fn remove_uncounted(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) {
+        if self.expect_inode(id).parent() != NO_PARENT.0 {
+            self.unlink(id);
+        }
+        self.remove_subtree(id.0, &mut { u64::MAX }, usize::MAX, cleanup);
+    }
+
     /// Deletes an inode, and leaves its descendants for [`Self::reclaim`]. Returns the old parent.
     pub(crate) fn detach(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) -> InodeId {
         for directory in self.snapshottable_within(id) {

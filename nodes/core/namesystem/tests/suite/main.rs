@@ -5,6 +5,7 @@ mod acls;
 mod append;
 mod barrier;
 mod bounds;
+mod builder;
 mod concat;
 mod conversion;
 mod datanode;

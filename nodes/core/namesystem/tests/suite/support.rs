@@ -2,8 +2,8 @@
 
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
-    Answer, Caller, Event, ImageLoader, ImageSource, Namesystem, NamesystemConfig, Output, Walk,
-    Walked,
+    Answer, Caller, Event, ImageLoader, ImageSource, Namesystem, NamesystemConfig, Output, View,
+    Walk, Walked,
 };
 use hadal_proto::client::{ClientCall, FileStatus, Listing, Reply, Request, Response};
 use hadal_proto::edit::Edit;
@@ -303,13 +303,19 @@ impl World {
 
 /// Saves an image of `ns` and loads it into a new namesystem.
 pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
-    let mut loader = ImageLoader::new(ns.config());
-    for (section, chunk) in ImageSource::new(ns.view()) {
+    let other = load(ns.view(), ns.config());
+    assert_eq!(other.applied(), ns.applied());
+    other
+}
+
+/// Saves an image of `view` and loads it into a new namesystem.
+pub(crate) fn load(view: View, config: &NamesystemConfig) -> Namesystem {
+    let mut loader = ImageLoader::new(config);
+    for (section, chunk) in ImageSource::new(view) {
         loader.feed(section, &chunk).expect("the image is valid");
     }
     let loaded = loader.finish().expect("the image is valid");
-    assert_eq!(loaded.txid(), ns.applied());
-    let mut other = Namesystem::load(ns.config().clone(), BlockConfig::default(), 1, loaded);
+    let mut other = Namesystem::load(config.clone(), BlockConfig::default(), 1, loaded);
     other.start(Tick::from_ms(1));
     other
 }
