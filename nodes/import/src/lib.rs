@@ -1,2 +1,4 @@
 //! Takes over an HDFS cluster in place.
 #![forbid(unsafe_code)]
+
+pub mod namespace;
