@@ -1,6 +1,7 @@
 //! Every configuration key and its default. Defaults match HDFS unless the comment says otherwise.
 
 use crate::declare::{Form, SectionText, SettingText, choice, section, sections};
+use crate::import::Import;
 use crate::security::Security;
 use crate::units::{AutoDuration, BindHost, Duration, Network, Period, Size, Umask};
 use hadal_env::Address;
@@ -40,6 +41,8 @@ sections! {
         pub ha: Ha,
         /// Fencing of a NameNode that may still be active.
         pub fence: Fence,
+        /// The HDFS cluster to take over.
+        pub import: Import,
     }
 }
 
@@ -316,6 +319,13 @@ section! {
         pub pin_shards: bool = false,
         /// The rack that this DataNode is in.
         pub rack: String = "/default-rack".into(),
+        /// A file in which the DataNode looks up its rack at startup, so that all hosts can share
+        /// one configuration. Each line has a host name or IP address, followed by a rack. A host
+        /// that is not listed uses `rack` (`net.topology.table.file.name`).
+        pub rack_table: PathBuf = PathBuf::new(),
+        /// A program that prints the rack of the IP address in its argument. The DataNode runs it
+        /// at startup. Overrides `rack` and `rack_table` (`net.topology.script.file.name`).
+        pub rack_script: PathBuf = PathBuf::new(),
         /// Interval between heartbeats.
         pub heartbeat_interval: Duration = Duration(3_000),
         /// Interval between block reports.

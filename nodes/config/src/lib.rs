@@ -5,6 +5,7 @@
 pub mod config;
 mod declare;
 mod federation;
+pub mod import;
 mod load;
 pub mod security;
 mod settings;

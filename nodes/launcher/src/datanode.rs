@@ -5,6 +5,7 @@ use crate::process::{
     Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
     warn_about_unknown_nameservices,
 };
+use crate::rack::datanode_rack;
 use crate::security::NodeSecurity;
 use crate::{NodeArgs, bind, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
@@ -197,7 +198,7 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
         address: section.address.clone(),
         shards,
         http_address: Some(section.http.clone()),
-        rack: section.rack.clone(),
+        rack: datanode_rack(config)?,
         namenodes: peers(view),
         actor: actor_config(section),
         store: StoreOptions {

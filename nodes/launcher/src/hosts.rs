@@ -63,7 +63,7 @@ pub(crate) fn changes(files: [&Path; 3]) -> Option<Arc<dyn Fn() -> bool + Send +
     Some(Arc::new(move || changed.swap(false, Ordering::Relaxed)))
 }
 
-fn read(key: &str, file: &Path) -> Result<String, String> {
+pub(crate) fn read(key: &str, file: &Path) -> Result<String, String> {
     if file.as_os_str().is_empty() {
         return Ok(String::new());
     }

@@ -22,6 +22,7 @@ mod listed_names;
 mod namenode;
 mod process;
 mod proxy_users;
+mod rack;
 mod security;
 mod startup_options;
 mod watch;
@@ -34,6 +35,7 @@ pub use datanode::{accept_volumes, datanode, datanode_shards};
 pub use journalnode::journalnode;
 pub use namenode::namenode;
 pub use process::{endpoint, transport};
+pub use rack::datanode_rack;
 pub use security::{
     datanode_principal, default_realm, host_name, http_principal, name_rules, namenode_principal,
     reachable,

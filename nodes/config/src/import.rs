@@ -1,0 +1,23 @@
+//! The `[import]` section.
+
+use crate::declare::{Form, SectionText, SettingText, section};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+
+section! {
+    /// The directories of an HDFS cluster that `hadal import` takes over. `hadal import check`
+    /// writes this section, and only the `hadal import` commands read it.
+    pub struct Import {
+        /// The directories that hold HDFS's fsimages (`dfs.namenode.name.dir`).
+        pub namenode_dirs: Vec<PathBuf> = Vec::new(),
+        /// Any other directories in which HDFS's NameNodes keep edits (`dfs.namenode.edits.dir`,
+        /// and `dfs.namenode.shared.edits.dir` if it is a directory).
+        pub namenode_edits_dirs: Vec<PathBuf> = Vec::new(),
+        /// The directory that holds HDFS's journals, one per subdirectory
+        /// (`dfs.journalnode.edits.dir`). Empty if HDFS has no JournalNodes.
+        pub journalnode_dir: PathBuf = PathBuf::new(),
+        /// HDFS's data directories, without storage types and in the same order as `datanode.dirs`
+        /// (`dfs.datanode.data.dir`).
+        pub datanode_dirs: Vec<PathBuf> = Vec::new(),
+    }
+}
