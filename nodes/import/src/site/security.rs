@@ -1,0 +1,195 @@
+//! Authentication, encryption and authorization. A malformed value is an error here, because
+//! falling back to a default could weaken the cluster's protection.
+
+use super::{Output, Properties, Result, SiteError};
+use hadal_auth::{NameRules, Principal};
+use hadal_config::config::ProxyUser;
+use std::collections::BTreeSet;
+
+const PRINCIPAL: &str = "dfs.namenode.kerberos.principal";
+const RULES: &str = "hadoop.security.auth_to_local";
+
+/// Each setting's properties, in order of preference.
+#[rustfmt::skip]
+const CREDENTIALS: &[(&str, &[&str])] = &[
+    ("security.namenode_principal", &[PRINCIPAL]),
+    ("security.keytab", &["dfs.namenode.keytab.file"]),
+    ("security.datanode_principal", &["dfs.datanode.kerberos.principal"]),
+    ("security.datanode_keytab", &["dfs.datanode.keytab.file"]),
+    ("security.http_principal", &["dfs.web.authentication.kerberos.principal", "hadoop.http.authentication.kerberos.principal"]),
+    ("security.http_keytab", &["dfs.web.authentication.kerberos.keytab", "hadoop.http.authentication.kerberos.keytab"]),
+];
+
+const AUTHORIZER: &str = "Hadal does not run Ranger, Sentry or any other authorizer plug-in. Only modes and ACLs will apply, so users may gain or lose access. Express the plug-in's policies as ACLs before you import";
+const RESOLVER: &str = "Hadal applies the same protection levels to all clients. Check security.rpc_protection and security.data_transfer_protection";
+
+/// Features that Hadal lacks: the property, the endings of its harmless values, and the warning.
+#[rustfmt::skip]
+const UNSUPPORTED: &[(&str, &[&str], &str)] = &[
+    ("dfs.namenode.inode.attributes.provider.class", &[], AUTHORIZER),
+    ("dfs.namenode.authorization.provider.class", &[], AUTHORIZER),
+    ("hadoop.security.authorization", &["false"],
+     "Hadal does not enforce service-level authorization (hadoop-policy.xml). Restrict clients with hadoop.users and hadoop.networks"),
+    ("hadoop.security.group.mapping", &["UnixGroupsMapping", "UnixGroupsMappingWithFallback"],
+     "Hadal gets groups from the NameNode's operating system. Provide the same groups there, for example with SSSD, or list them in cluster.groups"),
+    ("hadoop.user.group.static.mapping.overrides", &[],
+     "these group memberships will not apply. Add them to the NameNode's operating system or to cluster.groups"),
+    ("hadoop.security.key.provider.path", &[],
+     "Hadal does not use a KMS. Copy files out of encryption zones before you import"),
+    ("hadoop.security.impersonation.provider.class", &["DefaultImpersonationProvider"],
+     "Hadal does not run this plug-in. Only hadoop.proxy_users will apply"),
+    ("hadoop.security.saslproperties.resolver.class", &[], RESOLVER),
+    ("dfs.data.transfer.saslproperties.resolver.class", &[], RESOLVER),
+    ("dfs.trustedchannel.resolver.class", &[], RESOLVER),
+    ("hadoop.security.auth_to_local.mechanism", &["hadoop"],
+     "Hadal rejects a principal that no rule maps to a user. Add rules for such principals to security.auth_to_local"),
+    ("dfs.encrypt.data.transfer.cipher.key.bitlength", &["128"],
+     "Hadal encrypts block transfers with 128-bit AES keys"),
+    ("dfs.client.https.need-auth", &["false"],
+     "Hadal does not ask HTTPS clients for certificates. Use Kerberos or hadoop.networks"),
+    ("dfs.webhdfs.enabled", &["true"],
+     "Hadal serves WebHDFS whenever it serves Hadoop clients. Block the HTTP ports to prevent its use"),
+];
+
+/// Returns whether nodes serve HTTPS instead of HTTP.
+pub(super) fn https(site: &Properties, output: &mut Output) -> Result<bool> {
+    const KEY: &str = "dfs.http.policy";
+    let policies = ["http_only", "https_only", "http_and_https"];
+    let policy = site.parse(KEY, "HTTP_ONLY, HTTPS_ONLY or HTTP_AND_HTTPS", |text| {
+        policies.into_iter().find(|it| *it == text)
+    })?;
+    match policy {
+        Some("https_only") => {
+            output.set("security.https", true);
+            output.warn(KEY, "Hadal does not read Java keystores. So that clients keep trusting the nodes, export each host's certificate and key as PEM, and set security.https_certificate and security.https_key");
+            return Ok(true);
+        }
+        Some("http_and_https") => output.warn(KEY, "Hadal serves only one of the two, and will serve HTTP, so swebhdfs:// stops working. To serve HTTPS instead, set security.https and change the HTTP ports"),
+        _ => {}
+    }
+    Ok(false)
+}
+
+/// `user` is the account that HDFS runs as, if known.
+pub(super) fn translate(
+    site: &Properties,
+    user: Option<String>,
+    output: &mut Output,
+) -> Result<()> {
+    for (key, harmless, message) in UNSUPPORTED {
+        if site
+            .raw(key)
+            .is_some_and(|value| !harmless.iter().any(|it| value.ends_with(it)))
+        {
+            output.warn(key, *message);
+        }
+    }
+    let is_kerberos = site.parse(
+        "hadoop.security.authentication",
+        "simple or kerberos",
+        |text| matches!(text, "simple" | "kerberos").then_some(text == "kerberos"),
+    )?;
+    let superuser = if is_kerberos == Some(true) {
+        kerberos(site, output)?
+    } else {
+        output.set("hadoop.remote_superuser", true);
+        output.warn("hadoop.security.authentication", "as in HDFS, any client can claim to be the superuser. Set hadoop.remote_superuser = false if no remote client needs to");
+        user
+    };
+    match superuser {
+        Some(name) => output.set("cluster.superuser", name),
+        None => output.warn(
+            "superuser",
+            "cannot tell which user the NameNode runs as. If it is not hdfs, set cluster.superuser",
+        ),
+    }
+    if site.flag("dfs.encrypt.data.transfer")? == Some(true) {
+        output.set("security.encrypt_data_transfer", true);
+    }
+    proxy_users(site, output)
+}
+
+/// Returns the user that the NameNode's principal maps to, who is HDFS's superuser.
+fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
+    output.set("security.kerberos", true);
+    for (setting, keys) in CREDENTIALS {
+        for key in keys.iter().rev() {
+            if let Some(value) = site.get(key)? {
+                output.set(setting, value);
+            }
+        }
+    }
+    let levels = |key: &str| -> Result<Vec<String>> {
+        Ok(site
+            .list(key)?
+            .iter()
+            .map(|level| level.to_ascii_lowercase())
+            .collect())
+    };
+    let rpc_levels = levels("hadoop.rpc.protection")?;
+    if rpc_levels.iter().any(|level| level != "authentication") {
+        output.set("security.rpc_protection", rpc_levels);
+        output.warn("hadoop.rpc.protection", "unlike HDFS, Hadal rejects unprotected requests on a protected connection. If you use the Go client, set security.allow_unwrapped_rpc");
+    }
+    // Written even if empty, because clients then skip SASL, which Hadal requires by default.
+    output.set(
+        "security.data_transfer_protection",
+        levels("dfs.data.transfer.protection")?,
+    );
+    output.warn("hadoop.security.authentication", "Hadal's account must be able to read the keytabs. Delegation tokens are not imported, so restart the jobs that hold one");
+
+    let rules = split_rules(site.get(RULES)?.as_deref().unwrap_or("DEFAULT"));
+    output.set("security.auth_to_local", &rules);
+    let Some(pattern) = site.get(PRINCIPAL)? else {
+        return Err(SiteError::Missing {
+            key: PRINCIPAL.into(),
+        });
+    };
+    let name = pattern.replace("_HOST", "localhost");
+    let mapped = Principal::parse(&name).and_then(|principal| {
+        // The NameNode's realm stands in for the default realm, which only krb5.conf knows.
+        let realm = principal.realm();
+        realm
+            .map(|realm| NameRules::parse(&rules, realm)?.user_name(&name))
+            .transpose()
+    });
+    Ok(mapped.unwrap_or_else(|error| {
+        output.warn(RULES, format!("cannot map {pattern} to a user: {error}"));
+        None
+    }))
+}
+
+/// Rules are separated by optional whitespace, but can also contain spaces.
+fn split_rules(text: &str) -> Vec<String> {
+    let mut rules = Vec::new();
+    for line in text.replace("RULE:", "\nRULE:").lines().map(str::trim) {
+        match line.strip_suffix("DEFAULT") {
+            Some(rule) => rules.extend([rule.trim(), "DEFAULT"].map(str::to_owned)),
+            None => rules.push(line.to_owned()),
+        }
+    }
+    rules.retain(|rule| !rule.is_empty());
+    rules
+}
+
+fn proxy_users(site: &Properties, output: &mut Output) -> Result<()> {
+    const PREFIX: &str = "hadoop.proxyuser.";
+    let names: BTreeSet<&str> = site
+        .keys()
+        .filter_map(|key| Some(key.strip_prefix(PREFIX)?.rsplit_once('.')?.0))
+        .collect();
+    let mut rules = Vec::new();
+    for name in names {
+        let list = |field: &str| site.list(&format!("{PREFIX}{name}.{field}"));
+        rules.push(ProxyUser {
+            name: name.into(),
+            hosts: list("hosts")?,
+            users: list("users")?,
+            groups: list("groups")?,
+        });
+    }
+    if !rules.is_empty() {
+        output.set("hadoop.proxy_users", rules);
+    }
+    Ok(())
+}

@@ -1,0 +1,153 @@
+use super::{Options, Result, SiteError, Translation, translate};
+use hadal_config::config::Member;
+use hadal_config::security::Protection;
+use hadal_config::{Duration, Size};
+use std::path::Path;
+
+/// Translates lines of `key=value` or XML. `extra` is the contents of a file with that name.
+fn run(layout_version: i32, lines: &str, extra: &str) -> Result<Translation> {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let mut xml = String::from("<configuration xmlns:xi='http://www.w3.org/2001/XInclude'>");
+    for line in lines.lines().map(str::trim) {
+        match line.split_once('=').filter(|_| !line.starts_with('<')) {
+            Some((key, value)) => {
+                xml += &format!("<property><name>{key}</name><value>{value}</value></property>")
+            }
+            None => xml += line,
+        }
+    }
+    write("core-site.xml", "<configuration/>");
+    write("hdfs-site.xml", &(xml + "</configuration>"));
+    write("extra", extra);
+    let options = Options {
+        user: Some("ada".into()),
+        layout_version: Some(layout_version),
+        ..Options::default()
+    };
+    let translation = translate(dir.path(), &options)?;
+    write("hadal.toml", &translation.toml);
+    let loaded = hadal_config::load(Some(&dir.path().join("hadal.toml")), [], &[]).unwrap();
+    assert_eq!(loaded.config, translation.config);
+    Ok(translation)
+}
+
+fn names<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<String> {
+    members
+        .map(|it| format!("{} {}", it.id, it.address))
+        .collect()
+}
+
+#[test]
+fn hadoop_2_cluster_keeps_its_ports_and_directories() {
+    let site = "fs.default.name=hdfs://192.0.2.1/
+        <xi:include href='extra'/><xi:include href='absent'><xi:fallback/></xi:include>
+        hadoop.tmp.dir=/overridden
+        dfs.data.dir=[ssd]file:///a%20b, <!-- /old, --> ${env.DISK:-/c}/,[RAM_DISK]/ram
+        dfs.block.size=64m
+        dfs.safemode.threshold.pct=0.5f
+        dfs.namenode.fs-limits.max-xattr-size=65536";
+    let extra = "<configuration><property name='hadoop.tmp.dir' value='/h/${user.name}' final='true'/></configuration>";
+    let config = run(-63, site, extra).unwrap().config;
+    assert_eq!(
+        names(config.cluster.all_namenodes()),
+        ["nn1 192.0.2.1:8020"]
+    );
+    assert_eq!(
+        names(config.cluster.all_journalnodes()),
+        ["jn1 192.0.2.1:8485"]
+    );
+    assert_eq!(
+        config.cluster.namenodes[0].http,
+        "192.0.2.1:50070".parse().ok()
+    );
+    assert_eq!(config.datanode.address.to_string(), "0.0.0.0:50010");
+    assert_eq!(config.namenode.dir, Path::new("/h/ada/dfs/name/hadal"));
+    assert_eq!(
+        config.datanode.dirs,
+        ["[SSD]/a b/hadal", "/c/hadal"].map(Path::new)
+    );
+    assert_eq!(config.import.datanode_dirs, ["/a b", "/c"].map(Path::new));
+    assert_eq!(config.namenode.block_size, Size(64 << 20));
+    assert_eq!(config.namenode.max_xattr_size, Size(32 << 10));
+    assert_eq!(config.namenode.trash_interval.0, Some(Duration(0)));
+    assert_eq!(config.cluster.superuser, "ada");
+    assert!(config.hadoop.listen.is_unspecified() && config.hadoop.remote_superuser);
+}
+
+#[test]
+fn federated_nodes_get_unique_ids_and_ports() {
+    let site = "fs.defaultFS=hdfs://lake
+        dfs.nameservices=pond,lake,remote
+        dfs.internal.nameservices=pond,lake
+        dfs.ha.namenodes.lake=nn1,nn2
+        dfs.namenode.rpc-address.lake.nn1=192.0.2.1:9000
+        dfs.namenode.rpc-address.lake.nn2=192.0.2.2:9000
+        dfs.namenode.rpc-address.pond=192.0.2.3:9000
+        dfs.namenode.shared.edits.dir.lake=qjournal://a;b:7000/lake
+        dfs.namenode.shared.edits.dir.pond=qjournal://a/pond";
+    let cluster = run(-67, site, "").unwrap().config.cluster;
+    assert_eq!(cluster.nameservice_names(), ["lake", "pond"]);
+    assert_eq!(
+        names(cluster.all_namenodes()),
+        [
+            "nn1 192.0.2.1:9000",
+            "nn2 192.0.2.2:9000",
+            "pond-nn1 192.0.2.3:9000"
+        ]
+    );
+    assert_eq!(
+        names(cluster.all_journalnodes()),
+        ["jn1 a:8485", "jn2 b:7000", "jn1 a:8486"]
+    );
+}
+
+#[test]
+fn security_is_kept_or_warned_about() {
+    let site = "fs.defaultFS=hdfs://192.0.2.1
+        hadoop.security.authentication=KERBEROS
+        dfs.namenode.kerberos.principal=nn/_HOST@R
+        hadoop.security.auth_to_local=RULE:[2:$1@$0](nn@R)s/.*/boss/ DEFAULT
+        hadoop.rpc.protection=privacy
+        dfs.http.policy=HTTPS_ONLY
+        dfs.datanode.address=0.0.0.0:1004
+        hadoop.proxyuser.hive.svc.hosts=*
+        dfs.namenode.inode.attributes.provider.class=com.example.Authorizer
+        ldap.password=hunter2";
+    let Translation {
+        config, warnings, ..
+    } = run(-67, site, "").unwrap();
+    assert!(config.security.kerberos && config.security.https);
+    assert_eq!(config.cluster.superuser, "boss");
+    assert_eq!(config.security.rpc_protection, [Protection::Privacy]);
+    assert!(config.security.data_transfer_protection.is_empty());
+    assert_eq!(
+        (config.datanode.address.port(), config.datanode.http.port()),
+        (9866, 9865)
+    );
+    assert_eq!(config.hadoop.proxy_users[0].name, "hive.svc");
+    let text = format!("{warnings:?}");
+    assert!(text.contains("Ranger") && text.contains("ldap.password") && !text.contains("hunter2"));
+}
+
+#[test]
+fn json_hosts_file_becomes_three_lists() {
+    let site = "fs.defaultFS=hdfs://127.0.0.1
+        dfs.namenode.hosts.provider.classname=org.CombinedHostFileManager
+        dfs.hosts=extra";
+    let a = r#"{"hostName": "a", "port": 9866, "adminState": "DECOMMISSIONED"}"#;
+    let b = r#"{"hostName": "b", "adminState": "IN_MAINTENANCE", "maintenanceExpireTimeInMS": 7}"#;
+    for json in [format!("[{a},{b}]"), format!("{a}\n{b}")] {
+        let files = run(-67, site, &json).unwrap().files;
+        let lists: Vec<String> = files.into_iter().map(|(_, text)| text).collect();
+        assert_eq!(lists, ["a:9866\nb\n", "a:9866\n", "b 7\n"]);
+    }
+}
+
+#[test]
+fn cycles_are_errors() {
+    let variable = run(-67, "fs.defaultFS=${fs.defaultFS}", "");
+    assert!(matches!(variable, Err(SiteError::Variable { .. })));
+    let include = run(-67, "<xi:include href='hdfs-site.xml'/>", "");
+    assert!(matches!(include, Err(SiteError::Syntax { .. })));
+}

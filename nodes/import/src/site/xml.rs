@@ -1,0 +1,75 @@
+//! Reads a Hadoop configuration file and the files that it includes.
+
+use super::{Properties, Result, local_path, read, syntax_error};
+use roxmltree::{Document, Node, ParsingOptions};
+use std::path::Path;
+
+/// Limits the nesting of includes, which also ends a cycle.
+const DEPTH_MAX: u32 = 16;
+
+pub(super) fn load(path: &Path, site: &mut Properties) -> Result<()> {
+    load_nested(path, site, 0)
+}
+
+fn load_nested(path: &Path, site: &mut Properties, depth: u32) -> Result<()> {
+    if depth > DEPTH_MAX {
+        return Err(syntax_error(
+            path,
+            "its includes are circular or nested too deeply",
+        ));
+    }
+    let text = read(path)?;
+    let options = ParsingOptions {
+        allow_dtd: true,
+        ..ParsingOptions::default()
+    };
+    let document =
+        Document::parse_with_options(&text, options).map_err(|error| syntax_error(path, error))?;
+    visit(document.root(), path, site, depth)
+}
+
+fn visit(parent: Node<'_, '_>, path: &Path, site: &mut Properties, depth: u32) -> Result<()> {
+    for node in parent.children().filter(Node::is_element) {
+        match node.tag_name().name() {
+            "property" => {
+                if let Some(name) = field(node, "name") {
+                    let is_final = field(node, "final").is_some_and(|text| text == "true");
+                    site.define(&name, &field(node, "value").unwrap_or_default(), is_final);
+                }
+            }
+            "include" => {
+                let href = node
+                    .attribute("href")
+                    .ok_or_else(|| syntax_error(path, "an include has no href"))?;
+                let included = path.parent().unwrap_or(path).join(local_path(href));
+                match child(node, "fallback") {
+                    Some(fallback) if matches!(included.try_exists(), Ok(false)) => {
+                        visit(fallback, path, site, depth)?
+                    }
+                    _ => load_nested(&included, site, depth + 1)?,
+                }
+            }
+            _ => visit(node, path, site, depth)?,
+        }
+    }
+    Ok(())
+}
+
+fn child<'a, 'input>(node: Node<'a, 'input>, name: &str) -> Option<Node<'a, 'input>> {
+    node.children()
+        .find(|child| child.tag_name().name() == name)
+}
+
+/// A property's fields can be either child elements or attributes.
+fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
+    let text: String = match child(property, name) {
+        // Comments split a value into several text nodes.
+        Some(element) => element
+            .children()
+            .filter(Node::is_text)
+            .filter_map(|node| node.text())
+            .collect(),
+        None => property.attribute(name)?.into(),
+    };
+    Some(text.trim().into())
+}
