@@ -3,4 +3,7 @@
 
 pub mod namespace;
 
+mod disks;
+pub mod index;
 pub mod site;
+pub mod verify;

@@ -1,0 +1,116 @@
+//! Runs a job on a DataNode's volumes, with one glommio executor per disk.
+
+use glommio::{LocalExecutor, LocalExecutorBuilder, PoolPlacement};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::{fs, io, panic, thread};
+use store_replica::adopted::FormatError;
+use thiserror::Error;
+
+/// The number of threads per disk for system calls that io_uring lacks.
+pub(crate) const BLOCKING_THREADS: usize = 8;
+
+/// One block pool in one of HDFS's data directories.
+#[derive(Clone, Debug)]
+pub struct Volume {
+    /// An entry of `dfs.datanode.data.dir`.
+    pub hdfs_dir: PathBuf,
+    /// The block pool ID, which starts with `BP-`.
+    pub pool: String,
+    /// The directory of Hadal's store for this pool's nameservice.
+    pub hadal_dir: PathBuf,
+    /// The pool's `layoutVersion`.
+    pub layout_version: i32,
+}
+
+/// The reason why a volume cannot be indexed or verified.
+#[derive(Debug, Error)]
+#[allow(missing_docs)]
+pub enum VolumeError {
+    #[error("cannot access {path}: {error}")]
+    Io { path: PathBuf, error: io::Error },
+    #[error("{path} has the unsupported layout version {version}: upgrade HDFS to 2.7 or newer")]
+    Layout { path: PathBuf, version: i32 },
+    #[error("the index {path} is damaged ({error}): treat this disk as failed")]
+    Index { path: PathBuf, error: FormatError },
+    #[error(
+        "cannot set up io_uring: {0}. Raise the locked-memory limit with `ulimit -l 65536`, or run `hadal doctor` to find the cause"
+    )]
+    Executor(String),
+}
+
+pub(crate) type Result<T> = std::result::Result<T, VolumeError>;
+
+pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> VolumeError {
+    move |error| VolumeError::Io {
+        path: path.into(),
+        error,
+    }
+}
+
+/// Turns a missing file into `None`.
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Calls `job` with each volume's position, and returns the results in that order. Volumes on the
+/// same device take turns, so that they do not make it seek back and forth.
+pub(crate) fn run<T: Send>(
+    volumes: &[Volume],
+    job: impl AsyncFn(usize) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let mut disks: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
+    for (position, Volume { hdfs_dir, .. }) in volumes.iter().enumerate() {
+        let device = fs::metadata(hdfs_dir).map_err(io_error(hdfs_dir))?.dev();
+        disks.entry(device).or_default().push(position);
+    }
+    // glommio refuses to start with less than 512 KiB. It reports that itself if this fails.
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_MEMLOCK) {
+        let _ = setrlimit(Resource::RLIMIT_MEMLOCK, hard, hard);
+    }
+    let run_disk = &|positions: Vec<usize>| -> Result<Vec<(usize, T)>> {
+        executor()?.run(async {
+            let mut results = Vec::new();
+            for position in positions {
+                results.push((position, job(position).await?));
+            }
+            Ok(results)
+        })
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = disks
+            .into_values()
+            .map(|positions| scope.spawn(move || run_disk(positions)))
+            .collect();
+        let mut results = BTreeMap::new();
+        for thread in threads {
+            results.extend(
+                thread
+                    .join()
+                    .unwrap_or_else(|cause| panic::resume_unwind(cause))?,
+            );
+        }
+        Ok(results.into_values().collect())
+    })
+}
+
+fn executor() -> Result<LocalExecutor> {
+    // glommio panics if io_uring is disabled.
+    let result = panic::catch_unwind(|| {
+        LocalExecutorBuilder::default()
+            // Registered buffers count toward the user's locked memory, which a running DataNode
+            // needs too. Larger reads get their buffers from the heap.
+            .io_memory(64 << 10)
+            .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
+            .make()
+            .map_err(|error| io::Error::from(error).to_string())
+    });
+    result
+        .unwrap_or_else(|_| Err("the kernel refused it".into()))
+        .map_err(VolumeError::Executor)
+}
