@@ -350,6 +350,19 @@ wire_struct! {
         pub last: TxId,
         /// The node's current incarnation.
         pub incarnation: Incarnation,
+        /// The HDFS journals that this node took over. Set only in response to [`Call::GetState`].
+        @since(6, Vec::new()) pub hdfs_journals: Vec<HdfsJournal>,
+    }
+}
+
+wire_struct! {
+    /// The end of a fenced HDFS journal. An image can be imported only if it reaches that far.
+    #[derive(Copy, Hash)]
+    pub struct HdfsJournal {
+        /// HDFS's `namespaceID`.
+        pub namespace_id: u64,
+        /// The last edit that changed the namespace, or 0 if the journal has none.
+        pub last_change: TxId,
     }
 }
 

@@ -1,6 +1,7 @@
 //! JournalNode settings and startup errors.
 
 use hadal_env::{Address, DiskError};
+use hadal_proto::qjournal::HdfsJournal;
 use hadal_types::{FormatRange, FormatVersion};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,6 +30,8 @@ pub struct JournalnodeConfig {
     pub segment_bytes: u64,
     /// Where the node publishes the result of its disk check.
     pub disk_status: DiskStatus,
+    /// What `hadal import journalnode` found on this host.
+    pub hdfs_journals: Vec<HdfsJournal>,
 }
 
 /// The result of a JournalNode's latest disk check. Clones share it across threads.
@@ -62,6 +65,7 @@ impl JournalnodeConfig {
             software: env!("CARGO_PKG_VERSION").to_owned(),
             segment_bytes: 1 << 20,
             disk_status: DiskStatus::default(),
+            hdfs_journals: Vec::new(),
         }
     }
 }

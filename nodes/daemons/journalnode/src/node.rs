@@ -11,7 +11,7 @@ use hadal_env::{Env, Net, Runtime};
 use hadal_failover::{Grantor, GrantorConfig};
 use hadal_proto::admin::Problem;
 use hadal_proto::frame::Ack;
-use hadal_proto::qjournal::QjournalProtocol;
+use hadal_proto::qjournal::{QjournalProtocol, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::acceptor::{
     Acceptor, AcceptorConfig, FetchId, Output, StoreOp, StreamKey, Ticket, WriteId,
@@ -158,7 +158,13 @@ impl<E: Env> Node<E> {
                     drop(writes);
                     self.write_wake.notify();
                 }
-                Output::Reply { ticket, outcome } => {
+                Output::Reply {
+                    ticket,
+                    mut outcome,
+                } => {
+                    if let Ok(Response::State { state }) = &mut outcome {
+                        state.hdfs_journals.clone_from(&self.config.hdfs_journals);
+                    }
                     if let Some(responder) = self.responders.borrow_mut().remove(&ticket) {
                         responder.answer(outcome);
                     }

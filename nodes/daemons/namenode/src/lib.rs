@@ -74,6 +74,7 @@ pub use setup::bootstrap::Bootstrapped;
 pub use setup::bootstrap::bootstrap_standby;
 pub use setup::format::FormatOptions;
 pub use setup::format::format;
+pub use setup::import::{CheckedImport, ImportError};
 pub use setup::initialize::Initialized;
 pub use setup::initialize::initialize_shared_edits;
 pub use setup::recover::Damage;

@@ -136,6 +136,7 @@ pub(crate) mod tests {
             },
             last: TxId(90),
             incarnation: Incarnation::default(),
+            hdfs_journals: Vec::new(),
         }
     }
 

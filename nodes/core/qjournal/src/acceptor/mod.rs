@@ -365,6 +365,7 @@ impl Acceptor {
             committed: self.record.mark,
             last: self.segments.last(),
             incarnation: self.record.incarnation(),
+            hdfs_journals: Vec::new(),
         }
     }
 

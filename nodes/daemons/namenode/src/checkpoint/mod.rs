@@ -344,17 +344,7 @@ pub(crate) async fn fill<E: Env>(
             writer.abort().await?;
             return Ok(Saved::Cancelled);
         }
-        if current != Some(section) {
-            writer.section(SectionId(u32::from(section as u8)), section.is_side());
-            current = Some(section);
-        }
-        if section.is_side() || !chunk.is_empty() {
-            let length = u32::try_from(chunk.len()).expect("chunks are much smaller than 4 GiB");
-            writer
-                .write(bytes::Bytes::copy_from_slice(&length.to_le_bytes()))
-                .await?;
-            writer.write(chunk).await?;
-        }
+        write_chunk(&mut writer, &mut current, section, chunk).await?;
         // The calls above may all complete immediately, so yield to let other tasks run between
         // chunks.
         env.yield_now().await;
@@ -364,6 +354,47 @@ pub(crate) async fn fill<E: Env>(
     };
     tracing::info!("image {txid} saved: {} bytes", info.length);
     Ok(Saved::Published(txid))
+}
+
+/// Appends a chunk, and first starts its section unless that is the `current` one.
+async fn write_chunk<D: Disk>(
+    writer: &mut ImageWriter<D>,
+    current: &mut Option<Section>,
+    section: Section,
+    chunk: bytes::Bytes,
+) -> Result<(), ImageError> {
+    if *current != Some(section) {
+        writer.section(SectionId(u32::from(section as u8)), section.is_side());
+        *current = Some(section);
+    }
+    if section.is_side() || !chunk.is_empty() {
+        let length = u32::try_from(chunk.len()).expect("chunks are much smaller than 4 GiB");
+        writer
+            .write(bytes::Bytes::copy_from_slice(&length.to_le_bytes()))
+            .await?;
+        writer.write(chunk).await?;
+    }
+    Ok(())
+}
+
+/// Writes the image of a namespace that has no journal or block locations yet.
+pub(crate) async fn write_first_image<E: Env>(
+    env: &E,
+    dir: &Path,
+    info: &NamespaceInfo,
+    view: View,
+) -> Result<(), RunError> {
+    let (txid, version) = (view.txid(), view.format_version());
+    let mut writer = ImageWriter::create(env.disk(), dir, info, txid, version).await?;
+    writer.section(LOG_SECTION, false);
+    writer.write(LogDigest::default().0.to_vec().into()).await?;
+    let mut saving = ImageSaving::new(env.clone(), ImageSource::new(view));
+    let mut current = None;
+    while let Some((section, chunk)) = saving.next().await {
+        write_chunk(&mut writer, &mut current, section, chunk).await?;
+    }
+    writer.finish().await?;
+    Ok(())
 }
 
 /// Produces all chunks of an image: first the namespace as of the view, then the current block

@@ -3,6 +3,7 @@
 pub(crate) mod bootstrap;
 pub(crate) mod format;
 pub(crate) mod history;
+pub(crate) mod import;
 pub(crate) mod initialize;
 pub(crate) mod recover;
 pub(crate) mod rollback;

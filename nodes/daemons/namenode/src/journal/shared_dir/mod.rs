@@ -190,6 +190,7 @@ impl<E: Env> SharedDirectory<E> {
             last: committed.txid,
             incarnation: record.incarnation(),
             info: record.info,
+            hdfs_journals: Vec::new(),
         })
     }
 
