@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 section! {
     /// The directories of an HDFS cluster that `hadal import` takes over. `hadal import check`
-    /// writes this section, and only the `hadal import` commands read it.
+    /// writes this section, and a node does not start until its directories here are fenced.
     pub struct Import {
         /// The directories that hold HDFS's fsimages (`dfs.namenode.name.dir`).
         pub namenode_dirs: Vec<PathBuf> = Vec::new(),

@@ -13,7 +13,6 @@ pub use crate::disks::{Volume, VolumeError};
 use crate::disks::{self, BLOCKING_THREADS, Result, if_found, io_error};
 use futures_util::{StreamExt, stream};
 use select::{Found, Listing, ROOTS};
-use std::io::Write;
 use std::os::unix::fs::DirEntryExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, fs, io};
@@ -105,22 +104,10 @@ impl Scan {
     /// Fails if an index cannot be written. It is safe to try again.
     pub fn write(&self) -> Result<()> {
         self.0.iter().try_for_each(|it| {
-            write_index(&it.hadal_dir, &it.index).map_err(io_error(&it.hadal_dir))
+            crate::durable::write(&it.hadal_dir, INDEX_FILE, &it.index.encode())
+                .map_err(io_error(&it.hadal_dir))
         })
     }
-}
-
-fn write_index(dir: &Path, index: &Index) -> io::Result<()> {
-    let new_dirs = dir.ancestors().take_while(|it| !it.exists()).count();
-    fs::create_dir_all(dir)?;
-    let temporary = dir.join(format!("{INDEX_FILE}.tmp"));
-    let mut file = fs::File::create(&temporary)?;
-    file.write_all(&index.encode())?;
-    file.sync_all()?;
-    fs::rename(temporary, dir.join(INDEX_FILE))?;
-    dir.ancestors()
-        .take(new_dirs + 1)
-        .try_for_each(|it| fs::File::open(it)?.sync_all())
 }
 
 async fn scan_volume(volume: &Volume) -> Result<VolumeScan> {

@@ -1,9 +1,10 @@
 //! Takes over an HDFS cluster in place.
 #![forbid(unsafe_code)]
 
-pub mod namespace;
-
 mod disks;
+mod durable;
 pub mod index;
+pub mod namespace;
 pub mod site;
+pub mod takeover;
 pub mod verify;

@@ -134,7 +134,7 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
     output.finish()
 }
 
-fn user_name(uid: u32) -> Option<String> {
+pub(crate) fn user_name(uid: u32) -> Option<String> {
     Some(User::from_uid(Uid::from_raw(uid)).ok()??.name)
 }
 

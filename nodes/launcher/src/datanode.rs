@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, Member};
 use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer};
+use hadal_import::takeover;
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
 use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions};
@@ -232,6 +233,9 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
 /// Runs `hadal datanode`.
 pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
+    let Some(_admission) = crate::import::admit(&config, takeover::Role::DataNode)? else {
+        return Ok(hadal_namenode::EXIT_REFUSED);
+    };
     let id = args
         .id
         .clone()

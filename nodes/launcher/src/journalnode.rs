@@ -9,6 +9,7 @@ use crate::{NodeArgs, bind, http};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Member};
 use hadal_env::Env;
+use hadal_import::takeover;
 use hadal_journalnode::JournalnodeConfig;
 use hadal_quic::Identity;
 use hadal_shard::ShardOptions;
@@ -35,6 +36,7 @@ impl Journal {
         let nameservice = &view.cluster.nameservice;
         let dir = config.cluster.dir_of(nameservice, &config.journalnode.dir);
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
+        settings.hdfs_journals = crate::import::hdfs_journals(config)?;
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =
             u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl = {ttl} is too long"))?;
@@ -86,6 +88,9 @@ impl Journal {
 /// JournalNode. Each journal has its own port and thread.
 pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
+    let Some(_admission) = crate::import::admit(&config, takeover::Role::JournalNode)? else {
+        return Ok(hadal_namenode::EXIT_REFUSED);
+    };
     let all = config.nameservice_views();
     let lists_this_node = |view: &&Config| {
         let mut members = view.cluster.journalnodes.iter();

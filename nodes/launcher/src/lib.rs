@@ -17,6 +17,7 @@ mod host_names;
 mod hosts;
 mod http;
 mod https;
+pub mod import;
 mod journalnode;
 mod listed_names;
 mod namenode;
@@ -41,7 +42,7 @@ pub use security::{
     reachable,
 };
 pub use startup_options::{
-    FormatArgs, bootstrap_standby, format, initialize_shared_edits, recover, roll_back,
+    FormatArgs, bootstrap_standby, format, initialize_shared_edits, prompt, recover, roll_back,
 };
 
 use std::path::PathBuf;

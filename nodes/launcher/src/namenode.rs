@@ -12,6 +12,7 @@ use anyhow::{Result, bail};
 use hadal_blocks::BlockConfig;
 use hadal_config::config::{Config, Member};
 use hadal_env::Net;
+use hadal_import::takeover;
 use hadal_namenode::{
     Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, NamenodeConfig, Refreshes,
     Start, StartFrontEnd, Threads,
@@ -296,6 +297,9 @@ impl ComponentThread {
 /// Runs `hadal namenode`.
 pub fn namenode(args: &NodeArgs) -> Result<i32> {
     let config = load_for_namenode(args)?;
+    let Some(_admission) = crate::import::admit(&config, takeover::Role::NameNode)? else {
+        return Ok(hadal_namenode::EXIT_REFUSED);
+    };
     let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
     let mut settings = namenode_config(&config, &member.id)?;
     let identity = identity(&config, Role::Namenode, &member.id)?;

@@ -25,14 +25,14 @@ pub struct FormatArgs {
 }
 
 /// A NameNode that runs a one-time task instead of serving requests.
-struct OfflineNamenode {
+pub(crate) struct OfflineNamenode {
     member: Member,
     identity: Identity,
     transport: TransportOptions,
 }
 
 impl OfflineNamenode {
-    fn load(args: &NodeArgs) -> Result<(Self, NamenodeConfig)> {
+    pub(crate) fn load(args: &NodeArgs) -> Result<(Self, NamenodeConfig)> {
         let config = load_for_namenode(args)?;
         let member = member(&config.cluster.namenodes, args.id.as_deref(), "namenode")?;
         let settings = namenode_config(&config, &member.id)?;
@@ -46,7 +46,11 @@ impl OfflineNamenode {
 
     /// Runs `work` on a shard called `name`. The shard can connect to other nodes but does not
     /// accept connections.
-    fn run<T>(&self, name: &str, work: impl AsyncFnOnce(ShardEnv<QuicNet>) -> T) -> Result<T> {
+    pub(crate) fn run<T>(
+        &self,
+        name: &str,
+        work: impl AsyncFnOnce(ShardEnv<QuicNet>) -> T,
+    ) -> Result<T> {
         let any: SocketAddr = (host::wildcard_for(&self.member.address), 0).into();
         run_on_this_thread(ShardOptions::new(name), |shard| async move {
             let net = endpoint(any, &self.identity, &self.transport, false)?;
@@ -176,7 +180,7 @@ pub fn roll_back(args: &NodeArgs) -> Result<i32> {
 }
 
 /// Prompts for a yes or no answer on the terminal.
-fn prompt(question: &str) -> Result<bool> {
+pub fn prompt(question: &str) -> Result<bool> {
     use std::io::Write;
     print!("{question} (Y or N) ");
     std::io::stdout().flush()?;

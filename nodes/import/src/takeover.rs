@@ -1,0 +1,265 @@
+//! Moves a node's directories from HDFS to Hadal, and back.
+//!
+//! The two systems must never both be able to start. A fence in `VERSION` keeps HDFS out, and a
+//! marker in each of Hadal's directories keeps Hadal out. In both directions, one system is durably
+//! shut out before the other is let in, so after a crash the step can be repeated or undone.
+
+mod advice;
+mod datanode;
+mod error;
+mod journalnode;
+mod marker;
+mod namenode;
+mod rollback;
+
+pub use datanode::{DatanodePlan, PoolChoice};
+pub use error::TakeoverError;
+pub use namenode::{NamenodePlan, convert_image};
+pub use rollback::Rollback;
+
+use error::{Result, io_error};
+use hadal_config::Config;
+use hadal_types::{BlockPoolId, ClusterId, NamespaceInfo};
+use marker::{Marker, Stage};
+use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+pub use store_hdfs::storage::Role;
+use store_hdfs::storage::{Lock, StorageDir};
+
+/// One role on this host.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// Selects the directories in the `[import]` section.
+    pub role: Role,
+    /// The configuration that the node's daemon runs with.
+    pub config: Config,
+    /// Hadal's directories for this role.
+    pub dirs: Vec<PathBuf>,
+}
+
+/// Prevents an import or a rollback for as long as a daemon holds it.
+#[derive(Debug)]
+pub struct Admission {
+    _locks: Vec<File>,
+}
+
+/// An import in progress. Neither system can start until it is committed.
+#[derive(Debug)]
+pub struct Takeover {
+    pending: Vec<PathBuf>,
+    marker: Marker,
+    _locks: (Vec<File>, Vec<Lock>),
+}
+
+impl Takeover {
+    /// Allows Hadal to start. Everything that the import wrote must already be durable.
+    pub fn commit(mut self) -> Result<()> {
+        self.marker.stage = Stage::Imported;
+        self.pending.iter().try_for_each(|it| self.marker.write(it))
+    }
+}
+
+impl Node {
+    /// Returns HDFS's storage directories as configured, whether or not this host has them.
+    fn hdfs_roots(&self) -> Result<Vec<PathBuf>> {
+        let import = &self.config.import;
+        Ok(match self.role {
+            Role::NameNode => [&import.namenode_dirs[..], &import.namenode_edits_dirs[..]].concat(),
+            Role::JournalNode => self.journals()?.into_iter().map(|it| it.dir.root).collect(),
+            Role::DataNode => import.datanode_dirs.clone(),
+        })
+    }
+
+    /// Opens the HDFS directories that exist on this host. All hosts share one configuration.
+    fn hdfs_dirs(&self) -> Result<Vec<StorageDir>> {
+        let mut dirs = Vec::new();
+        for root in self.hdfs_roots()? {
+            match StorageDir::open(&root, self.role) {
+                Err(store_hdfs::Error::NotFormatted { .. }) => {}
+                opened => dirs.push(opened?),
+            }
+        }
+        Ok(dirs)
+    }
+
+    fn has_import_section(&self) -> bool {
+        let import = &self.config.import;
+        !import.namenode_dirs.is_empty()
+            || !import.datanode_dirs.is_empty()
+            || !import.journalnode_dir.as_os_str().is_empty()
+    }
+
+    /// Checks that the node's daemon may start. Failed disks are left for the daemon to handle.
+    pub fn admit(&self) -> Result<Admission> {
+        let mut locks = Vec::new();
+        for dir in self.dirs.iter().filter(|dir| marker::exists(dir)) {
+            let locked = lock(dir, File::try_lock_shared).map(|lock| locks.push(lock));
+            match locked.and_then(|()| marker::stage(dir)) {
+                Ok(Some(Stage::Importing)) => return Err(TakeoverError::Interrupted(dir.clone())),
+                Ok(Some(Stage::RolledBack)) => return Err(TakeoverError::RolledBack(dir.clone())),
+                Ok(_) | Err(TakeoverError::Io { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let roots = self.hdfs_roots()?;
+        let mut denied = 0;
+        for root in &roots {
+            match StorageDir::open(root, self.role) {
+                Ok(dir) if !dir.is_fenced => return Err(TakeoverError::NotFenced(dir.root)),
+                Err(store_hdfs::Error::Io { error, .. }) => {
+                    denied += usize::from(error.kind() == ErrorKind::PermissionDenied);
+                }
+                Ok(_) | Err(store_hdfs::Error::NotFormatted { .. }) => {}
+                // The directory may be unfenced, and no import has ever run here.
+                Err(error) if locks.is_empty() => return Err(error.into()),
+                Err(_) => {}
+            }
+        }
+        if denied == roots.len() {
+            self.check_owner()?;
+        }
+        Ok(Admission { _locks: locks })
+    }
+
+    /// Fails unless this process runs as the owner of HDFS's directories. They are private to that
+    /// user, so the daemons run as that user too, and could not use files that root had created.
+    pub fn check_owner(&self) -> Result<()> {
+        for path in self.hdfs_roots()? {
+            if let Ok(metadata) = path.metadata()
+                && metadata.uid() != nix::unistd::geteuid().as_raw()
+            {
+                let uid = metadata.uid();
+                let owner = crate::site::user_name(uid).unwrap_or_else(|| format!("#{uid}"));
+                return Err(TakeoverError::WrongUser { path, owner });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the import is complete, in which case running it again must change nothing.
+    pub fn is_imported(&self) -> Result<bool> {
+        if !self.pending()?.is_empty() {
+            return Ok(false);
+        }
+        match self.hdfs_dirs()?.into_iter().find(|dir| !dir.is_fenced) {
+            Some(dir) => Err(TakeoverError::FenceRemoved(dir.root)),
+            None => Ok(true),
+        }
+    }
+
+    /// Returns the directories in which the import has not been committed.
+    fn pending(&self) -> Result<Vec<PathBuf>> {
+        let (mut pending, mut rolled_back) = (Vec::new(), None);
+        for dir in &self.dirs {
+            match marker::stage(dir)? {
+                Some(Stage::Imported | Stage::Finalized) => continue,
+                Some(Stage::RolledBack) => rolled_back = Some(dir),
+                Some(Stage::Importing) | None => {}
+            }
+            pending.push(dir.clone());
+        }
+        match rolled_back {
+            Some(dir) if pending.len() < self.dirs.len() => {
+                Err(TakeoverError::RollbackInterrupted(dir.clone()))
+            }
+            _ => Ok(pending),
+        }
+    }
+
+    /// Runs the checks that all roles share. This changes nothing.
+    pub fn check(&self) -> Result<()> {
+        if !self.has_import_section() {
+            return Err(TakeoverError::NotConfigured);
+        }
+        self.dirs
+            .iter()
+            .try_for_each(|it| self.check_separate(it))?;
+        for root in self.hdfs_roots()? {
+            StorageDir::open(&root, self.role)?.check_no_upgrade()?;
+            if Lock::is_held(&root)? {
+                return Err(store_hdfs::Error::Locked { path: root }.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// A second import empties `dir`, so it must hold nothing of HDFS's.
+    fn check_separate(&self, dir: &Path) -> Result<()> {
+        let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.into());
+        let (import, dir) = (&self.config.import, resolve(dir));
+        let roots = self.hdfs_roots()?;
+        let roots = roots.iter().chain(&import.namenode_dirs);
+        for root in roots
+            .chain(&import.datanode_dirs)
+            .chain([&import.journalnode_dir])
+        {
+            let root = resolve(root);
+            if root.starts_with(&dir) || dir.starts_with(root.join("current")) {
+                return Err(TakeoverError::Overlap { dir, root });
+            }
+        }
+        Ok(())
+    }
+
+    /// Locks HDFS's directories, calls `inspect` now that they cannot change, and fences them.
+    fn begin<T>(&self, inspect: impl FnOnce(&mut Marker) -> Result<T>) -> Result<(Takeover, T)> {
+        self.check()?;
+        let hdfs_locks = lock_hdfs(self.hdfs_roots()?)?;
+        let mut marker = Marker::new(Stage::Importing);
+        let inspected = inspect(&mut marker)?;
+        let mut locks = Vec::new();
+        for dir in &self.dirs {
+            marker::create_dir(dir)?;
+            locks.push(lock(dir, File::try_lock)?);
+        }
+        let pending = self.pending()?;
+        if let ([], [dir, ..]) = (&pending[..], &self.dirs[..]) {
+            // A concurrent import has finished since the caller checked.
+            return Err(TakeoverError::NotEmpty(dir.clone()));
+        }
+        for dir in &pending {
+            marker::empty_if_rolled_back(dir)?;
+            marker.write(dir)?;
+        }
+        hdfs_locks.iter().try_for_each(Lock::fence)?;
+        let takeover = Takeover {
+            pending,
+            marker,
+            _locks: (locks, hdfs_locks),
+        };
+        Ok((takeover, inspected))
+    }
+
+    /// Fences HDFS without converting anything, for a NameNode that will bootstrap from another.
+    pub fn import_standby(&self) -> Result<()> {
+        self.begin(|_| Ok(()))?.0.commit()
+    }
+}
+
+/// Locks one of Hadal's directories. The daemons' own lock files are not enough, because a daemon
+/// takes those only after it has been admitted.
+fn lock(dir: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<File> {
+    let file = File::open(dir).map_err(io_error(dir))?;
+    match try_lock(&file) {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(TakeoverError::InUse(dir.into())),
+        Err(TryLockError::Error(error)) => Err(io_error(dir)(error)),
+    }
+}
+
+fn lock_hdfs(mut roots: Vec<PathBuf>) -> Result<Vec<Lock>> {
+    roots.sort();
+    roots.dedup();
+    roots.iter().map(|root| Ok(Lock::acquire(root)?)).collect()
+}
+
+fn namespace_info(dir: &StorageDir, pool: &str, namespace_id: u32, ctime: u64) -> NamespaceInfo {
+    NamespaceInfo {
+        namespace_id: namespace_id.into(),
+        cluster_id: ClusterId(dir.cluster_id.clone()),
+        block_pool_id: BlockPoolId(pool.into()),
+        created_ms: ctime,
+    }
+}

@@ -1,0 +1,62 @@
+//! Connects the import from HDFS to the configuration and the daemons.
+
+use crate::NodeArgs;
+use crate::data_dirs::data_dirs;
+use crate::process::load;
+use crate::startup_options::OfflineNamenode;
+use anyhow::Result;
+use hadal_config::Config;
+use hadal_import::takeover::{Admission, NamenodePlan, Node, Role};
+use hadal_namenode::CheckedImport;
+use hadal_proto::qjournal::HdfsJournal;
+use hadal_types::TxId;
+
+/// Describes the node that has `role` in `config`.
+pub fn node(config: &Config, role: Role) -> Result<Node> {
+    let dirs = match role {
+        Role::NameNode => vec![config.namenode.dir.clone()],
+        Role::JournalNode => vec![config.journalnode.dir.clone()],
+        Role::DataNode => data_dirs(&config.datanode)?.0,
+    };
+    let config = config.clone();
+    Ok(Node { role, config, dirs })
+}
+
+/// Like [`node`], but loads the configuration as the node's daemon would.
+pub fn load_node(args: &NodeArgs, role: Role) -> Result<Node> {
+    node(&load(args)?, role)
+}
+
+/// Logs the reason and returns `None` if the daemon must not start.
+pub(crate) fn admit(config: &Config, role: Role) -> Result<Option<Admission>> {
+    let admitted = node(config, role)?.admit();
+    Ok(admitted
+        .inspect_err(|error| tracing::error!("{error}"))
+        .ok())
+}
+
+pub(crate) fn hdfs_journals(config: &Config) -> Result<Vec<HdfsJournal>> {
+    let last_changes = node(config, Role::JournalNode)?.last_changes()?;
+    let journals = last_changes.into_iter().map(|(id, txid)| HdfsJournal {
+        namespace_id: id.into(),
+        last_change: TxId(txid),
+    });
+    Ok(journals.collect())
+}
+
+/// Checks the plan against the JournalNodes, which must be running. Then fences HDFS's NameNode,
+/// writes the image and starts the journal.
+pub fn import_namenode(args: &NodeArgs, node: &Node, plan: NamenodePlan) -> Result<()> {
+    let (offline, settings) = OfflineNamenode::load(args)?;
+    let has_quorum = !node.config.import.journalnode_dir.as_os_str().is_empty();
+    node.reset_shared_edits()?;
+    let takeover = offline.run("import", async move |env| {
+        let (info, txid) = (plan.info.clone(), plan.view.txid());
+        let import =
+            CheckedImport::new(&env, &settings, info, txid, has_quorum, plan.is_retry).await?;
+        let takeover = node.begin_namenode(&plan)?;
+        import.run(env, settings, plan.view).await?;
+        anyhow::Ok(takeover)
+    })??;
+    Ok(takeover.commit()?)
+}
