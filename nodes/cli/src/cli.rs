@@ -16,6 +16,7 @@ use crate::common::global::Global;
 use crate::common::unsupported;
 use crate::dev::demo::{self, DemoArgs};
 use crate::dev::{self, UpArgs};
+use crate::import::{self, Import};
 use crate::setup::client_config::ClientConfigArgs;
 use crate::setup::doctor::DoctorArgs;
 use crate::setup::getconf::GetconfArgs;
@@ -77,6 +78,9 @@ pub(crate) enum Command {
     Tls(Tls),
     /// Diagnose this host and its nodes, and suggest fixes
     Doctor(DoctorArgs),
+    /// Take over an HDFS cluster in place, without copying its data
+    #[command(subcommand)]
+    Import(Import),
     /// Run a development cluster on this machine
     Dev(DevArgs),
     /// Start a cluster, kill its nodes during writes, and verify the data
@@ -270,6 +274,13 @@ pub(crate) struct DevArgs {
     /// [default: authentication]
     #[arg(long, requires = "kerberos", value_name = "LEVEL", value_parser = dev::parse_protection)]
     protection: Option<Protection>,
+    /// Take over the stopped HDFS cluster in this directory, which holds nn, optionally jn, and
+    /// dn1, dn2 and so on. Each DataNode's directory is a volume or a folder of volumes
+    #[arg(long, value_name = "DIR")]
+    import_hdfs: Option<PathBuf>,
+    /// Leave out, and list, the files that cannot be imported
+    #[arg(long, requires = "import_hdfs")]
+    drop_unsupported: bool,
     /// Delete the directory's existing contents first
     #[arg(long)]
     fresh: bool,
@@ -346,6 +357,7 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         Command::Getconf(args) => getconf::run(&global, &console, &args),
         Command::Tls(verb) => tls::run(&console, &verb),
         Command::Doctor(args) => doctor::run(&global, console, &args),
+        Command::Import(verb) => import::run(&global, &console, verb),
         Command::Dev(args) => run_dev(&global, args),
         Command::Demo(args) => demo::run(&DemoArgs {
             tree: args.tree,
@@ -428,6 +440,12 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             kerberos: args.kerberos,
             protection: args.protection,
             settings: global.node_overrides()?,
+            hdfs: args
+                .import_hdfs
+                .as_deref()
+                .map(dev::HdfsTree::find)
+                .transpose()?,
+            drop_unsupported: args.drop_unsupported,
             fresh: args.fresh,
             detach: args.detach,
         }),

@@ -9,6 +9,7 @@
 //! * `dialect`: converts Hadoop-style command lines into a form that clap can parse.
 //! * `admin`: the admin tools (`dfsadmin`, `haadmin`, `fsck`, `balancer` and `debug`).
 //! * `shell`: the file system shell (`dfs`).
+//! * `import`: takes over an HDFS cluster in place.
 //! * `dev`: the development cluster (`dev` and `demo`).
 //! * `setup`: the host setup commands (`tls`, `getconf`, `client-config` and `doctor`).
 //! * `viewers`: the offline viewers (`oiv` and `oev`).
@@ -24,6 +25,7 @@ mod dev;
 mod dialect;
 #[cfg(test)]
 mod handbook;
+mod import;
 #[cfg(test)]
 mod packaging;
 mod pages;

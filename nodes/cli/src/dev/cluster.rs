@@ -83,7 +83,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
             running.dir.display()
         );
     }
-    let layout = Layout::prepare(args)?;
+    let layout = super::import::prepare(args)?;
     if let Err(error) = launch(&layout).and_then(|()| wait_ready(&layout)) {
         // Leave the healthy nodes running. They may be all that the user needs, and they help with
         // diagnosing the failure.
@@ -115,7 +115,7 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
 }
 
 /// Returns the IDs of the nodes that are running.
-fn running_nodes(layout: &Layout) -> Vec<String> {
+pub(super) fn running_nodes(layout: &Layout) -> Vec<String> {
     let ids = layout.nodes().into_iter().map(|node| node.id);
     ids.filter(|id| pid_of(layout, id).is_some()).collect()
 }
@@ -138,7 +138,7 @@ fn wait_for_interrupt() -> Result<()> {
 /// Starts every node that is not already running. In a new nameservice, the first NameNode formats
 /// the namespace, and the others bootstrap from it by copying the namespace identity and latest
 /// image.
-fn launch(layout: &Layout) -> Result<()> {
+pub(super) fn launch(layout: &Layout) -> Result<()> {
     if layout.has_kdc() {
         kerberos::start_kdc(layout)?;
     }
@@ -191,7 +191,7 @@ fn prepare_namenode(layout: &Layout, id: &str, flag: &str) -> Result<()> {
 
 /// Waits until each nameservice has an active NameNode that has left safe mode and registered all
 /// DataNodes. The other NameNodes must be in standby.
-fn wait_ready(layout: &Layout) -> Result<()> {
+pub(super) fn wait_ready(layout: &Layout) -> Result<()> {
     let config = layout.admin_config()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -227,7 +227,7 @@ fn wait_ready(layout: &Layout) -> Result<()> {
     })
 }
 
-fn stop_all(layout: &Layout, signal: Signal) -> Result<()> {
+pub(super) fn stop_all(layout: &Layout, signal: Signal) -> Result<()> {
     let mut nodes = layout.nodes();
     nodes.reverse();
     for node in nodes {

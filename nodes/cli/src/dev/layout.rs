@@ -87,6 +87,9 @@ impl Layout {
         if layout.shape.nameservices == 0 {
             bail!("--nameservices 0: a cluster needs at least one nameservice");
         }
+        if layout.shape.nameservices > 1 && layout.shape.hdfs.is_some() {
+            bail!("--import-hdfs takes over a single nameservice: omit --nameservices");
+        }
         if layout.ports_before_datanodes() > layout.node_ports() - SHARDS_MAX {
             bail!("there are not enough ports for this many NameNodes and journals");
         }
@@ -428,6 +431,13 @@ impl Layout {
         // In such a small cluster, there may be no spare DataNode to replace one that fails.
         common.client.replace_datanode_best_effort = true;
         common.namenode.replication = self.shape.datanodes.clamp(1, 3);
+        if self.shape.hdfs.is_some() {
+            // A rollback covers every role in a configuration, so all must be in the cluster.
+            let unused = self.dir.join("unused");
+            common.namenode.dir.clone_from(&unused);
+            common.journalnode.dir.clone_from(&unused);
+            common.datanode.dirs = vec![unused];
+        }
         for node in self.nodes() {
             if self.config(&node.id).exists() {
                 continue;
@@ -443,6 +453,10 @@ impl Layout {
                     config.datanode.address = self.address(&node.id).into();
                     config.datanode.http = self.configured_http(&node.id);
                 }
+            }
+            if let Some(hdfs) = &self.shape.hdfs {
+                hdfs.configure(&mut config)?;
+                hdfs.configure_datanode(&node.id, &mut config);
             }
             self.write_config(&self.config(&node.id), &config)?;
         }

@@ -4,6 +4,7 @@
 
 mod cluster;
 pub(crate) mod demo;
+mod import;
 pub(crate) mod kdc;
 mod kerberos;
 mod layout;
@@ -12,6 +13,7 @@ mod shape;
 mod status;
 
 pub(crate) use cluster::{down, kill, start, stop, up};
+pub(crate) use import::{HdfsTree, ImportedCluster};
 pub(crate) use kerberos::parse_protection;
 pub(crate) use shape::UpArgs;
 pub(crate) use status::status;

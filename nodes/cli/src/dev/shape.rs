@@ -1,6 +1,7 @@
 //! A development cluster's shape: its node counts and ports. The shape is saved in the cluster's
 //! directory, so that it stays the same across restarts.
 
+use super::import::HdfsTree;
 use anyhow::{Context, Result, bail};
 use hadal_config::security::Protection;
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,10 @@ pub(crate) struct UpArgs {
     pub(crate) protection: Option<Protection>,
     /// The keys and values from `-D`.
     pub(crate) settings: Vec<(String, String)>,
+    /// The HDFS cluster to take over.
+    pub(crate) hdfs: Option<HdfsTree>,
+    /// Leave out the files that cannot be imported.
+    pub(crate) drop_unsupported: bool,
     /// Delete the existing cluster.
     pub(crate) fresh: bool,
     /// Return once the cluster is ready.
@@ -53,6 +58,8 @@ pub(crate) struct Shape {
     /// The settings from `-D`, which also apply to DataNodes that are added later.
     #[serde(default)]
     pub(crate) settings: Vec<(String, String)>,
+    /// The HDFS cluster that this one took over.
+    pub(crate) hdfs: Option<HdfsTree>,
     /// The cluster's directory at the time the configuration was written. Paths in the
     /// configuration refer to it.
     pub(crate) dir: PathBuf,
@@ -68,15 +75,17 @@ impl Shape {
     /// Returns the shape of a new cluster in `dir`.
     pub(crate) fn new(args: &UpArgs, dir: &Path) -> Self {
         let protection = args.protection.unwrap_or(Protection::Authentication);
+        let imported = args.hdfs.as_ref().map(|it| it.datanodes.len() as u16);
         Self {
             nameservices: args.nameservices.unwrap_or(1),
             namenodes: args.namenodes.unwrap_or(2),
             journalnodes: args.journalnodes.unwrap_or(3),
-            datanodes: args.datanodes.unwrap_or(3),
+            datanodes: args.datanodes.max(imported).unwrap_or(3),
             shards: args.shards.unwrap_or(1),
             port_base: args.port_base.unwrap_or(18_000),
             kerberos: args.kerberos.then_some(protection),
             settings: args.settings.clone(),
+            hdfs: args.hdfs.clone(),
             dir: dir.to_owned(),
         }
     }
@@ -137,10 +146,12 @@ impl Shape {
         let adds_kerberos = args.kerberos && self.kerberos.is_none();
         let changes_protection = args.protection.is_some() && args.protection != self.kerberos;
         let adds_settings = args.settings.iter().any(|it| !self.settings.contains(it));
+        let changes_hdfs = args.hdfs.is_some() && args.hdfs != self.hdfs;
         for (conflicts, option, created) in [
             (adds_kerberos, "--kerberos", "without Kerberos"),
             (changes_protection, "--protection", "with another level"),
             (adds_settings, "-D", "with other settings"),
+            (changes_hdfs, "--import-hdfs", "without these directories"),
         ] {
             if conflicts {
                 bail!(

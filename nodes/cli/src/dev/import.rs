@@ -1,0 +1,250 @@
+//! `hadal dev --import-hdfs`. Hadal's own files stay in the cluster's directory, so a rollback
+//! leaves HDFS's directory exactly as it was.
+
+use super::cluster::{launch, running_nodes, stop_all, wait_ready};
+use super::layout::{Layout, NodeId};
+use super::process::spawn;
+use super::shape::UpArgs;
+use crate::common::console::Console;
+use crate::setup::takeover::{LocalNode, Step};
+use anyhow::{Context, Result, ensure};
+use hadal_config::Config;
+use hadal_import::takeover::{self, PoolChoice, Rollback, TakeoverError};
+use hadal_launcher::NodeArgs;
+use hadal_types::Role;
+use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+
+/// The directories of a whole HDFS cluster: `nn`, optionally `jn`, and `dn1`, `dn2` and so on.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct HdfsTree {
+    pub(super) root: PathBuf,
+    /// The volumes of each DataNode.
+    pub(crate) datanodes: Vec<Vec<PathBuf>>,
+}
+
+impl HdfsTree {
+    pub(crate) fn find(dir: &Path) -> Result<Self> {
+        let root = dir
+            .canonicalize()
+            .with_context(|| format!("cannot open {}", dir.display()))?;
+        let mut numbered = Vec::new();
+        for dir in subdirectories(&root)? {
+            let name = dir.file_name().unwrap_or_default().to_string_lossy();
+            if let Some(Ok(number)) = name.strip_prefix("dn").map(str::parse::<u16>) {
+                numbered.push((number, volumes(&dir)?));
+            }
+        }
+        ensure!(
+            root.join("nn").is_dir() && !numbered.is_empty(),
+            "{} does not hold an HDFS cluster: expected the directories nn, dn1, dn2 and so on",
+            root.display()
+        );
+        numbered.sort();
+        let datanodes = numbered.into_iter().map(|(_, volumes)| volumes).collect();
+        Ok(Self { root, datanodes })
+    }
+
+    /// Sets the `[import]` keys that all nodes share.
+    pub(crate) fn configure(&self, config: &mut Config) -> Result<()> {
+        config.import.namenode_dirs = volumes(&self.root.join("nn"))?;
+        if self.root.join("jn").is_dir() {
+            config.import.journalnode_dir = self.root.join("jn");
+        }
+        Ok(())
+    }
+
+    /// Gives the DataNode `id` its volumes, unless it is a later addition to the cluster.
+    pub(super) fn configure_datanode(&self, id: &str, config: &mut Config) {
+        let mut numbered = self.datanodes.iter().zip(1..);
+        let Some((volumes, _)) = numbered.find(|(_, n)| id == format!("dn{n}")) else {
+            return;
+        };
+        config.import.datanode_dirs.clone_from(volumes);
+        if volumes.len() > 1 {
+            let data = config.datanode.dirs.remove(0);
+            config
+                .datanode
+                .dirs
+                .extend((1..=volumes.len()).map(|n| data.join(n.to_string())));
+        }
+    }
+}
+
+fn subdirectories(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in dir
+        .read_dir()
+        .with_context(|| format!("cannot list {}", dir.display()))?
+    {
+        paths.push(entry?.path());
+    }
+    paths.retain(|path| path.is_dir() && !path.ends_with("lost+found"));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Returns `dir` if it is a storage directory, and otherwise the storage directories in it.
+fn volumes(dir: &Path) -> Result<Vec<PathBuf>> {
+    // An interrupted upgrade has renamed `current`. Such a volume must be refused, not overlooked.
+    let is_volume = |dir: &Path| {
+        ["current", "previous", "previous.tmp"]
+            .iter()
+            .any(|it| dir.join(it).exists())
+    };
+    let mut inner = subdirectories(dir)?;
+    inner.retain(|it| is_volume(it));
+    if is_volume(dir) || inner.is_empty() {
+        return Ok(vec![dir.into()]);
+    }
+    Ok(inner)
+}
+
+/// A development cluster that was imported from HDFS.
+pub(crate) struct ImportedCluster(Layout);
+
+impl ImportedCluster {
+    /// Returns the cluster that has `config` as its client configuration, if there is one.
+    pub(crate) fn of(config: &Path) -> Result<Option<Self>> {
+        let config = std::path::absolute(config)?;
+        let Some(dir) = config.parent().filter(|_| config.ends_with("client.toml")) else {
+            return Ok(None);
+        };
+        Ok(Layout::read(dir)?
+            .filter(|it| it.shape.hdfs.is_some())
+            .map(Self))
+    }
+
+    pub(crate) fn nodes(&self) -> Result<Vec<LocalNode>> {
+        local_nodes(&self.0)
+    }
+
+    pub(crate) fn start_if_down(&self) -> Result<()> {
+        if !running_nodes(&self.0).is_empty() {
+            return Ok(());
+        }
+        admit(&self.0)?;
+        launch(&self.0).and_then(|()| wait_ready(&self.0))
+    }
+
+    pub(crate) fn stop(&self) -> Result<()> {
+        stop_all(&self.0, Signal::SIGTERM)
+    }
+}
+
+/// Returns the nodes in startup order.
+fn local_nodes(layout: &Layout) -> Result<Vec<LocalNode>> {
+    let load = |NodeId { id, role }: NodeId| {
+        let role = match role {
+            Role::Namenode => takeover::Role::NameNode,
+            Role::Journalnode => takeover::Role::JournalNode,
+            _ => takeover::Role::DataNode,
+        };
+        let args = NodeArgs {
+            config: Some(layout.config(&id)),
+            id: Some(id.clone()),
+            set: Vec::new(),
+        };
+        let mut local = LocalNode::load(args, role)?;
+        local.is_standby = id != "nn1";
+        anyhow::Ok(local)
+    };
+    // Creating the cluster may have been interrupted.
+    let nodes = layout.nodes().into_iter();
+    nodes
+        .filter(|it| layout.config(&it.id).exists())
+        .map(load)
+        .collect()
+}
+
+/// Reports why a node would refuse to start, so that the user need not search the logs.
+fn admit(layout: &Layout) -> Result<()> {
+    for local in local_nodes(layout)? {
+        local.node.admit()?;
+    }
+    Ok(())
+}
+
+/// Like [`Layout::prepare`], but also imports HDFS's directories if the options ask for that.
+pub(super) fn prepare(args: &UpArgs) -> Result<Layout> {
+    if args.fresh {
+        release(args)?;
+    }
+    let is_new = !args.dir.exists();
+    let layout = Layout::prepare(args)?;
+    if args.hdfs.is_none() {
+        if layout.shape.hdfs.is_some() {
+            admit(&layout)?;
+        }
+        return Ok(layout);
+    }
+    let console = Console::new(false, false, false);
+    let nodes = local_nodes(&layout)?;
+    // Check every node before the first one changes anything.
+    let steps = match plan(&nodes, args.drop_unsupported, &console) {
+        Ok(steps) => steps,
+        Err(error) => {
+            // Removing a stale fence takes a rollback, which needs the cluster's configuration.
+            if is_new && !matches!(error.downcast_ref(), Some(TakeoverError::AlreadyFenced(_))) {
+                std::fs::remove_dir_all(&layout.dir)?;
+            }
+            return Err(error);
+        }
+    };
+    for ((local, step), node) in nodes.iter().zip(steps).zip(layout.nodes()) {
+        local.run(step, &console)?;
+        if node.role == Role::Journalnode {
+            spawn(&layout, &node)?;
+        }
+    }
+    Ok(layout)
+}
+
+fn plan(nodes: &[LocalNode], drop_unsupported: bool, console: &Console) -> Result<Vec<Step>> {
+    let primary = nodes.iter().find(|it| !it.is_standby);
+    let primary = &primary.context("the cluster has no NameNode")?.node;
+    let mut steps = Vec::new();
+    for local in nodes {
+        let mut pools = PoolChoice::default();
+        if !local.node.is_imported()? {
+            let imported = primary.name_dirs()?.block_pool_id;
+            pools
+                .ignored
+                .extend(local.node.pools()?.into_iter().filter(|it| *it != imported));
+        }
+        for pool in &pools.ignored {
+            ensure!(
+                drop_unsupported,
+                "the block pool {pool} belongs to another nameservice, which HDFS could no longer serve: pass --drop-unsupported to leave it unused"
+            );
+            console.line(format!("leaving out the block pool {pool}"));
+        }
+        steps.push(local.plan(drop_unsupported, &pools)?);
+    }
+    Ok(steps)
+}
+
+/// Returns HDFS's directories before `--fresh` deletes the only cluster that could do so.
+fn release(args: &UpArgs) -> Result<()> {
+    let old = Layout::read(&args.dir)?.filter(|it| it.shape.hdfs.is_some());
+    let old_tree = old.as_ref().and_then(|it| it.shape.hdfs.as_ref());
+    for tree in args.hdfs.iter().chain(old_tree) {
+        let is_inside = args
+            .dir
+            .canonicalize()
+            .is_ok_and(|it| tree.root.starts_with(it));
+        ensure!(
+            !(is_inside && tree.root.exists()),
+            "--fresh would delete HDFS's files in {}: specify another directory with --dir",
+            tree.root.display()
+        );
+    }
+    let Some(old) = &old else { return Ok(()) };
+    let nodes = local_nodes(old)?;
+    match Rollback::plan(nodes.iter().map(|it| &it.node)) {
+        Err(TakeoverError::Finalized(_)) => {}
+        rollback => rollback?.finish()?,
+    }
+    Ok(())
+}

@@ -1,0 +1,155 @@
+//! `hadal import check`.
+
+use super::{Host, ROLES};
+use crate::common::console::Console;
+use crate::common::exit::FAILED;
+use crate::common::global::Global;
+use crate::dev::HdfsTree;
+use anyhow::{Context, Result};
+use clap::Args;
+use hadal_config::Config;
+use hadal_import::site;
+use hadal_import::takeover::{Node, Role, convert_image};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+#[derive(Args, Debug)]
+pub(crate) struct CheckArgs {
+    /// Hadoop's configuration directory, or a directory for `hadal dev --import-hdfs`. By default,
+    /// the directories in Hadal's configuration are checked
+    dir: Option<PathBuf>,
+    /// Check this fsimage, for example from `hdfs dfsadmin -fetchImage`, instead of the newest one
+    #[arg(long, value_name = "FILE")]
+    image: Option<PathBuf>,
+    /// Directory to write hadal.toml and the host lists to. Existing files are kept
+    #[arg(long, value_name = "DIR", default_value = "hadal-conf")]
+    out: PathBuf,
+    /// List the files that cannot be imported, but do not count them as obstacles
+    #[arg(long)]
+    drop_unsupported: bool,
+}
+
+pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Result<i32> {
+    // The nodes of a development cluster share directories, so findings can repeat.
+    let (mut warnings, mut obstacles) = (BTreeSet::new(), BTreeSet::new());
+    let nodes: Vec<Node> = match &args.dir {
+        None => Host::load(global, None)?.nodes().cloned().collect(),
+        Some(dir) if dir.join("nn").is_dir() && !dir.join("hdfs-site.xml").exists() => {
+            let (tree, mut config) = (HdfsTree::find(dir)?, Config::default());
+            tree.configure(&mut config)?;
+            config.import.datanode_dirs = tree.datanodes.concat();
+            nodes_of(&config)?
+        }
+        Some(dir) => {
+            let options = site::Options {
+                environment: std::env::vars().collect(),
+                ..site::Options::default()
+            };
+            let translation = site::translate(dir, &options)?;
+            write(
+                &args.out,
+                Path::new("hadal.toml"),
+                &translation.toml,
+                console,
+            )?;
+            for (path, text) in &translation.files {
+                write(&args.out, path, text, console)?;
+            }
+            let nodes = nodes_of(&translation.config)?;
+            warnings.extend(translation.warnings.iter().map(ToString::to_string));
+            warnings.extend(nodes.iter().flat_map(Node::sandbox_warnings));
+            nodes
+        }
+    };
+    for node in &nodes {
+        match node
+            .check_while_running()
+            .and_then(|()| node.space_warnings())
+        {
+            Ok(found) => warnings.extend(found),
+            Err(error) => obstacles.extend([error.to_string()]),
+        }
+    }
+    let has_volumes = nodes
+        .iter()
+        .any(|it| any_exists(&it.config.import.datanode_dirs));
+    if !has_volumes {
+        warnings.insert("free space was not checked, because this host has no data directories. Deleting imported files frees no space until the import is finalized, so run this check on the DataNodes too".into());
+    }
+    match images(&nodes, args, console) {
+        Ok(Some(copies)) => obstacles.extend(check_image(&copies, args, console).err().map(|it| it.to_string())),
+        Ok(None) if has_volumes => console.line("This host has no fsimage, so only its disks were checked."),
+        Ok(None) => obstacles.extend(["no fsimage was found: run `hadal import check HADOOP_CONF_DIR` on a NameNode, or pass --image".to_owned()]),
+        Err(error) => obstacles.extend([error.to_string()]),
+    }
+    for warning in &warnings {
+        console.line(format!("warning: {warning}"));
+    }
+    for obstacle in &obstacles {
+        console.line(format!("error: {obstacle}"));
+    }
+    if !obstacles.is_empty() {
+        return Ok(FAILED);
+    }
+    console.line("No obstacles found. Save the namespace in safe mode before you stop HDFS.");
+    Ok(0)
+}
+
+fn nodes_of(config: &Config) -> Result<Vec<Node>> {
+    ROLES
+        .into_iter()
+        .map(|role| hadal_launcher::import::node(config, role))
+        .collect()
+}
+
+fn any_exists(dirs: &[PathBuf]) -> bool {
+    dirs.iter().any(|dir| dir.join("current").exists())
+}
+
+/// Returns the copies of the image to check, or `None` if this host has no NameNode.
+fn images(nodes: &[Node], args: &CheckArgs, console: &Console) -> Result<Option<Vec<PathBuf>>> {
+    if let Some(image) = &args.image {
+        return Ok(Some(vec![image.clone()]));
+    }
+    let is_namenode =
+        |it: &&Node| it.role == Role::NameNode && any_exists(&it.config.import.namenode_dirs);
+    let Some(node) = nodes.iter().find(is_namenode) else {
+        return Ok(None);
+    };
+    let names = node.name_dirs()?;
+    console.line(format!("Block pool: {}", names.block_pool_id));
+    // A running NameNode renames its segments, so the scan can fail. The import repeats it.
+    if names
+        .edits_after_image()
+        .is_ok_and(|it| it.last_change.is_some())
+    {
+        console.line("warning: HDFS has edits newer than the image, which this check does not cover. They stop the import until you run `hdfs dfsadmin -saveNamespace`");
+    }
+    Ok(Some(names.images))
+}
+
+fn check_image(copies: &[PathBuf], args: &CheckArgs, console: &Console) -> Result<()> {
+    let converted = convert_image(copies, args.drop_unsupported)?;
+    console.line(converted.report.to_string().trim_end());
+    converted
+        .view
+        .map(drop)
+        .context("the namespace has the obstacles listed above")
+}
+
+/// Writes a file to `dir`, unless that would overwrite what the operator may have edited.
+fn write(dir: &Path, file: &Path, text: &str, console: &Console) -> Result<()> {
+    let path = dir.join(file.file_name().unwrap_or_default());
+    let shown = path.display();
+    if std::fs::read(&path).is_ok_and(|old| old != text.as_bytes()) {
+        console.line(format!(
+            "warning: {shown} differs from the site files: delete it to generate it again"
+        ));
+        return Ok(());
+    }
+    std::fs::create_dir_all(dir)
+        .and_then(|()| std::fs::write(&path, text))
+        .with_context(|| format!("cannot write {shown}: choose another directory with --out"))?;
+    console.line(format!("Wrote {shown}, which belongs in /etc/hadal."));
+    Ok(())
+}

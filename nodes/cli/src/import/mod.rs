@@ -1,0 +1,159 @@
+//! `hadal import`, which takes over an HDFS cluster in place.
+
+mod check;
+mod decide;
+mod verify;
+
+use crate::common::console::Console;
+use crate::common::global::Global;
+use crate::common::session;
+use crate::dev::ImportedCluster;
+use crate::setup::takeover::LocalNode;
+use anyhow::Result;
+use clap::Subcommand;
+use hadal_import::takeover::{Node, PoolChoice, Role};
+
+const ROLES: [Role; 3] = [Role::JournalNode, Role::NameNode, Role::DataNode];
+
+/// The steps of an import, in order.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Import {
+    /// Report what would be imported and every obstacle, and generate Hadal's configuration. HDFS
+    /// can keep running
+    Check(check::CheckArgs),
+    /// Fence this host's HDFS JournalNode
+    Journalnode,
+    /// Fence this host's HDFS DataNode and index its blocks
+    Datanode {
+        /// In a federated cluster, assign a block pool to its nameservice
+        #[arg(long, value_name = "NAMESERVICE=POOL", value_parser = parse_assignment)]
+        pool: Vec<(String, String)>,
+        /// Leave a block pool on disk without serving it
+        #[arg(long, value_name = "POOL")]
+        ignore_pool: Vec<String>,
+    },
+    /// Fence this host's HDFS NameNode and convert its fsimage. Hadal's JournalNodes must be up
+    Namenode {
+        /// Node ID (optional if the configuration has only one NameNode)
+        #[arg(long)]
+        id: Option<String>,
+        /// Only fence HDFS, because this NameNode will bootstrap from the one that converts
+        #[arg(long)]
+        standby: bool,
+        /// Leave out, and list, the files that cannot be imported
+        #[arg(long, conflicts_with = "standby")]
+        drop_unsupported: bool,
+    },
+    /// Show whether the cluster can return to HDFS, and how much space that holds
+    Status,
+    /// Check this host's adopted replicas against their checksums, and report the damaged ones to
+    /// the NameNode
+    Verify {
+        /// Bytes to read per second from each disk, or 0 for no limit
+        #[arg(long, value_name = "SIZE", default_value = "100m", value_parser = parse_rate)]
+        rate: u64,
+    },
+    /// Give up the option of returning to HDFS, and free the space of deleted files
+    Finalize {
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Return the cluster to HDFS, discarding all changes since the import
+    Rollback {
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+        /// Do not contact the cluster, because Hadal cannot start or the import was interrupted
+        #[arg(long)]
+        offline: bool,
+    },
+}
+
+fn parse_assignment(text: &str) -> Result<(String, String), &'static str> {
+    let (nameservice, pool) = text.split_once('=').ok_or("expected NAMESERVICE=POOL")?;
+    Ok((nameservice.into(), pool.into()))
+}
+
+fn parse_rate(text: &str) -> Result<u64, &'static str> {
+    crate::common::humanize::parse_binary(text).ok_or("expected a size, such as 50m")
+}
+
+/// The nodes that a command acts on: those of this host, or all those of a development cluster.
+struct Host {
+    locals: Vec<LocalNode>,
+    dev: Option<ImportedCluster>,
+}
+
+impl Host {
+    fn load(global: &Global, id: Option<String>) -> Result<Self> {
+        let dev = match session::config_path(global.config.as_deref()) {
+            Some(path) => ImportedCluster::of(&path)?,
+            None => None,
+        };
+        let locals = match &dev {
+            Some(dev) => dev.nodes()?,
+            None => {
+                let args = global.daemon(id)?;
+                let load = |role| LocalNode::load(args.clone(), role);
+                ROLES.into_iter().map(load).collect::<Result<_>>()?
+            }
+        };
+        Ok(Self { locals, dev })
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.locals.iter().map(|local| &local.node)
+    }
+
+    fn import(
+        &self,
+        role: Role,
+        drop_unsupported: bool,
+        pools: &PoolChoice,
+        console: &Console,
+    ) -> Result<i32> {
+        for local in self.locals.iter().filter(|it| it.node.role == role) {
+            if self.dev.is_none() {
+                local.node.check_owner()?;
+            }
+            local.run(local.plan(drop_unsupported, pools)?, console)?;
+        }
+        Ok(0)
+    }
+}
+
+pub(crate) fn run(global: &Global, console: &Console, command: Import) -> Result<i32> {
+    let host = || Host::load(global, None);
+    let no_pools = PoolChoice::default();
+    let result = match command {
+        Import::Check(args) => check::run(global, console, &args),
+        Import::Journalnode => host()?.import(Role::JournalNode, false, &no_pools, console),
+        Import::Datanode { pool, ignore_pool } => {
+            let pools = PoolChoice {
+                assigned: pool,
+                ignored: ignore_pool,
+            };
+            host()?.import(Role::DataNode, false, &pools, console)
+        }
+        Import::Namenode {
+            id,
+            standby,
+            drop_unsupported,
+        } => {
+            let mut host = Host::load(global, id)?;
+            for local in &mut host.locals {
+                local.is_standby |= standby;
+            }
+            host.import(Role::NameNode, drop_unsupported, &no_pools, console)
+        }
+        Import::Status => decide::status(global, console),
+        Import::Verify { rate } => verify::run(global, console, &host()?, rate),
+        Import::Finalize { yes } => decide::finalize(global, console, &host()?, yes),
+        Import::Rollback { yes, offline } => {
+            decide::roll_back(global, console, &host()?, yes, offline)
+        }
+    };
+    console.flush();
+    result
+}
