@@ -112,8 +112,25 @@ impl TestCluster {
         variables: &[(&str, &str)],
         options: &'static [&'static str],
     ) -> Self {
+        let cluster = Self::unstarted(nameservices, namenodes, datanodes, variables, options);
+        cluster.up().ok();
+        cluster
+    }
+
+    /// Reserves a directory and ports. [`TestCluster::up`] then passes `options` to `hadal dev`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the directory cannot be created.
+    pub fn unstarted(
+        nameservices: u16,
+        namenodes: u16,
+        datanodes: u16,
+        variables: &[(&str, &str)],
+        options: &'static [&'static str],
+    ) -> Self {
         let dir = tempfile::tempdir().expect("cannot create a temporary directory");
-        let cluster = Self {
+        Self {
             _reaper: Reaper::over(dir.path()),
             options,
             nameservices,
@@ -125,9 +142,7 @@ impl TestCluster {
                 .map(|&(name, value)| (name.into(), value.into()))
                 .collect(),
             datanodes,
-        };
-        cluster.up().ok();
-        cluster
+        }
     }
 
     /// Runs `hadal dev --detach`, which starts any nodes that are not running.

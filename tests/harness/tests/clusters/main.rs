@@ -18,6 +18,7 @@ mod ha_write;
 mod hadoop;
 mod handbook;
 mod identity;
+mod import;
 mod journal;
 mod kerberos;
 mod large_trees;

@@ -1,0 +1,233 @@
+//! Takes over directories that were written by Apache HDFS.
+
+use data_encoding::HEXLOWER;
+use harness::{Output, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../hdfs-samples");
+const RUNBOOK: &str = include_str!("../../../../nodes/handbook/import.md");
+
+/// Unpacks a sample into the local directory `hdfs`. The cluster imports it when it starts.
+fn unpack(sample: &str, namenodes: u16) -> TestCluster {
+    let options = &[
+        "--import-hdfs",
+        "hdfs",
+        "--drop-unsupported",
+        "--journalnodes",
+        "1",
+    ];
+    let cluster = TestCluster::unstarted(1, namenodes, 3, &[], options);
+    let script = format!("mkdir hdfs; tar -C hdfs --no-same-owner -xf '{SAMPLES}/{sample}.tar.gz'");
+    cluster.script(&script).ok();
+    cluster
+}
+
+/// Hashes those of HDFS's files that match the `find` expression.
+fn hashes(cluster: &TestCluster, expression: &str) -> String {
+    let script = format!("find hdfs -type f {expression} -exec sha256sum {{}} + | sort");
+    cluster.script(&script).ok().stdout
+}
+
+#[track_caller]
+fn assert_refused(output: &Output, reason: &str) {
+    assert!(
+        output.code != 0 && output.stderr.contains(reason),
+        "{}{}",
+        output.stdout,
+        output.stderr
+    );
+}
+
+fn assert_matches_manifest(cluster: &TestCluster, sample: &str) {
+    let client = TestClient::new(cluster);
+    let dfs = client.dfs();
+    let manifest = std::fs::read_to_string(format!("{SAMPLES}/{sample}.manifest.jsonl")).unwrap();
+    for line in manifest.lines() {
+        let entry: Value = serde_json::from_str(line).unwrap();
+        let path = entry["path"].as_str().unwrap();
+        let status = client.block_on(dfs.try_file_status(path)).expect(path);
+        assert_eq!(status.is_none(), entry["type"] == "symlink", "{path}");
+        if entry["open"] == true && !path.contains("/.snapshot/") {
+            eventually("the open file is recovered", WAIT_LIMIT, || {
+                match client.block_on(dfs.list_open_files(path)) {
+                    Ok(open) if open.is_empty() => Ok(()),
+                    other => Err(format!("{other:?}")),
+                }
+            });
+        }
+        if let Some(expected) = entry["sha256"].as_str() {
+            let bytes = client.block_on(async { dfs.open(path).await?.read_to_end().await });
+            let found = HEXLOWER.encode(&Sha256::digest(bytes.expect(path)));
+            assert_eq!(found, expected, "{sample}: {path}");
+        }
+        if let Some(expected) = entry["checksum"].as_str() {
+            let found = client.block_on(dfs.file_checksum(path)).expect(path);
+            assert_eq!(
+                found.to_string().replace('\t', " "),
+                expected,
+                "{sample}: {path}"
+            );
+        }
+    }
+}
+
+#[test]
+fn samples_match_their_manifests_and_roll_back_unchanged() {
+    let _turn = take_turn();
+    for sample in ["a", "a-2.10.2", "a-2.7.7", "b", "legacy"] {
+        let cluster = unpack(sample, 1);
+        cluster
+            .script("cd hdfs; mv dn2 volume; mkdir dn2; mv volume dn2")
+            .ok();
+        let original = hashes(&cluster, "");
+        cluster.up().ok();
+        assert_matches_manifest(&cluster, sample);
+        cluster.script("echo new | hadal dfs -put - /new").ok();
+        let unconfirmed = cluster.run(&["import", "rollback"]);
+        assert_refused(&unconfirmed, "--yes");
+        assert!(unconfirmed.stdout.contains("would be lost: /new"));
+        cluster.run(&["import", "rollback", "--yes"]).ok();
+        assert_eq!(hashes(&cluster, ""), original, "{sample}");
+        assert_refused(&cluster.dev(&["--detach"]), "rolled back");
+    }
+}
+
+#[test]
+fn refused_imports_change_nothing() {
+    let stale_standby = "cd hdfs/nn/current; rm edits_* seen_txid *.md5 fsimage_*298
+        mv fsimage_*300 fsimage_0000000000000000100";
+    for (sample, damage, reason) in [
+        ("unfinalized", "", "unfinished HDFS upgrade"),
+        ("rolling", "", "unfinished HDFS rolling upgrade"),
+        ("a", "mkdir hdfs/dn3/previous", "unfinished HDFS upgrade"),
+        ("b", "", "--drop-unsupported"),
+        ("b", stale_standby, "newer than the image"),
+    ] {
+        let cluster = unpack(sample, 1);
+        cluster.script(damage).ok();
+        let original = hashes(&cluster, "");
+        assert_refused(&cluster.dev(&["--detach", "--import-hdfs", "hdfs"]), reason);
+        assert_eq!(hashes(&cluster, ""), original, "{sample}");
+    }
+}
+
+/// Runs `hadal`, and kills it when its main thread calls `fsync` for the `step`th time. Returns
+/// whether the command finished before that.
+fn survives(cluster: &TestCluster, step: u32, arguments: &str) -> bool {
+    let output = cluster.script(&format!(
+        "strace -o /dev/null -e trace=fsync -e inject=fsync:signal=KILL:when={step} hadal {arguments} || exit $?"
+    ));
+    assert!(
+        matches!(output.code, 0 | 137),
+        "step {step}: {}",
+        output.stderr
+    );
+    output.code == 0
+}
+
+#[test]
+fn killing_the_import_at_any_step_leaves_hdfs_intact() {
+    const DATA: &str = "! -name VERSION ! -name in_use.lock";
+    const IMPORT: &str = "dev --dir ../cluster --detach --import-hdfs hdfs --drop-unsupported";
+    const ROLLBACK: &str = "import rollback --offline --yes";
+    let _turn = take_turn();
+    let cluster = unpack("b", 1);
+    let (original, data) = (hashes(&cluster, ""), hashes(&cluster, DATA));
+    cluster.up().ok();
+    cluster.dfs(&["-mkdir", "/first-import"]).ok();
+    assert!((1..100).find(|&step| survives(&cluster, step, ROLLBACK)) > Some(1));
+    for step in 1..200 {
+        assert_eq!(hashes(&cluster, ""), original, "step {step}");
+        let has_finished = survives(&cluster, step, IMPORT);
+        assert_eq!(hashes(&cluster, DATA), data, "step {step}");
+        cluster.script(&format!("hadal {ROLLBACK}")).ok();
+        if has_finished {
+            break;
+        }
+    }
+    // This time, each attempt continues from the previous one.
+    assert!((1..100).find(|&step| survives(&cluster, step, IMPORT)) > Some(1));
+    assert_matches_manifest(&cluster, "b");
+    assert_eq!(cluster.dfs(&["-test", "-e", "/first-import"]).code, 1);
+
+    cluster.dfs(&["-mkdir", "/kept"]).ok();
+    cluster.dev(&["down"]).ok();
+    cluster.up().ok();
+    cluster.dfs(&["-test", "-e", "/kept"]).ok();
+    assert_eq!(hashes(&cluster, DATA), data);
+}
+
+/// Stands in for a host that runs only the node `$ID`.
+const HOST: &str = r#"
+export HADAL_CONFIG=../cluster/conf/$ID.toml HADOOP_CONF_DIR=.
+sudo() { if [ "$1" = -u ]; then shift 2; fi; "$@"; }
+systemctl() { hadal dev --dir ../cluster "${1/enable/start}" "$ID"; }
+"#;
+
+/// Runs each code block marked `sh on=HOSTS` on those hosts.
+fn follow(cluster: &TestCluster, text: &str) {
+    for block in text.split("```sh on=").skip(1) {
+        let (hosts, rest) = block.split_once('\n').unwrap();
+        let (script, _) = rest.split_once("```").unwrap();
+        let ids = match hosts {
+            "active" => "nn1",
+            "standbys" => "nn2",
+            "journalnodes" => "jn1",
+            "datanodes" => "dn1 dn2 dn3",
+            "all" => "dn1 dn2 dn3 nn2 nn1 jn1",
+            _ => panic!("unknown hosts: {hosts}"),
+        };
+        if script.contains("-safemode wait") {
+            // Unlike systemd, the stand-in does not wait until a node is ready.
+            cluster.dev(&["--detach"]).ok();
+        }
+        for id in ids.split(' ') {
+            let output = cluster.script(&format!("ID={id}{HOST}{script}"));
+            assert_eq!(
+                output.code, 0,
+                "{id}: {script}{}{}",
+                output.stdout, output.stderr
+            );
+        }
+    }
+}
+
+#[test]
+fn runbook_imports_rolls_back_and_finalizes() {
+    let _turn = take_turn();
+    let cluster = unpack("legacy", 2);
+    let original = hashes(&cluster, "");
+    // This leaves certificates and a configuration for each host.
+    cluster.up().ok();
+    cluster.run(&["import", "rollback", "--yes"]).ok();
+    let hdfs = cluster.local("hdfs").display().to_string();
+    let properties = [
+        ("fs.defaultFS", "hdfs://localhost:8020".to_owned()),
+        ("dfs.namenode.name.dir", format!("{hdfs}/nn")),
+        ("dfs.datanode.data.dir", format!("{hdfs}/dn1")),
+    ]
+    .map(|(key, value)| format!("<property><name>{key}</name><value>{value}</value></property>"))
+    .concat();
+    for file in ["core-site.xml", "hdfs-site.xml"] {
+        cluster.write_local(file, format!("<configuration>{properties}</configuration>"));
+    }
+
+    let (import, rest) = RUNBOOK.split_once("## Return to HDFS").unwrap();
+    let (rollback, finalize) = rest.split_once("## Finalize").unwrap();
+    follow(&cluster, import);
+    follow(&cluster, rollback);
+    assert_eq!(hashes(&cluster, ""), original);
+    let start = || cluster.script(&format!("ID=dn1{HOST}hadal datanode --id dn1"));
+    assert_refused(&start(), "rolled back");
+    std::fs::remove_dir_all(cluster.data("dn1")).unwrap();
+    assert_refused(&start(), "still belongs to HDFS");
+
+    follow(&cluster, import);
+    follow(&cluster, finalize);
+    assert_refused(
+        &cluster.run(&["import", "rollback", "--offline", "--yes"]),
+        "finalized",
+    );
+    assert_matches_manifest(&cluster, "legacy");
+}
