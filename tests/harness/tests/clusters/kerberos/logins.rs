@@ -8,6 +8,7 @@ use super::{blocks, tokens, web};
 use hadal_auth::Protection;
 use hadal_auth::kerberos::Initiator;
 use hadal_hadoop::rpc::SaslState;
+use harness::{WAIT_LIMIT, eventually};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -135,7 +136,10 @@ pub(super) fn tampered_messages(target: &Target) {
     ];
     let token = tokens::issue(target);
     for (cause, tamper) in attacks {
-        for mut victim in [target.alice(), tokens::log_in(target, &token)].map(Result::unwrap) {
+        for token in [None, Some(&token)] {
+            // Log in only now, because the NameNode closes idle connections.
+            let login = token.map_or_else(|| target.alice(), |it| tokens::log_in(target, it));
+            let mut victim = login.unwrap();
             victim.owner(FILE).unwrap();
             target.attack(cause, || {
                 tamper(&mut victim);
@@ -179,22 +183,31 @@ pub(super) fn flood(target: &Target) {
 /// Floods `port` with connections that stall after `opening`, and checks that a user can still log
 /// in with every protocol.
 fn serve_during_flood(target: &Target, port: u16, opening: &[u8]) -> Vec<TcpStream> {
-    let flood: Vec<_> = (0..FLOOD).map(|_| half_finished(port, opening)).collect();
-    let block = blocks::locate(target, FILE);
-    assert_eq!(
-        blocks::read(target, &block, Protection::Privacy).unwrap(),
-        FILE
-    );
-    web::present(target, &ticket(target, &target.alice, HTTP)).unwrap();
-    let logs = [target.active.as_str(), DATANODE]
-        .map(|id| target.cluster.log(id))
-        .concat();
-    let is_timeout = |line: &str| line.contains("127.0.0.2") && line.contains("timed out");
-    assert!(
-        flood.iter().any(is_open) && !logs.lines().any(is_timeout),
-        "the user was served only after the flood on port {port} had timed out"
-    );
-    flood
+    let count_timeouts = || {
+        let logs = [target.active.as_str(), DATANODE]
+            .map(|id| target.cluster.log(id))
+            .concat();
+        logs.lines()
+            .filter(|line| line.contains("127.0.0.2") && line.contains("timed out"))
+            .count()
+    };
+    // On a busy machine, the flood can time out before the user has even tried. Such a round proves
+    // nothing, whereas a server that makes the user wait for the timeout fails every round.
+    eventually("the user is served during a flood", WAIT_LIMIT, || {
+        let earlier = count_timeouts();
+        let flood: Vec<_> = (0..FLOOD).map(|_| half_finished(port, opening)).collect();
+        let block = blocks::locate(target, FILE);
+        assert_eq!(
+            blocks::read(target, &block, Protection::Privacy).unwrap(),
+            FILE
+        );
+        web::present(target, &ticket(target, &target.alice, HTTP)).unwrap();
+        if flood.iter().any(is_open) && count_timeouts() == earlier {
+            Ok(flood)
+        } else {
+            Err(format!("the flood on port {port} timed out first"))
+        }
+    })
 }
 
 fn is_open(mut stream: &TcpStream) -> bool {

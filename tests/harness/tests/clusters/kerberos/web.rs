@@ -83,6 +83,7 @@ pub(super) fn present(target: &Target, ticket: &[u8]) -> Outcome {
 }
 
 pub(super) fn anonymous_requests(target: &Target) {
+    // This must come first: the requests below use up the log's rate limit for this cause.
     target.attack("proto=webhdfs", || {
         mkdirs(target, LOOT, "user.name=hdfs", &[])
     });
