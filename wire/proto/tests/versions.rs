@@ -1,5 +1,8 @@
-//! Checks that the version 1 encoding never changes and that it omits additions from later
-//! versions.
+//! Checks that released encodings never change and that they omit additions from later versions.
+
+// The decoded samples include the fields that only debug builds have.
+#[cfg(debug_assertions)]
+mod frozen;
 
 use bytes::Bytes;
 use hadal_proto::client::{ClientCall, HadoopProtocol, Login, ProxiedClient, Request};

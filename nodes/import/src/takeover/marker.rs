@@ -113,3 +113,24 @@ pub(super) fn empty_if_rolled_back(dir: &Path) -> Result<bool> {
     };
     empty().map(|()| true).map_err(io_error(dir))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marker_encoding_is_stable() {
+        for (stage, name) in [
+            (Stage::Importing, "importing"),
+            (Stage::Imported, "imported"),
+            (Stage::Finalized, "finalized"),
+            (Stage::RolledBack, "rolled_back"),
+        ] {
+            let text = r#"{"stage":"STAGE","last_changes":{"7":300},"pools":{"BP-1":"lake"}}"#;
+            let text = text.replace("STAGE", name);
+            let marker: Marker = serde_json::from_str(&text).unwrap();
+            assert_eq!(marker.stage, stage);
+            assert_eq!(serde_json::to_string(&marker).unwrap(), text);
+        }
+    }
+}

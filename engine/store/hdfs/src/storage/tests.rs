@@ -95,3 +95,15 @@ fn interrupted_fence_can_be_completed_or_undone() {
         }
     }
 }
+
+/// A later release must recognize this fence, or it could not return the directory to HDFS.
+#[test]
+fn fence_text_is_stable() {
+    let fenced = b"cTime=0
+
+# Hadal has taken over this directory. Starting HDFS on it would destroy data.
+layoutVersion=fenced by Hadal, see hadal import rollback
+cTime=fenced by Hadal, see hadal import rollback
+";
+    assert_eq!(super::fence::strip_fence(fenced), b"cTime=0\n");
+}

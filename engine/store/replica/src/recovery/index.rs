@@ -162,3 +162,63 @@ pub(crate) async fn read<D: Disk>(
         offset += FRAME as u64;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layout::geometry::{Geometry, SlotClass};
+    use crate::replica::file::{FileSnapshot, TailRef};
+    use hadal_types::{Block, BlockId, GenerationStamp};
+
+    /// During an upgrade, one release reads another's index. These bytes were derived from the
+    /// format description, and may change only along with [`MAGIC`].
+    #[test]
+    fn restart_index_encoding_is_stable() {
+        let hex = "65703efe51000000484144414c49583105010203040595765dbb3a7b9d551301e9078827\
+                   020000800480804000000103040095765dbb3a7b9d551e01e90788270200018004808040\
+                   0000730080a00188078040060209018807";
+        let mut frame = data_encoding::HEXLOWER.decode(hex.as_bytes()).unwrap();
+        frame.resize(FRAME, 0);
+        let mut found = Vec::new();
+        let marks = decode_frame(&frame, [1, 2, 3], &mut |replica| found.push(replica));
+        assert_eq!(marks, Some((4, 5)));
+
+        let geometry = Geometry::new(512, 1 << 20).unwrap();
+        let slot = IdleLocation::Slot {
+            geometry,
+            extent: (SlotClass(1), 3),
+            slot: 4,
+            overstated: None,
+        };
+        let file = FileSnapshot {
+            data_length: 5000,
+            meta_length: 20480,
+            in_place: 4096,
+            tail: Some(TailRef {
+                slot: 2,
+                sequence: 9,
+                unit: 1,
+                bytes: 904,
+            }),
+            durable_tail: Some(2),
+            next_page: 1,
+            name_durable: true,
+            tail_floor: 6,
+            direct_end: 8192,
+            was_scanned: true,
+            ..FileSnapshot::default()
+        };
+        let expected = [slot, IdleLocation::File(geometry, file)].map(|location| IdleReplica {
+            volume: 1,
+            block: Block {
+                id: BlockId(7),
+                generation_stamp: GenerationStamp(1001),
+                length: 5000,
+            },
+            instance: 2,
+            durable: 5000,
+            location,
+        });
+        assert_eq!(found, expected);
+    }
+}

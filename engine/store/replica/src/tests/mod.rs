@@ -5,6 +5,7 @@ mod caching;
 mod crash;
 mod directory;
 mod flow;
+mod frozen;
 mod index;
 mod loans;
 mod matrix;

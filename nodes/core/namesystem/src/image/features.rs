@@ -303,3 +303,22 @@ pub(super) fn load(
     }
     Ok(())
 }
+
+#[cfg(test)]
+#[path = "../../../../../wire/proto/tests/frozen/samples.rs"]
+mod samples;
+
+#[cfg(test)]
+mod tests {
+    extern crate std;
+
+    use super::Fact;
+    use super::samples::{RoundTrip, decode_all, round_trip};
+
+    #[test]
+    fn fact_encodings_are_stable() {
+        let check: RoundTrip = round_trip::<Fact>;
+        let decoded = decode_all(include_str!("frozen_facts.txt"), &[("Fact", check)]);
+        expect_test::expect_file!["frozen_facts.txt"].assert_eq(&decoded);
+    }
+}
