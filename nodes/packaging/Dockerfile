@@ -15,6 +15,7 @@ RUN cargo build --profile dist --locked --package hadal && strip --strip-debug t
 
 FROM ${RUNTIME_IMAGE}
 COPY --from=build /source/target/dist/hadal /usr/bin/hadal
+COPY --from=build /source/LICENSE /source/nodes/packaging/NOTICE /usr/share/doc/hadal/
 # Hadal loads the Kerberos library at run time, and only if security.kerberos is on.
 RUN ldconfig -p | grep -q libgssapi_krb5.so.2 \
  || { apt-get update && apt-get install --yes --no-install-recommends libgssapi-krb5-2 && rm -rf /var/lib/apt/lists/*; }
