@@ -1,5 +1,6 @@
 //! Adds the replicas that HDFS left on the volumes to the map at startup.
 
+use super::startup::rank;
 use crate::adopted::IndexEntry;
 use crate::adopted::tombstones::Fate;
 use crate::replica::adopted::{AdoptedFiles, AdoptedReplica};
@@ -70,12 +71,15 @@ impl<D: Disk> ReplicaStore<D> {
         // Either HDFS had the block on two volumes, or a crash interrupted a copy.
         if let Ok(other) = self.find(block.id) {
             report.removed += 1;
-            let rank = (block.generation_stamp, state, block.length);
-            if (other.stamp(), other.state(), other.block().length) >= rank {
+            // A copy whose sync failed passes verification in the page cache, but may never reach
+            // the device. It must not replace the original, unless a tombstone is damaged.
+            let is_unconfirmed =
+                Rc::ptr_eq(&other.volume, volume) && report.damaged_tombstones == 0;
+            let order = rank(other.block(), other.state()).cmp(&rank(block, state));
+            if order.is_gt() || (order.is_eq() && !is_unconfirmed) {
                 return volume.set_fate(block, Fate::Deleted).await;
             }
-            let deleted = self.delete_replica(&other).await?;
-            self.collect(deleted).await?;
+            self.purge_replica(&other).await?;
         }
         if entry.is_open {
             return Box::pin(self.adopt_open(volume, block, report)).await;
@@ -103,8 +107,7 @@ impl<D: Disk> ReplicaStore<D> {
             return volume.set_fate(block, Fate::Deleted).await;
         };
         if let Ok(partial) = self.find(block.id) {
-            let deleted = self.delete_replica(&partial).await?;
-            self.collect(deleted).await?;
+            self.purge_replica(&partial).await?;
         }
         let what = match &error {
             StoreError::Corrupt { what, .. } => *what,

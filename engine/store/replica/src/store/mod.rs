@@ -397,6 +397,12 @@ impl<D: Disk> ReplicaStore<D> {
         self.delete_locked(replica, guard).await
     }
 
+    /// Deletes a replica and reclaims its space.
+    async fn purge_replica(&self, replica: &Rc<Replica<D>>) -> Result<(), StoreError> {
+        let deleted = self.delete_replica(replica).await?;
+        self.collect(deleted).await
+    }
+
     async fn delete_locked(
         &self,
         replica: &Rc<Replica<D>>,

@@ -160,8 +160,7 @@ impl<D: Disk> ReplicaMove<D> {
 
     /// Removes the copy.
     pub async fn abort(&self) -> Result<(), StoreError> {
-        let deleted = self.store.delete_replica(&self.copy).await?;
-        self.store.collect(deleted).await
+        self.store.purge_replica(&self.copy).await
     }
 }
 

@@ -18,7 +18,7 @@ use crate::{
 };
 use futures_util::future::join_all;
 use hadal_env::{Disk, File, OpenOptions};
-use hadal_types::{BlockId, ReplicaState};
+use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
@@ -221,23 +221,26 @@ impl<D: Disk> ReplicaStore<D> {
         other: Option<Rc<Replica<D>>>,
         report: &mut StartupReport,
     ) -> Result<(), StoreError> {
-        let rank =
-            |replica: &Replica<D>| (replica.stamp(), replica.state(), replica.block().length);
         if let Some(other) = other {
             // The block exists on two volumes, for example because one of them was unplugged for a
             // while. Keep the better replica.
             report.removed += 1;
-            let loser = if rank(&other) >= rank(&replica) {
-                self.inner.map.borrow_mut().insert(other);
-                replica
-            } else {
-                other
-            };
-            let deleted = self.delete_replica(&loser).await?;
-            self.collect(deleted).await?;
+            let loser =
+                if rank(other.block(), other.state()) >= rank(replica.block(), replica.state()) {
+                    self.inner.map.borrow_mut().insert(other);
+                    replica
+                } else {
+                    other
+                };
+            self.purge_replica(&loser).await?;
         }
         Ok(())
     }
+}
+
+/// Orders the replicas of one block from worst to best.
+pub(super) fn rank(block: Block, state: ReplicaState) -> (GenerationStamp, ReplicaState, u64) {
+    (block.generation_stamp, state, block.length)
 }
 
 /// Makes a version durable in its current state, including its directory entries.

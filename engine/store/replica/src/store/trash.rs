@@ -286,8 +286,7 @@ impl<D: Disk> ReplicaStore<D> {
                 remove(volume, trashed).await?;
                 return Ok(false);
             }
-            let deleted = self.delete_replica(&live).await?;
-            self.collect(deleted).await?;
+            self.purge_replica(&live).await?;
         }
         Ok(true)
     }

@@ -152,8 +152,7 @@ impl<D: Disk> ReplicaWriter<D> {
         let mut guard = self.hold().await?;
         if self.replica.meta.borrow().state == ReplicaState::Temporary {
             drop(guard);
-            let deleted = self.store.delete_replica(&self.replica).await?;
-            return self.store.collect(deleted).await;
+            return self.store.purge_replica(&self.replica).await;
         }
         let flushed = guard
             .as_mut()

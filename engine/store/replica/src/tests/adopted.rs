@@ -1,7 +1,9 @@
 //! Tests for the replicas that were adopted from HDFS.
 
 use super::*;
-use crate::adopted::{FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover};
+use crate::adopted::{
+    FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover, TOMBSTONES_FILE,
+};
 use crate::testing::{Fault, Keep, block_on};
 use crate::{Borrower, LentData, Recall, VerifyOutcome};
 use hadal_types::{CrcType, TxId, WriterCrc};
@@ -238,6 +240,25 @@ fn hdfs_file_is_lent_and_recalled_before_an_append() {
         assert_eq!(loan.checksums, [crc32fast::hash(&data(1, 90))]);
         store.append(block(1, 10, 90), gs(11), 0).await.unwrap();
         assert_eq!(reader.0.get(), Some(&Recall::Changed));
+    });
+}
+
+#[test]
+fn copy_replaces_the_original_only_if_a_tombstone_was_written() {
+    block_on(async {
+        let disk = TestDisk::default();
+        Hdfs::new(&disk, 1).add(entry(1, 900));
+        let (store, _) = open(&disk, small()).await;
+        store.copy_up(id(1)).await.unwrap();
+        let log = volume(1).dir.join(TOMBSTONES_FILE);
+        let (unwritten, damaged) = (disk.after_crash(Keep::All), disk.after_crash(Keep::All));
+        unwritten.edit(&log, |it| it.fill(0));
+        damaged.flip(&log, 9, 1);
+        for (disk, is_adopted) in [(unwritten, true), (damaged, false)] {
+            let (store, _) = open(&disk, small()).await;
+            assert_eq!(store.is_adopted(id(1)), is_adopted);
+            assert_eq!(read_all(&store, 1).await.unwrap(), data(1, 900));
+        }
     });
 }
 
