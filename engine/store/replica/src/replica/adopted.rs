@@ -11,6 +11,7 @@ use futures_util::lock::Mutex;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Block, CrcType, WriterCrc};
 use std::cell::{Cell, OnceCell, RefCell};
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
@@ -179,6 +180,10 @@ impl<D: Disk> AdoptedReplica<D> {
         match self.volume.disk.open(path, options).await {
             Err(error) if error.is_not_found() => {
                 Err(corrupt(self.block, "replica file is missing"))
+            }
+            // One file with the wrong owner must not take the whole volume out of service.
+            Err(error) if error.source.kind() == ErrorKind::PermissionDenied => {
+                Err(StoreError::Disk(error))
             }
             other => self.volume.check(other),
         }

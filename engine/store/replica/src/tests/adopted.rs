@@ -262,6 +262,24 @@ fn copy_replaces_the_original_only_if_a_tombstone_was_written() {
     });
 }
 
+#[test]
+fn file_that_cannot_be_unlinked_does_not_hold_up_the_others() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let mut hdfs = Hdfs::new(&disk, 1);
+        let [stuck, _] = hdfs.add(entry(1, 900));
+        hdfs.add(entry(2, 900));
+        let (store, _) = open(&disk, small()).await;
+        for n in [1, 2] {
+            let deleted = store.delete(id(n), gs(10)).await.unwrap();
+            store.collect(deleted).await.unwrap();
+        }
+        disk.break_path(&stuck);
+        assert!(store.finalize_import().await.is_err());
+        assert_eq!(hdfs_files(&disk).into_keys().collect::<Vec<_>>(), [stuck]);
+    });
+}
+
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
 async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;

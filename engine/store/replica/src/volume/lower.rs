@@ -313,14 +313,16 @@ impl<D: Disk> Volume<D> {
             other => other,
         };
         let mut dirs = BTreeSet::new();
+        let mut outcome: Result<(), DiskError> = Ok(());
         for mut path in paths {
-            allow_missing(self.disk.remove_file(&path).await)?;
+            // Keep going, or every retry would stop at the same file.
+            outcome = outcome.and(allow_missing(self.disk.remove_file(&path).await));
             path.pop();
             dirs.insert(path);
         }
         for dir in dirs {
             allow_missing(self.disk.sync_dir(&dir).await)?;
         }
-        Ok(())
+        outcome.map_err(StoreError::Disk)
     }
 }
