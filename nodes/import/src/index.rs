@@ -54,7 +54,7 @@ pub struct Skipped {
     pub reason: Reason,
 }
 
-/// Why a file is skipped. Finalizing removes the file, unless the reason is `Unknown`.
+/// Why a file is skipped. Finalizing removes the file, unless the reason is `NoMeta` or `Unknown`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum Reason {
@@ -139,7 +139,8 @@ async fn scan_volume(volume: &Volume) -> Result<VolumeScan> {
     for file in &mut skipped {
         let path = file.path.clone();
         file.path = root.join(&path);
-        if file.reason != Reason::Unknown {
+        // A block file without checksums may be the last copy of its data.
+        if !matches!(file.reason, Reason::NoMeta | Reason::Unknown) {
             let bytes = fs::metadata(&file.path).map_or(0, |it| it.len());
             leftovers.push(Leftover { path, bytes });
         }

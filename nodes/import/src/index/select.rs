@@ -69,7 +69,12 @@ pub(super) fn pair(dir: &Path, mut listing: Listing, layout: Layout) -> Found {
     let halves = unpaired
         .into_keys()
         .map(|id| entry(id, GenerationStamp(0), 0).paths(layout).0);
-    found.skip(halves, Reason::NoMeta);
+    let reason = if is_temporary {
+        Reason::Temporary
+    } else {
+        Reason::NoMeta
+    };
+    found.skip(halves, reason);
     found.skip(
         listing.others.iter().map(|name| dir.join(name)),
         Reason::Unknown,

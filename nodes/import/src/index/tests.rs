@@ -66,5 +66,5 @@ fn every_file_is_either_indexed_or_reported() {
             StaleMeta, NoMeta, NoData, Duplicate, Duplicate, Unknown, Temporary, Temporary
         ]
     );
-    assert_eq!(index.leftovers.len(), reasons.len() - 1);
+    assert_eq!(index.leftovers.len(), reasons.len() - 2);
 }

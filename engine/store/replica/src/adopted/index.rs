@@ -53,7 +53,7 @@ pub struct IndexEntry {
     pub dir: Option<PathBuf>,
 }
 
-/// A file to remove at finalization, such as a duplicate, half of a pair, or an incomplete copy.
+/// A file to remove at finalization, such as a duplicate, a stray meta file or a partial copy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leftover {
     /// Relative to [`Index::root`].
