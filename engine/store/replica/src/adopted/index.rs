@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use store_record::checksum::crc32c;
 
 const MAGIC: &[u8; 8] = b"HADALIX1";
+const ENTRY_BYTES_MIN: usize = 25;
 const IS_OPEN: u8 = 1;
 const HAS_DIR: u8 = 2;
 
@@ -135,8 +136,10 @@ impl Index {
         let root = get_path(&mut input)?;
         let layout = Layout::from_version(input.try_get_i32_le()?);
         let layout = layout.ok_or(FormatError("unknown layout version"))?;
-        let (mut replicas, mut leftovers) = (Vec::new(), Vec::new());
-        for _ in 0..input.try_get_u64_le()? {
+        let count = input.try_get_u64_le()?;
+        let mut replicas = Vec::with_capacity((count as usize).min(input.len() / ENTRY_BYTES_MIN));
+        let mut leftovers = Vec::new();
+        for _ in 0..count {
             let hdfs_id = input.try_get_i64_le()?;
             let stamp = GenerationStamp(input.try_get_u64_le()?);
             let (length, flags) = (input.try_get_u64_le()?, input.try_get_u8()?);

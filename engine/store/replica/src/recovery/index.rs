@@ -28,7 +28,7 @@ use store_record::checksum::crc32c;
 
 const NAME_PREFIX: &str = "del_index_";
 /// Change this whenever the records change. Other releases then ignore the index.
-const MAGIC: u64 = u64::from_le_bytes(*b"HADALIX1");
+const MAGIC: u64 = u64::from_le_bytes(*b"HADALRX1");
 const FRAME: usize = if cfg!(test) { 512 } else { 64 << 10 };
 const FRAME_PREFIX: usize = 8;
 

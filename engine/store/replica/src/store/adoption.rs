@@ -11,7 +11,7 @@ use crate::volume::trashed::Trashed;
 use crate::{CorruptReplica, CreateSpec, ReplicaStore, ReplicaWriter, StartupReport, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
-use hadal_types::{Block, ReplicaState};
+use hadal_types::{Block, ReplicaState, mix};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -31,7 +31,7 @@ impl<D: Disk> ReplicaStore<D> {
         volume: &Rc<Volume<D>>,
         report: &mut StartupReport,
     ) -> Result<(), StoreError> {
-        let Some((entries, tombstones)) = volume.open_lower().await? else {
+        let Some((mut entries, tombstones)) = volume.open_lower().await? else {
             return Ok(());
         };
         report.damaged_tombstones += tombstones.damaged;
@@ -44,6 +44,8 @@ impl<D: Disk> ReplicaStore<D> {
                 || tombstones.contains(corrupt.id)
                 || !entries.iter().any(|it| it.block().id == corrupt.id)
         });
+        // Inserting in the map's order avoids several cache misses per replica.
+        entries.sort_unstable_by_key(|it| mix(it.block().id));
         for entry in entries {
             let block = entry.block();
             match tombstones.fate(block.id) {

@@ -119,7 +119,7 @@ impl<D: Disk> ReplicaStore<D> {
         let Some(lower) = volume.shared.lower.get() else {
             return Ok(());
         };
-        blocks.sort_unstable_by_key(|it| lower.layout.subdirs(it.id.signed()));
+        lower.sort_by_directory(&mut blocks);
         let (mut listed, mut listing) = (PathBuf::new(), Vec::new());
         for block in blocks {
             let [data, meta] = lower.paths(block);

@@ -29,7 +29,7 @@ const UNLINK_BATCH: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct LowerLayer {
     pub(crate) root: PathBuf,
-    pub(crate) layout: Layout,
+    layout: Layout,
     /// The few replicas whose paths do not follow from their block.
     exceptions: BTreeMap<BlockId, IndexEntry>,
     log_end: AtomicU64,
@@ -80,6 +80,17 @@ impl LowerLayer {
         let entry = self.exceptions.get(&block.id).unwrap_or(&usual);
         let (data, meta) = entry.paths(self.layout);
         [self.root.join(data), self.root.join(meta)]
+    }
+
+    /// Groups replicas by directory, so that each directory is listed or synced only once.
+    pub(crate) fn sort_by_directory(&self, blocks: &mut [Block]) {
+        blocks.sort_unstable_by_key(|block| {
+            let dir = self
+                .exceptions
+                .get(&block.id)
+                .and_then(|it| it.dir.as_deref());
+            (dir, self.layout.subdirs(block.id.signed()))
+        });
     }
 
     fn garbage(&self) -> MutexGuard<'_, Garbage> {
@@ -266,7 +277,7 @@ impl<D: Disk> Volume<D> {
             let kept = garbage.replicas.len().saturating_sub(limit);
             garbage.replicas.split_off(kept)
         };
-        blocks.sort_unstable_by_key(|it| lower.layout.subdirs(it.id.signed()));
+        lower.sort_by_directory(&mut blocks);
         let mut outcome = Ok(());
         for batch in blocks.chunks(UNLINK_BATCH) {
             outcome = outcome.and(self.unlink_batch(batch).await);
