@@ -120,6 +120,15 @@ impl Node {
         if denied == roots.len() {
             self.check_owner()?;
         }
+        if self.role == Role::DataNode {
+            // A rollback with another cluster's configuration would not see the locks above.
+            for root in &roots {
+                match lock(root, File::try_lock_shared) {
+                    Err(TakeoverError::Io { .. }) => {}
+                    locked => locks.push(locked?),
+                }
+            }
+        }
         Ok(Admission { _locks: locks })
     }
 
@@ -238,8 +247,8 @@ impl Node {
     }
 }
 
-/// Locks one of Hadal's directories. The daemons' own lock files are not enough, because a daemon
-/// takes those only after it has been admitted.
+/// Locks a directory. The daemons' own lock files are not enough, because a daemon takes those only
+/// after it has been admitted.
 fn lock(dir: &Path, try_lock: fn(&File) -> Result<(), TryLockError>) -> Result<File> {
     let file = File::open(dir).map_err(io_error(dir))?;
     match try_lock(&file) {

@@ -244,6 +244,8 @@ fn release(args: &UpArgs) -> Result<()> {
     let nodes = local_nodes(old)?;
     match Rollback::plan(nodes.iter().map(|it| &it.node)) {
         Err(TakeoverError::Finalized(_)) => {}
+        // This cluster does not hold the directories, so any fence on them is another one's.
+        Ok(rollback) if rollback.hadal_dirs().is_empty() || rollback.is_decided()? => {}
         rollback => rollback?.finish()?,
     }
     Ok(())

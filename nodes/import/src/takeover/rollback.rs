@@ -74,6 +74,9 @@ impl<'a> Rollback<'a> {
             locks.push(lock(dir, File::try_lock)?);
             node.check_not_finalized(dir)?;
         }
+        for root in &self.hdfs_dirs {
+            locks.push(lock(root, File::try_lock)?);
+        }
         let hdfs_locks = lock_hdfs(self.hdfs_dirs.iter().cloned().collect())?;
         self.fence_hadal()?;
         Ok(hdfs_locks.iter().try_for_each(Lock::unfence)?)

@@ -151,6 +151,14 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     assert_matches_manifest(&cluster, "b");
     assert_eq!(cluster.dfs(&["-test", "-e", "/first-import"]).code, 1);
 
+    // A second cluster must not take the directories, or remove the first one's fence.
+    let second = "hadal dev --dir second --fresh --detach --import-hdfs hdfs --drop-unsupported";
+    for _ in 0..2 {
+        assert_refused(&cluster.script(second), "another Hadal cluster");
+    }
+    let unfence = format!("hadal {ROLLBACK} --config second/client.toml");
+    assert_refused(&cluster.script(&unfence), "is in use");
+
     cluster.dfs(&["-mkdir", "/kept"]).ok();
     cluster.dev(&["down"]).ok();
     cluster.up().ok();
