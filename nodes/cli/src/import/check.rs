@@ -62,6 +62,12 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
         }
     };
     for node in &nodes {
+        if node.role == Role::DataNode
+            && any_exists(&node.config.import.datanode_dirs)
+            && let Err(error) = hadal_launcher::datanode_rack(&node.config)
+        {
+            warnings.insert(format!("the import will refuse this DataNode: {error:#}"));
+        }
         match node
             .check_while_running()
             .and_then(|()| node.space_warnings())

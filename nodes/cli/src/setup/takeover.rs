@@ -3,7 +3,7 @@
 
 use crate::common::console::Console;
 use crate::common::humanize::report_size;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use hadal_import::takeover::{DatanodePlan, NamenodePlan, Node, PoolChoice, Role};
 use hadal_launcher::NodeArgs;
 use hadal_launcher::import::{import_namenode, load_node};
@@ -38,11 +38,20 @@ impl LocalNode {
     pub(crate) fn plan(&self, drop_unsupported: bool, pools: &PoolChoice) -> Result<Step> {
         let node = &self.node;
         if node.is_imported()? {
+            let converts = node.role == Role::NameNode && !self.is_standby;
+            ensure!(
+                !converts || node.config.namenode.dir.join("VERSION").exists(),
+                "this NameNode was imported with --standby, and has no namespace yet: bootstrap it, or run `hadal import rollback --offline` on this host and import it again"
+            );
             return Ok(Step::Done);
         }
         Ok(match node.role {
             Role::JournalNode => node.check().map(|()| Step::Journalnode)?,
-            Role::DataNode => Step::Datanode(node.plan_datanode(pools)?),
+            Role::DataNode => {
+                // HDFS needs the rack script only on NameNodes, so this host may well lack it.
+                hadal_launcher::datanode_rack(&node.config)?;
+                Step::Datanode(node.plan_datanode(pools)?)
+            }
             Role::NameNode if self.is_standby => node.check().map(|()| Step::Standby)?,
             Role::NameNode => Step::Namenode(Box::new(node.plan_namenode(drop_unsupported)?)),
         })

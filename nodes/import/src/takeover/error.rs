@@ -54,7 +54,7 @@ pub enum TakeoverError {
     #[error("the import into {0} was finalized, so the cluster cannot return to HDFS")]
     Finalized(PathBuf),
     #[error(
-        "HDFS has edits newer than the image (txid {edit}, but the image ends at {image}): start HDFS, run `hdfs dfsadmin -safemode enter` and `hdfs dfsadmin -saveNamespace`, and import on the NameNode that was active"
+        "HDFS has edits newer than the image (txid {edit}, but the image ends at {image}): undo any steps that have succeeded with `hadal import rollback --offline`, start HDFS, run `hdfs dfsadmin -safemode enter` and `hdfs dfsadmin -saveNamespace`, and import on the NameNode that was active"
     )]
     NewerEdits { image: u64, edit: u64 },
     #[error("the namespace cannot be imported:\n{0}")]
