@@ -140,7 +140,7 @@ pub(super) fn finalize(global: &Global, console: &Console, host: &Host, yes: boo
     with_cluster(global, console, async |all| {
         if is_open(all, ImportPhase::Abandoned)? {
             all.iter().for_each(|it| print_status(it, console));
-            console.line("Finalizing permanently removes the files that were deleted or left out.");
+            console.line("Finalizing permanently removes the data of deleted files, and of all files that --drop-unsupported left out, including those in encryption zones.");
             confirm(console, yes, "Give up the option of returning to HDFS?")?;
             for imported in all {
                 imported.dfs.finalize_import().await?;

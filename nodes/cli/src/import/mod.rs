@@ -40,7 +40,8 @@ pub(crate) enum Import {
         /// Only fence HDFS, because this NameNode will bootstrap from the one that converts
         #[arg(long)]
         standby: bool,
-        /// Leave out, and list, the files that cannot be imported
+        /// Leave out, and list, the files that cannot be imported, including encryption zones.
+        /// Finalizing deletes their data
         #[arg(long, conflicts_with = "standby")]
         drop_unsupported: bool,
     },

@@ -94,11 +94,10 @@ impl Problem {
         match self {
             Self::Symlink(_) => Some("the link is omitted, also from snapshots"),
             // If the zone's directory were kept, its users would unknowingly store plaintext there.
-            Self::EncryptionZone
-            | Self::EncryptedFile
-            | Self::Name
-            | Self::InOmittedDirectory
-            | Self::StripedFile(_) => Some(
+            Self::EncryptionZone | Self::EncryptedFile => Some(
+                "ENCRYPTED DATA is omitted, also from snapshots, and finalizing the import deletes it",
+            ),
+            Self::Name | Self::InOmittedDirectory | Self::StripedFile(_) => Some(
                 "the path is omitted, also from snapshots, and finalizing the import deletes its data",
             ),
             Self::Time(_) => Some("the nearest supported time is used"),
@@ -232,6 +231,28 @@ impl fmt::Display for Report {
             if let Some(loss) = loss {
                 writeln!(f, "  With --drop-unsupported, {loss}.")?;
             }
+        }
+        // The lists above can be long, so the worst loss is repeated at the end.
+        let count = |wanted: fn(&Problem) -> bool| {
+            self.dropped.iter().filter(|it| wanted(&it.problem)).count()
+        };
+        let omitted = count(|it| {
+            matches!(
+                it,
+                Problem::EncryptionZone
+                    | Problem::EncryptedFile
+                    | Problem::Name
+                    | Problem::InOmittedDirectory
+                    | Problem::StripedFile(_)
+            )
+        });
+        if omitted > 0 {
+            writeln!(
+                f,
+                "\nWARNING: {omitted} dropped paths may hold data (encryption zones: {}, encrypted files: {}). Only a rollback brings them back. `hadal import finalize` DELETES THEIR DATA PERMANENTLY.",
+                count(|it| *it == Problem::EncryptionZone),
+                count(|it| *it == Problem::EncryptedFile)
+            )?;
         }
         if totals.snapshots > 0 && !self.obstacles.is_empty() {
             writeln!(
