@@ -1,7 +1,7 @@
 //! `hadal import status`, `finalize` and `rollback`. These cover all nameservices together, because
 //! a DataNode's disks can return to HDFS only as a whole.
 
-use super::Host;
+use super::{Host, losses};
 use crate::common::console::Console;
 use crate::common::global::Global;
 use crate::common::humanize::{report_size, report_time};
@@ -9,7 +9,7 @@ use crate::common::session;
 use anyhow::{Context, Result, bail, ensure};
 use hadal_client::Dfs;
 use hadal_import::takeover::{Rollback, TakeoverError};
-use hadal_proto::import::{ImportPhase, ImportStatus, LossKind};
+use hadal_proto::import::{ImportPhase, ImportStatus};
 use serde_json::json;
 use std::io::IsTerminal;
 
@@ -44,7 +44,9 @@ pub(super) fn with_cluster(
             match dfs.import_status().await.context(UNREACHABLE)? {
                 Some(status) => all.push(Imported { name, dfs, status }),
                 None => {
-                    console.remark(format!("hdfs://{name} has no counterpart in HDFS"));
+                    console.error(format!(
+                        "warning: hdfs://{name} was not imported, so a rollback discards all of it"
+                    ));
                     dfs.close().await;
                 }
             }
@@ -211,24 +213,17 @@ async fn abandon(all: &[Imported], console: &Console, yes: bool) -> Result<()> {
     if !is_open(all, ImportPhase::Finalized)? {
         return Ok(());
     }
-    let mut count = 0_u64;
+    let mut txids = Vec::new();
     for imported in all {
         print_status(imported, console);
-        let listing = imported.dfs.for_each_rollback_loss(|loss| {
-            let fate = match loss.kind {
-                LossKind::Created => "would be lost",
-                LossKind::Changed => "would revert",
-                LossKind::Stranded => "may have missing blocks in HDFS",
-            };
-            console.entry(&format!("{fate}: {}", loss.path));
-            count += 1;
-        });
-        listing.await?;
+        let hdfs_txid = imported.status.summary.info.hdfs_txid;
+        txids.push(losses::list(&imported.dfs, hdfs_txid, console).await?);
     }
-    console.line(format!("{count} paths are affected. Deletions, renames and changes to permissions and other attributes would also be undone."));
+    console.line("Changes to timestamps, quotas, storage policies and snapshots are not listed, but would also be undone.");
     confirm(console, yes, "Discard these changes and return to HDFS?")?;
-    for imported in all {
+    for (imported, began) in all.iter().zip(txids) {
         imported.dfs.abandon_import().await?;
+        losses::list_late(&imported.dfs, began, console).await?;
     }
     Ok(())
 }

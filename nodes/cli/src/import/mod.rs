@@ -2,6 +2,7 @@
 
 mod check;
 mod decide;
+mod losses;
 mod verify;
 
 use crate::common::console::Console;

@@ -1,0 +1,139 @@
+//! Lists what a rollback would discard. The namespace shows new and modified paths. Deletions,
+//! renames and changes to attributes are only in the change feed.
+
+use crate::common::console::Console;
+use anyhow::Result;
+use futures_util::StreamExt;
+use hadal_client::{ClientError, Dfs};
+use hadal_proto::feed::{Change, Event};
+use hadal_proto::import::LossKind;
+use hadal_types::TxId;
+use std::collections::BTreeSet;
+
+/// Lists the changes since the import at `hdfs_txid`. Returns the txid at which the listing began.
+pub(super) async fn list(dfs: &Dfs, hdfs_txid: TxId, console: &Console) -> Result<TxId> {
+    let began = dfs.current_txid().await?;
+    let listing = dfs.for_each_rollback_loss(|loss| {
+        let fate = match loss.kind {
+            LossKind::Created => "would be lost",
+            LossKind::Changed => "would revert",
+            LossKind::Stranded => "may have missing blocks in HDFS",
+        };
+        console.entry(&format!("{fate}: {}", loss.path));
+    });
+    listing.await?;
+    let mut created = BTreeSet::new();
+    list_events(dfs, hdfs_txid, began, console, |it| {
+        describe(it, &mut created)
+    })
+    .await;
+    Ok(began)
+}
+
+/// Lists what clients changed between the start of [`list`] and the operator's confirmation.
+pub(super) async fn list_late(dfs: &Dfs, began: TxId, console: &Console) -> Result<()> {
+    list_events(dfs, began, dfs.current_txid().await?, console, |it| {
+        let is_time = matches!(it.change, Change::Times { .. });
+        (!is_time).then(|| format!("changed since the listing, and also discarded: {}", it.path))
+    })
+    .await;
+    Ok(())
+}
+
+/// Errors are only printed, because a purged or damaged journal must not prevent a rollback.
+async fn list_events(
+    dfs: &Dfs,
+    after: TxId,
+    last: TxId,
+    console: &Console,
+    mut line_for: impl FnMut(Event) -> Option<String>,
+) {
+    let mut feed = dfs.events_until(after, last);
+    while let Some(batch) = feed.next().await {
+        match batch {
+            Ok(batch) => {
+                for line in batch.events.into_iter().filter_map(&mut line_for) {
+                    console.entry(&line);
+                }
+            }
+            Err(error) => {
+                console.error(format!(
+                    "warning: some deletions, renames and attribute changes are not listed: {error}"
+                ));
+                if !matches!(error, ClientError::MissingEvents { .. }) {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Describes how an event would be undone, unless it happened in a tree that would be lost anyway.
+/// `created` tracks the roots of those trees.
+fn describe(Event { path, change }: Event, created: &mut BTreeSet<String>) -> Option<String> {
+    let mut ancestors = path.match_indices('/').map(|(end, _)| &path[..end]);
+    let is_new = created.contains(&path) || ancestors.any(|it| created.contains(it));
+    let line = match change {
+        Change::Mkdir { .. } | Change::Create { .. } => {
+            if !is_new {
+                created.insert(path);
+            }
+            return None;
+        }
+        Change::Unlink => {
+            created.remove(&path);
+            format!("would be restored: {path}")
+        }
+        Change::Rename { to } => {
+            created.remove(&path);
+            created.remove(&to);
+            created.extend(is_new.then(|| to.clone()));
+            format!("would move back: {to} -> {path}")
+        }
+        Change::Replication { .. } => format!("replication would revert: {path}"),
+        Change::Owner { .. } => format!("owner would revert: {path}"),
+        Change::Permission { .. } | Change::Acl { .. } => {
+            format!("permissions would revert: {path}")
+        }
+        Change::SetXAttr { .. } | Change::RemoveXAttr { .. } => {
+            format!("extended attributes would revert: {path}")
+        }
+        // The namespace shows changes to contents, and merely reading a file changes its times.
+        Change::Close { .. }
+        | Change::Append { .. }
+        | Change::Truncate { .. }
+        | Change::Times { .. } => return None,
+    };
+    (!is_new).then_some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changes_to_imported_paths_are_described() {
+        let mut created = BTreeSet::from(["/new".to_owned()]);
+        let events = [
+            ("/new/part", Change::Rename { to: "/out".into() }),
+            ("/out", Change::Unlink),
+            ("/newer", Change::Rename { to: "/out".into() }),
+            ("/out", Change::Permission { permission: 0 }),
+        ];
+        let lines: Vec<String> = events
+            .into_iter()
+            .map(|(path, change)| Event {
+                path: path.into(),
+                change,
+            })
+            .filter_map(|event| describe(event, &mut created))
+            .collect();
+        assert_eq!(
+            lines,
+            [
+                "would move back: /out -> /newer",
+                "permissions would revert: /out"
+            ]
+        );
+    }
+}
