@@ -114,11 +114,11 @@ fn refused_imports_change_nothing() {
     }
 }
 
-/// Runs `hadal`, and kills it when its main thread calls `fsync` for the `step`th time. Returns
-/// whether the command finished before that.
+/// Runs `hadal`, and kills it when it calls `fsync` for the `step`th time. Returns whether the
+/// command finished before that.
 fn survives(cluster: &TestCluster, step: u32, arguments: &str) -> bool {
     let output = cluster.script(&format!(
-        "strace -o /dev/null -e trace=fsync -e inject=fsync:signal=KILL:when={step} hadal {arguments} || exit $?"
+        "LD_PRELOAD=./kill.so KILL_AT={step} hadal {arguments} || exit $?"
     ));
     assert!(
         matches!(output.code, 0 | 137),
@@ -135,17 +135,35 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     const ROLLBACK: &str = "import rollback --offline --yes";
     let _turn = take_turn();
     let cluster = unpack("b", 1);
+    // Rust links with `cc`, so every machine that runs this test has it.
+    cluster.write_local("kill.c", include_str!("kill_at_sync.c"));
+    cluster.script("cc -shared -fPIC -o kill.so kill.c").ok();
     let (original, data) = (hashes(&cluster, ""), hashes(&cluster, DATA));
     cluster.up().ok();
     cluster.dfs(&["-mkdir", "/first-import"]).ok();
     assert!((1..100).find(|&step| survives(&cluster, step, ROLLBACK)) > Some(1));
-    for step in 1..200 {
-        assert_eq!(hashes(&cluster, ""), original, "step {step}");
-        let has_finished = survives(&cluster, step, IMPORT);
-        assert_eq!(hashes(&cluster, DATA), data, "step {step}");
-        cluster.script(&format!("hadal {ROLLBACK}")).ok();
-        if has_finished {
-            break;
+    assert_eq!(hashes(&cluster, ""), original);
+    // One node of each role has all the steps, and only the NameNode's need a daemon.
+    let journal = "hadal import journalnode; hadal dev --dir ../cluster start jn1";
+    for (role, id, setup) in [
+        ("journalnode", "jn1", ""),
+        ("datanode", "dn1", ""),
+        ("namenode --drop-unsupported", "nn1", journal),
+    ] {
+        let import = format!("import {role} --config ../cluster/conf/{id}.toml");
+        for resumes in [false, true] {
+            let steps = (1..100).find(|&step| {
+                cluster.script(setup).ok();
+                let has_finished = survives(&cluster, step, &import);
+                assert_eq!(hashes(&cluster, DATA), data, "{id}, step {step}");
+                if resumes {
+                    cluster.script(&format!("hadal {import}")).ok();
+                }
+                cluster.script(&format!("hadal {ROLLBACK}")).ok();
+                assert_eq!(hashes(&cluster, ""), original, "{id}, step {step}");
+                has_finished
+            });
+            assert!(steps > Some(1), "{id}");
         }
     }
     // This time, each attempt continues from the previous one.
