@@ -154,50 +154,15 @@ pub(crate) fn escaped(text: &str) -> String {
 pub(crate) mod tests {
     use super::*;
     use crate::common::console::printable;
-    use quick_xml::Reader;
-    use quick_xml::events::Event;
 
     /// Returns the text of every element with the given name, parsed as XML and then unescaped
     /// according to HDFS's rules.
     pub(crate) fn texts(xml: &str, name: &str) -> Vec<String> {
-        let mut reader = Reader::from_str(xml);
-        let (mut texts, mut in_element) = (Vec::new(), false);
-        loop {
-            match reader.read_event().expect("the XML is well formed") {
-                Event::Start(start) if start.name().as_ref() == name => {
-                    in_element = true;
-                    texts.push(String::new());
-                }
-                Event::End(_) => in_element = false,
-                Event::Text(text) if in_element => {
-                    let text = text.xml10_content();
-                    texts
-                        .last_mut()
-                        .expect("an element is open")
-                        .push_str(&text);
-                }
-                Event::GeneralRef(reference) if in_element => {
-                    let c = match reference
-                        .resolve_char_ref()
-                        .expect("the character reference is valid")
-                    {
-                        Some(c) => c,
-                        None => match &*reference.xml10_content() {
-                            "amp" => '&',
-                            "lt" => '<',
-                            "gt" => '>',
-                            other => panic!("{other} is not a predefined XML entity"),
-                        },
-                    };
-                    texts.last_mut().expect("an element is open").push(c);
-                }
-                Event::Eof => break,
-                _ => {}
-            }
-        }
-        let is_char = |c: char| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
-        assert!(texts.iter().all(|text| text.chars().all(is_char)));
-        texts.iter().map(|text| unescape(text)).collect()
+        let document = roxmltree::Document::parse(xml).expect("the XML is well formed");
+        let elements = document.descendants().filter(|it| it.has_tag_name(name));
+        elements
+            .map(|it| unescape(it.text().unwrap_or_default()))
+            .collect()
     }
 
     fn unescape(text: &str) -> String {

@@ -2,64 +2,51 @@
 
 use anyhow::{Context, Result, ensure};
 use hadal_proto::erasure::PolicySpec;
-use serde::Deserialize;
+use roxmltree::{Document, Node, ParsingOptions};
 
-#[derive(Deserialize)]
-struct Configuration {
-    layoutversion: String,
-    schemas: Schemas,
-    policies: Policies,
+/// Returns the child element that has one of these names.
+fn child<'a, 'input>(parent: Node<'a, 'input>, names: &[&str]) -> Result<Node<'a, 'input>> {
+    let found = parent
+        .children()
+        .find(|it| names.contains(&it.tag_name().name()));
+    found.with_context(|| format!("<{}> has no <{}>", parent.tag_name().name(), names[0]))
 }
 
-#[derive(Deserialize)]
-struct Schemas {
-    #[serde(default)]
-    schema: Vec<Schema>,
+fn text(parent: Node<'_, '_>, names: &[&str]) -> Result<String> {
+    let parts = child(parent, names)?.children().filter(Node::is_text);
+    let text: String = parts.filter_map(|it| it.text()).collect();
+    Ok(text.trim().into())
 }
 
-#[derive(Deserialize)]
-struct Schema {
-    #[serde(rename = "@id")]
-    id: String,
-    codec: String,
-    #[serde(alias = "numDataUnits")]
-    k: String,
-    #[serde(alias = "numParityUnits")]
-    m: String,
-}
-
-#[derive(Deserialize)]
-struct Policies {
-    #[serde(default)]
-    policy: Vec<Policy>,
-}
-
-#[derive(Deserialize)]
-struct Policy {
-    schema: String,
-    cellsize: String,
-}
-
-fn number(element: &str, text: &str) -> Result<u32> {
-    let number = text.trim().parse::<u32>().ok();
+fn number(parent: Node<'_, '_>, names: &[&str]) -> Result<u32> {
+    let (element, text) = (names[0], text(parent, names)?);
+    let number = text.parse::<u32>().ok();
     number.with_context(|| format!("<{element}> must be a positive integer, but is `{text}'"))
 }
 
 /// Returns the distinct policies that a file defines.
 pub(super) fn parse(xml: &str) -> Result<Vec<PolicySpec>> {
-    let file: Configuration = quick_xml::de::from_str(xml)?;
-    let version = number("layoutversion", &file.layoutversion)?;
+    let options = ParsingOptions {
+        allow_dtd: true,
+        ..ParsingOptions::default()
+    };
+    let document = Document::parse_with_options(xml.trim_start(), options)?;
+    let root = document.root_element();
+    let version = number(root, &["layoutversion"])?;
     ensure!(version == 1, "<layoutversion> must be 1, but is {version}");
+    let (schemas, policies) = (child(root, &["schemas"])?, child(root, &["policies"])?);
     let mut specs = Vec::new();
-    for policy in &file.policies.policy {
-        let id = policy.schema.trim();
-        let schema = file.schemas.schema.iter().rfind(|schema| schema.id == id);
+    for policy in policies.children().filter(|it| it.has_tag_name("policy")) {
+        let id = text(policy, &["schema"])?;
+        let schema = schemas
+            .children()
+            .rfind(|it| it.attribute("id") == Some(id.as_str()));
         let schema = schema.with_context(|| format!("no <schema> has the ID `{id}'"))?;
         let spec = PolicySpec {
-            codec: schema.codec.trim().into(),
-            data: number("k", &schema.k)?,
-            parity: number("m", &schema.m)?,
-            cell_size: number("cellsize", &policy.cellsize)?,
+            codec: text(schema, &["codec"])?,
+            data: number(schema, &["k", "numDataUnits"])?,
+            parity: number(schema, &["m", "numParityUnits"])?,
+            cell_size: number(policy, &["cellsize"])?,
         };
         if !specs.contains(&spec) {
             specs.push(spec);
