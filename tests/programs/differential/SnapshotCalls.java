@@ -91,7 +91,7 @@ record SnapshotCalls(Calls calls, Arguments random, Cluster reference) {
     String from = name(directory);
     String to = random.percent(30) ? "" : name(directory);
     // The client sorts a paged listing by path. HDFS sorts a single report by each inode's current
-    // position in the tree instead, which Hadal does not imitate.
+    // position in the tree instead, whereas Hadal uses its position in the later state.
     boolean paged = calls.route != Call.Route.RPC && !from.isEmpty() && !to.isEmpty();
     Call.Body report = calls.query(target,
         (fs, path) -> fs instanceof WebHdfsFileSystem web

@@ -2,6 +2,7 @@
 
 use crate::client::FileStatus;
 use crate::{wire_enum, wire_struct};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::InodeId;
@@ -84,13 +85,43 @@ wire_enum! {
 /// by those that it lost. Unless `is_forward` is set, each change is replaced by its inverse.
 #[must_use]
 pub fn diff_report(mut entries: Vec<DiffEntry>, is_forward: bool) -> Vec<DiffEntry> {
-    // Java compares paths name by name, and its bytes are signed.
-    let key = |byte: u8| (byte != b'/').then_some(byte.cast_signed());
     entries.sort_by(|left, right| {
         let ((left, left_rank), (right, right_rank)) = (left.position(), right.position());
-        let by_path = left.bytes().map(key).cmp(right.bytes().map(key));
+        let by_path = path_key(left).cmp(path_key(right));
         by_path.then(left_rank.cmp(&right_rank))
     });
+    directed(entries, is_forward)
+}
+
+/// Like [`diff_report`], but in the order of a report that HDFS's NameNode builds itself: level by
+/// level, with each modified inode at the position that it was renamed to.
+#[must_use]
+pub fn unpaged_diff_report(mut entries: Vec<DiffEntry>, is_forward: bool) -> Vec<DiffEntry> {
+    let renames: BTreeMap<String, String> = entries
+        .iter()
+        .filter_map(|it| Some((it.path.clone(), String::from(it.change.target()?))))
+        .collect();
+    let key = |entry: &DiffEntry| {
+        let (path, rank) = entry.position();
+        let ancestors = path.rmatch_indices('/').map(|(end, _)| end);
+        let (target, rest) = core::iter::once(path.len())
+            .chain(ancestors)
+            .find_map(|end| Some((renames.get(&path[..end])?.as_str(), &path[end..])))
+            .unwrap_or(("", path));
+        let later: Vec<_> = path_key(target).chain(path_key(rest)).collect();
+        (later.iter().filter(|it| it.is_none()).count(), later, rank)
+    };
+    entries.sort_by_cached_key(key);
+    directed(entries, is_forward)
+}
+
+/// Java compares paths name by name, and its bytes are signed.
+fn path_key(path: &str) -> impl Iterator<Item = Option<i8>> {
+    path.bytes()
+        .map(|byte| (byte != b'/').then_some(byte.cast_signed()))
+}
+
+fn directed(mut entries: Vec<DiffEntry>, is_forward: bool) -> Vec<DiffEntry> {
     if !is_forward {
         entries.iter_mut().for_each(DiffEntry::invert);
     }
@@ -145,7 +176,10 @@ mod tests {
     use super::*;
     use alloc::format;
 
-    fn report(is_forward: bool) -> Vec<String> {
+    fn report(
+        sort: impl Fn(Vec<DiffEntry>, bool) -> Vec<DiffEntry>,
+        is_forward: bool,
+    ) -> Vec<String> {
         let changes = [
             (DiffChange::Modified, ""),
             (DiffChange::Renamed { to: "z".into() }, "a"),
@@ -167,19 +201,30 @@ mod tests {
             Some(to) => format!("{}>{to}", entry.path),
             None => format!("{}{}", entry.change.symbol(), entry.path),
         };
-        diff_report(entries.into(), is_forward)
-            .iter()
-            .map(line)
-            .collect()
+        sort(entries.into(), is_forward).iter().map(line).collect()
     }
 
     #[test]
     fn report_groups_changes_by_directory() {
-        assert_eq!(report(true).join(" "), "M +b a>z Ma +a/d -a/b Ma/c Ma.txt");
+        assert_eq!(
+            report(diff_report, true).join(" "),
+            "M +b a>z Ma +a/d -a/b Ma/c Ma.txt"
+        );
+    }
+
+    #[test]
+    fn unpaged_report_follows_the_later_tree() {
+        assert_eq!(
+            report(unpaged_diff_report, true).join(" "),
+            "M +b a>z Ma.txt Ma +a/d -a/b Ma/c"
+        );
     }
 
     #[test]
     fn backward_report_undoes_each_change() {
-        assert_eq!(report(false).join(" "), "M -b z>a Ma -a/d +a/b Ma/c Ma.txt");
+        assert_eq!(
+            report(diff_report, false).join(" "),
+            "M -b z>a Ma -a/d +a/b Ma/c Ma.txt"
+        );
     }
 }

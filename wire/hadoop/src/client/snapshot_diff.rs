@@ -3,7 +3,7 @@
 //!
 //! Hadoop declares the paths as `bytes`, which have the same encoding as strings.
 
-use hadal_proto::snapshot::{DiffChange, DiffEntry, DiffPage, diff_report};
+use hadal_proto::snapshot::{DiffChange, DiffEntry, DiffPage, unpaged_diff_report};
 use hadal_proto::{Fault, FaultClass, JavaException};
 
 /// The memory limit for one report, which is enough for about 250,000 entries with short paths.
@@ -203,7 +203,7 @@ impl DiffCollector {
     /// Returns the report's entries, in the direction that the client asked for.
     #[must_use]
     pub fn finish(self) -> Vec<DiffEntry> {
-        diff_report(self.entries, self.is_forward)
+        unpaged_diff_report(self.entries, self.is_forward)
     }
 }
 
