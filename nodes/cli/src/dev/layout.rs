@@ -437,6 +437,11 @@ impl Layout {
             common.namenode.dir.clone_from(&unused);
             common.journalnode.dir.clone_from(&unused);
             common.datanode.dirs = vec![unused];
+            // HDFS's users rarely exist on this machine, but its superuser should remain one.
+            common.cluster.groups = self.dir.join("groups");
+            if !common.cluster.groups.exists() {
+                std::fs::write(&common.cluster.groups, "supergroup: hdfs\n")?;
+            }
         }
         for node in self.nodes() {
             if self.config(&node.id).exists() {
