@@ -122,6 +122,17 @@ async fn write<D: Disk>(
     Ok(result?)
 }
 
+/// Returns the newest valid header in the header pages of a meta file.
+pub(crate) fn newest_header(pages: &[u8]) -> Option<FileHeader> {
+    pages
+        .chunks(PAGE)
+        .filter_map(|page| match FileHeader::decode(page.get(..FILE_HEADER)?) {
+            Found::Valid(header) => Some(header),
+            Found::Empty | Found::Damaged(_) => None,
+        })
+        .max_by_key(|header| header.sequence)
+}
+
 /// An opened replica that has its own files.
 struct OpenReplica<D: Disk> {
     data: D::File,
@@ -143,14 +154,7 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<OpenReplica<D>>, 
         other => other?,
     };
     let pages = read(disk, &meta, 0, 2 * PAGE).await?;
-    let headers =
-        pages.as_ref()[..2 * PAGE].chunks(PAGE).filter_map(|page| {
-            match FileHeader::decode(&page[..FILE_HEADER]) {
-                Found::Valid(header) => Some(header),
-                Found::Empty | Found::Damaged(_) => None,
-            }
-        });
-    let Some(header) = headers.max_by_key(|header| header.sequence) else {
+    let Some(header) = newest_header(&pages.as_ref()[..2 * PAGE]) else {
         return Ok(None);
     };
     let id = header.id;

@@ -1,6 +1,6 @@
 //! Adds the replicas that HDFS left on the volumes to the map at startup.
 
-use super::startup::rank;
+use super::startup::{persist, rank};
 use crate::adopted::IndexEntry;
 use crate::adopted::tombstones::Fate;
 use crate::replica::adopted::{AdoptedFiles, AdoptedReplica};
@@ -78,7 +78,8 @@ impl<D: Disk> ReplicaStore<D> {
             let is_unconfirmed =
                 Rc::ptr_eq(&other.volume, volume) && report.damaged_tombstones == 0;
             let order = rank(other.block(), other.state()).cmp(&rank(block, state));
-            if order.is_gt() || (order.is_eq() && !is_unconfirmed) {
+            if order.is_gt() || (order.is_eq() && !is_unconfirmed && persist(&other).await.is_ok())
+            {
                 return volume.set_fate(block, Fate::Deleted).await;
             }
             self.purge_replica(&other).await?;

@@ -5,6 +5,8 @@
 //! undo those writes.
 
 use super::survey::{Findings, survey};
+use crate::layout::geometry::PAGE;
+use crate::offline::newest_header;
 use crate::recovery::candidate::{Candidate, CandidateLocation};
 use crate::recovery::table::{Decision, Version, choose};
 use crate::replica::names::{self, meta_path};
@@ -22,6 +24,8 @@ use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
 use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
+
+const REWRITE_BYTES: u64 = 64 << 10;
 
 impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
@@ -50,7 +54,7 @@ impl<D: Disk> ReplicaStore<D> {
         let surveys = store.inner.volumes.iter().enumerate();
         let surveys = join_all(surveys.map(|(at, volume)| survey(volume, at, &report))).await;
         let mut report = report.into_inner();
-        // Take the volumes in order, so that the first of two equal replicas is always kept.
+        // Take the volumes in order, so that the first of two equal replicas is preferred.
         for (volume, found) in store.inner.volumes.iter().zip(surveys) {
             let recovered = async { store.recover_volume(volume, found?, &mut report).await }.await;
             if let Err(error) = recovered {
@@ -225,13 +229,14 @@ impl<D: Disk> ReplicaStore<D> {
             // The block exists on two volumes, for example because one of them was unplugged for a
             // while. Keep the better replica.
             report.removed += 1;
-            let loser =
-                if rank(other.block(), other.state()) >= rank(replica.block(), replica.state()) {
-                    self.inner.map.borrow_mut().insert(other);
-                    replica
-                } else {
-                    other
-                };
+            let order =
+                rank(other.block(), other.state()).cmp(&rank(replica.block(), replica.state()));
+            let loser = if order.is_gt() || (order.is_eq() && persist(&other).await.is_ok()) {
+                self.inner.map.borrow_mut().insert(other);
+                replica
+            } else {
+                other
+            };
             self.purge_replica(&loser).await?;
         }
         Ok(())
@@ -309,19 +314,55 @@ async fn rewrite<D: Disk>(
     }
 }
 
+/// Gets a replica onto the device before an equal one is deleted. It may be the copy from a move
+/// whose sync failed, in which case another sync is not enough (see [`rewrite`]).
+pub(super) async fn persist<D: Disk>(replica: &Replica<D>) -> Result<(), StoreError> {
+    let volume = &replica.volume;
+    let location = replica.meta.borrow().location.clone();
+    match location {
+        Location::Memory | Location::Adopted(_) => Ok(()),
+        Location::Slot(lease) => {
+            let (extent, start) = (&lease.extent, lease.offset());
+            let end = start + extent.class.header() as u64 + replica.block().length;
+            rewrite_range(volume, &extent.file, start..end).await?;
+            extent.sync(volume).await
+        }
+        Location::File(file) => {
+            let handles = file.open().await?;
+            let headers_end = 2 * PAGE as u64;
+            let pages = volume
+                .read_bytes(handles.meta.as_ref(), 0..headers_end)
+                .await?;
+            // A volume that was unplugged can have many duplicates, so skip what is known to be
+            // durable.
+            let (data_end, meta_end) = if newest_header(&pages).is_some_and(|it| it.settled) {
+                (0, headers_end)
+            } else {
+                (replica.block().length, file.meta_length.get())
+            };
+            for (handle, end) in [(&*handles.data, data_end), (&*handles.meta, meta_end)] {
+                rewrite_range(volume, handle, 0..end).await?;
+                volume.check(handle.sync_data().await)?;
+            }
+            volume.sync_replicas_dir().await
+        }
+    }
+}
+
 async fn rewrite_range<D: Disk>(
     volume: &Volume<D>,
     file: &D::File,
     range: Range<u64>,
 ) -> Result<(), StoreError> {
-    if range.is_empty() {
-        return Ok(());
+    for offset in range.clone().step_by(REWRITE_BYTES as usize) {
+        let length = (range.end - offset).min(REWRITE_BYTES) as usize;
+        let buf = volume.disk.buf(length).await;
+        let (count, buf) = file.read_at(buf, 0..length, offset).await;
+        let count = volume.check(count)?;
+        if count == 0 {
+            break;
+        }
+        volume.check(file.write_at(buf, 0..count, offset).await.0)?;
     }
-    let length = (range.end - range.start) as usize;
-    let buf = volume.disk.buf(length).await;
-    let (count, buf) = file.read_at(buf, 0..length, range.start).await;
-    let (result, _) = file
-        .write_at(buf, 0..volume.check(count)?, range.start)
-        .await;
-    volume.check(result)
+    Ok(())
 }

@@ -280,6 +280,55 @@ fn file_that_cannot_be_unlinked_does_not_hold_up_the_others() {
     });
 }
 
+async fn open_two_volumes(disk: &TestDisk) -> Store {
+    let volumes = vec![volume(1), volume(2)];
+    let opened = Store::open(disk.clone(), volumes, identity(), small()).await;
+    opened.unwrap().0
+}
+
+async fn move_to_first_volume(store: &Store, length: u64) -> Result<(), StoreError> {
+    let copy = store
+        .begin_move(block(1, 10, length), StorageUuid(1))
+        .await?;
+    let mut reader = store.open_reader(id(1), gs(10), 0, length).await?;
+    while let Some(part) = reader.next_verified().await? {
+        copy.write(part).await?;
+    }
+    copy.commit(async {}).await
+}
+
+#[test]
+fn move_survives_a_failed_sync_a_restart_and_a_power_failure() {
+    block_on(async {
+        for (is_adopted, length) in [(true, 900), (false, 900), (false, 17_000)] {
+            let (before, bytes) = (TestDisk::default(), data(1, length));
+            if is_adopted {
+                Hdfs::new(&before, 2).add(entry(1, length));
+            } else {
+                let spec = CreateSpec {
+                    storage: Some(StorageUuid(2)),
+                    ..chunk(512)
+                };
+                put(&open_two_volumes(&before).await, 1, 10, &bytes, spec).await;
+            }
+            for operation in 0.. {
+                let disk = before.after_crash(Keep::All);
+                let store = open_two_volumes(&disk).await;
+                disk.inject(operation, Fault::Crash);
+                if move_to_first_volume(&store, length).await.is_ok() {
+                    break;
+                }
+                assert!(operation < 200, "the move fails even without a crash");
+                disk.lose_writeback();
+                let disk = disk.after_crash(Keep::Cached);
+                open_two_volumes(&disk).await;
+                let store = open_two_volumes(&disk.after_crash(Keep::Mask(0))).await;
+                assert!(read_all(&store, 1).await.unwrap() == bytes);
+            }
+        }
+    });
+}
+
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
 async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;
