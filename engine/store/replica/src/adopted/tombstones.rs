@@ -9,12 +9,13 @@ pub(crate) const RECORD_BYTES: usize = 32;
 /// What became of a replica in the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// Never deleted, or restored from the trash.
+    /// Never deleted, or restored from the trash. See also [`Tombstones::may_be_missing`].
     Live,
     /// Kept for the rollback of this rolling upgrade.
     Trashed(TxId),
     /// Deleted, but its files may still exist.
     Deleted,
+    /// Nothing is left to unlink. The files are gone, or are kept for an operator to salvage.
     Unlinked,
 }
 
@@ -58,7 +59,7 @@ impl Record {
 /// The replicas in the index that the store no longer serves.
 ///
 /// Each record in the file is four little-endian `u64`s: kind, block ID, upgrade, and the CRC32C of
-/// the first three. The kinds are 1 (restored), 2 (in the trash), 3 (deleted), 4 (unlinked) and 5
+/// the first three. The kinds are 1 (live), 2 (in the trash), 3 (deleted), 4 (unlinked) and 5
 /// (all leftovers unlinked). The last record for a block wins. Shards append concurrently, so a
 /// crash can leave gaps of zeros.
 #[derive(Clone, Debug, Default)]
@@ -90,6 +91,12 @@ impl Tombstones {
     #[must_use]
     pub fn contains(&self, id: BlockId) -> bool {
         self.fate(id) != Fate::Live
+    }
+
+    /// Returns whether a live replica has been out of the map, because it was in the trash or its
+    /// file was missing. Startup looks for such a file instead of trusting the index.
+    pub(crate) fn may_be_missing(&self, id: BlockId) -> bool {
+        self.fates.get(&id) == Some(&Fate::Live)
     }
 
     pub(crate) fn fate(&self, id: BlockId) -> Fate {

@@ -49,7 +49,12 @@ impl<D: Disk> ReplicaStore<D> {
         for entry in entries {
             let block = entry.block();
             match tombstones.fate(block.id) {
-                Fate::Live => self.adopt(volume, &entry, report).await?,
+                Fate::Live => {
+                    let is_suspect = tombstones.may_be_missing(block.id);
+                    if !is_suspect || volume.has_adopted_file(block).await? {
+                        self.adopt(volume, &entry, is_suspect, report).await?;
+                    }
+                }
                 Fate::Trashed(upgrade) => volume.shared.add_trash(Trashed::adopted(upgrade, block)),
                 Fate::Deleted => volume.lower().hold(block),
                 Fate::Unlinked => {}
@@ -62,6 +67,7 @@ impl<D: Disk> ReplicaStore<D> {
         &self,
         volume: &Rc<Volume<D>>,
         entry: &IndexEntry,
+        is_suspect: bool,
         report: &mut StartupReport,
     ) -> Result<(), StoreError> {
         let block = entry.block();
@@ -74,9 +80,10 @@ impl<D: Disk> ReplicaStore<D> {
         if let Ok(other) = self.find(block.id) {
             report.removed += 1;
             // A copy whose sync failed passes verification in the page cache, but may never reach
-            // the device. It must not replace the original, unless a tombstone is damaged.
+            // the device. It must not replace the original, unless a tombstone is damaged or the
+            // original went missing and was replicated again.
             let is_unconfirmed =
-                Rc::ptr_eq(&other.volume, volume) && report.damaged_tombstones == 0;
+                Rc::ptr_eq(&other.volume, volume) && report.damaged_tombstones == 0 && !is_suspect;
             let order = rank(other.block(), other.state()).cmp(&rank(block, state));
             if order.is_gt() || (order.is_eq() && !is_unconfirmed && persist(&other).await.is_ok())
             {
@@ -128,16 +135,19 @@ impl<D: Disk> ReplicaStore<D> {
             }
         };
         // HDFS does not write the header of the meta file until the first data arrives.
-        if block.length > 0 {
-            report.corrupt.push(CorruptReplica {
-                id: block.id,
-                known: Some((block.generation_stamp, block.length)),
-                storage: volume.storage,
-                kept: None,
-                what,
-            });
+        if block.length == 0 {
+            return volume.set_fate(block, Fate::Deleted).await;
         }
-        volume.set_fate(block, Fate::Deleted).await
+        // Keep the files even after finalization, because they may be the last copy.
+        let [data, _] = volume.lower().paths(block);
+        report.corrupt.push(CorruptReplica {
+            id: block.id,
+            known: Some((block.generation_stamp, block.length)),
+            storage: volume.storage,
+            kept: Some(data),
+            what,
+        });
+        volume.set_fate(block, Fate::Unlinked).await
     }
 
     async fn copy_open(&self, volume: &Rc<Volume<D>>, block: Block) -> Result<(), StoreError> {

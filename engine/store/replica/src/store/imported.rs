@@ -1,5 +1,6 @@
 //! Operations on the replicas that were adopted from HDFS: copy-up, scanning and finalization.
 
+use crate::adopted::tombstones::Fate;
 use crate::replica::Replica;
 use crate::replica::names::length_in;
 use crate::volume::Volume;
@@ -108,6 +109,18 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
+    /// Stops serving an adopted replica without deleting it, because its file may come back.
+    async fn forget_missing(&self, replica: &Rc<Replica<D>>) -> Result<(), StoreError> {
+        replica.take_over();
+        let _guard = replica.body.lock().await;
+        replica.check_present()?;
+        // Without a record, each startup would report the replica again, and the NameNode could
+        // delete a real one as excess.
+        replica.volume.retire(replica.block(), Fate::Live).await?;
+        self.inner.map.borrow_mut().remove(replica);
+        Ok(())
+    }
+
     /// Does the work of [`Self::compare_directories`] for the adopted replicas in `blocks`.
     pub(super) async fn compare_adopted(
         &self,
@@ -145,8 +158,7 @@ impl<D: Disk> ReplicaStore<D> {
             };
             if length.is_some() {
                 findings.short.push(block.id);
-            } else if let Ok(deleted) = self.delete_replica(&replica).await {
-                self.collect(deleted).await?;
+            } else if self.forget_missing(&replica).await.is_ok() {
                 findings.missing.push(block);
             }
         }

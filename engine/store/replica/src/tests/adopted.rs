@@ -329,6 +329,45 @@ fn move_survives_a_failed_sync_a_restart_and_a_power_failure() {
     });
 }
 
+#[test]
+fn missing_replica_returns_with_its_file() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let mut hdfs = Hdfs::new(&disk, 1);
+        let paths = [1, 2, 3].map(|n| hdfs.add(entry(n, 900)));
+        for [path, _] in &paths {
+            disk.remove(path);
+        }
+        let (store, _) = open(&disk, small()).await;
+        let found = store
+            .compare_directories(StorageUuid(1), async |_| {})
+            .await;
+        assert_eq!(found.unwrap().missing.len(), 3);
+        disk.put(&paths[0][0], data(1, 900));
+        put(&store, 2, 10, &data(2, 900), chunk(512)).await;
+        store.finalize_import().await.unwrap();
+
+        let (store, _) = open(&disk.after_crash(Keep::All), small()).await;
+        for n in [1, 2] {
+            assert_eq!(read_all(&store, n).await.unwrap(), data(n, 900));
+        }
+        assert_eq!(state(&store, 3), None);
+    });
+}
+
+#[test]
+fn files_of_a_corrupt_open_replica_outlast_finalization() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let [path, _] = Hdfs::new(&disk, 1).add(open_entry(1));
+        disk.flip(&path, 20_000, 1);
+        let (store, report) = open(&disk, small()).await;
+        assert_eq!(report.corrupt[0].kept, Some(path));
+        store.finalize_import().await.unwrap();
+        assert_eq!(hdfs_files(&disk).len(), 2);
+    });
+}
+
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
 async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;

@@ -169,6 +169,12 @@ impl<D: Disk> Volume<D> {
         self.check(self.disk.read_dir(&finalized).await).map(drop)
     }
 
+    /// Returns whether the data file of an adopted replica exists.
+    pub(crate) async fn has_adopted_file(&self, block: Block) -> Result<bool, StoreError> {
+        let [data, _] = self.lower().paths(block);
+        self.check(self.disk.exists(&data).await)
+    }
+
     async fn read_whole(&self, file: &D::File, path: &Path) -> Result<Vec<u8>, StoreError> {
         let length = file.length().await?;
         if length > FILE_BYTES_MAX {
