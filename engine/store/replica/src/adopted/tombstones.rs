@@ -61,13 +61,15 @@ impl Record {
 /// Each record in the file is four little-endian `u64`s: kind, block ID, upgrade, and the CRC32C of
 /// the first three. The kinds are 1 (live), 2 (in the trash), 3 (deleted), 4 (unlinked) and 5
 /// (all leftovers unlinked). The last record for a block wins. Shards append concurrently, so a
-/// crash can leave gaps of zeros.
+/// crash can leave gaps of zeros. The file also ends in zeros, which reserve space for more.
 #[derive(Clone, Debug, Default)]
 pub struct Tombstones {
     fates: BTreeMap<BlockId, Fate>,
     pub(crate) are_leftovers_unlinked: bool,
     /// The number of corrupt records. Their replicas reappear, and the NameNode deletes them again.
     pub(crate) damaged: usize,
+    /// The offset just past the last record.
+    pub(crate) end: usize,
 }
 
 impl Tombstones {
@@ -75,13 +77,17 @@ impl Tombstones {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Self {
         let mut found = Self::default();
-        for record in bytes.as_chunks::<RECORD_BYTES>().0 {
+        for (at, record) in bytes.as_chunks::<RECORD_BYTES>().0.iter().enumerate() {
+            if *record == [0; RECORD_BYTES] {
+                continue;
+            }
+            found.end = (at + 1) * RECORD_BYTES;
             match Record::decode(record) {
                 Some(Record::Replica(id, fate)) => {
                     found.fates.insert(id, fate);
                 }
                 Some(Record::LeftoversUnlinked) => found.are_leftovers_unlinked = true,
-                None => found.damaged += usize::from(*record != [0; RECORD_BYTES]),
+                None => found.damaged += 1,
             }
         }
         found

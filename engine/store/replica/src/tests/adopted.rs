@@ -368,6 +368,28 @@ fn files_of_a_corrupt_open_replica_outlast_finalization() {
     });
 }
 
+#[test]
+fn deletion_needs_no_new_space() {
+    block_on(async {
+        let mut disk = TestDisk::default();
+        let mut hdfs = Hdfs::new(&disk, 1);
+        hdfs.add(entry(1, 900));
+        hdfs.add(entry(2, 900));
+        open(&disk, small()).await;
+        let log = hdfs.dir.join(TOMBSTONES_FILE);
+        let reserved = disk.content(&log).len();
+        for n in [1, 2] {
+            disk = disk.after_crash(Keep::All);
+            let (store, _) = open(&disk, small()).await;
+            store.finalize_import().await.unwrap();
+            let deleted = store.delete(id(n), gs(10)).await.unwrap();
+            store.collect(deleted).await.unwrap();
+        }
+        assert!(hdfs_files(&disk).is_empty());
+        assert_eq!(disk.content(&log).len(), reserved);
+    });
+}
+
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
 async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;

@@ -124,14 +124,24 @@ impl<D: Disk> Volume<D> {
             path,
             what: error.0,
         })?;
-        let log = self.log_file().await?;
+        let log_file = self.log_file().await?;
         // A killed process may have left tombstones that are only in the page cache.
-        log.sync_data().await?;
+        log_file.sync_data().await?;
         self.disk.sync_dir(&self.dir).await?;
         let log = self
-            .read_whole(log, &self.dir.join(TOMBSTONES_FILE))
+            .read_whole(log_file, &self.dir.join(TOMBSTONES_FILE))
             .await?;
         let tombstones = Tombstones::decode(&log);
+        // Reserve two records for deleting each replica, or a full disk could never be emptied.
+        let entries = index.replicas.iter();
+        let remaining = entries.filter(|it| tombstones.fate(it.block().id) != Fate::Unlinked);
+        let wanted = tombstones.end + (2 * remaining.count() + 1) * RECORD_BYTES;
+        if wanted > log.len() {
+            // A disk that is already full can still serve reads.
+            let _ = log_file
+                .allocate(log.len() as u64, (wanted - log.len()) as u64)
+                .await;
+        }
         if tombstones.are_leftovers_unlinked {
             index.leftovers = Vec::new();
         }
@@ -146,7 +156,7 @@ impl<D: Disk> Volume<D> {
             root: index.root_in(&self.dir),
             layout: index.layout,
             exceptions,
-            log_end: AtomicU64::new(log.len().next_multiple_of(RECORD_BYTES) as u64),
+            log_end: AtomicU64::new(tombstones.end as u64),
             is_finalized: AtomicBool::new(is_finalized),
             live: AtomicU64::new(0),
             held_bytes: AtomicU64::new(index.leftovers.iter().map(|it| it.bytes).sum()),
