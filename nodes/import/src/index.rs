@@ -12,7 +12,7 @@ pub use crate::disks::{Volume, VolumeError};
 
 use crate::disks::{self, BLOCKING_THREADS, Result, if_found, io_error};
 use futures_util::{StreamExt, stream};
-use select::{Found, Listing, ROOTS};
+use select::{FINALIZED, Found, Listing, ROOTS};
 use std::os::unix::fs::DirEntryExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, fs, io};
@@ -82,7 +82,8 @@ impl fmt::Display for Skipped {
 /// volumes is listed for each, and the store picks one at startup.
 ///
 /// # Errors
-/// Fails if any directory is unreadable, because its replicas would otherwise be lost.
+/// Fails if any directory is unreadable or a file exists only with the suffix `.unlinked`, because
+/// replicas would otherwise be lost.
 pub fn scan(volumes: &[Volume]) -> Result<Scan> {
     disks::run(volumes, async |position: usize| {
         scan_volume(&volumes[position]).await
@@ -139,6 +140,9 @@ async fn scan_volume(volume: &Volume) -> Result<VolumeScan> {
     for file in &mut skipped {
         let path = file.path.clone();
         file.path = root.join(&path);
+        if path.starts_with(FINALIZED) {
+            check_not_stranded(&file.path)?;
+        }
         // A block file without checksums may be the last copy of its data.
         if !matches!(file.reason, Reason::NoMeta | Reason::Unknown) {
             let bytes = fs::metadata(&file.path).map_or(0, |it| it.len());
@@ -167,6 +171,24 @@ async fn scan_volume(volume: &Volume) -> Result<VolumeScan> {
         index,
         summary,
     })
+}
+
+/// A crash while HDFS breaks a hard link can leave a file only under its temporary name. HDFS would
+/// rename it at startup, but the import must not change HDFS's files.
+fn check_not_stranded(path: &Path) -> Result<()> {
+    let original = path.with_extension("");
+    let name = original.file_name().and_then(|it| it.to_str());
+    if path.extension().is_some_and(|it| it == "unlinked")
+        && name.and_then(FileName::parse).is_some()
+        && !original.exists()
+    {
+        let advice = "HDFS did not finish renaming this file; remove the .unlinked suffix";
+        return Err(VolumeError::Io {
+            path: path.to_owned(),
+            error: io::Error::other(advice),
+        });
+    }
+    Ok(())
 }
 
 fn relative(from: &Path, to: &Path) -> PathBuf {

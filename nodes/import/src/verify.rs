@@ -58,6 +58,8 @@ pub enum Damage {
     Checksum { offset: u64 },
     #[error("the file has {found} bytes, but had {expected} when it was imported")]
     Length { found: u64, expected: u64 },
+    #[error("the file may be truncated: it ends at byte {length}, but there are more checksums")]
+    Truncated { length: u64 },
     #[error("invalid meta header: {0}")]
     Header(FormatError),
     #[error("{0}")]
@@ -187,10 +189,11 @@ mod tests {
         );
         write("blk_0", &[]);
         write("blk_0_9.meta", &meta[..7]);
-        for id in 1..=6 {
+        for id in 1..=7 {
             write(&format!("blk_{id}"), &data);
             write(&format!("blk_{id}_9.meta"), &meta);
         }
+        write("blk_7", &data[..200]);
         let volumes = [volume(temp.path())];
         scan(&volumes).unwrap().write().unwrap();
         data[1_090_050] ^= 1;
@@ -216,11 +219,12 @@ mod tests {
                     (4, Damage::Header(_)),
                     (5, Damage::Length { found: 100, .. }),
                     (6, Damage::Unreadable(_)),
+                    (7, Damage::Truncated { length: 200 }),
                 ]
             ),
             "{found:?}"
         );
         let last = last.into_inner().unwrap();
-        assert_eq!((last.replicas, last.bytes), (7, report.bytes));
+        assert_eq!((last.replicas, last.bytes), (8, report.bytes));
     }
 }

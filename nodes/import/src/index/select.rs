@@ -8,11 +8,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use store_replica::adopted::{IndexEntry, Layout};
 
+pub(super) const FINALIZED: &str = "current/finalized";
 const OPEN: &str = "current/rbw";
 const TEMPORARY: &str = "tmp";
 /// The trees that hold replicas. `lazypersist` has the saved copies of replicas on a RAM disk,
 /// which HDFS treats as finalized after a restart.
-pub(super) const ROOTS: [&str; 4] = ["current/finalized", "current/lazypersist", OPEN, TEMPORARY];
+pub(super) const ROOTS: [&str; 4] = [FINALIZED, "current/lazypersist", OPEN, TEMPORARY];
 
 /// The contents of one directory.
 #[derive(Default)]

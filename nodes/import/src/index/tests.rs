@@ -68,3 +68,16 @@ fn every_file_is_either_indexed_or_reported() {
     );
     assert_eq!(index.leftovers.len(), reasons.len() - 2);
 }
+
+#[test]
+fn file_that_hdfs_would_restore_is_not_skipped() {
+    let temp = tempfile::tempdir().unwrap();
+    let volumes = [volume(temp.path())];
+    for name in ["blk_1", "blk_1_9.meta"] {
+        put(temp.path(), USUAL_DIR, &format!("{name}.unlinked"), &[0]);
+        let error = scan(&volumes).unwrap_err();
+        assert!(error.to_string().contains("remove the .unlinked suffix"));
+        put(temp.path(), USUAL_DIR, name, &[0]);
+    }
+    assert_eq!(scan(&volumes).unwrap().summaries()[0].replicas, 1);
+}

@@ -142,7 +142,12 @@ impl Reader {
             outcome = outcome.and(result).map(on_verified);
             has_failed.set(outcome.is_err());
         }
-        outcome
+        outcome?;
+        let meta_length = replica.meta.file_size().await.map_err(unreadable)?;
+        if header.has_extra_checksums(length, meta_length) {
+            return Err(Damage::Truncated { length });
+        }
+        Ok(())
     }
 
     /// Checks a range that starts at a chunk boundary, and returns its end.

@@ -52,6 +52,12 @@ impl MetaHeader {
         Self::BYTES as u64 + 4 * crcs
     }
 
+    /// Returns whether a meta file has more checksums than are needed for `length` bytes of data.
+    #[must_use]
+    pub fn has_extra_checksums(self, length: u64, meta_length: u64) -> bool {
+        self.crc_type != CrcType::Null && meta_length >= self.meta_length(length) + 4
+    }
+
     /// Returns how many leading bytes of `data`, which starts at a chunk boundary, match `crcs`,
     /// which is the corresponding part of the meta file.
     #[must_use]
