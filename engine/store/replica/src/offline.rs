@@ -1,6 +1,7 @@
 //! Reads replicas directly from a data directory, without a DataNode, for `hadal debug verifyMeta`
 //! and `computeMeta`. Never modifies the directory.
 
+use crate::adopted::{FileName, IndexEntry, Layout, MetaHeader};
 use crate::layout::format::{
     FILE_HEADER, FileHeader, Found, SlotHeader, SlotLocation, StoredState, TailRecord,
     decode_checksums, encode_checksums, verified,
@@ -10,9 +11,12 @@ use crate::replica::names::{META_SUFFIX, meta_path};
 use crate::volume::extent::parse_extent_name;
 use crate::{StoreError, VerifyOutcome};
 use hadal_env::{Disk, File, OpenOptions};
-use hadal_types::{Block, ReplicaState, StorageUuid};
+use hadal_types::{Block, CrcType, ReplicaState, StorageUuid};
+use std::ops::Range;
 use std::path::Path;
 use store_record::checksum::crc32c;
+
+const READ_BYTES: u64 = 64 << 10;
 
 /// A replica found in a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,13 +27,15 @@ pub struct StoredReplica {
     pub offset: u64,
     /// Bytes per checksum, or 0 if the header is corrupt.
     pub bytes_per_checksum: u32,
+    /// Always CRC32C, unless HDFS wrote the replica.
+    pub crc_type: CrcType,
     /// Whether the data matches the checksums.
     pub outcome: VerifyOutcome,
 }
 
 /// Verifies the replicas in a file. For a data file or meta file (`blk_<id>`, `blk_<id>.meta`),
 /// this is a single replica. For an extent (`x<class>_<number>`), it is every replica in the
-/// extent.
+/// extent. The files of a replica that was adopted from HDFS are accepted too.
 ///
 /// # Errors
 /// Fails if the file cannot be read or the replica is still being written.
@@ -39,11 +45,15 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
     if let Some((class, number)) = name.and_then(parse_extent_name) {
         return verify_extent(disk, &file, class, number).await;
     }
+    if let Some(entry) = find_adopted(disk, path).await? {
+        return Ok(vec![verify_adopted(disk, entry).await?]);
+    }
     let Some(replica) = open(disk, path).await? else {
         return Ok(vec![StoredReplica {
             block: None,
             offset: 0,
             bytes_per_checksum: 0,
+            crc_type: CrcType::Crc32c,
             outcome: VerifyOutcome::Corrupt { chunk: 0 },
         }]);
     };
@@ -53,6 +63,7 @@ pub async fn verify_file<D: Disk>(disk: &D, path: &Path) -> Result<Vec<StoredRep
         block: Some(block_of(&header)),
         offset: 0,
         bytes_per_checksum: header.bytes_per_checksum,
+        crc_type: CrcType::Crc32c,
         outcome: outcome(verified_len, header.length, header.bytes_per_checksum),
     }])
 }
@@ -279,6 +290,7 @@ async fn verify_extent<D: Disk>(
                 block: block.map(|(block, _)| block),
                 offset,
                 bytes_per_checksum: 0,
+                crc_type: CrcType::Crc32c,
                 outcome: VerifyOutcome::Corrupt { chunk: 0 },
             },
             Found::Valid(it) => {
@@ -293,10 +305,89 @@ async fn verify_extent<D: Disk>(
                     }),
                     offset,
                     bytes_per_checksum: it.bytes_per_checksum,
+                    crc_type: CrcType::Crc32c,
                     outcome: outcome(verified_len, it.length, it.bytes_per_checksum),
                 }
             }
         });
     }
     Ok(found)
+}
+
+/// Identifies the replica that `path` belongs to, if HDFS wrote it. The length is left at 0.
+async fn find_adopted<D: Disk>(disk: &D, path: &Path) -> Result<Option<IndexEntry>, StoreError> {
+    let dir = path.parent().filter(|it| !it.as_os_str().is_empty());
+    let dir = dir.unwrap_or(Path::new("."));
+    let name = path.file_name().and_then(|name| name.to_str());
+    let found = match name.and_then(FileName::parse) {
+        Some(FileName::Meta(id, stamp)) => Some((id, stamp)),
+        Some(FileName::Data(wanted)) if !disk.exists(&meta_path(path)).await? => {
+            let listing = disk.read_dir(dir).await?;
+            let metas = listing
+                .iter()
+                .filter_map(|it| match FileName::parse(&it.name) {
+                    Some(FileName::Meta(id, stamp)) if id == wanted => Some((id, stamp)),
+                    _ => None,
+                });
+            metas.max()
+        }
+        _ => None,
+    };
+    Ok(found.map(|(hdfs_id, stamp)| IndexEntry {
+        hdfs_id,
+        stamp,
+        length: 0,
+        is_open: false,
+        dir: Some(dir.to_owned()),
+    }))
+}
+
+async fn verify_adopted<D: Disk>(disk: &D, entry: IndexEntry) -> Result<StoredReplica, StoreError> {
+    // The entry names its directory, so the layout does not matter.
+    let (data, meta) = entry.paths(Layout::Narrow);
+    let data = disk.open(&data, OpenOptions::read()).await?;
+    let meta = disk.open(&meta, OpenOptions::read()).await?;
+    let length = data.length().await?;
+    let block = Block {
+        length,
+        ..entry.block()
+    };
+    let header = read_range(disk, &meta, 0..MetaHeader::BYTES as u64).await?;
+    let header = MetaHeader::decode(&header).map_err(|error| StoreError::Corrupt {
+        id: block.id,
+        what: error.0,
+    })?;
+    let step = READ_BYTES.next_multiple_of(header.bytes_per_checksum.into());
+    let mut verified_len = 0;
+    while verified_len < length {
+        let end = length.min(verified_len + step);
+        let crcs = header.meta_length(verified_len)..header.meta_length(end);
+        let crcs = read_range(disk, &meta, crcs).await?;
+        let bytes = read_range(disk, &data, verified_len..end).await?;
+        verified_len += header.verified(&bytes, &crcs) as u64;
+        if verified_len < end {
+            break;
+        }
+    }
+    Ok(StoredReplica {
+        block: Some(block),
+        offset: 0,
+        bytes_per_checksum: header.bytes_per_checksum,
+        crc_type: header.crc_type,
+        outcome: outcome(verified_len, length, header.bytes_per_checksum),
+    })
+}
+
+/// Like [`read`], for a range that may not fit in a pooled buffer.
+async fn read_range<D: Disk>(
+    disk: &D,
+    file: &D::File,
+    range: Range<u64>,
+) -> Result<Vec<u8>, StoreError> {
+    let mut bytes = Vec::new();
+    for offset in range.clone().step_by(READ_BYTES as usize) {
+        let count = (range.end - offset).min(READ_BYTES) as usize;
+        bytes.extend_from_slice(&read(disk, file, offset, count).await?.as_ref()[..count]);
+    }
+    Ok(bytes)
 }

@@ -390,6 +390,24 @@ fn deletion_needs_no_new_space() {
     });
 }
 
+#[test]
+fn hdfs_files_are_verified_without_a_store() {
+    block_on(async {
+        let disk = TestDisk::default();
+        let paths = Hdfs::new(&disk, 1).add_with(entry(1, 70_003), CrcType::Crc32, 100);
+        for outcome in [
+            VerifyOutcome::Ok { bytes: 70_003 },
+            VerifyOutcome::Corrupt { chunk: 690 },
+        ] {
+            for path in &paths {
+                let found = crate::verify_file(&disk, path).await.unwrap()[0];
+                assert_eq!((found.crc_type, found.outcome), (CrcType::Crc32, outcome));
+            }
+            disk.flip(&paths[0], 69_050, 1);
+        }
+    });
+}
+
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
 async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;

@@ -28,7 +28,8 @@ pub(crate) fn verify(console: &Console, file: Option<PathBuf>) -> Result<i32> {
     } else {
         if let Some(first) = replicas.iter().find(|it| it.bytes_per_checksum > 0) {
             console.line(format!(
-                "Checksum type: DataChecksum(type=CRC32C, chunkSize={})",
+                "Checksum type: DataChecksum(type={}, chunkSize={})",
+                format!("{:?}", first.crc_type).to_uppercase(),
                 first.bytes_per_checksum
             ));
         }
@@ -83,7 +84,7 @@ pub(crate) fn compute(
     let copied = copied.with_context(|| format!("cannot compute checksums for {from}"))?;
     let Some(copied) = copied else {
         bail!(
-            "{from} has no meta file with a readable header (small replicas are stored in shared files, which have no meta file)"
+            "{from} has no meta file with a readable header (small replicas are stored in shared files, which have no meta file; for a file that HDFS wrote, use `hdfs debug computeMeta`)"
         );
     };
     console.line(format!(
