@@ -17,7 +17,7 @@ public class FileSystemCalls extends Program {
   private static final Path ROOT = new Path("/calls");
 
   /** Every file consists of this pattern, repeated. */
-  private static final byte[] PATTERN = new byte[1 << 20];
+  static final byte[] PATTERN = new byte[1 << 20];
 
   static {
     new Random(1).nextBytes(PATTERN);

@@ -7,6 +7,7 @@
 
 mod apache;
 mod block_reports;
+pub mod import;
 mod java;
 mod plan;
 mod privacy;
@@ -18,7 +19,7 @@ pub use results::{Results, Table};
 use crate::cluster::binary;
 use crate::cpu::{ThreadTimes, process_seconds};
 use crate::hosted::HostedCluster;
-use crate::hosts::{Host, Hosts, Process, finish};
+use crate::hosts::{Hosts, Process};
 use crate::settings::Settings;
 use anyhow::{Context, Result};
 use java::{Java, Program};
@@ -43,12 +44,9 @@ struct System {
 
 impl System {
     fn of_hadal(cluster: HostedCluster<'_>, dir: &Path) -> Result<Self> {
-        let conf = dir.join("conf");
-        let write_conf = ["client-config", "--hadoop", "--shared-memory", "--dir"];
-        finish(cluster.hadal(Host::FIRST).args(write_conf).arg(&conf))?;
         Ok(Self {
             dir: dir.into(),
-            conf,
+            conf: cluster.write_hadoop_conf()?,
             servers: cluster.servers,
         })
     }

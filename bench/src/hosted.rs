@@ -28,7 +28,34 @@ impl<'a> HostedCluster<'a> {
         dir: &Path,
         overrides: &'a [(&'a str, &'a str)],
     ) -> Result<Self> {
-        let mut cluster = Self {
+        let mut cluster = Self::configure(hosts, binary, dir, overrides, |_| String::new())?;
+        let mut servers = Vec::new();
+        for host in Host::SERVERS {
+            servers.push(cluster.start_node("journalnode", host)?);
+        }
+        let format = ["namenode", "-format", "--id", "nn1"];
+        retry(cluster.hadal(Host::FIRST).args(format), "")?;
+        servers.push(cluster.start_node("namenode", Host::FIRST)?);
+        for &host in hosts.datanodes {
+            servers.push(cluster.start_node("datanode", host)?);
+        }
+        cluster.servers = servers;
+        retry(
+            cluster.hadal(Host::CLIENT).args(["dfsadmin", "-report"]),
+            &all_datanodes(hosts),
+        )?;
+        Ok(cluster)
+    }
+
+    /// Writes the certificates and each host's configuration, followed by its `extra` sections.
+    pub(crate) fn configure(
+        hosts: &'a Hosts,
+        binary: &Path,
+        dir: &Path,
+        overrides: &'a [(&'a str, &'a str)],
+        extra: impl Fn(Host) -> String,
+    ) -> Result<Self> {
+        let cluster = Self {
             hosts,
             binary: binary.into(),
             dir: dir.into(),
@@ -42,22 +69,32 @@ impl<'a> HostedCluster<'a> {
             cluster.config(Host::CLIENT),
             settings(hosts, dir, Host::FIRST),
         )?;
-        for &host in hosts.datanodes {
-            fs::create_dir_all(dir.join(format!("dn{}", host.0)))?;
-            fs::write(cluster.config(host), settings(hosts, dir, host))?;
+        for host in hosts.servers() {
+            fs::write(
+                cluster.config(host),
+                settings(hosts, dir, host) + &extra(host),
+            )?;
         }
+        let issue = |role: &str, host: Host| {
+            cluster.tls(&["issue", "--role", role, "--name", &node_id(role, host)])
+        };
+        issue("namenode", Host::FIRST)?;
         for host in Host::SERVERS {
-            cluster.start_node(host, "journalnode", &format!("jn{}", host.0))?;
+            issue("journalnode", host)?;
         }
-        cluster.start_node(Host::FIRST, "namenode", "nn1")?;
         for &host in hosts.datanodes {
-            cluster.start_node(host, "datanode", &format!("dn{}", host.0))?;
+            fs::create_dir_all(dir.join(node_id("datanode", host)))?;
+            issue("datanode", host)?;
         }
-        retry(
-            cluster.hadal(Host::CLIENT).args(["dfsadmin", "-report"]),
-            &all_datanodes(hosts),
-        )?;
         Ok(cluster)
+    }
+
+    /// Writes the configuration for Hadoop's clients, and returns its directory.
+    pub(crate) fn write_hadoop_conf(&self) -> Result<PathBuf> {
+        let conf = self.dir.join("conf");
+        let write_conf = ["client-config", "--hadoop", "--shared-memory", "--dir"];
+        finish(self.hadal(Host::FIRST).args(write_conf).arg(&conf))?;
+        Ok(conf)
     }
 
     /// Builds a command that runs `hadal` on a host, with that host's configuration.
@@ -81,16 +118,16 @@ impl<'a> HostedCluster<'a> {
         )
     }
 
-    fn start_node(&mut self, host: Host, role: &str, id: &str) -> Result<()> {
-        self.tls(&["issue", "--role", role, "--name", id])?;
-        if role == "namenode" {
-            retry(self.hadal(host).args([role, "-format", "--id", id]), "")?;
-        }
+    pub(crate) fn start_node(&self, role: &str, host: Host) -> Result<Process> {
+        let id = node_id(role, host);
         let log = self.dir.join(format!("{id}.log"));
-        let node = Process::start(self.hadal(host).args([role, "--id", id]), &log)?;
-        self.servers.push(node);
-        Ok(())
+        Process::start(self.hadal(host).args([role, "--id", &id]), &log)
     }
+}
+
+/// Returns an ID such as `jn2`.
+fn node_id(role: &str, host: Host) -> String {
+    format!("{}n{}", &role[..1], host.0)
 }
 
 /// Generates a host's configuration. As with HDFS, a second NameNode is configured but never

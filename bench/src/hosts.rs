@@ -1,6 +1,7 @@
 //! Uses network namespaces to simulate hosts on an Ethernet switch, and runs processes on them.
 
 use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for a cluster to start. Java starts slowly on a small machine.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// A host, identified by the last byte of its IP address.
@@ -51,7 +53,7 @@ pub(crate) struct Hosts {
     /// The directory for Unix sockets. HDFS rejects paths under a world-writable directory such as
     /// `/tmp`.
     sockets: tempfile::TempDir,
-    /// The hosts that run a DataNode for each system. They include [`Host::SERVERS`].
+    /// The hosts that run a DataNode for each system.
     pub(crate) datanodes: &'static [Host],
     /// Environment variables for every command.
     pub(crate) environment: Vec<(&'static str, String)>,
@@ -106,8 +108,15 @@ impl Hosts {
         Ok(hosts)
     }
 
+    /// Returns the hosts that run any daemon.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = Host> {
+        let datanodes = self.datanodes.iter().copied();
+        let others = datanodes.filter(|host| !Host::SERVERS.contains(host));
+        Host::SERVERS.into_iter().chain(others)
+    }
+
     fn all(&self) -> impl Iterator<Item = Host> {
-        self.datanodes.iter().copied().chain([Host::CLIENT])
+        self.servers().chain([Host::CLIENT])
     }
 
     /// Builds a command that runs `program` on a host. The environment makes Hadoop clients run as
@@ -165,6 +174,25 @@ impl Process {
         Ok(Self(
             child.with_context(|| format!("cannot run {command:?}"))?,
         ))
+    }
+
+    /// Shuts the process down cleanly.
+    pub(crate) fn stop(self) -> Result<()> {
+        kill_process(Pid::from_child(&self.0), Signal::TERM)?;
+        self.await_exit()
+    }
+
+    pub(crate) fn await_exit(mut self) -> Result<()> {
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while self.0.try_wait()?.is_none() {
+            ensure!(
+                Instant::now() < deadline,
+                "process {} did not exit within {EXIT_TIMEOUT:?}",
+                self.pid()
+            );
+            std::thread::sleep(RETRY_PAUSE);
+        }
+        Ok(())
     }
 
     pub(crate) fn pid(&self) -> i32 {

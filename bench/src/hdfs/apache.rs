@@ -6,8 +6,8 @@ use super::java::Java;
 use crate::hosts::{Host, Hosts, Process, all_datanodes, retry};
 use anyhow::Result;
 use std::fs::{self, File};
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 pub(super) fn start(
     hosts: &Hosts,
@@ -16,84 +16,12 @@ pub(super) fn start(
     is_encrypted: bool,
     overrides: &[(&'static str, &str)],
 ) -> Result<System> {
-    let conf = dir.join("conf");
-    // The daemons fail to start unless their web UI directories exist.
-    for page in ["hdfs", "datanode", "journal", "static"] {
-        fs::create_dir_all(conf.join("webapps").join(page))?;
-    }
-    let mut core = vec![
-        ("fs.defaultFS", "hdfs://apache".into()),
-        ("hadoop.tmp.dir", dir.display().to_string()),
-    ];
-    let mut site = hdfs_site(hosts, is_encrypted);
-    for &(name, value) in overrides {
-        // Clients log in before they load `hdfs-site.xml`.
-        let file = if name.starts_with("hadoop.") {
-            &mut core
-        } else {
-            &mut site
-        };
-        file.push((name, value.to_owned()));
-    }
-    fs::write(conf.join("core-site.xml"), xml(&core))?;
-    fs::write(conf.join("hdfs-site.xml"), xml(&site))?;
-    let hdfs = |host, class: &str, arguments: &[&str]| -> Result<_> {
-        let mut command = java.hdfs(hosts, host, &conf)?;
-        command
-            .arg(format!("org.apache.hadoop.hdfs.{class}"))
-            .args(arguments);
-        Ok(command)
-    };
-    let node = |host: Host, kind: &str, class, data_key: &str, setting: String| {
-        let data = dir.join(format!("{kind}{}", host.0));
-        let mut command = hdfs(
-            host,
-            class,
-            &[
-                "-D",
-                &format!("{data_key}={}", data.display()),
-                "-D",
-                &setting,
-            ],
-        )?;
-        Process::start(command.stdout(Stdio::null()), &data.with_extension("log"))
-    };
-    let mut servers = Vec::new();
-    for host in Host::SERVERS {
-        let address = format!("dfs.journalnode.rpc-address={}:18485", host.ip());
-        servers.push(node(
-            host,
-            "jn",
-            "qjournal.server.JournalNode",
-            "dfs.journalnode.edits.dir",
-            address,
-        )?);
-    }
-    let (namenode, name_dir, id) = (
-        "server.namenode.NameNode",
-        "dfs.namenode.name.dir",
-        "dfs.ha.namenode.id=nn1",
-    );
-    let in_dir = format!("{name_dir}={}", dir.join("nn1").display());
-    retry(
-        &mut hdfs(
-            Host::FIRST,
-            namenode,
-            &["-D", &in_dir, "-D", id, "-format", "-force"],
-        )?,
-        "",
-    )?;
-    servers.push(node(Host::FIRST, "nn", namenode, name_dir, id.into())?);
-    for &host in hosts.datanodes {
-        let socket = format!("dfs.domain.socket.path={}", hosts.socket("hdfs", host));
-        servers.push(node(
-            host,
-            "dn",
-            "server.datanode.DataNode",
-            "dfs.datanode.data.dir",
-            socket,
-        )?);
-    }
+    let apache = Apache::configure(hosts, java, dir, is_encrypted, overrides)?;
+    let mut servers = apache.start_journalnodes()?;
+    apache.format()?;
+    servers.push(apache.start_namenode(&[])?);
+    servers.extend(apache.start_datanodes(&[])?);
+    let tool = |class| apache.command(Host::CLIENT, &[], class);
     // There is no automatic failover, so force the transition to active. Each attempt reads a
     // confirmation from stdin.
     fs::write(dir.join("yes"), "Y\n".repeat(1 << 20))?;
@@ -104,18 +32,132 @@ pub(super) fn start(
         "nn1",
     ];
     retry(
-        hdfs(Host::CLIENT, "tools.DFSHAAdmin", &activate)?.stdin(File::open(dir.join("yes"))?),
+        tool("tools.DFSHAAdmin")?
+            .args(activate)
+            .stdin(File::open(dir.join("yes"))?),
         "",
     )?;
     retry(
-        &mut hdfs(Host::CLIENT, "tools.DFSAdmin", &["-report"])?,
+        tool("tools.DFSAdmin")?.arg("-report"),
         &all_datanodes(hosts),
     )?;
     Ok(System {
         dir: dir.into(),
-        conf,
+        conf: apache.conf,
         servers,
     })
+}
+
+/// A configured cluster, whose daemons can be started separately and repeatedly.
+pub(super) struct Apache<'a> {
+    hosts: &'a Hosts,
+    java: &'a Java,
+    pub(super) dir: PathBuf,
+    pub(super) conf: PathBuf,
+}
+
+impl<'a> Apache<'a> {
+    pub(super) fn configure(
+        hosts: &'a Hosts,
+        java: &'a Java,
+        dir: &Path,
+        is_encrypted: bool,
+        overrides: &[(&'static str, &str)],
+    ) -> Result<Self> {
+        let conf = dir.join("conf");
+        // The daemons fail to start unless their web UI directories exist.
+        for page in ["hdfs", "datanode", "journal", "static"] {
+            fs::create_dir_all(conf.join("webapps").join(page))?;
+        }
+        let mut core = vec![
+            ("fs.defaultFS", "hdfs://apache".into()),
+            ("hadoop.tmp.dir", dir.display().to_string()),
+        ];
+        let mut site = hdfs_site(hosts, is_encrypted);
+        for &(name, value) in overrides {
+            // Clients log in before they load `hdfs-site.xml`.
+            let file = if name.starts_with("hadoop.") {
+                &mut core
+            } else {
+                &mut site
+            };
+            file.push((name, value.to_owned()));
+        }
+        fs::write(conf.join("core-site.xml"), xml(&core))?;
+        fs::write(conf.join("hdfs-site.xml"), xml(&site))?;
+        Ok(Self {
+            hosts,
+            java,
+            dir: dir.into(),
+            conf,
+        })
+    }
+
+    /// Returns a daemon's storage directory. `kind` is `nn`, `jn` or `dn`.
+    pub(super) fn data(&self, kind: &str, host: Host) -> PathBuf {
+        self.dir.join(format!("{kind}{}", host.0))
+    }
+
+    fn command(&self, host: Host, jvm_options: &[String], class: &str) -> Result<Command> {
+        let mut command = self.java.hdfs(self.hosts, host, &self.conf)?;
+        command
+            .args(jvm_options)
+            .arg(format!("org.apache.hadoop.hdfs.{class}"));
+        Ok(command)
+    }
+
+    fn daemon(&self, kind: &str, host: Host, jvm_options: &[String]) -> Result<Command> {
+        let (class, data_key, setting) = match kind {
+            "nn" => (
+                "server.namenode.NameNode",
+                "dfs.namenode.name.dir",
+                "dfs.ha.namenode.id=nn1".to_owned(),
+            ),
+            "jn" => (
+                "qjournal.server.JournalNode",
+                "dfs.journalnode.edits.dir",
+                format!("dfs.journalnode.rpc-address={}:18485", host.ip()),
+            ),
+            _ => (
+                "server.datanode.DataNode",
+                "dfs.datanode.data.dir",
+                format!("dfs.domain.socket.path={}", self.hosts.socket("hdfs", host)),
+            ),
+        };
+        let data = format!("{data_key}={}", self.data(kind, host).display());
+        let mut command = self.command(host, jvm_options, class)?;
+        command.args(["-D", &data, "-D", &setting]);
+        Ok(command)
+    }
+
+    fn spawn(&self, kind: &str, host: Host, jvm_options: &[String]) -> Result<Process> {
+        let log = self.data(kind, host).with_extension("log");
+        Process::start(
+            self.daemon(kind, host, jvm_options)?.stdout(Stdio::null()),
+            &log,
+        )
+    }
+
+    /// Formats the NameNode and the JournalNodes, which must have been started.
+    pub(super) fn format(&self) -> Result<()> {
+        let mut namenode = self.daemon("nn", Host::FIRST, &[])?;
+        retry(namenode.args(["-format", "-force"]), "")
+    }
+
+    pub(super) fn start_journalnodes(&self) -> Result<Vec<Process>> {
+        let start = |host| self.spawn("jn", host, &[]);
+        Host::SERVERS.into_iter().map(start).collect()
+    }
+
+    /// Starts the NameNode as a standby.
+    pub(super) fn start_namenode(&self, jvm_options: &[String]) -> Result<Process> {
+        self.spawn("nn", Host::FIRST, jvm_options)
+    }
+
+    pub(super) fn start_datanodes(&self, jvm_options: &[String]) -> Result<Vec<Process>> {
+        let start = |host| self.spawn("dn", host, jvm_options);
+        self.hosts.datanodes.iter().copied().map(start).collect()
+    }
 }
 
 /// Builds `hdfs-site.xml`. Hadal uses the standard ports, so the HDFS ports are offset by 10,000.

@@ -66,6 +66,21 @@ pub(super) const LOCAL_CALLS: Source = Source {
     ..CALLS
 };
 
+pub(super) const GENERATOR: Source = Source {
+    class: "Generator",
+    ..CALLS
+};
+
+pub(super) const DOWNTIME: Source = Source {
+    class: "Downtime",
+    ..CALLS
+};
+
+pub(super) const LOCAL_READS: Source = Source {
+    class: "Downtime",
+    ..LOCAL_CALLS
+};
+
 pub(super) const SPARK: Source = Source {
     title: "Spark 3.5.10",
     class: "SparkParquet",
@@ -177,14 +192,14 @@ impl Java {
         Ok(())
     }
 
-    /// Compiles a program and starts it as a client of `system`.
-    pub(super) fn start(
+    /// Compiles a program, and returns the command that runs it.
+    pub(super) fn compile(
         &self,
         source: &Source,
         hosts: &Hosts,
         host: Host,
-        system: &System,
-    ) -> Result<Program> {
+        conf: &Path,
+    ) -> Result<Command> {
         let libraries = self.libraries(source)?;
         let mut compiler = Command::new("javac");
         compiler
@@ -197,10 +212,22 @@ impl Java {
                 .current_dir(SOURCES)
                 .args(["Program.java", &format!("{}.java", source.class)]),
         )?;
+        let mut java = self.command(hosts, host, conf, &libraries);
+        java.arg(source.class);
+        Ok(java)
+    }
+
+    /// Compiles a program and starts it as a client of `system`.
+    pub(super) fn start(
+        &self,
+        source: &Source,
+        hosts: &Hosts,
+        host: Host,
+        system: &System,
+    ) -> Result<Program> {
         let log = system.dir.join(format!("{}.log", source.class));
-        let mut java = self.command(hosts, host, &system.conf, &libraries);
-        java.arg(source.class)
-            .current_dir(&system.dir)
+        let mut java = self.compile(source, hosts, host, &system.conf)?;
+        java.current_dir(&system.dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut process = Process::start(&mut java, &log)?;

@@ -30,7 +30,7 @@ const ROWS: [&str; 5] = [
     "degraded-read",
     "reconstruction",
 ];
-const DATANODES: [Host; 6] = [Host(1), Host(2), Host(3), Host(5), Host(6), Host(7)];
+pub(super) const DATANODES: [Host; 6] = [Host(1), Host(2), Host(3), Host(5), Host(6), Host(7)];
 const GROUPS: usize = 6;
 const BLOCK_BYTES: u64 = 32 << 20;
 const GROUP_BYTES: u64 = 3 * BLOCK_BYTES;
