@@ -94,6 +94,28 @@ impl Namesystem {
         Self::with_state(config, blocks, seed, state)
     }
 
+    /// Creates an empty namespace that continues from the counters of a newly imported one. It can
+    /// write the edits that start a journal, which involve no inodes. It must never serve calls or
+    /// be saved.
+    #[must_use]
+    pub fn stand_in(
+        config: NamesystemConfig,
+        blocks: BlockConfig,
+        seed: u64,
+        imported: &View,
+    ) -> Self {
+        let mut state = Self::format(config.clone(), blocks.clone(), seed).state;
+        state.counters = imported.counters;
+        state.format = imported.format.clone();
+        state.tree.import = imported.tree.import;
+        let image = Loaded {
+            state,
+            blocks: Vec::new(),
+            storages: Vec::new(),
+        };
+        Self::load(config, blocks, seed, image)
+    }
+
     /// Creates a namespace from a loaded image.
     #[must_use]
     pub fn load(config: NamesystemConfig, blocks: BlockConfig, seed: u64, image: Loaded) -> Self {

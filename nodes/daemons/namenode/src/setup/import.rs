@@ -123,7 +123,7 @@ impl CheckedImport {
             disk.remove_dir_all(&images).await.map_err(RunError::from)?;
         }
         disk.create_dir_all(&images).await.map_err(RunError::from)?;
-        write_first_image(&env, &images, &info, view).await?;
+        write_first_image(&env, &images, &info, view.clone()).await?;
         if !has_edits {
             identity::write(&disk, &config.dir, &info, version).await?;
         }
@@ -132,7 +132,8 @@ impl CheckedImport {
         // The edit that starts the segment is enough. Skipping block IDs, as other new journals do,
         // would hide replicas that are newer than the image.
         let identity = Identity { info, version };
-        match begin_journal(env, config, identity, true, 0, |it, _| it.applied()).await {
+        let view = Some(&view);
+        match begin_journal(env, config, identity, view, true, 0, |it, _| it.applied()).await {
             Err(InitializeError::HoldsEdits { .. }) if has_edits => Ok(()),
             result => result.map(drop),
         }

@@ -10,8 +10,8 @@ use crate::images::rollback::require_finished;
 use crate::role::{claim, drive, finish, load};
 use crate::start::assemble;
 use hadal_env::{Env, until};
-use hadal_namesystem::Namesystem;
-use hadal_proto::qjournal::CommitMark;
+use hadal_namesystem::{Namesystem, View};
+use hadal_proto::qjournal::{CommitMark, LogDigest};
 use hadal_types::{Epoch, NamespaceInfo, TxId};
 
 /// The timeout for writing the first segment.
@@ -48,16 +48,20 @@ pub async fn initialize_shared_edits<E: Env>(
     let info = identity.info.clone();
     format_journal(&env, &config, &info, force).await?;
     let first_edit = Namesystem::begin_new_journal;
-    let behind = begin_journal(env, config, identity, force, EPOCH_MARGIN, first_edit).await?;
+    let behind =
+        begin_journal(env, config, identity, None, force, EPOCH_MARGIN, first_edit).await?;
     Ok(Initialized { info, behind })
 }
 
 /// Starts a formatted journal after the newest image, writes `first_edit`, and returns the image's
 /// txid. See [`initialize_shared_edits`] for `force` and [`EPOCH_MARGIN`] for `epoch_margin`.
+///
+/// An import passes the namespace that it has just saved, because loading it again is downtime.
 pub(crate) async fn begin_journal<E: Env>(
     env: E,
     mut config: NamenodeConfig,
     identity: Identity,
+    imported: Option<&View>,
     force: bool,
     epoch_margin: u64,
     first_edit: fn(&mut Namesystem, u64) -> TxId,
@@ -67,7 +71,17 @@ pub(crate) async fn begin_journal<E: Env>(
     config.peers.clear();
     let (node, keepers) = assemble(env.clone(), config, identity, starts);
     keepers.start(&node, None, None)?;
-    let digest = load(&node).await?;
+    let digest = if let Some(view) = imported {
+        let (config, blocks) = (node.config.namesystem.clone(), node.config.blocks.clone());
+        let mut stand_in = Namesystem::stand_in(config, blocks, env.random_u64(), view);
+        stand_in.begin(env.now());
+        *node.namesystem.borrow_mut() = Some(stand_in);
+        node.edit_log.writer.start_log(LogDigest::default());
+        node.images.loaded(view.txid());
+        LogDigest::default()
+    } else {
+        load(&node).await?
+    };
     let behind = crate::role::catch_up::applied(&node);
     let failed = |reason: &str| InitializeError::JournalNotStarted {
         txid: behind.0,

@@ -71,7 +71,7 @@ pub async fn roll_back<E: Env>(
         info: info.clone(),
         version,
     };
-    let behind = begin_journal(env, config, identity, true, EPOCH_MARGIN, first_edit).await?;
+    let behind = begin_journal(env, config, identity, None, true, EPOCH_MARGIN, first_edit).await?;
     let finished = async {
         disk.remove_file(&unfinished).await?;
         disk.sync_dir(&images).await?;
