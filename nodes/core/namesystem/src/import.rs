@@ -38,6 +38,10 @@ use hadal_proto::import::{ImportInfo, ImportPhase};
 use hadal_types::{Block, BlockId, FormatVersion, InodeId, TxId, U48};
 use thiserror::Error;
 
+/// The length that HDFS gives a block when it deletes it. Bugs in its snapshot code can leave such
+/// a block listed in the image.
+pub const DELETED_BLOCK_LEN: u64 = i64::MAX.cast_unsigned();
+
 /// An (owner, group) pair from [`Builder::owner`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Owner(u32);

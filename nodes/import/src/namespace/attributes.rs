@@ -2,7 +2,7 @@
 //! reported, and replaced as [`Problem::loss`] describes.
 
 use hadal_namesystem::Extras;
-use hadal_namesystem::import::{Attributes, BuildError, FileAttributes, Owner};
+use hadal_namesystem::import::{Attributes, BuildError, DELETED_BLOCK_LEN, FileAttributes, Owner};
 use hadal_proto::client::{AclEntry, AclKind, XAttr};
 use hadal_proto::erasure::{
     Codec, EcPolicy, FileLayout, PolicyInfo, PolicyState, REPLICATION_POLICY,
@@ -57,7 +57,9 @@ impl Conversion {
                 policy.is_none().then_some(Problem::StripedFile(number)),
             )
         };
-        if let Some(problem) = problem {
+        let deleted = blocks.iter().find(|it| it.length == DELETED_BLOCK_LEN);
+        let deleted = deleted.map(|it| Problem::DeletedBlock(it.id));
+        if let Some(problem) = problem.or(deleted) {
             self.report(id, problem);
             blocks.clear();
         }

@@ -47,6 +47,8 @@ pub enum Problem {
     StripedFile(u32),
     #[error("the random ID of {0} collides with the IDs of new blocks or striped groups")]
     LegacyBlock(BlockId),
+    #[error("HDFS has deleted {0}, although the file still lists it")]
+    DeletedBlock(BlockId),
     #[error(transparent)]
     Snapshot(SnapshotProblem),
 }
@@ -83,6 +85,7 @@ impl Problem {
             Self::LegacyBlock(_) => {
                 "copy the file with `hdfs dfs -cp -p`, and delete the original with `-skipTrash`"
             }
+            Self::DeletedBlock(_) => "delete the file, and any snapshots that contain it",
             Self::Snapshot(problem) => problem.remedy(),
         }
     }
@@ -97,7 +100,10 @@ impl Problem {
             Self::EncryptionZone | Self::EncryptedFile => Some(
                 "ENCRYPTED DATA is omitted, also from snapshots, and finalizing the import deletes it",
             ),
-            Self::Name | Self::InOmittedDirectory | Self::StripedFile(_) => Some(
+            Self::Name
+            | Self::InOmittedDirectory
+            | Self::DeletedBlock(_)
+            | Self::StripedFile(_) => Some(
                 "the path is omitted, also from snapshots, and finalizing the import deletes its data",
             ),
             Self::Time(_) => Some("the nearest supported time is used"),
@@ -128,6 +134,7 @@ impl Problem {
                 | Self::Name
                 | Self::StripedFile(_)
                 | Self::LegacyBlock(_)
+                | Self::DeletedBlock(_)
         )
     }
 }

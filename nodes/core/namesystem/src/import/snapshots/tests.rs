@@ -5,7 +5,7 @@ use super::versions::attributes_of;
 use super::*;
 use crate::effect::Effect;
 use crate::extras::Extras;
-use crate::import::{FileAttributes, Owner};
+use crate::import::{DELETED_BLOCK_LEN, FileAttributes, Owner};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use hadal_types::{GenerationStamp, Random};
@@ -349,6 +349,18 @@ fn what_cannot_be_represented_is_reported_by_path() {
         |hdfs, file| hdfs.file_diff(file).unwrap().length = 11,
         "/a/.snapshot/s0/f",
         SnapshotProblem::MissingBytes(11, 10),
+    );
+    check(
+        |hdfs, file| {
+            let deleted = Block {
+                id: BlockId(99),
+                length: DELETED_BLOCK_LEN,
+                ..hdfs.nodes[&file].blocks()[0]
+            };
+            hdfs.file_diff(file).unwrap().blocks.push(deleted);
+        },
+        "/a/.snapshot/s0/f",
+        SnapshotProblem::MissingBytes(10, 0),
     );
     check(
         |hdfs, file| {

@@ -1,7 +1,7 @@
 //! Turns diffs, which hold only what changed, into complete versions.
 
 use super::{DirectoryDiff, FileDiff, Problems, SnapshotProblem};
-use crate::import::{Attributes, BuildError, FileAttributes, Owner, require};
+use crate::import::{Attributes, BuildError, DELETED_BLOCK_LEN, FileAttributes, Owner, require};
 use crate::inode_page::{InodeRef, SavedInode};
 use crate::snapshot::{RetainedBlock, SnapshotId, Version};
 use crate::tree::Tree;
@@ -54,7 +54,8 @@ pub(super) fn add_file(
         };
         let (mut blocks, mut remaining) = (Vec::new(), diff.length);
         for (index, block) in listed.iter().enumerate() {
-            if remaining == 0 {
+            // HDFS loses blocks if a file is moved out of a snapshot's directory and truncated.
+            if remaining == 0 || block.length == DELETED_BLOCK_LEN {
                 break;
             }
             // As in HDFS, the newest mention of a block describes its replicas.
