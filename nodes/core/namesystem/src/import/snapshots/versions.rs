@@ -69,7 +69,13 @@ pub(super) fn add_file(
         }
         if remaining > 0 {
             let problem = SnapshotProblem::MissingBytes(diff.length, diff.length - remaining);
-            problems.push((tree.path_in(id, tree.snapshots.get(holder)), problem));
+            let previous = |it: &SnapshotId| holder_of(tree, id, older, it.checked_sub(1)?);
+            for snapshot in core::iter::successors(Some(holder), previous) {
+                problems.push((
+                    tree.path_in(id, tree.snapshots.get(snapshot)),
+                    problem.clone(),
+                ));
+            }
         }
         state.file = state.file.map(|file| FileAttributes {
             is_open: false,
