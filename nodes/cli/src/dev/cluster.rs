@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for the cluster to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Startup counts as stalled if it makes no progress for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, which is stopped on drop.
@@ -199,8 +201,10 @@ pub(super) fn wait_ready(layout: &Layout) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     runtime.block_on(async {
         let dfs = session::connect(&config)?;
+        let (mut last_reason, mut changed_at) = (String::new(), Instant::now());
         loop {
-            let reason = match status::readiness(&dfs, layout).await {
+            let stalled_on = (changed_at.elapsed() > STALL_TIMEOUT).then_some(last_reason.as_str());
+            let reason = match status::readiness(&dfs, layout, stalled_on).await {
                 Ok(()) => {
                     dfs.close().await;
                     return Ok(());
@@ -221,6 +225,9 @@ pub(super) fn wait_ready(layout: &Layout) -> Result<()> {
                     "the cluster is still not ready after {} s: {reason}",
                     READY_TIMEOUT.as_secs()
                 );
+            }
+            if reason != last_reason {
+                (last_reason, changed_at) = (reason, Instant::now());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

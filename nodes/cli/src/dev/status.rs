@@ -8,7 +8,7 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use hadal_client::Dfs;
 use hadal_env::Expect;
-use hadal_proto::admin::{Request, Response};
+use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};
 use serde::Serialize;
 use std::path::Path;
@@ -126,15 +126,27 @@ async fn state(dfs: &Dfs, layout: &Layout, node: &NodeId) -> String {
 /// Returns `Ok` if each nameservice has an active NameNode that is out of safe mode, all other
 /// NameNodes respond, and all DataNodes are registered. Otherwise, the error describes what is
 /// missing.
-pub(super) async fn readiness(dfs: &Dfs, layout: &Layout) -> Result<(), String> {
+///
+/// An imported cluster must also have recovered its open files. HDFS may have lost blocks, so such
+/// a cluster stops waiting for them if the error is `stalled_on`.
+pub(super) async fn readiness(
+    dfs: &Dfs,
+    layout: &Layout,
+    stalled_on: Option<&str>,
+) -> Result<(), String> {
     for namenodes in layout.nameservices() {
-        is_ready(dfs, layout, &namenodes).await?;
+        is_ready(dfs, layout, &namenodes, stalled_on).await?;
     }
     Ok(())
 }
 
 /// Checks [`readiness`] for the nameservice that these NameNodes belong to.
-async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<(), String> {
+async fn is_ready(
+    dfs: &Dfs,
+    layout: &Layout,
+    namenodes: &[NodeId],
+    stalled_on: Option<&str>,
+) -> Result<(), String> {
     let responses = join_all(namenodes.iter().map(async |node| {
         let response = query(dfs, layout, node, &Request::NamenodeStats).await;
         (node, response)
@@ -167,11 +179,35 @@ async fn is_ready(dfs: &Dfs, layout: &Layout, namenodes: &[NodeId]) -> Result<()
             }
         ));
     }
+    let is_imported = layout.shape.hdfs.is_some();
     if stats.safe_mode {
-        return Err(format!(
+        let reason = format!(
             "safe mode is on: {} of {} blocks reported",
             stats.safe_blocks, stats.total_blocks
-        ));
+        );
+        let missing = stats.total_blocks.saturating_sub(stats.safe_blocks);
+        if is_imported && missing > 0 && stalled_on == Some(reason.as_str()) {
+            eprintln!(
+                "warning: leaving safe mode with {missing} blocks missing; `hadal fsck /` lists their files"
+            );
+            let action = SafeModeAction::Leave;
+            let request = Request::SafeMode { action };
+            join_all(
+                namenodes
+                    .iter()
+                    .map(|node| query(dfs, layout, node, &request)),
+            )
+            .await;
+            return Err("leaving safe mode".into());
+        }
+        return Err(reason);
+    }
+    let reason = format!(
+        "{} open files are being recovered",
+        stats.leases_in_recovery
+    );
+    if is_imported && stats.leases_in_recovery > 0 && stalled_on != Some(reason.as_str()) {
+        return Err(reason);
     }
     Ok(())
 }
