@@ -5,7 +5,7 @@ use std::fmt;
 use hadal_namesystem::import::{SnapshotProblem, Totals};
 use hadal_proto::client::NAME_LEN_MAX;
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
-use hadal_types::{BlockId, TxId};
+use hadal_types::{BlockId, InodeId, TxId};
 use indicatif::HumanBytes;
 use thiserror::Error;
 
@@ -49,6 +49,10 @@ pub enum Problem {
     LegacyBlock(BlockId),
     #[error("HDFS has deleted {0}, although the file still lists it")]
     DeletedBlock(BlockId),
+    #[error(
+        "a snapshot lists inode {0} here, but the image lacks it, so HDFS cannot load this image after a rollback"
+    )]
+    LostEntry(InodeId),
     #[error(transparent)]
     Snapshot(SnapshotProblem),
 }
@@ -67,7 +71,9 @@ impl Problem {
                 "copy the files out of the zone, which decrypts them, and delete the zone"
             }
             Self::Name => "rename it with `hdfs dfs -mv`",
-            Self::NameInSnapshot(_) => "delete the snapshot with `hdfs dfs -deleteSnapshot`",
+            Self::NameInSnapshot(_) | Self::LostEntry(_) => {
+                "delete the snapshot with `hdfs dfs -deleteSnapshot`"
+            }
             Self::InOmittedDirectory => "resolve the directory's own obstacle",
             Self::Owner => "change the owner with `hdfs dfs -chown`",
             Self::Time(_) => "set the time with `hdfs dfs -touch`",
@@ -106,6 +112,7 @@ impl Problem {
             | Self::StripedFile(_) => Some(
                 "the path is omitted, also from snapshots, and finalizing the import deletes its data",
             ),
+            Self::LostEntry(_) => Some("the entry is omitted from the snapshot"),
             Self::Time(_) => Some("the nearest supported time is used"),
             Self::Xattr(_) => Some("the attribute is omitted"),
             Self::StoragePolicy(_) => Some("the policy becomes HOT"),

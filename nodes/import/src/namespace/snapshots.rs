@@ -10,7 +10,7 @@ use hadal_types::InodeId;
 use store_hdfs::image::proto::{self, InodeReference};
 use store_hdfs::image::{self, Diffs, Image};
 
-use super::{Conversion, NamespaceError, block, inode_id};
+use super::{Conversion, NamespaceError, Problem, block, inode_id};
 
 /// With ordered deletion, HDFS only marks and renames a deleted snapshot while older ones exist.
 const DELETED_MARK: &str = "system.hdfs.snapshot.deleted";
@@ -142,7 +142,14 @@ fn directory_diff(
             .ok_or(BuildError { inode, problem })?;
         deleted.push((inode_id(reference.referred_id), reference.name.as_deref()));
     }
-    deleted.retain(|(id, _)| !conversion.builder.is_omitted(*id));
+    deleted.retain(|(id, _)| {
+        // For example, HDFS forgets a deleted symbolic link even if a snapshot still lists it.
+        let exists = conversion.builder.location(*id).is_some();
+        if !exists {
+            conversion.report(inode, Problem::LostEntry(*id));
+        }
+        exists && !conversion.builder.is_omitted(*id)
+    });
     let deleted = deleted
         .into_iter()
         .map(|(id, name)| (id, name.map(|it| conversion.former_name(id, it))));

@@ -331,6 +331,18 @@ fn losses_are_listed_by_path_even_inside_snapshots() {
 }
 
 #[test]
+fn a_file_whose_block_hdfs_has_deleted_is_listed_by_path() {
+    let image = changed_image(|inode| {
+        if inode.name == b"denied" {
+            inode.file.as_mut().unwrap().blocks[0].num_bytes = i64::MAX.cast_unsigned();
+        }
+    });
+    let Converted { report, view } = convert_image(&image, &DROP).unwrap();
+    assert!(paths_of(&report.dropped).contains("/acl/denied"));
+    load(view.unwrap());
+}
+
+#[test]
 fn unsafe_losses_cannot_be_accepted() {
     let with_block = |id: i64| {
         changed_image(|inode| {
