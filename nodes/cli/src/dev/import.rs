@@ -243,7 +243,21 @@ fn release(args: &UpArgs) -> Result<()> {
     let Some(old) = &old else { return Ok(()) };
     let nodes = local_nodes(old)?;
     match Rollback::plan(nodes.iter().map(|it| &it.node)) {
-        Err(TakeoverError::Finalized(_)) => {}
+        Err(TakeoverError::Finalized(_)) => {
+            // The new import would be refused, but only after the namespace had been deleted.
+            let is_same = args
+                .hdfs
+                .iter()
+                .zip(old_tree)
+                .any(|(a, b)| a.root == b.root);
+            let is_fenced = nodes
+                .iter()
+                .all(|it| it.node.is_imported().unwrap_or(false));
+            ensure!(
+                !(is_same && is_fenced),
+                "the import was finalized and cannot be repeated: omit --fresh to start the existing cluster, or import a new copy of HDFS's directories"
+            );
+        }
         // This cluster does not hold the directories, so any fence on them is another one's.
         Ok(rollback) if rollback.hadal_dirs().is_empty() || rollback.is_decided()? => {}
         rollback => rollback?.finish()?,
