@@ -62,8 +62,17 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
         }
     };
     for node in &nodes {
+        let volumes = &node.config.import.datanode_dirs;
+        if node.role == Role::DataNode && any_exists(volumes) {
+            for dir in volumes.iter().filter(|it| !it.join("current").exists()) {
+                warnings.insert(format!(
+                    "the import will refuse this DataNode: {} is missing, unreadable or unformatted. Repair the volume, or remove it from this host's datanode.dirs and import.datanode_dirs",
+                    dir.display()
+                ));
+            }
+        }
         if node.role == Role::DataNode
-            && any_exists(&node.config.import.datanode_dirs)
+            && any_exists(volumes)
             && let Err(error) = hadal_launcher::datanode_rack(&node.config)
         {
             warnings.insert(format!("the import will refuse this DataNode: {error:#}"));
