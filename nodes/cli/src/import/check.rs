@@ -158,7 +158,7 @@ fn write(dir: &Path, file: &Path, text: &str, console: &Console) -> Result<()> {
     let shown = path.display();
     if std::fs::read(&path).is_ok_and(|old| old != text.as_bytes()) {
         console.line(format!(
-            "warning: {shown} differs from the site files: delete it to generate it again"
+            "warning: kept the existing {shown}, which does not match the site files: delete it to regenerate it"
         ));
         return Ok(());
     }

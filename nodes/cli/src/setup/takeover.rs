@@ -67,7 +67,7 @@ impl LocalNode {
         match step {
             Step::Done => console.line(format!("{name}: already imported")),
             Step::Journalnode => match node.import_journalnode()? {
-                0 => console.line(format!("{name}: HDFS has no journal here")),
+                0 => console.line(format!("{name}: no HDFS journal to fence")),
                 _ => console.line(format!("{name}: fenced HDFS's JournalNode")),
             },
             Step::Standby => {

@@ -61,7 +61,7 @@ pub(super) fn https(site: &Properties, output: &mut Output) -> Result<bool> {
     match policy {
         Some("https_only") => {
             output.set("security.https", true);
-            output.warn(KEY, "Hadal does not read Java keystores. So that clients keep trusting the nodes, export each host's certificate and key as PEM, and set security.https_certificate and security.https_key");
+            output.warn(KEY, "Hadal does not read Java keystores. Export each host's existing certificate and key as PEM, and set security.https_certificate and security.https_key");
             return Ok(true);
         }
         Some("http_and_https") => output.warn(KEY, "Hadal serves only one of the two, and will serve HTTP, so swebhdfs:// stops working. To serve HTTPS instead, set security.https and change the HTTP ports"),
@@ -93,7 +93,7 @@ pub(super) fn translate(
         kerberos(site, output)?
     } else {
         output.set("hadoop.remote_superuser", true);
-        output.warn("hadoop.security.authentication", "as in HDFS, any client can claim to be the superuser. Set hadoop.remote_superuser = false if no remote client needs to");
+        output.warn("hadoop.security.authentication", "as in HDFS, any client can claim to be the superuser. Set hadoop.remote_superuser = false unless remote clients need superuser access");
         user
     };
     match superuser {
