@@ -186,7 +186,9 @@ impl Node {
             .iter()
             .try_for_each(|it| self.check_separate(it))?;
         for root in self.hdfs_roots()? {
-            StorageDir::open(&root, self.role)?.check_no_upgrade()?;
+            let dir = StorageDir::open(&root, self.role)?;
+            dir.check_not_finalized()?;
+            dir.check_no_upgrade()?;
             if Lock::is_held(&root)? {
                 return Err(store_hdfs::Error::Locked { path: root }.into());
             }

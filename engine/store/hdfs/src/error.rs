@@ -81,6 +81,11 @@ pub enum Error {
     UnfinishedRollingUpgrade { path: PathBuf },
     #[error("{path} is locked; stop the HDFS daemon or the other import that is using it")]
     Locked { path: PathBuf },
+    #[error(
+        "{path} shows a finalized import, so HDFS's files are out of date and may be incomplete; \
+         start the Hadal cluster that took them over, or restore them from a backup"
+    )]
+    Finalized { path: PathBuf },
 }
 
 impl Error {

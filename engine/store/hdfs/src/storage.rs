@@ -96,6 +96,11 @@ impl StorageDir {
         check_no_upgrade(&self.root)
     }
 
+    /// Fails if the fence is [permanent](Lock::finalize).
+    pub fn check_not_finalized(&self) -> Result<()> {
+        self.version.check_not_finalized()
+    }
+
     /// See [`Lock::acquire`].
     pub fn lock(&self) -> Result<Lock> {
         Lock::acquire(&self.root)

@@ -35,6 +35,9 @@ impl<'a> Rollback<'a> {
                 }
             }
             for dir in found {
+                if dir.check_not_finalized().is_err() {
+                    return Err(TakeoverError::Finalized(dir.root));
+                }
                 // HDFS may be running again in a directory that has already been returned.
                 if dir.is_fenced || !Lock::is_held(&dir.root)? {
                     hdfs_dirs.insert(dir.root);
@@ -89,6 +92,12 @@ impl Node {
         for dir in &self.dirs {
             if marker::stage(dir)? == Some(Stage::Imported) {
                 marker::set_stage(dir, Stage::Finalized)?;
+            }
+        }
+        // Without a marker, any fence is another cluster's.
+        if self.dirs.iter().any(|dir| marker::exists(dir)) {
+            for dir in self.hdfs_dirs()?.iter().filter(|dir| dir.is_fenced) {
+                dir.lock()?.finalize()?;
             }
         }
         Ok(())

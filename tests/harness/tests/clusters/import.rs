@@ -258,4 +258,7 @@ fn runbook_imports_rolls_back_and_finalizes() {
         "finalized",
     );
     assert_matches_manifest(&cluster, "legacy");
+    // This cluster has only HDFS's directories to go by.
+    let second = cluster.script("hadal dev --dir second --detach --import-hdfs hdfs");
+    assert_refused(&second, "shows a finalized import");
 }

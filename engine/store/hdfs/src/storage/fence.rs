@@ -30,15 +30,20 @@ layoutVersion=fenced by Hadal, see hadal import rollback
 cTime=fenced by Hadal, see hadal import rollback
 ";
 
+/// Follows [`FENCE`], so that the decision outlives Hadal's own directories. This text is an
+/// on-disk format too.
+const FINALIZED: &[u8] = b"# The import was finalized. Never remove this fence.\n";
+
 /// Removes the fence, or what a crash left of it: a prefix, zeros, or both.
 pub(super) fn strip_fence(mut contents: &[u8]) -> &[u8] {
     while let [rest @ .., 0] = contents {
         contents = rest;
     }
+    let longest = [FENCE, FINALIZED].concat();
     // A lone newline is the end of HDFS's last line.
-    (2..=FENCE.len())
+    (2..=longest.len())
         .rev()
-        .find_map(|len| contents.strip_suffix(&FENCE[..len]))
+        .find_map(|len| contents.strip_suffix(&longest[..len]))
         .unwrap_or(contents)
 }
 
@@ -95,10 +100,19 @@ impl Lock {
         self.set_version_suffix(&[])
     }
 
+    /// Makes the fence permanent: [`Self::fence`] and [`Self::unfence`] fail from now on. Can be
+    /// repeated, also after a crash.
+    pub fn finalize(&self) -> Result<()> {
+        self.set_version_suffix(&[FENCE, FINALIZED].concat())
+    }
+
     /// HDFS's own bytes are never rewritten, so a crash cannot lose them. Unlike a rename, this
     /// keeps the owner, mode, ACL and security label, and leaves no temporary file behind.
     fn set_version_suffix(&self, suffix: &[u8]) -> Result<()> {
         let version = Version::read(&self.root)?;
+        if !suffix.ends_with(FINALIZED) {
+            version.check_not_finalized()?;
+        }
         // Fails if the fence was edited by hand, in which case its extent is unknown.
         version.get::<u64>("cTime")?;
         let write = || -> io::Result<()> {

@@ -96,6 +96,24 @@ fn interrupted_fence_can_be_completed_or_undone() {
     }
 }
 
+#[test]
+fn finalized_fence_is_permanent_even_if_torn() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("current/VERSION");
+    fs::create_dir(dir.path().join("current")).unwrap();
+    let lock = Lock::acquire(dir.path()).unwrap();
+    let original: &[u8] = b"cTime=0\n";
+    let record: &[u8] = b"# The import was finalized. Never remove this fence.\n";
+    for remnant in [&record[..1], &[0; 20][..], record] {
+        fs::write(&path, [original, FENCE, remnant].concat()).unwrap();
+        assert!(Version::read(dir.path()).unwrap().is_fenced);
+        assert!(matches!(lock.unfence(), Err(Error::Finalized { .. })));
+        assert!(matches!(lock.fence(), Err(Error::Finalized { .. })));
+        lock.finalize().unwrap();
+        assert_eq!(fs::read(&path).unwrap(), [original, FENCE, record].concat());
+    }
+}
+
 /// A later release must recognize this fence, or it could not return the directory to HDFS.
 #[test]
 fn fence_text_is_stable() {

@@ -17,6 +17,7 @@ pub(super) struct Version {
     /// The length of the file without the fence.
     pub(super) original_len: u64,
     pub(super) is_fenced: bool,
+    is_finalized: bool,
     properties: BTreeMap<String, String>,
 }
 
@@ -40,12 +41,24 @@ impl Version {
                 .ok_or_else(|| Error::damaged(&path, format!("{key} has an invalid escape")))?;
             properties.insert(key.trim_end().to_owned(), value);
         }
+        let after_fence = bytes[original.len()..].strip_prefix(FENCE);
         Ok(Self {
             path,
             original_len: original.len() as u64,
-            is_fenced: bytes.ends_with(FENCE),
+            is_fenced: after_fence.is_some(),
+            // A torn record counts, because it is written only after the cluster has decided.
+            is_finalized: after_fence.is_some_and(|rest| !rest.is_empty()),
             properties,
         })
+    }
+
+    pub(super) fn check_not_finalized(&self) -> Result<()> {
+        if self.is_finalized {
+            return Err(Error::Finalized {
+                path: self.path.clone(),
+            });
+        }
+        Ok(())
     }
 
     pub(super) fn get<T: FromStr>(&self, key: &str) -> Result<T> {
