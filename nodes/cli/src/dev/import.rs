@@ -120,10 +120,11 @@ impl ImportedCluster {
         local_nodes(&self.0)
     }
 
-    pub(crate) fn start_if_down(&self) -> Result<()> {
-        if !running_nodes(&self.0).is_empty() {
-            return Ok(());
-        }
+    pub(crate) fn is_down(&self) -> bool {
+        running_nodes(&self.0).is_empty()
+    }
+
+    pub(crate) fn start(&self) -> Result<()> {
         admit(&self.0)?;
         launch(&self.0).and_then(|()| wait_ready(&self.0))
     }

@@ -63,6 +63,14 @@ pub(super) fn with_cluster(
 }
 
 pub(super) fn status(global: &Global, console: &Console) -> Result<i32> {
+    // The status is also available to users who cannot read the nodes' directories.
+    let is_rolled_back = Host::load(global, None).is_ok_and(|host| {
+        Rollback::plan(host.nodes()).is_ok_and(|it| it.is_finished().unwrap_or(false))
+    });
+    ensure!(
+        !is_rolled_back,
+        "the import was rolled back, and this host's directories belong to HDFS: to use Hadal again, repeat the import"
+    );
     with_cluster(global, console, async |all| {
         if console.json {
             console.json(&all.iter().map(status_json).collect::<serde_json::Value>());
@@ -171,12 +179,19 @@ pub(super) fn roll_back(
     let is_decided = rollback.is_decided()?;
     let asks_cluster = !is_decided && !offline;
     if asks_cluster {
-        if let Some(dev) = &host.dev {
-            dev.start_if_down().context(UNREACHABLE)?;
+        let ask = || {
+            with_cluster(global, console, async |all| {
+                abandon(all, console, yes).await
+            })
+        };
+        match &host.dev {
+            Some(dev) if dev.is_down() => {
+                let asked = dev.start().context(UNREACHABLE).and_then(|()| ask());
+                let stopped = dev.stop();
+                asked.and(stopped)?;
+            }
+            _ => ask()?,
         }
-        with_cluster(global, console, async |all| {
-            abandon(all, console, yes).await
-        })?;
         rollback.fence_hadal()?;
     } else if !is_decided {
         ensure!(

@@ -62,6 +62,16 @@ impl<'a> Rollback<'a> {
         Ok(!self.dirs.is_empty())
     }
 
+    /// Returns whether an earlier run has also unfenced HDFS.
+    pub fn is_finished(&self) -> Result<bool> {
+        for (node, _) in &self.dirs {
+            if node.hdfs_dirs()?.iter().any(|dir| dir.is_fenced) {
+                return Ok(false);
+            }
+        }
+        self.is_decided()
+    }
+
     /// Durably prevents the nodes from starting again. They may still be running.
     pub fn fence_hadal(&self) -> Result<()> {
         self.dirs
