@@ -65,6 +65,13 @@ pub struct Warning {
     pub message: String,
 }
 
+impl Warning {
+    /// Returns whether the warning is about access policies that a plug-in enforces today.
+    pub fn is_about_authorizer(&self) -> bool {
+        self.message == security::AUTHORIZER
+    }
+}
+
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.subject, self.message)

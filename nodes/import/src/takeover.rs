@@ -73,7 +73,7 @@ impl Node {
     }
 
     /// Opens the HDFS directories that exist on this host. All hosts share one configuration.
-    fn hdfs_dirs(&self) -> Result<Vec<StorageDir>> {
+    pub fn hdfs_dirs(&self) -> Result<Vec<StorageDir>> {
         let mut dirs = Vec::new();
         for root in self.hdfs_roots()? {
             match StorageDir::open(&root, self.role) {

@@ -5,7 +5,7 @@ use crate::common::console::Console;
 use crate::common::exit::FAILED;
 use crate::common::global::Global;
 use crate::dev::HdfsTree;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use hadal_config::Config;
 use hadal_import::site;
@@ -32,8 +32,13 @@ pub(crate) struct CheckArgs {
 pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Result<i32> {
     // The nodes of a development cluster share directories, so findings can repeat.
     let (mut warnings, mut obstacles) = (BTreeSet::new(), BTreeSet::new());
+    let mut authorizers = Vec::new();
     let nodes: Vec<Node> = match &args.dir {
         None => Host::load(global, None)?.nodes().cloned().collect(),
+        Some(file) if file.is_file() => bail!(
+            "{} is a file: pass the directory that holds core-site.xml and hdfs-site.xml, or use --image for an fsimage",
+            file.display()
+        ),
         Some(dir) if dir.join("nn").is_dir() && !dir.join("hdfs-site.xml").exists() => {
             let (tree, mut config) = (HdfsTree::find(dir)?, Config::default());
             tree.configure(&mut config)?;
@@ -56,7 +61,13 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
                 write(&args.out, path, text, console)?;
             }
             let nodes = nodes_of(&translation.config)?;
-            warnings.extend(translation.warnings.iter().map(ToString::to_string));
+            for warning in translation.warnings {
+                if warning.is_about_authorizer() {
+                    authorizers.push(warning);
+                } else {
+                    warnings.insert(warning.to_string());
+                }
+            }
             warnings.extend(nodes.iter().flat_map(Node::sandbox_warnings));
             nodes
         }
@@ -85,6 +96,7 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
             Err(error) => obstacles.extend([error.to_string()]),
         }
     }
+    obstacles.extend(foreign_dirs(&nodes));
     let has_volumes = nodes
         .iter()
         .any(|it| any_exists(&it.config.import.datanode_dirs));
@@ -100,6 +112,10 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
     for warning in &warnings {
         console.line(format!("warning: {warning}"));
     }
+    // Overlooking these can expose data, so they stand apart, next to the verdict.
+    for warning in &authorizers {
+        console.line(format!("\nSECURITY WARNING: {warning}\n"));
+    }
     for obstacle in &obstacles {
         console.line(format!("error: {obstacle}"));
     }
@@ -114,6 +130,29 @@ fn nodes_of(config: &Config) -> Result<Vec<Node>> {
     ROLES
         .into_iter()
         .map(|role| hadal_launcher::import::node(config, role))
+        .collect()
+}
+
+/// Compares cluster IDs with the NameNode's, or with the first volume's on other hosts.
+fn foreign_dirs(nodes: &[Node]) -> Vec<String> {
+    let mut dirs = [Role::NameNode, Role::DataNode]
+        .into_iter()
+        .flat_map(|role| nodes.iter().filter(move |it| it.role == role))
+        // Unreadable directories have already been reported.
+        .flat_map(|node| node.hdfs_dirs().unwrap_or_default());
+    let Some(first) = dirs.next() else {
+        return Vec::new();
+    };
+    dirs.filter(|dir| dir.cluster_id != first.cluster_id)
+        .map(|dir| {
+            format!(
+                "{} belongs to the cluster {}, but {} to {}: leave out the other cluster's directory",
+                dir.root.display(),
+                dir.cluster_id,
+                first.root.display(),
+                first.cluster_id
+            )
+        })
         .collect()
 }
 

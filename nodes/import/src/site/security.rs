@@ -20,7 +20,7 @@ const CREDENTIALS: &[(&str, &[&str])] = &[
     ("security.http_keytab", &["dfs.web.authentication.kerberos.keytab", "hadoop.http.authentication.kerberos.keytab"]),
 ];
 
-const AUTHORIZER: &str = "Hadal does not run Ranger, Sentry or any other authorizer plug-in. Only modes and ACLs will apply, so users may gain or lose access. Express the plug-in's policies as ACLs before you import";
+pub(super) const AUTHORIZER: &str = "Hadal does not run Ranger, Sentry or any other authorizer plug-in. Only modes and ACLs will apply, so users may gain or lose access. Express the plug-in's policies as ACLs before you import";
 const RESOLVER: &str = "Hadal applies the same protection levels to all clients. Check security.rpc_protection and security.data_transfer_protection";
 
 /// Features that Hadal lacks: the property, the endings of its harmless values, and the warning.

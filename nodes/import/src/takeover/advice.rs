@@ -1,6 +1,6 @@
 //! Inspects a host's directories while HDFS may still be running.
 
-use super::{Node, Result, Role, io_error};
+use super::{Node, Result, Role, TakeoverError, io_error};
 use nix::sys::statvfs::statvfs;
 
 /// A disk with less free space than this, in percent, gets a warning.
@@ -9,12 +9,16 @@ const FREE_PERCENT_MIN: u64 = 10;
 const SANDBOXED: [&str; 6] = ["/home", "/root", "/tmp", "/var/tmp", "/usr", "/etc"];
 
 impl Node {
-    /// Fails if one of this host's HDFS directories is unreadable or has an unfinished upgrade.
+    /// Fails if one of this host's HDFS directories is unreadable, fenced or being upgraded.
     pub fn check_while_running(&self) -> Result<()> {
-        Ok(self
-            .hdfs_dirs()?
-            .iter()
-            .try_for_each(|dir| dir.check_no_upgrade())?)
+        for dir in self.hdfs_dirs()? {
+            dir.check_not_finalized()?;
+            dir.check_no_upgrade()?;
+            if dir.is_fenced {
+                return Err(TakeoverError::Fenced(dir.root));
+            }
+        }
+        Ok(())
     }
 
     /// Returns a warning for each of this host's disks that is nearly full.

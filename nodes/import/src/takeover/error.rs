@@ -33,6 +33,8 @@ pub enum TakeoverError {
     InUse(PathBuf),
     #[error("{0} still belongs to HDFS: run `hadal import` for this node before starting it")]
     NotFenced(PathBuf),
+    #[error("{0} is already fenced by an import: continue with that import, or roll it back")]
+    Fenced(PathBuf),
     #[error(
         "{0} has been taken over by another Hadal cluster: roll that cluster back. If it is gone and was never finalized, run `hadal import rollback --offline`"
     )]
