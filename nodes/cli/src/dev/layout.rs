@@ -331,7 +331,7 @@ impl Layout {
 
     fn write_certificates(&self) -> Result<()> {
         let dir = self.tls_dir();
-        let ca = if dir.join("ca.pem").exists() {
+        let ca = if keep_if_issued(&dir, "ca")? {
             ClusterCa::load(&dir)?
         } else {
             std::fs::create_dir_all(&dir)?;
@@ -351,7 +351,7 @@ impl Layout {
             .collect();
         principals.push((Role::Admin, user));
         for (role, name) in principals {
-            if !dir.join(format!("{name}.pem")).exists() {
+            if !keep_if_issued(&dir, &name)? {
                 let sans = ["127.0.0.1".to_owned(), "localhost".to_owned()];
                 ca.issue_to(&dir, role, &name, &sans, Validity::days(VALIDITY_DAYS))?;
             }
@@ -478,6 +478,22 @@ impl Layout {
         let loaded = hadal_config::load(Some(draft.path()), [], &self.shape.settings)?;
         write_atomically(path, &toml::to_string_pretty(&loaded.config)?)
     }
+}
+
+/// Returns whether `name` has a certificate. If not, removes what an interrupted run left behind,
+/// because the CA never overwrites a file.
+fn keep_if_issued(dir: &Path, name: &str) -> Result<bool> {
+    let certificate = dir.join(format!("{name}.pem"));
+    if certificate.try_exists()? && certificate.metadata()?.len() > 0 {
+        return Ok(true);
+    }
+    for path in [certificate, dir.join(format!("{name}-key.pem"))] {
+        if path.exists() {
+            std::fs::remove_file(&path)
+                .with_context(|| format!("cannot remove {}", path.display()))?;
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether this directory contains node data from a development cluster.

@@ -139,6 +139,9 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     cluster.write_local("kill.c", include_str!("kill_at_sync.c"));
     cluster.script("cc -shared -fPIC -o kill.so kill.c").ok();
     let (original, data) = (hashes(&cluster, ""), hashes(&cluster, DATA));
+    // A run that is killed while it creates the cluster can leave keys without certificates.
+    let keys = "mkdir -p ../cluster/tls; cd ../cluster/tls; touch ca-key.pem nn1-key.pem nn1.pem";
+    cluster.script(keys).ok();
     cluster.up().ok();
     cluster.dfs(&["-mkdir", "/first-import"]).ok();
     assert!((1..100).find(|&step| survives(&cluster, step, ROLLBACK)) > Some(1));
