@@ -120,6 +120,20 @@ impl ImportedCluster {
         local_nodes(&self.0)
     }
 
+    /// Returns whether the cluster cannot start because an import or a rollback stopped partway.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        admit(&self.0).is_err_and(|error| {
+            matches!(
+                error.downcast_ref::<TakeoverError>(),
+                Some(
+                    TakeoverError::Interrupted(_)
+                        | TakeoverError::NotFenced(_)
+                        | TakeoverError::RolledBack(_)
+                )
+            )
+        })
+    }
+
     pub(crate) fn is_down(&self) -> bool {
         running_nodes(&self.0).is_empty()
     }

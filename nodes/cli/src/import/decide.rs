@@ -177,7 +177,9 @@ pub(super) fn roll_back(
     let rollback = Rollback::plan(host.nodes())?;
     let has_nodes = !rollback.hadal_dirs().is_empty() || !rollback.hdfs_dirs.is_empty();
     let is_decided = rollback.is_decided()?;
-    let asks_cluster = !is_decided && !offline;
+    // All nodes of a development cluster are local, so the plan has ruled out a finalization.
+    let is_incomplete = matches!(&host.dev, Some(dev) if dev.is_incomplete());
+    let asks_cluster = !is_decided && !offline && !is_incomplete;
     if asks_cluster {
         let ask = || {
             with_cluster(global, console, async |all| {

@@ -169,6 +169,13 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
             assert!(steps > Some(1), "{id}");
         }
     }
+    // A development cluster that is only partly imported needs no --offline.
+    cluster
+        .script("hadal import datanode --config ../cluster/conf/dn1.toml")
+        .ok();
+    cluster.run(&["import", "rollback", "--yes"]).ok();
+    assert_eq!(hashes(&cluster, ""), original);
+
     // This time, each attempt continues from the previous one.
     assert!((1..100).find(|&step| survives(&cluster, step, IMPORT)) > Some(1));
     assert_matches_manifest(&cluster, "b");
