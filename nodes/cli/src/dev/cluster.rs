@@ -16,8 +16,9 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for the cluster to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Startup counts as stalled if it makes no progress for this long.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Startup counts as stalled if it makes no progress for this long. An open file that lacks a
+/// replica is recovered only on the second attempt, after about 12 seconds.
+const STALL_TIMEOUT: Duration = Duration::from_secs(16);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, which is stopped on drop.
