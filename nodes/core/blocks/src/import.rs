@@ -3,7 +3,7 @@
 use crate::BlockManager;
 use alloc::vec::Vec;
 use hadal_proto::import::{DatanodeImport, ImportInfo, ImportPhase, ImportStatus, ImportSummary};
-use hadal_types::{BlockId, Planted, TxId, mix, partition_of};
+use hadal_types::{Block, BlockId, Planted, TxId, mix, partition_of};
 
 /// The safe mode message of an abandoned namespace.
 pub(crate) const ABANDONED: &str = "The import from HDFS was abandoned, so this namespace is \
@@ -38,6 +38,18 @@ impl BlockManager {
         self.import_is(ImportPhase::Finalized)
             && self.import.is_some_and(is_committed)
             && adopted.is_some_and(|it| !it.is_finalized)
+    }
+
+    /// Returns how many replicas recovery waits for if it does not know a block's pipeline.
+    ///
+    /// HDFS does not record pipelines, and shortens them when DataNodes are busy or fail. Waiting
+    /// for a replica that never existed would keep HBase down for a whole dead interval. HDFS would
+    /// settle for one replica, but a second one covers a host that lost power.
+    pub(crate) fn presumed_pipeline_len(&self, block: Block, replication: usize) -> usize {
+        match self.import {
+            Some(it) if block.generation_stamp <= it.info.last_stamp => replication.min(2),
+            _ => replication,
+        }
     }
 
     /// Returns whether a block is available, but only from DataNodes that hold nothing for HDFS.

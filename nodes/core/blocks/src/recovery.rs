@@ -110,7 +110,7 @@ impl BlockManager {
             return Err(self.no_candidate_error(block, pipeline, &unavailable));
         }
         let lacks_member = if pipeline.is_empty() {
-            candidates.len() < usize::from(entry.replication)
+            candidates.len() < self.presumed_pipeline_len(known, usize::from(entry.replication))
         } else {
             let mut members = pipeline.iter();
             members.any(|it| !self.nodes.is_member_alive(it) && !self.is_permanently_lost(it))

@@ -3,6 +3,7 @@
 use crate::world::{EPOCH, World, block, config};
 use hadal_blocks::RecoveryError;
 use hadal_proto::datanode::{Action, ChangeKind, OpenReplica, RecoveryWork};
+use hadal_proto::import::ImportInfo;
 use hadal_types::{
     Block, BlockId, BlockState, Epoch, GenerationStamp, HaState, ReplicaState, TxId,
 };
@@ -144,6 +145,28 @@ fn dead_datanodes_are_not_asked_to_recover() {
     let found = recovery_commands(&mut w);
     assert_eq!(found[0].0, 1);
     assert_eq!(found[0].1.locations.len(), 1);
+}
+
+#[test]
+fn two_replicas_suffice_to_recover_a_block_that_hdfs_left_open() {
+    let mut w = World::active(config(), &[RACK; 3]);
+    let open = w.allocate(3);
+    let info = ImportInfo {
+        last_stamp: open.generation_stamp,
+        ..ImportInfo::default()
+    };
+    let txid = w.next_txid();
+    w.m.set_import(txid, info);
+    let replica = || OpenReplica {
+        block: block(open.id.0, open.generation_stamp.0, 5),
+        state: ReplicaState::Rwr,
+    };
+    w.report_with(0, &[], vec![replica()]);
+    let refused = Err(RecoveryError::AwaitsOthers(open.id));
+    assert_eq!(start(&mut w, open.id), refused);
+    w.report_with(1, &[], vec![replica()]);
+    start(&mut w, open.id).unwrap();
+    assert!(!recovery_commands(&mut w)[0].1.has_missing_member);
 }
 
 /// The pipeline is unknown in this test, as it would be for a truncation after a restart. Replicas
