@@ -22,26 +22,32 @@ import org.apache.hadoop.hbase.util.Bytes;
 /**
  * Writes rows to HBase and reads them all back, first from its logs and then from its files. Prints the number of
  * acknowledged rows as it goes, so that the caller can kill servers during the load.
+ *
+ * <p>The property `existing` is the number of rows that earlier runs must have left, and `rows` is the new total.
  */
 public class HBaseRows {
   private static final TableName TABLE = TableName.valueOf("rows");
   private static final byte[] FAMILY = Bytes.toBytes("f");
   private static final byte[] COLUMN = Bytes.toBytes("c");
-  private static final int ROWS = 50_000;
+  private static final int EXISTING = Integer.getInteger("existing", 0);
+  private static final int ROWS = Integer.getInteger("rows", 50_000);
   private static final int BATCH = 100;
   private static final int THREADS = 4;
 
   public static void main(String[] arguments) throws Exception {
     try (Connection connection = ConnectionFactory.createConnection(HBaseConfiguration.create());
         Admin admin = connection.getAdmin()) {
-      byte[][] splits = {key(ROWS / 2)};
-      admin.createTable(
-          TableDescriptorBuilder.newBuilder(TABLE).setColumnFamily(ColumnFamilyDescriptorBuilder.of(FAMILY)).build(),
-          splits);
+      if (EXISTING == 0) {
+        byte[][] splits = {key(ROWS / 2)};
+        admin.createTable(
+            TableDescriptorBuilder.newBuilder(TABLE).setColumnFamily(ColumnFamilyDescriptorBuilder.of(FAMILY)).build(),
+            splits);
+      }
+      check(connection, EXISTING);
       put(connection);
-      check(connection);
+      check(connection, ROWS);
       admin.flush(TABLE);
-      check(connection);
+      check(connection, ROWS);
     }
   }
 
@@ -57,7 +63,7 @@ public class HBaseRows {
     AtomicInteger acknowledged = new AtomicInteger();
     ExecutorService threads = Executors.newFixedThreadPool(THREADS);
     List<Future<?>> batches = new ArrayList<>();
-    for (int start = 0; start < ROWS; start += BATCH) {
+    for (int start = EXISTING; start < ROWS; start += BATCH) {
       int first = start;
       batches.add(threads.submit(() -> {
         List<Put> puts = new ArrayList<>();
@@ -77,7 +83,7 @@ public class HBaseRows {
     }
   }
 
-  private static void check(Connection connection) throws Exception {
+  private static void check(Connection connection, int expected) throws Exception {
     int next = 0;
     try (Table table = connection.getTable(TABLE); ResultScanner rows = table.getScanner(new Scan())) {
       for (Result row : rows) {
@@ -87,8 +93,8 @@ public class HBaseRows {
         next++;
       }
     }
-    if (next != ROWS) {
-      throw new AssertionError("found only " + next + " of " + ROWS + " rows");
+    if (next != expected) {
+      throw new AssertionError("found " + next + " rows instead of " + expected);
     }
     System.out.println("all rows are present");
   }
