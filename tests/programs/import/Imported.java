@@ -33,6 +33,14 @@ final class Imported extends Case {
     await("the open files to be recovered", () -> !fs.listOpenFiles(EnumSet.of(OpenFilesType.ALL_OPEN_FILES), "/").hasNext());
     Map<String, JsonObject> found = Manifest.of(fs);
     Manifest.save(found, "logs/imported.manifest.jsonl");
+    for (String name : files()) {
+      JsonObject file = expected.get(name);
+      // Hadoop 2.7's checksum of an open file covers only the length that the NameNode knew.
+      if (file.has("open") && file.has("checksum")) {
+        var prefix = fs.getFileChecksum(Manifest.path(name), file.get("length").getAsLong());
+        found.get(name).addProperty("checksum", Manifest.text(prefix));
+      }
+    }
     List<String> differences = new Comparison(Manifest.load(MANIFEST), found).differences();
     differences.forEach(System.out::println);
     checkEquals(0, differences.size(), "differences in " + found.size() + " paths");

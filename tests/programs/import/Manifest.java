@@ -141,11 +141,14 @@ final class Manifest {
 
   private static void addChecksum(Map<String, Object> fields, String key, DistributedFileSystem fs, String name) {
     try {
-      FileChecksum sum = fs.getFileChecksum(path(name));
-      fields.put(key, sum == null ? null : sum.getAlgorithmName() + " " + hex(Arrays.copyOf(sum.getBytes(), sum.getLength())));
+      fields.put(key, text(fs.getFileChecksum(path(name))));
     } catch (IOException | RuntimeException e) {
       fields.put(key + "_error", e.getClass().getSimpleName());
     }
+  }
+
+  static String text(FileChecksum sum) {
+    return sum == null ? null : sum.getAlgorithmName() + " " + hex(Arrays.copyOf(sum.getBytes(), sum.getLength()));
   }
 
   private void addUsage(Map<String, Object> fields, Path path) throws IOException {
