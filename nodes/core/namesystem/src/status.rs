@@ -65,6 +65,8 @@ pub(crate) fn status_in(
             && inode.is_dir()
             && tree.snapshots.has_snapshot_dir(entry.id),
         storage_policy: match snapshot {
+            // As in HDFS, the top of a snapshot keeps a policy that was set on it.
+            Some(_) if as_top.is_some() && extras.storage_policy.is_some() => extras.storage_policy,
             // Snapshots share their blocks, so only the current policy says where the data is.
             Some(_) => tree.storage_policy(entry.id),
             None => extras.storage_policy.or(inherited),
