@@ -14,7 +14,7 @@ use crate::disks::{self, BLOCKING_THREADS, Result, if_found, io_error};
 use futures_util::{StreamExt, stream};
 use select::{FINALIZED, Found, Listing, ROOTS};
 use std::os::unix::fs::DirEntryExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 use store_replica::adopted::{FileName, INDEX_FILE, Index, Layout, Leftover};
 
@@ -161,7 +161,7 @@ async fn scan_volume(volume: &Volume) -> Result<VolumeScan> {
         skipped,
     };
     let index = Index {
-        root: relative(&hadal_dir, &root),
+        root: Index::relative_root(&hadal_dir, &root),
         layout,
         replicas,
         leftovers,
@@ -189,16 +189,6 @@ fn check_not_stranded(path: &Path) -> Result<()> {
         });
     }
     Ok(())
-}
-
-fn relative(from: &Path, to: &Path) -> PathBuf {
-    let shared = from
-        .components()
-        .zip(to.components())
-        .take_while(|(a, b)| a == b)
-        .count();
-    let up = from.components().skip(shared).map(|_| Component::ParentDir);
-    up.chain(to.components().skip(shared)).collect()
 }
 
 async fn walk(root: &Path, layout: Layout) -> Result<Found> {

@@ -168,16 +168,30 @@ impl Index {
     /// the path, so that Hadal's directory may be a symbolic link.
     #[must_use]
     pub fn root_in(&self, dir: &Path) -> PathBuf {
-        let mut root = dir.to_owned();
-        for component in self.root.components() {
-            if component == Component::ParentDir && root.file_name().is_some() {
-                root.pop();
-            } else {
-                root.push(component);
-            }
-        }
-        root
+        normalize(&dir.join(&self.root))
     }
+
+    /// Returns the value of [`Self::root`] that leads from `dir` to `root`. Both must be absolute.
+    #[must_use]
+    pub fn relative_root(dir: &Path, root: &Path) -> PathBuf {
+        let (dir, root) = (normalize(dir), normalize(root));
+        let pairs = dir.components().zip(root.components());
+        let shared = pairs.take_while(|(a, b)| a == b).count();
+        let up = dir.components().skip(shared).map(|_| Component::ParentDir);
+        up.chain(root.components().skip(shared)).collect()
+    }
+}
+
+fn normalize(path: &Path) -> PathBuf {
+    let mut normal = PathBuf::new();
+    for component in path.components() {
+        if component == Component::ParentDir && normal.file_name().is_some() {
+            normal.pop();
+        } else {
+            normal.push(component);
+        }
+    }
+    normal
 }
 
 fn put_path(out: &mut Vec<u8>, path: &Path) {
