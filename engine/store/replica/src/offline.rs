@@ -3,8 +3,8 @@
 
 use crate::adopted::{FileName, IndexEntry, Layout, MetaHeader};
 use crate::layout::format::{
-    FILE_HEADER, FileHeader, Found, SlotHeader, SlotLocation, StoredState, TailRecord,
-    decode_checksums, encode_checksums, verified,
+    FileHeader, Found, SlotHeader, SlotLocation, StoredState, TailRecord, decode_checksums,
+    encode_checksums, newest_header, verified,
 };
 use crate::layout::geometry::{Geometry, PAGE, SlotClass, TAIL_SLOTS};
 use crate::replica::names::{META_SUFFIX, meta_path};
@@ -131,17 +131,6 @@ async fn write<D: Disk>(
 ) -> Result<(), StoreError> {
     let (result, _) = file.write_at(buf, 0..bytes, offset).await;
     Ok(result?)
-}
-
-/// Returns the newest valid header in the header pages of a meta file.
-pub(crate) fn newest_header(pages: &[u8]) -> Option<FileHeader> {
-    pages
-        .chunks(PAGE)
-        .filter_map(|page| match FileHeader::decode(page.get(..FILE_HEADER)?) {
-            Found::Valid(header) => Some(header),
-            Found::Empty | Found::Damaged(_) => None,
-        })
-        .max_by_key(|header| header.sequence)
 }
 
 /// An opened replica that has its own files.

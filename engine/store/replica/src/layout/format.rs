@@ -1,7 +1,7 @@
 //! The store's three on-disk record types. All are little-endian and end in a CRC32C. Each record
 //! also includes its block ID, so that misdirected writes are detected.
 
-use super::geometry::{Geometry, SLOT_FIXED};
+use super::geometry::{Geometry, PAGE, SLOT_FIXED};
 use hadal_types::{
     Block, BlockId, CrcType, GenerationStamp, StorageUuid, TxId, WriterCrc, chunk_salt,
 };
@@ -194,6 +194,17 @@ pub(crate) struct FileHeader {
     pub(crate) writer_crc: Option<WriterCrc>,
     pub(crate) group_bytes: u32,
     pub(crate) storage: StorageUuid,
+}
+
+/// Returns the newest valid header in the header pages of a meta file.
+pub(crate) fn newest_header(pages: &[u8]) -> Option<FileHeader> {
+    pages
+        .chunks(PAGE)
+        .filter_map(|page| match FileHeader::decode(page.get(..FILE_HEADER)?) {
+            Found::Valid(header) => Some(header),
+            Found::Empty | Found::Damaged(_) => None,
+        })
+        .max_by_key(|header| header.sequence)
 }
 
 impl FileHeader {

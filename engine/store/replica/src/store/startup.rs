@@ -5,8 +5,8 @@
 //! undo those writes.
 
 use super::survey::{Findings, survey};
+use crate::layout::format::newest_header;
 use crate::layout::geometry::PAGE;
-use crate::offline::newest_header;
 use crate::recovery::candidate::{Candidate, CandidateLocation};
 use crate::recovery::table::{Decision, Version, choose};
 use crate::replica::names::{self, meta_path};
