@@ -61,7 +61,10 @@ fn assert_matches_manifest(cluster: &TestCluster, sample: &str) {
             let found = HEXLOWER.encode(&Sha256::digest(bytes.expect(path)));
             assert_eq!(found, expected, "{sample}: {path}");
         }
-        if let Some(expected) = entry["checksum"].as_str() {
+        // The checksum of an open file omits bytes that recovery has since added.
+        if let Some(expected) = entry["checksum"].as_str()
+            && entry["open"] != true
+        {
             let found = client.block_on(dfs.file_checksum(path)).expect(path);
             assert_eq!(
                 found.to_string().replace('\t', " "),

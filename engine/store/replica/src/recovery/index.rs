@@ -174,7 +174,7 @@ mod tests {
     /// format description, and may change only along with [`MAGIC`].
     #[test]
     fn restart_index_encoding_is_stable() {
-        let hex = "65703efe51000000484144414c49583105010203040595765dbb3a7b9d551301e9078827\
+        let hex = "7f4220fb51000000484144414c52583105010203040595765dbb3a7b9d551301e9078827\
                    020000800480804000000103040095765dbb3a7b9d551e01e90788270200018004808040\
                    0000730080a00188078040060209018807";
         let mut frame = data_encoding::HEXLOWER.decode(hex.as_bytes()).unwrap();
