@@ -427,7 +427,9 @@ impl<D: Disk> ReplicaReader<D> {
 /// Returns whether the slot still holds the replica.
 fn slot_holds_replica<D: Disk>(replica: &Replica<D>, lease: &Rc<SlotLease<D>>) -> bool {
     let meta = replica.meta.borrow();
-    !meta.gone && matches!(&meta.location, Location::Slot(at) if Rc::ptr_eq(at, lease))
+    !meta.gone
+        && !lease.is_vacated.get()
+        && matches!(&meta.location, Location::Slot(at) if Rc::ptr_eq(at, lease))
 }
 
 /// Builds the error for a replica that no longer contains the requested range.

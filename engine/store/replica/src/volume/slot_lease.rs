@@ -113,6 +113,9 @@ pub(crate) struct SlotLease<D: Disk> {
     pub(crate) extent: Rc<Extent<D>>,
     pub(crate) slot: u32,
     detached: Cell<bool>,
+    /// Set before the header is freed or marked as trash. Readers see the new header at once, while
+    /// the replica stays in the map until the change is durable.
+    pub(crate) is_vacated: Cell<bool>,
     /// The sequence number in the slot's header, if startup found the slot torn. A slot is torn if
     /// its header claims more bytes than can be verified.
     pub(crate) overstated: Option<u64>,
@@ -147,6 +150,7 @@ impl<D: Disk> SlotLease<D> {
             extent: extent.clone(),
             slot,
             detached: Cell::new(false),
+            is_vacated: Cell::new(false),
             overstated,
         }
     }
@@ -191,6 +195,7 @@ impl<D: Disk> SlotLease<D> {
                 what: "slot header",
             });
         }
+        self.is_vacated.set(upgrade.is_some());
         let (result, page) = file.write_at(page, 0..PAGE, offset).await;
         drop(page);
         self.volume.check(result)
@@ -202,6 +207,7 @@ impl<D: Disk> SlotLease<D> {
         self.volume.alive()?;
         let mut page = self.volume.disk.buf(PAGE).await;
         page.as_mut()[..PAGE].fill(0);
+        self.is_vacated.set(true);
         let (result, page) = self
             .extent
             .file
