@@ -87,9 +87,10 @@ impl Lock {
 
     /// Durably makes HDFS refuse the directory. Can be repeated, also after a crash.
     ///
-    /// NameNodes and DataNodes exit at startup. A JournalNode opens its journals on demand, so it
-    /// starts, but fails the calls for this journal. No `VERSION` file can stop `-format` or
-    /// `-bootstrapStandby` once the operator has agreed to erase the directory.
+    /// A NameNode exits at startup, and a DataNode exits once it has reached a NameNode of HDFS. A
+    /// JournalNode opens its journals on demand, so it starts, but fails the calls for this journal.
+    /// No `VERSION` file can stop `-format` or `-bootstrapStandby` once the operator has agreed to
+    /// erase the directory.
     pub fn fence(&self) -> Result<()> {
         check_no_upgrade(&self.root)?;
         self.set_version_suffix(FENCE)
