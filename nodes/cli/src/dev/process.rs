@@ -9,6 +9,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+/// How long to wait for the kernel to load a new process.
+const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a process to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait after SIGKILL. A slow disk can keep a process stuck in the kernel.
@@ -125,17 +127,20 @@ pub(super) fn spawn_with(
         .stdout(log.try_clone()?)
         .stderr(log)
         .process_group(0);
-    let child = command
+    let mut child = command
         .spawn()
         .with_context(|| format!("cannot start {id}"))?;
     let pid = i32::try_from(child.id()).context("process ID out of range")?;
     std::fs::write(layout.pid_file(id), pid.to_string())?;
+    // The command line appears only late in `exec`. Until then, the process would not be recognized,
+    // and another call would start a second copy.
+    let deadline = Instant::now() + EXEC_TIMEOUT;
+    while pid_of(layout, id).is_none() && child.try_wait()?.is_none() && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+    }
     // Reap the process in the background. Otherwise it would linger as a zombie and appear to be
     // alive.
-    std::thread::spawn(move || {
-        let mut child = child;
-        drop(child.wait());
-    });
+    std::thread::spawn(move || drop(child.wait()));
     Ok(Pid::from_raw(pid))
 }
 
