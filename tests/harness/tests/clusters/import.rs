@@ -86,11 +86,11 @@ fn samples_match_their_manifests_and_roll_back_unchanged() {
         let original = hashes(&cluster, "");
         cluster.up().ok();
         assert_matches_manifest(&cluster, sample);
-        cluster.script("echo new | hadal dfs -put - /new").ok();
+        cluster.script("echo new | hadal dfs -put - /added").ok();
         cluster.dfs(&["-chmod", "711", "/"]).ok();
         let unconfirmed = cluster.run(&["import", "rollback"]);
         assert_refused(&unconfirmed, "--yes");
-        assert!(unconfirmed.stdout.contains("would be lost: /new"));
+        assert!(unconfirmed.stdout.contains("would be lost: /added"));
         assert!(unconfirmed.stdout.contains("permissions would revert: /\n"));
         cluster.run(&["import", "rollback", "--yes"]).ok();
         assert_eq!(hashes(&cluster, ""), original, "{sample}");
