@@ -515,7 +515,31 @@ impl Ledger {
         let (creators, others): (Vec<&SessionNumber>, Vec<_>) =
             numbers.partition(|number| self.discarded.contains(number));
         let mut others = others.into_iter().filter_map(|it| self.session(*it));
-        !creators.is_empty() && others.all(|session| session.acks.is_empty())
+        !creators.is_empty() && others.all(|session| self.has_nothing_to_lose(session))
+    }
+
+    /// Returns whether the session has no acknowledged bytes, or a truncation may have removed them.
+    fn has_nothing_to_lose(&self, session: &Session) -> bool {
+        session.acks.last().is_none_or(|ack| {
+            self.was_truncated(session.start, session.start, ack.started, Moment::NEVER)
+        })
+    }
+
+    /// Drops the files from `vanished` (most recently seen first) that an external program may have
+    /// discarded before any reader saw its bytes. Each such session explains one file, which must
+    /// hold no acknowledged bytes.
+    fn excuse_unidentified_discards(&self, vanished: &mut Vec<(Moment, InodeId)>) {
+        let discarded = self.discarded.iter().filter_map(|it| self.session(*it));
+        for session in discarded.filter(|it| it.inode.is_none()) {
+            let until = session.released.map_or(Moment::NEVER, |(moment, _)| moment);
+            let explained = vanished.iter().position(|(seen, inode)| {
+                let mut writers = self.sessions_of(*inode);
+                *seen < until && writers.all(|it| self.has_nothing_to_lose(it))
+            });
+            if let Some(index) = explained {
+                vanished.remove(index);
+            }
+        }
     }
 
     /// Checks that every file that has vanished is explained by a removal. `existing` holds the
@@ -529,6 +553,7 @@ impl Ledger {
             .map(|(inode, seen)| (*seen, *inode))
             .collect();
         vanished.sort_unstable_by(|one, other| other.cmp(one));
+        self.excuse_unidentified_discards(&mut vanished);
         let mut removals: Vec<Moment> = self.removals.iter().map(|it| it.until).collect();
         removals.sort_unstable_by(|one, other| other.cmp(one));
         // Each removal accounts for at most one file. So if n files have vanished since some

@@ -139,4 +139,32 @@ fn creator_may_remove_only_its_own_bytes() {
     fixture.write(ONE, 8, 8);
     fixture.check_only_remaining(OTHER);
     assert_eq!(fixture.violations(), [ViolationKind::LostBytes]);
+    fixture.truncate(8, Outcome::Done);
+    fixture.check_only_remaining(OTHER);
+    assert_eq!(fixture.violations(), []);
+}
+
+#[test]
+fn failed_external_writer_explains_one_file_without_acknowledged_bytes() {
+    for (seen, appended, lost) in [
+        (vec![ONE], false, vec![]),
+        (vec![ONE], true, vec![ViolationKind::LostBytes]),
+        (vec![ONE, OTHER], false, vec![ViolationKind::LostBytes]),
+    ] {
+        let fixture = Fixture::new();
+        let ledger = || fixture.ledger.borrow_mut();
+        let client = ledger().client();
+        let session = ledger().opened_externally(client);
+        for inode in &seen {
+            let now = ledger().now();
+            ledger().observed(*inode, now);
+        }
+        if appended {
+            fixture.write(ONE, 0, 8);
+        }
+        ledger().released(session, 0);
+        ledger().record_discard(session);
+        fixture.check_only_remaining(InodeId(13));
+        assert_eq!(fixture.violations(), lost, "{seen:?} {appended}");
+    }
 }
