@@ -68,14 +68,13 @@ fn find_process(layout: &Layout, id: &str) -> Option<(Pid, ProcessState)> {
         &String::from_utf8_lossy(&stat),
         &String::from_utf8_lossy(&status),
     );
-    // The PID may have been reused by another process.
-    let cmdline_has_id = || {
-        let mut words = arguments.split(|byte| *byte == 0);
-        words.any(|word| word == id.as_bytes())
-    };
+    let mut words = arguments.split(|byte| *byte == 0);
     let belongs_to_node = match state {
-        ProcessState::Running => cmdline_has_id(),
-        ProcessState::Exiting => arguments.is_empty() || cmdline_has_id(),
+        // The PID may have been reused by another process.
+        ProcessState::Running => words.any(|word| word == id.as_bytes()),
+        // Reading the command line takes several system calls, and an exiting process can lose it
+        // between any two of them, so a missing ID proves nothing.
+        ProcessState::Exiting => true,
         ProcessState::Exited => false,
     };
     belongs_to_node.then(|| (Pid::from_raw(pid), state))

@@ -202,18 +202,13 @@ fn rollback_restores_deleted_and_truncated_files() {
         },
     );
 
-    let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]);
+    let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]).ok();
     cluster.kill_node("nn2");
     eventually(
         "the re-bootstrapped NameNode has the rollback image",
         WAIT_LIMIT,
         || {
-            let joined = join("nn2");
-            // The directory can still be locked just after the kill.
-            if joined.stderr.contains("in use by another process") {
-                return Err(joined.stderr);
-            }
-            joined.ok();
+            join("nn2");
             let has_image = has_file(&cluster.data("nn2"), "fsimage_rollback_");
             has_image.then_some(()).ok_or_else(|| "not yet".into())
         },
@@ -231,7 +226,7 @@ fn rollback_restores_deleted_and_truncated_files() {
         "{second_rollback:?}"
     );
     cluster.start_node("nn2");
-    join("nn1").ok();
+    join("nn1");
     for id in ["nn1", "jn3", "dn1", "dn2"] {
         cluster.start_node(id);
     }
