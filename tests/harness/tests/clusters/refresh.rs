@@ -46,7 +46,9 @@ fn groups_and_hosts_files_are_reloaded_when_they_change() {
     list("bob").ok();
 
     // An error in the file is reported, and the previous contents stay in effect.
-    cluster.write_local("groups", "staff ada\n");
+    // Replace the file atomically, or a periodic reload could accept it while it is empty.
+    cluster.write_local("invalid", "staff ada\n");
+    std::fs::rename(cluster.local("invalid"), &groups).unwrap();
     cluster
         .run(&["dfsadmin", "-refreshUserToGroupsMappings"])
         .fails(255, &["nn1", "cluster.groups", "line 1"]);

@@ -7,7 +7,7 @@ use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 use hadal_proto::decode_versioned;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_types::FormatRange;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use store_journal::SegmentView;
 
 pub(super) fn assert_none_leaked(target: &Target) {
@@ -15,9 +15,11 @@ pub(super) fn assert_none_leaked(target: &Target) {
     target.save_image();
     cluster.run(&["dfsadmin", "-rollEdits"]).ok();
     // Any one JournalNode may lag behind, but not two.
-    let segments = ["jn1", "jn2"]
+    let mut segments = ["jn1", "jn2"]
         .map(|id| files(cluster.data(id), "edits_0"))
         .concat();
+    // A JournalNode that is catching up also has temporary files, which are about to be renamed.
+    segments.retain(|it| Path::new(it).extension().is_none());
     let mut secrets: Vec<_> = segments.iter().flat_map(|it| token_keys(it)).collect();
     assert!(!secrets.is_empty(), "no token key in {segments:?}");
     secrets.extend_from_slice(&target.secrets.lock().unwrap());
