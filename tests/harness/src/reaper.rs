@@ -89,10 +89,12 @@ mod tests {
         std::fs::write(&file, "").expect("cannot create the file");
         let mut command = Command::new("tail");
         command.arg("-f").arg(file).stdin(Stdio::null());
-        command
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("cannot run tail")
+        let child = command.stdout(Stdio::null()).spawn();
+        // `spawn` can return before `exec` has set the command line that the reaper looks for.
+        crate::eventually("tail has started", crate::WAIT_LIMIT, || {
+            processes(dir).pop().ok_or_else(|| format!("{child:?}"))
+        });
+        child.expect("cannot run tail")
     }
 
     #[test]

@@ -122,4 +122,15 @@ impl TestCluster {
         let path = self.root().join("logs").join(format!("{id}.log"));
         std::fs::read_to_string(path).unwrap_or_default()
     }
+
+    /// Waits until a node has logged `text`, and returns the last line that contains it. Logs are
+    /// written by a separate thread, so an event can be visible before its line is.
+    pub fn await_log(&self, id: &str, text: &str) -> String {
+        eventually(&format!("{id} logs {text:?}"), WAIT_LIMIT, || {
+            let log = self.log(id);
+            let line = log.lines().rfind(|line| line.contains(text));
+            let line = line.map(str::to_owned);
+            line.ok_or(log)
+        })
+    }
 }

@@ -1,6 +1,6 @@
 //! Tests host names and wildcard addresses with the system's resolver and real sockets.
 
-use crate::console::http_request;
+use crate::console::expect;
 use harness::{TestClient, TestCluster, WAIT_LIMIT, take_turn};
 
 /// Every address is a host name, except that `dn1` uses the wildcard address, which is the default
@@ -44,7 +44,6 @@ fn cluster_serves_with_host_names_and_a_wildcard() {
     // Each node's HTTP thread must be able to reach that node, even though the node's listen
     // address differs from its advertised address.
     for id in ["jn1", "dn1", "dn2"] {
-        let (status, body) = http_request(&cluster, id, "GET /healthz", "").unwrap();
-        assert_eq!(status, 200, "{id}: {body}");
+        expect(&cluster, id, "/healthz", 200, "");
     }
 }

@@ -61,6 +61,15 @@ pub(crate) fn expect(
     })
 }
 
+/// Returns the last role change that node `id` has seen, if it promoted `active`.
+fn last_change(cluster: &TestCluster, id: &str, active: &str) -> Result<Value, String> {
+    let (_, state) = http_request(cluster, id, "GET /api/overview", "")?;
+    let state: Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
+    let changes = state["changes"].as_array().ok_or("no changes")?;
+    let last = changes.last().filter(|change| change["active"] == active);
+    last.cloned().ok_or_else(|| format!("{changes:?}"))
+}
+
 #[test]
 fn web_ui_metrics_and_health_checks_follow_a_failover() {
     let _turn = take_turn();
@@ -98,20 +107,22 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     let streams = "hadal_datanode_streams";
     expect(&cluster, "dn1", "/metrics", 200, streams);
 
+    // The web UI learns of the active NameNode by polling.
+    eventually("the standby has seen the active", WAIT_LIMIT, || {
+        last_change(&cluster, standby, &active)
+    });
     cluster.kill_node(&active);
     expect(&cluster, standby, "/isActive", 200, "");
     let failover = eventually(
         "the failover and its phases are reported",
         WAIT_LIMIT,
         || {
-            let (_, state) = http_request(&cluster, standby, "GET /api/overview", "")?;
-            let state: Value = serde_json::from_str(&state).map_err(|error| error.to_string())?;
-            let changes = state["changes"].as_array().ok_or("no changes")?;
-            let last = changes
-                .last()
-                .filter(|change| change["active"] == standby.as_str());
-            let with_phases = last.filter(|change| change["phases"]["claimMs"].is_u64());
-            with_phases.cloned().ok_or_else(|| format!("{changes:?}"))
+            let change = last_change(&cluster, standby, standby)?;
+            if change["phases"]["claimMs"].is_u64() {
+                Ok(change)
+            } else {
+                Err(change.to_string())
+            }
         },
     );
     assert_eq!(failover["before"], active.as_str());

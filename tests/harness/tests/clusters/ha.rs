@@ -50,12 +50,7 @@ fn no_call_fails_when_the_active_namenode_is_killed() {
         let (changes, longest) = load.end(at);
         print_timings(&format!("kill {round}, {active}"), changes, longest, first);
         let new = roles.active_except(&[&active]);
-        let log = cluster.log(&new);
-        let timing_line = log.lines().rev().find(|line| line.contains("claim "));
-        println!(
-            "  {}",
-            timing_line.expect("the log has the failover's timing breakdown")
-        );
+        println!("  {}", cluster.await_log(&new, "claim "));
         cluster.start_node(&active);
     }
     roles.settled();

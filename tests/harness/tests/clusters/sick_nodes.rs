@@ -33,7 +33,7 @@ fn active_with_a_hung_audit_log_yields_and_then_serves_as_a_last_resort() {
     );
     let successor = roles.active_except(&[&sick]);
     expect(&cluster, &sick, "/readyz", 503, "audit log");
-    assert!(cluster.log(&sick).contains("unhealthy (audit_log)"));
+    cluster.await_log(&sick, "unhealthy (audit_log)");
 
     cluster.kill_node(&successor);
     let dfs = client.dfs();
@@ -64,7 +64,7 @@ fn active_without_file_descriptors_yields() {
     };
     limit_to(3);
     roles.active_except(&[&sick]);
-    assert!(cluster.log(&sick).contains("unhealthy (file_descriptors)"));
+    cluster.await_log(&sick, "unhealthy (file_descriptors)");
     limit_to(1024);
     expect(&cluster, &sick, "/readyz", 200, "ready");
 }

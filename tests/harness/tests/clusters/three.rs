@@ -252,8 +252,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     roles.await_equal_digests(&NAMENODES);
     if original.len() > 1 {
         let txid = name.trim_start_matches("fsimage_").trim_start_matches('0');
-        let logged = format!("skipping image {txid}:");
-        assert!(cluster.log(&standby[0]).contains(&logged), "{logged}");
+        cluster.await_log(&standby[0], &format!("skipping image {txid}:"));
     }
 }
 
