@@ -200,22 +200,22 @@ async fn read_tails<D: Disk>(
     geometry: &Geometry,
 ) -> Result<Vec<InspectedTail>, StoreError> {
     let mut tails = Vec::new();
-    let bytes = PAGE + geometry.unit;
-    for slot in 0..TAIL_SLOTS as u8 {
-        let mut buf = volume.disk.buf(bytes).await;
-        buf.as_mut()[..bytes].fill(0);
-        let (result, buf) = file
-            .read_at(buf, 0..bytes, geometry.tail_offset(slot))
-            .await;
-        volume.check(result)?;
-        let Some(record) = TailRecord::decode(geometry, &buf.as_ref()[..PAGE]) else {
+    let (start, end) = (geometry.tail_offset(0), geometry.head_offset(0));
+    let bytes = (end - start) as usize;
+    // Reading past the end of the file would cost a trip through the ring, even if it is cached.
+    let present = (found.meta_length.clamp(start, end) - start) as usize;
+    let buf = volume.disk.buf(bytes).await;
+    let (count, mut buf) = file.read_at(buf, 0..present, start).await;
+    buf.as_mut()[volume.check(count)?..bytes].fill(0);
+    for (slot, stored) in (0..).zip(buf.as_ref()[..bytes].chunks(bytes / TAIL_SLOTS)) {
+        let Some(record) = TailRecord::decode(geometry, &stored[..PAGE]) else {
             continue;
         };
         if record.id != found.id {
             continue;
         }
         found.last_sequence = found.last_sequence.max(record.sequence);
-        let data = &buf.as_ref()[PAGE..PAGE + record.bytes as usize];
+        let data = &stored[PAGE..PAGE + record.bytes as usize];
         tails.push(InspectedTail {
             tail: TailRef {
                 slot,
