@@ -2,14 +2,19 @@
 //! uncached directory does not stall the shard.
 
 use crate::Cores;
+use futures_util::stream::{self, TryStreamExt};
 use hadal_env::{DirEntry, DiskError, DiskOp};
 use std::fs;
 use std::io;
 use std::panic::resume_unwind;
 use std::path::Path;
+use std::pin::pin;
 
 /// The number of directory entries that a blocking thread hands to the shard at a time.
 const BATCH_SIZE: usize = 2048;
+/// The number of batches whose lengths are looked up concurrently. These lookups take most of the
+/// time that a DataNode needs to restart.
+const CONCURRENT_BATCHES: usize = 4;
 
 /// Runs `work` on a blocking thread. If it panics, the panic is propagated to the caller.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
@@ -65,33 +70,37 @@ fn is_denied_or_unsupported(error: &io::Error) -> bool {
 /// Lists a directory, sorted by name.
 pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
     let mut entries = fs::read_dir(path)
-        .and_then(|mut dir| read_entries(&mut dir, usize::MAX))
+        .and_then(stat_entries)
         .map_err(|source| DiskError::new(DiskOp::Directory, path, source))?;
     entries.sort();
     Ok(entries)
 }
 
-/// Visits a directory's entries, holding only one batch in memory.
+/// Visits a directory's entries, holding only a few batches in memory.
 pub(crate) async fn visit_entries(path: &Path, mut visit: impl FnMut(DirEntry)) -> io::Result<()> {
     let path = path.to_owned();
-    let mut dir = blocking(move || fs::read_dir(path)).await?;
-    loop {
-        let (batch, rest) = blocking(move || (read_entries(&mut dir, BATCH_SIZE), dir)).await;
-        let batch = batch?;
-        if batch.is_empty() {
-            return Ok(());
-        }
+    let dir = blocking(move || fs::read_dir(path)).await?;
+    let batches = stream::try_unfold(dir, |mut dir| {
+        blocking(move || {
+            let batch: Vec<_> = dir.by_ref().take(BATCH_SIZE).collect();
+            io::Result::Ok((!batch.is_empty()).then_some((batch, dir)))
+        })
+    });
+    let batches = batches.map_ok(|batch| blocking(move || stat_entries(batch)));
+    let mut batches = pin!(batches.try_buffered(CONCURRENT_BATCHES));
+    while let Some(batch) = batches.try_next().await? {
         batch.into_iter().for_each(&mut visit);
-        dir = rest;
     }
+    Ok(())
 }
 
-/// Reads up to `limit` entries. Skips broken links and files that disappear during the listing.
-fn read_entries(dir: &mut fs::ReadDir, limit: usize) -> io::Result<Vec<DirEntry>> {
+/// Looks up each entry's type and length. Skips broken links and files that have disappeared.
+fn stat_entries(
+    listed: impl IntoIterator<Item = io::Result<fs::DirEntry>>,
+) -> io::Result<Vec<DirEntry>> {
     let mut entries = Vec::new();
-    while entries.len() < limit
-        && let Some(entry) = dir.next().transpose()?
-    {
+    for entry in listed {
+        let entry = entry?;
         let Ok(name) = entry.file_name().into_string() else {
             continue;
         };
