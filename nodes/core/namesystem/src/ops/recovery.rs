@@ -88,11 +88,12 @@ impl Namesystem {
             let resolved = checker.resolve(path, Intent::Write)?;
             let inode = resolved.require_file()?.id;
             // A closed file needs no recovery, so no permission is required.
-            if self.state.leases.holder(inode).is_some() {
+            if self.state.leases.holder(inode).is_some() || self.has_held_calls(inode) {
                 checker.check(&resolved, Access::target(WRITE))?;
             }
             inode
         };
+        self.fence_held_calls(inode);
         let value = match self.release_lease(context.now, context.wall_ms, inode) {
             Ok(closed) => closed,
             // Recovery is waiting for replicas. The caller only needs to know that the file is

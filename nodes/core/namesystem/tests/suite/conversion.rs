@@ -262,6 +262,24 @@ fn held_call_can_be_retried_after_a_timeout_or_a_failover() {
 }
 
 #[test]
+fn lease_recovery_fences_held_calls() {
+    for request in [append("/f", false), truncate("/f", 3 * BLOCK + 1)] {
+        let mut cluster = Cluster::new();
+        cluster.write_encoded("/f", &[BLOCK, BLOCK, BLOCK, 100]);
+        let before = cluster.world.stat("/f").unwrap().length;
+        let ticket = cluster.world.send(&root(), 2, 1, request);
+        let recovered = cluster
+            .world
+            .ok(Request::RecoverLease { path: "/f".into() });
+        assert_eq!(recovered, Response::Flag { value: true });
+        cluster.work(40);
+        let fault = cluster.world.answer(ticket).unwrap().unwrap_err();
+        assert_eq!(fault.class, FaultClass::LeaseExpired);
+        assert_eq!(cluster.world.stat("/f").unwrap().length, before);
+    }
+}
+
+#[test]
 fn calls_that_change_no_encoded_block_do_not_wait() {
     let mut cluster = Cluster::new();
     let blocks = cluster.write_encoded("/f", &[BLOCK; 2]);

@@ -83,7 +83,7 @@ impl Namesystem {
         let tree = &self.state.tree;
         let file = tree.expect_file(inode);
         let replication = u64::from(tree.replication_of(inode, file));
-        let is_changing = file.is_open || self.conversions.held.waits_for(inode);
+        let is_changing = file.is_open || self.has_held_calls(inode);
         let is_plain = |block: &Block| {
             block.length > 0 && !block.id.is_grouped() && tree.groups.containing(block.id).is_none()
         };

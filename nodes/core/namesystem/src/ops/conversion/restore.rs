@@ -45,10 +45,6 @@ pub(crate) struct HeldCalls {
 }
 
 impl HeldCalls {
-    pub(super) fn waits_for(&self, file: InodeId) -> bool {
-        self.calls.iter().any(|it| it.inode == file)
-    }
-
     pub(crate) fn after_edit(&mut self, effects: &[Effect]) {
         let dissolves = |it: &Effect| matches!(it, Effect::Group(GroupEffect::Dissolved { .. }));
         self.may_be_ready |= !self.calls.is_empty() && effects.iter().any(dissolves);
@@ -173,6 +169,31 @@ impl Namesystem {
             .answer(self.applied(), ticket, Answer::Client(Err(fault)));
     }
 
+    /// Returns whether an append or a truncate is waiting to change `file`.
+    pub(crate) fn has_held_calls(&self, file: InodeId) -> bool {
+        self.conversions
+            .held
+            .calls
+            .iter()
+            .any(|it| it.inode == file)
+    }
+
+    /// Fails the calls that are waiting to change `file`. Applications recover a lease to fence the
+    /// previous writer, so an earlier call must not reopen the file afterward.
+    pub(crate) fn fence_held_calls(&mut self, file: InodeId) {
+        let (txid, calls) = (self.applied(), &mut self.conversions.held.calls);
+        for HeldCall { pending, .. } in calls.extract_if(.., |it| it.inode == file) {
+            let message = format!(
+                "the lease on {} was recovered while this call waited for the file to be \
+                 converted back to replicas; the file is unchanged",
+                requested_path(&pending)
+            );
+            let fault = Fault::new(FaultClass::LeaseExpired, message);
+            self.barrier
+                .answer(txid, pending.ticket, Answer::Client(Err(fault)));
+        }
+    }
+
     /// Reruns the calls whose groups are gone, and fails those that have waited too long.
     pub(crate) fn resume_held_calls(&mut self, now: Tick, wall_ms: u64) {
         let (held, groups) = (&mut self.conversions.held, &self.state.tree.groups);
@@ -188,8 +209,7 @@ impl Namesystem {
                 self.handle_client(now, wall_ms, &pending.caller, pending.ticket, pending.call);
                 continue;
             }
-            let mut paths = pending.call.request.paths().into_iter();
-            let path = paths.find_map(|path| path.single()).unwrap_or_default();
+            let path = requested_path(&pending);
             let message = format!(
                 "part of {path} is still being converted back to replicas; try again, and check \
                  the file with hadal fsck if this persists"
@@ -205,4 +225,9 @@ impl Namesystem {
                 .send(held.pending.ticket, Answer::Client(Err(fault.clone())));
         }
     }
+}
+
+fn requested_path(pending: &PendingCall) -> &str {
+    let mut paths = pending.call.request.paths().into_iter();
+    paths.find_map(|path| path.single()).unwrap_or_default()
 }
