@@ -86,11 +86,11 @@ fn every_planted_bug_is_found_within_300_seeds() {
     }
 }
 
-/// Runs a `cluster` seed that once failed.
-fn assert_cluster_seed_passes(seed: u64, minutes: u64) {
-    let cluster = find(Some("cluster")).expect("the cluster scenario exists");
-    let mut run = Run::new(cluster.name(), seed, minutes, None);
-    run_caught(cluster, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
+/// Runs a seed that once failed.
+fn assert_seed_passes(name: &str, seed: u64, minutes: u64) {
+    let scenario = find(Some(name)).expect("the scenario exists");
+    let mut run = Run::new(scenario.name(), seed, minutes, None);
+    run_caught(scenario, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
 }
 
 /// After a partition, a NameNode heard from only one of four DataNodes and considered the rest
@@ -98,7 +98,7 @@ fn assert_cluster_seed_passes(seed: u64, minutes: u64) {
 /// bytes were lost.
 #[test]
 fn seed_620_block_is_not_dropped_while_datanodes_reconnect() {
-    assert_cluster_seed_passes(620, 10);
+    assert_seed_passes("cluster", 620, 10);
 }
 
 /// After a failover, the new active NameNode knew about only one of a pipeline's two nodes, and
@@ -106,21 +106,21 @@ fn seed_620_block_is_not_dropped_while_datanodes_reconnect() {
 /// losing flushed bytes that the other node still had.
 #[test]
 fn seed_758_recovery_waits_for_better_replicas() {
-    assert_cluster_seed_passes(758, 10);
+    assert_seed_passes("cluster", 758, 10);
 }
 
 /// A NameNode rejected DataNode reports while it was stepping down. It then became active again and
 /// dropped a block for which it had received no report, so synced bytes were lost.
 #[test]
 fn seed_434_block_is_not_dropped_before_all_datanodes_report() {
-    assert_cluster_seed_passes(434, 10);
+    assert_seed_passes("cluster", 434, 10);
 }
 
 /// A NameNode lost the active role during an image upload. On becoming active again, it immediately
 /// requested the next upload, and the cycle repeated forever.
 #[test]
 fn seed_344_active_namenode_does_not_request_uploads() {
-    assert_cluster_seed_passes(344, 10);
+    assert_seed_passes("cluster", 344, 10);
 }
 
 /// This seed exposed a bug in the simulator's durability checker. All nodes lost power during a
@@ -129,7 +129,7 @@ fn seed_344_active_namenode_does_not_request_uploads() {
 /// the bytes.
 #[test]
 fn seed_13_restart_during_flush_does_not_count_as_still_running() {
-    assert_cluster_seed_passes(13, 1);
+    assert_seed_passes("cluster", 13, 1);
 }
 
 /// Transferred replicas that could not be finalized on a full disk stayed TEMPORARY and blocked all
@@ -137,7 +137,7 @@ fn seed_13_restart_during_flush_does_not_count_as_still_running() {
 #[test]
 fn seed_22_transfer_is_retried_after_full_disk() {
     for seed in [22, 94, 96, 130] {
-        assert_cluster_seed_passes(seed, 1);
+        assert_seed_passes("cluster", seed, 1);
     }
 }
 
@@ -149,14 +149,14 @@ fn seed_22_transfer_is_retried_after_full_disk() {
 /// no replica, which made a reader treat the block as empty.
 #[test]
 fn seed_16_replica_survives_transient_read_errors() {
-    assert_cluster_seed_passes(16, 1);
+    assert_seed_passes("cluster", 16, 1);
 }
 
 /// A power failure destroyed an open replica on the only pipeline node that the new active NameNode
 /// knew about. A reader treated the block as empty and returned none of the flushed bytes.
 #[test]
 fn seed_22_missing_replica_is_not_read_as_empty() {
-    assert_cluster_seed_passes(22, 2);
+    assert_seed_passes("cluster", 22, 2);
 }
 
 /// A power failure destroyed the flushed bytes of an open block on two nodes, and the run's final
@@ -165,14 +165,14 @@ fn seed_22_missing_replica_is_not_read_as_empty() {
 /// the previous block's guaranteed bytes as part of this block.
 #[test]
 fn seed_36_recovery_may_wait_if_no_bytes_are_guaranteed() {
-    assert_cluster_seed_passes(36, 2);
+    assert_seed_passes("cluster", 36, 2);
 }
 
 /// One JournalNode was rolled back, and another held an uncommitted tail. The audit mistook that
 /// tail for the acknowledged edits.
 #[test]
 fn seed_1000_uncommitted_tail_is_not_mistaken_for_acknowledged_edits() {
-    assert_cluster_seed_passes(1000, 1);
+    assert_seed_passes("cluster", 1000, 1);
 }
 
 /// One JournalNode was rolled back and so could not vote, and a second lost power in the middle of
@@ -183,13 +183,13 @@ fn seed_1000_uncommitted_tail_is_not_mistaken_for_acknowledged_edits() {
 /// `nodes/core/qjournal` covers the rule directly.
 #[test]
 fn seed_70_torn_journal_is_recovered_despite_rolled_back_peer() {
-    assert_cluster_seed_passes(70, 2);
+    assert_seed_passes("cluster", 70, 2);
 }
 
 /// The simulator killed a NameNode during the final checks, after faults should have ended.
 #[test]
 fn seed_372_no_fault_is_injected_during_the_final_checks() {
-    assert_cluster_seed_passes(372, 1);
+    assert_seed_passes("cluster", 372, 1);
 }
 
 /// A truncation used the page cache to rewrite part of a replica that was marked as durable. The
@@ -197,28 +197,28 @@ fn seed_372_no_fault_is_injected_during_the_final_checks() {
 /// page with direct I/O.
 #[test]
 fn seed_420_truncation_does_not_rewrite_settled_data() {
-    assert_cluster_seed_passes(420, 1);
+    assert_seed_passes("cluster", 420, 1);
 }
 
 /// A sync failed while a replica moved from its slot to a file. The restarted DataNode found the
 /// file intact in the page cache and freed the slot, so a later power failure lost synced bytes.
 #[test]
 fn seed_20261228517_failed_sync_does_not_cost_the_older_version() {
-    assert_cluster_seed_passes(20_261_228_517, 1);
+    assert_seed_passes("cluster", 20_261_228_517, 1);
 }
 
 /// Both pipeline nodes restarted and one lost power, so recovery was allowed to drop flushed bytes.
 /// The check overlooked that power failure, because the final fault later hit the same node.
 #[test]
 fn seed_20261228504_final_fault_does_not_hide_an_earlier_power_failure() {
-    assert_cluster_seed_passes(20_261_228_504, 1);
+    assert_seed_passes("cluster", 20_261_228_504, 1);
 }
 
 /// A leftover timer restarted the DataNode that the final fault had powered off. Its shorter replica
 /// joined the recovery, although the check assumed that the node was gone.
 #[test]
 fn seed_20261228970_victim_of_the_final_fault_may_return() {
-    assert_cluster_seed_passes(20_261_228_970, 1);
+    assert_seed_passes("cluster", 20_261_228_970, 1);
 }
 
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
@@ -314,6 +314,19 @@ fn cluster_upholds_invariants() {
 #[test]
 fn erasure_coded_files_survive_faults() {
     assert_short_sweep_passes("erasure");
+}
+
+/// An append was waiting for a conversion to be undone, and reopened the file after `recoverLease`
+/// had reported it closed.
+#[test]
+fn seed_165_held_append_does_not_outlive_a_lease_recovery() {
+    assert_seed_passes("erasure", 165, 1);
+}
+
+/// The model expected an inconsistent group to become readable once its forged parity was lost.
+#[test]
+fn seed_291_inconsistent_group_need_not_be_readable() {
+    assert_seed_passes("erasure", 291, 1);
 }
 
 #[test]
