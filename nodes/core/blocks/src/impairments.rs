@@ -90,7 +90,9 @@ impl BlockManager {
         let own = alive.binary_search(&node).unwrap_or_default();
         let is_peer = |other: &u32| {
             let entry = self.nodes.node(*other);
-            *other != node && entry.alive && !entry.stale
+            // Omit nodes that have stopped. A DataNode that cannot reach its peers stalls its
+            // failed pipelines while it waits to see whether those peers still send heartbeats.
+            *other != node && entry.alive && !entry.stale && !entry.disconnected
         };
         let mut chosen: Vec<u32> = Vec::new();
         for part in 0..PROBED_PEERS_MAX {

@@ -97,6 +97,22 @@ fn peers_are_spread_over_the_cluster_and_isolated_ones_come_last() {
 }
 
 #[test]
+fn disconnected_node_is_not_a_peer_until_its_next_heartbeat() {
+    fn peer_names(w: &mut World) -> Vec<String> {
+        let Response::Heartbeat { peers, .. } = w.heartbeat_response(0) else {
+            panic!("expected a heartbeat response");
+        };
+        peers.into_iter().map(|peer| peer.name).collect()
+    }
+
+    let mut w = World::active(config(), &["/a"; 3]);
+    w.m.handle_disconnected(&w.dns[1].name, w.dns[1].address);
+    assert_eq!(peer_names(&mut w), ["dn2"]);
+    w.heartbeat(1);
+    assert_eq!(peer_names(&mut w), ["dn1", "dn2"]);
+}
+
+#[test]
 fn deletions_are_not_repeated_after_a_written_off_storage_returns() {
     let mut w = World::active(config(), &["/a"; 2]);
     let block = w.stored_on(2, &[0, 1]);
