@@ -240,6 +240,8 @@ public final class Runner {
     List<String> command = new ArrayList<>(List.of(
         "java", "-ea", "-Xmx3g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
         "-Djava.net.preferIPv4Stack=true",
+        // Some tests need a default realm, which must not depend on the host's krb5.conf.
+        "-Djava.security.krb5.realm=EXAMPLE.COM", "-Djava.security.krb5.kdc=localhost",
         "-Djava.io.tmpdir=" + scratch,
         "-Dlog4j.configuration=" + SOURCE.resolve("log4j.properties").toUri(),
         "-Dtest.build.dir=" + scratch,
