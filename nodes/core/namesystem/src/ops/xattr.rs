@@ -32,6 +32,10 @@ impl Namesystem {
                 names.len()
             )));
         }
+        // HDFS parses every name before it checks access to any of them.
+        for name in names {
+            split_name(name)?;
+        }
         let names = names.iter().map(|name| accessible_name(caller, path, name));
         let names = names.collect::<Result<Vec<_>, _>>()?;
         let visible = self.visible_xattrs(caller, path)?;

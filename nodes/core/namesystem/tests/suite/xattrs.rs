@@ -91,6 +91,15 @@ fn invalid_change_is_rejected_and_changes_nothing() {
 }
 
 #[test]
+fn malformed_name_is_reported_before_an_inaccessible_one() {
+    let (_, message) = World::new().fails(Request::GetXAttrs {
+        path: "/".into(),
+        names: vec!["system.a".into(), "user.".into()],
+    });
+    assert_eq!(message, "XAttr name cannot be empty.");
+}
+
+#[test]
 fn change_requires_write_permission_or_ownership_of_a_sticky_directory() {
     let mut world = World::new();
     for (permission, is_allowed) in [(0o755, false), (0o777, true), (0o1777, false)] {
