@@ -30,6 +30,8 @@ import org.apache.hadoop.security.UserGroupInformation;
  * </ul>
  */
 public final class Differential {
+  private static final String UNKNOWN_POLICY = "Cannot find a block policy";
+
   private static final int CALLS_PER_SEED = 200;
 
   private final Cluster hdfs;
@@ -173,7 +175,7 @@ public final class Differential {
         ? lostFile || expected.failed() != actual.failed()
         : difference != null && !expected.kind().equals(actual.kind());
     if (!paths.isEmpty() && !explained && !isLookupCountedAsAccess(call, paths)
-        && !isChargeForMovedInode(call, paths) && !leavesParentsBehind(call, before, expected, paths)) {
+        && !isChargeForMovedInode(call, paths) && !leavesParentsBehind(call, before, actual, paths)) {
       String path = paths.last();
       Fields wanted = hdfs.tree.fields(path);
       Fields found = hadal.tree.fields(path);
@@ -214,6 +216,10 @@ public final class Differential {
       case "concat", "rename2" -> !expected.denied() && actual.denied()
           && call.paths().stream().skip(1).anyMatch(path -> actual.message().contains(
               "sticky bit: user=" + call.user() + ", path=\"" + path + '"'));
+      // HDFS fails to create a missing parent before it looks up the storage policy.
+      case "create" -> actual.says(UNKNOWN_POLICY)
+          && (expected.says("The NameSpace quota") || expected.says("path component name limit")
+              || expected.says("is a reserved name"));
       // HDFS cannot append to a block that was written with a different checksum chunk size.
       case "append" -> expected.failed() && expected.message().startsWith("All datanodes")
           && !actual.failed();
@@ -250,11 +256,12 @@ public final class Differential {
   }
 
   /**
-   * HDFS deletes a file that it overwrites before it checks the name quota. Hadal never loses the
-   * file.
+   * HDFS deletes a file that it overwrites before it checks the name quota and the storage policy.
+   * Hadal never loses the file.
    */
   private static boolean losesOverwrittenFile(Call call, Tree before, Outcome expected) {
-    return call.method().equals("create") && expected.says("The NameSpace quota")
+    return call.method().equals("create")
+        && (expected.says("The NameSpace quota") || expected.says(UNKNOWN_POLICY))
         && "file".equals(before.fields(call.paths().get(0)).get("type"));
   }
 
@@ -276,8 +283,8 @@ public final class Differential {
   }
 
   /** HDFS creates a file's missing parents before it looks up the storage policy. */
-  private boolean leavesParentsBehind(Call call, Tree before, Outcome expected, SortedSet<String> paths) {
-    return call.method().equals("create") && expected.says("Cannot find a block policy")
+  private boolean leavesParentsBehind(Call call, Tree before, Outcome actual, SortedSet<String> paths) {
+    return call.method().equals("create") && actual.says(UNKNOWN_POLICY)
         && paths.stream().anyMatch(path -> !before.entries().containsKey(path))
         && paths.stream().allMatch(path -> call.paths().get(0).startsWith(Tree.child(path, ""))
             && before.fields(path).differences(hadal.tree.fields(path)).isEmpty());

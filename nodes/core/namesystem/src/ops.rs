@@ -165,7 +165,7 @@ impl Namesystem {
                     block_size,
                     first_block,
                     writer_host,
-                    storage_policy: self.parse_storage_policy(storage_policy.as_deref())?,
+                    storage_policy: storage_policy.as_deref(),
                     ec_policy: ec_policy.as_deref(),
                 },
             ),

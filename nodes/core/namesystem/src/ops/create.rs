@@ -17,7 +17,6 @@ use core::net::IpAddr;
 use hadal_proto::client::Response;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::EcPolicy;
-use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{Fault, FaultClass};
 
 /// The client's options for the new file.
@@ -32,7 +31,7 @@ pub(super) struct NewFile<'a> {
     pub(super) block_size: u64,
     pub(super) first_block: bool,
     pub(super) writer_host: Option<IpAddr>,
-    pub(super) storage_policy: Option<StoragePolicy>,
+    pub(super) storage_policy: Option<&'a str>,
     pub(super) ec_policy: Option<&'a str>,
 }
 
@@ -65,6 +64,8 @@ impl Namesystem {
                 format!("{path} for client {} already exists", context.client()),
             ));
         }
+        // As in HDFS, the errors above take precedence over an unknown policy.
+        let storage_policy = self.parse_storage_policy(new.storage_policy)?;
         let group = missing.group.clone();
         let unmasked = self.unmasked_mode(&missing.default_acl, new.unmasked);
         let mode = unmasked.unwrap_or(new.permission);
@@ -88,8 +89,7 @@ impl Namesystem {
             block_size: new.block_size,
             holder: context.client(),
             replaced,
-
-            storage_policy: new.storage_policy,
+            storage_policy,
             ec_policy,
         };
         let edit = Edit {

@@ -520,6 +520,30 @@ fn resetting_an_unsupported_feature_succeeds_after_the_usual_checks() {
 }
 
 #[test]
+fn create_checks_the_path_before_the_storage_policy() {
+    let mut world = tree();
+    for (path, is_required, expected) in [
+        ("/new", true, FaultClass::NotFound),
+        ("/d", false, FaultClass::AlreadyExists),
+        ("/g", false, FaultClass::AlreadyExists),
+        ("/new/f", false, FaultClass::InvalidArgument),
+    ] {
+        let mut request = create(path);
+        if let Request::Create {
+            must_exist,
+            storage_policy,
+            ..
+        } = &mut request
+        {
+            *must_exist = is_required;
+            *storage_policy = Some("UNKNOWN".into());
+        }
+        assert_eq!(world.fails(request).0, expected, "{path}");
+    }
+    assert!(world.stat("/new").is_none());
+}
+
+#[test]
 fn enabling_an_unsupported_feature_fails() {
     let mut world = tree();
     let request = Request::SetStoragePolicy {
