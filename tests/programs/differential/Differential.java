@@ -226,6 +226,7 @@ public final class Differential {
       // HDFS's error reveals the path of an inode that the user cannot reach.
       case "read", "pread", "getBlockLocations", "getFileChecksum" -> call.hasPath("/+\\.reserved/.*")
           && expected.kind().equals("FileNotFoundException") && actual.says("access=EXECUTE");
+      case "getContentSummary" -> missesInheritedEcPolicy(call, expected, actual);
       // HDFS reuses the check for a recursive delete, so it applies the sticky bit to a read.
       case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
@@ -235,6 +236,19 @@ public final class Differential {
               || !expected.failed() && actual.says("Directory does not exist in snapshot");
       default -> false;
     };
+  }
+
+  /** HDFS stops looking for an inherited policy at the first directory with any extended attribute. */
+  private boolean missesInheritedEcPolicy(Call call, Outcome expected, Outcome actual) {
+    if (expected.failed() || actual.failed() || !"".equals(expected.fields().get("ecPolicy"))
+        || !expected.fields().differences(actual.fields()).equals(Set.of("ecPolicy"))) {
+      return false;
+    }
+    String path = call.paths().get(0) + "/";
+    // HDFS reads the live directory's attributes even for a path in a snapshot.
+    String live = path.replaceFirst("/\\.snapshot/[^/]+", "");
+    return hdfs.tree.paths(entry -> entry.fields().get("xattrs") != null).stream()
+        .anyMatch(directory -> path.startsWith(directory + "/") || live.startsWith(directory + "/"));
   }
 
   /**
