@@ -227,6 +227,10 @@ public final class Differential {
       case "read", "pread", "getBlockLocations", "getFileChecksum" -> call.hasPath("/+\\.reserved/.*")
           && expected.kind().equals("FileNotFoundException") && actual.says("access=EXECUTE");
       case "getContentSummary" -> missesInheritedEcPolicy(call, expected, actual);
+      // HDFS reports the sources of a concat with any extra slashes that the client sent.
+      case "events" -> !expected.failed() && !actual.failed() && expected.fields().items().stream()
+          .map(line -> line.startsWith("unlink ") ? line.replaceAll("/+(?=/|$)", "") : line)
+          .toList().equals(actual.fields().items());
       // HDFS reuses the check for a recursive delete, so it applies the sticky bit to a read.
       case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
