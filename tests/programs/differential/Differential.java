@@ -2,7 +2,9 @@ import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.SortedSet;
@@ -42,6 +44,9 @@ public final class Differential {
 
   /** Whether the namespaces have differed at any point in this sequence. */
   private boolean diverged;
+
+  /** The reserved but unwritten bytes of each file that was moved while open, by HDFS inode ID. */
+  private final Map<Long, Long> reservedAtMove = new HashMap<>();
 
   private Differential(Cluster hdfs, Cluster hadal, List<String> options) {
     this.hdfs = hdfs;
@@ -131,6 +136,7 @@ public final class Differential {
 
   private void reset(Set<Feature> features) throws Exception {
     diverged = false;
+    reservedAtMove.clear();
     for (Cluster cluster : List.of(hdfs, hadal)) {
       cluster.clear();
       cluster.features = features;
@@ -157,6 +163,9 @@ public final class Differential {
     if (options.contains("--trace")) {
       System.out.printf(
           "seed %d step %d: %s -> %s, %s%n", seed, hdfs.step, call, expected.kind(), actual.kind());
+    }
+    if (call.method().matches("rename2?") && expected.kind().matches("true|returns")) {
+      reservedAtMove.putAll(before.reservedSpace(call.paths().get(0)));
     }
     boolean lostFile = losesOverwrittenFile(call, before, expected);
     boolean deliberate = lostFile && !actual.denied() || isDeliberate(call, expected, actual);
@@ -232,7 +241,9 @@ public final class Differential {
           .map(line -> line.startsWith("unlink ") ? line.replaceAll("/+(?=/|$)", "") : line)
           .toList().equals(actual.fields().items());
       // HDFS reuses the check for a recursive delete, so it applies the sticky bit to a read.
-      case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed();
+      case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed()
+          || isChargeForMovedOpenFile(call, expected, actual);
+      case "getContentSummary" -> isChargeForMovedOpenFile(call, expected, actual);
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
               || skipsCheckOfCurrentState(call, expected, actual) || listsUnchangedDirectory(call, expected, actual)
@@ -271,6 +282,22 @@ public final class Differential {
     return call.method().matches("(un)?setStoragePolicy|rename2?") && hdfs.tree.hasMovedSinceSnapshot()
         && paths.stream().flatMap(path -> hdfs.tree.fields(path).differences(hadal.tree.fields(path)).stream())
             .allMatch(StorageCalls.TYPES.stream().map(Enum::name).toList()::contains);
+  }
+
+  /**
+   * Hadal charges the old parent for a file's usage at the time of the move, which counts an open
+   * block as full. HDFS adds up the file's length in the snapshot.
+   */
+  private boolean isChargeForMovedOpenFile(Call call, Outcome expected, Outcome actual) {
+    if (expected.failed() || actual.failed()) {
+      return false;
+    }
+    long reserved = hdfs.tree.inodesInSnapshots(call.paths().get(0)).stream()
+        .mapToLong(id -> reservedAtMove.getOrDefault(id, 0L)).sum();
+    Fields wanted = expected.fields();
+    Fields found = actual.fields();
+    return reserved > 0 && wanted.differences(found).stream().allMatch(name -> name.matches("space|snapshotSpace")
+        && Long.parseLong(found.get(name)) - Long.parseLong(wanted.get(name)) == reserved);
   }
 
   /**

@@ -74,6 +74,28 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
         .anyMatch(path -> path.startsWith(child(directory, "")));
   }
 
+  /** The space left in the partial last block of each open file in a subtree, by inode ID. */
+  Map<Long, Long> reservedSpace(String top) {
+    Map<Long, Long> reserved = new TreeMap<>();
+    for (String path : paths(Entry::isOpen)) {
+      if (child(path, "").startsWith(child(top, ""))) {
+        HdfsFileStatus file = entries.get(path).status;
+        reserved.put(file.getFileId(), Math.floorMod(-file.getLen(), file.getBlockSize()) * file.getReplication());
+      }
+    }
+    return reserved;
+  }
+
+  /** The IDs of the inodes that any snapshot shows below a directory. */
+  List<Long> inodesInSnapshots(String directory) {
+    return entries.keySet().stream()
+        .filter(Tree::isInSnapshot)
+        .filter(path -> path.replaceFirst("/\\.snapshot/[^/]+", "").startsWith(child(directory, "")))
+        .map(path -> entries.get(path).status.getFileId())
+        .distinct()
+        .toList();
+  }
+
   /** Returns whether any inode appears at different locations in different states. */
   boolean hasMovedSinceSnapshot() {
     Map<Long, String> locations = new TreeMap<>();
