@@ -235,7 +235,8 @@ public final class Differential {
       // HDFS's error reveals the path of an inode that the user cannot reach.
       case "read", "pread", "getBlockLocations", "getFileChecksum" -> call.hasPath("/+\\.reserved/.*")
           && expected.kind().equals("FileNotFoundException") && actual.says("access=EXECUTE");
-      case "getContentSummary" -> missesInheritedEcPolicy(call, expected, actual);
+      case "getContentSummary" -> missesInheritedEcPolicy(call, expected, actual)
+          || isChargeForMovedOpenFile(call, expected, actual);
       // HDFS reports the sources of a concat with any extra slashes that the client sent.
       case "events" -> !expected.failed() && !actual.failed() && expected.fields().items().stream()
           .map(line -> line.startsWith("unlink ") ? line.replaceAll("/+(?=/|$)", "") : line)
@@ -243,7 +244,6 @@ public final class Differential {
       // HDFS reuses the check for a recursive delete, so it applies the sticky bit to a read.
       case "getQuotaUsage" -> expected.says("denied by sticky bit") && !actual.failed()
           || isChargeForMovedOpenFile(call, expected, actual);
-      case "getContentSummary" -> isChargeForMovedOpenFile(call, expected, actual);
       case "getSnapshotDiffReport", "getSnapshotDiffReportListing" ->
           expected.says("denied by sticky bit") || revealsNothingUnreadable(call, expected, actual)
               || skipsCheckOfCurrentState(call, expected, actual) || listsUnchangedDirectory(call, expected, actual)
