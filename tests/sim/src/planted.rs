@@ -1,8 +1,17 @@
 //! Maps command-line names to planted faults in the daemons and the client library. These faults
 //! exist only in a simulator built with `--cfg planted_faults`; see README.md.
 
+use hadal_types::Planted;
+
 /// Returns `names` if this build includes planted faults, and an empty list otherwise.
-pub(crate) const fn built_in(names: &'static [&'static str]) -> &'static [&'static str] {
+///
+/// # Panics
+///
+/// Panics if a name matches no fault, because planting it would silently do nothing.
+pub(crate) fn built_in(names: &'static [&'static str]) -> &'static [&'static str] {
+    for name in names {
+        assert!(!faults_named(name).is_empty(), "no fault is named {name}");
+    }
     if cfg!(planted_faults) { names } else { &[] }
 }
 
@@ -10,22 +19,23 @@ pub(crate) const fn built_in(names: &'static [&'static str]) -> &'static [&'stat
 /// to the simulated disk or to one of the simulator's own servers.
 #[cfg(planted_faults)]
 pub(crate) fn plant(name: &str) -> hadal_types::Planting {
-    use hadal_types::Planted;
-    let faults = match name {
+    hadal_types::plant(&faults_named(name))
+}
+
+fn faults_named(name: &str) -> Vec<Planted> {
+    match name {
         // Either of these two safeguards is enough to prevent this bug, so disable both.
         "serve-after-lapse" => vec![Planted::ResumeAfterLapse, Planted::AcceptOldRenewals],
         _ => {
             let all = Planted::ALL.iter().copied();
             all.filter(|fault| name_of(*fault) == name).collect()
         }
-    };
-    hadal_types::plant(&faults)
+    }
 }
 
 /// Returns the command-line name of a fault. For example, `SkipEpochCheck` becomes
 /// `skip-epoch-check`.
-#[cfg(planted_faults)]
-fn name_of(fault: hadal_types::Planted) -> String {
+fn name_of(fault: Planted) -> String {
     let mut name = String::new();
     for letter in format!("{fault:?}").chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() {

@@ -250,13 +250,13 @@ fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
     let bugs = [cluster.planted(), cluster.finds_disk_bugs()].concat();
     // Skip this fault, because only one seed in 200 detects it. It is covered by `--nightly` and by
     // a test in `nodes/core/blocks`.
-    for bug in bugs.into_iter().filter(|bug| *bug != "trust-any-digest") {
+    let bugs = bugs.into_iter().filter(|bug| *bug != "trust-any-digest");
+    let is_missed = |bug: &&str| {
         let summary = sweep(cluster, 0..300, 1, Some(bug), true, 2, &|_| {});
-        assert!(
-            !summary.failures.is_empty(),
-            "planted bug {bug} was not found"
-        );
-    }
+        summary.failures.is_empty()
+    };
+    let missed: Vec<_> = bugs.filter(is_missed).collect();
+    assert!(missed.is_empty(), "planted bugs not found: {missed:?}");
 }
 
 #[test]
@@ -519,6 +519,8 @@ fn command_line_output_and_exit_codes_are_stable() {
         "an undetected planted fault should fail the run"
     );
     assert_eq!(run(&["--planted", "no-such-bug"]).status.code(), Some(255));
+    // Listing the faults also checks their names, even in a build that cannot plant them.
+    assert!(run(&["--list"]).status.success());
     assert_eq!(run(&["--seeds", "7"]).status.code(), Some(255));
 }
 

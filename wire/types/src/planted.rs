@@ -13,7 +13,6 @@ macro_rules! faults {
             $($(#[doc = $text])+ $fault,)+
         }
 
-        #[cfg(planted_faults)]
         impl Planted {
             /// Every fault that can be planted.
             pub const ALL: &[Self] = &[$(Self::$fault),+];

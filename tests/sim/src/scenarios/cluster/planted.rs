@@ -19,7 +19,7 @@ pub(super) const NAMES: [&str; 34] = [
     "forget-retries-on-replay",
     "forget-leases-on-replay",
     "forget-attributes-on-replay",
-    "order-before-commit",
+    "command-before-commit",
     "accept-stale-replicas",
     "skip-replication",
     "forget-received",
