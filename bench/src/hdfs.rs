@@ -92,8 +92,11 @@ fn run_setup(
     keep: &mut impl FnMut(Table) -> Result<()>,
 ) -> Result<()> {
     let mut hosts = Hosts::create(setup.mtu)?;
+    if setup.encryption != Encryption::Off {
+        java.enable_openssl(&mut hosts, dir)?;
+    }
     let realm = (setup.encryption == Encryption::Privacy)
-        .then(|| Realm::start(&mut hosts, java, &dir.join("realm")))
+        .then(|| Realm::start(&mut hosts, &dir.join("realm")))
         .transpose()?;
     let (hadal_settings, hdfs_settings) = realm
         .as_ref()

@@ -1,7 +1,6 @@
 //! Secures both systems in the same way: Kerberos logins, encrypted RPC, and block transfers that
 //! log in with the block token and are encrypted with AES.
 
-use super::java::Java;
 use crate::hosts::{Host, Hosts, finish};
 use anyhow::Result;
 use hadal_cli::Kdc;
@@ -22,10 +21,9 @@ pub(super) struct Realm {
 
 impl Realm {
     /// Starts a KDC on the client's host. From then on, all programs on `hosts` have the
-    /// superuser's ticket and can use Hadoop's OpenSSL codec.
-    pub(super) fn start(hosts: &mut Hosts, java: &Java, dir: &Path) -> Result<Self> {
+    /// superuser's ticket.
+    pub(super) fn start(hosts: &mut Hosts, dir: &Path) -> Result<Self> {
         std::fs::create_dir_all(dir)?;
-        java.enable_openssl(hosts, dir)?;
         let address = (Host::CLIENT.ip(), KDC_PORT).into();
         let kdc = hosts.within(Host::CLIENT, || Kdc::start(dir, address))??;
         let services =
