@@ -16,10 +16,12 @@ use hadal_hadoop::hdfs::{
     DatanodeInfoProto, ExtendedBlockProto, HdfsFileStatusProto, LocatedBlockProto, TokenProto,
     parse_storage, striping_required,
 };
-use hadal_proto::client::{LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response};
+use hadal_proto::client::{
+    BadReplica, LocatedBlock, REPLICATION_POLICY, ReplicaTarget, Request, Response,
+};
 use hadal_proto::erasure::LocatedMember;
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::{Block, BlockPoolId, DatanodeUuid, GROUP_WIDTH_MAX, InodeId};
+use hadal_types::{Block, BlockPoolId, DatanodeUuid, GROUP_WIDTH_MAX, InodeId, StorageUuid};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -393,16 +395,19 @@ impl<E: Sockets> RpcCall<'_, E> {
         response(&FlagProto { result })
     }
 
-    /// Logs and otherwise ignores reports of bad replicas. Hadoop clients are not authenticated,
-    /// and acting on a false report would delete good data. DataNodes verify what they read and
-    /// report corruption themselves.
+    /// Forwards a reader's report of corrupt replicas. A false report deletes nothing, because the
+    /// NameNode only asks the DataNodes to verify those replicas.
     pub(crate) async fn report_bad_blocks(&self) -> CallResult {
         let args: ReportBadBlocksRequestProto = self.request()?;
+        let mut blocks = Vec::new();
         for bad in &args.blocks {
-            let (user, block) = (&self.session.user.name, bad.b.block());
-            self.front_end
-                .log(format_args!("{user} reported corrupt replicas of {block}"));
+            blocks.extend(uuids(&bad.locs).into_iter().map(|datanode| BadReplica {
+                block: bad.b.block(),
+                datanode,
+                // Readers do not say which storage they read from.
+                storage: StorageUuid(0),
+            }));
         }
-        response(&EmptyProto {})
+        self.forward_unit(Request::ReportBadBlocks { blocks }).await
     }
 }

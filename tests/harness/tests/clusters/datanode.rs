@@ -57,6 +57,11 @@ fn blocks_survive_datanode_crashes() {
 /// corrupt replicas are detected, reported and replaced until `fsck` shows three good ones.
 #[test]
 fn corrupt_replicas_are_found_by_readers_and_replaced() {
+    assert_reads_repair_corruption(|cluster, path| cluster.dfs(&["-cat", path]).ok().bytes);
+}
+
+/// Corrupts some replicas, and calls `read` on their files until the replicas have been replaced.
+pub(crate) fn assert_reads_repair_corruption(read: impl Fn(&TestCluster, &str) -> Vec<u8>) {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
     let mut random = Random::default();
@@ -90,10 +95,14 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
         let before = holders();
         assert_eq!(before.len(), 3, "{name}");
         for (path, at) in &before[..*corrupted] {
-            let file = std::fs::File::options().write(true).open(path).unwrap();
+            let file = std::fs::File::options()
+                .write(true)
+                .open(path)
+                .expect("the replica exists");
             let flipped = [pattern[0] ^ 0x10];
-            file.write_all_at(&flipped, *at as u64).unwrap();
-            file.sync_all().unwrap();
+            file.write_all_at(&flipped, *at as u64)
+                .expect("the byte is written");
+            file.sync_all().expect("the replica is synced");
         }
         let intact = holders();
         let is_intact = |location| intact.contains(location);
@@ -102,8 +111,8 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
             "{name}: {intact:?}"
         );
         eventually("there are three good replicas again", WAIT_LIMIT, || {
-            let read = cluster.dfs(&["-cat", &path]).ok();
-            assert!(read.bytes == *content, "read incorrect data from {path}");
+            let bytes = read(&cluster, &path);
+            assert!(bytes == *content, "read incorrect data from {path}");
             let good = holders().len();
             (good >= 3).then_some(()).ok_or_else(|| {
                 let stats = cluster.debug(&["nn-stats"]);

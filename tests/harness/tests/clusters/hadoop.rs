@@ -129,6 +129,17 @@ fn java_and_hadal_clients_read_each_others_files() {
 
 #[test]
 #[ignore = "requires Java and Maven"]
+fn corrupt_replicas_are_found_by_java_readers_and_replaced() {
+    crate::datanode::assert_reads_repair_corruption(|cluster, path| {
+        // Each read picks a replica at random, and starting a JVM costs more than reading.
+        let get = format!("-get -f {path} copy");
+        shell(cluster, &[(get.as_str(), 0); 12]);
+        std::fs::read(cluster.local("copy")).unwrap()
+    });
+}
+
+#[test]
+#[ignore = "requires Java and Maven"]
 fn failover_is_transparent_to_a_java_writer() {
     const FILES: usize = 300;
     let _turn = take_turn();
