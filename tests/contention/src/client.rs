@@ -318,8 +318,11 @@ impl<R: Runtime, M: Clock + Random> Client<R, M> {
         if !is_creator {
             return;
         }
-        self.ledger().record_discard(session);
+        self.ledger().discard_begins(session);
         let result = self.dfs.discard(file).await;
+        if outcome(&result) != Outcome::Unknown {
+            self.ledger().discard_ended(session);
+        }
         let (path, inode) = (&file.path, file.inode);
         let description = match result {
             Ok(false) => "gives up on, but leaves for other writers,",

@@ -132,12 +132,16 @@ pub struct Ledger {
     /// The latest moment at which each file is known to have existed. This is the start of the last
     /// call that observed the file.
     seen: BTreeMap<InodeId, Moment>,
+    /// When each file was first observed. This is the end of the call, because the file may have
+    /// been created while the call was in progress.
+    first_seen: BTreeMap<InodeId, Moment>,
     /// Calls that remove whichever file is at a given path.
     removals: Vec<Effect>,
     /// Files that were deliberately removed by inode.
     removed: BTreeSet<InodeId>,
-    /// Sessions that created a file and then discarded it.
-    discarded: BTreeSet<SessionNumber>,
+    /// Sessions that created a file and then discarded it, each with the last moment at which the
+    /// discard may have taken effect.
+    discarded: BTreeMap<SessionNumber, Moment>,
     truncations: Vec<Truncation>,
     /// Calls that recover a lease from a file's writer.
     recoveries: Vec<Effect>,
@@ -171,9 +175,10 @@ impl Ledger {
             sessions: Vec::new(),
             sessions_by_inode: BTreeMap::new(),
             seen: BTreeMap::new(),
+            first_seen: BTreeMap::new(),
             removals: Vec::new(),
             removed: BTreeSet::new(),
-            discarded: BTreeSet::new(),
+            discarded: BTreeMap::new(),
             truncations: Vec::new(),
             recoveries: Vec::new(),
             openings: Vec::new(),
@@ -356,6 +361,8 @@ impl Ledger {
 
     /// Records that a call found the file to exist. `started` is when the call started.
     pub fn observed(&mut self, inode: InodeId, started: Moment) {
+        let now = self.now();
+        self.first_seen.entry(inode).or_insert(now);
         let seen = self.seen.entry(inode).or_default();
         *seen = started.max(*seen);
     }
@@ -381,8 +388,14 @@ impl Ledger {
     }
 
     /// Records that a file's creator is discarding the file instead of completing it.
-    pub fn record_discard(&mut self, number: SessionNumber) {
-        self.discarded.insert(number);
+    pub fn discard_begins(&mut self, number: SessionNumber) {
+        self.discarded.insert(number, Moment::NEVER);
+    }
+
+    /// Records that a discard can no longer take effect. Do not call this if its outcome is unknown.
+    pub fn discard_ended(&mut self, number: SessionNumber) {
+        let now = self.now();
+        self.discarded.insert(number, now);
     }
 
     /// Records the start of a lease recovery call.
@@ -511,35 +524,66 @@ impl Ledger {
     /// Returns whether the file was discarded by its creator and contains no acknowledged bytes
     /// from any other session.
     fn is_discarded(&self, inode: InodeId) -> bool {
-        let numbers = self.sessions_by_inode.get(&inode).into_iter().flatten();
-        let (creators, others): (Vec<&SessionNumber>, Vec<_>) =
-            numbers.partition(|number| self.discarded.contains(number));
-        let mut others = others.into_iter().filter_map(|it| self.session(*it));
-        !creators.is_empty() && others.all(|session| self.has_nothing_to_lose(session))
+        let mut numbers = self.sessions_by_inode.get(&inode).into_iter().flatten();
+        numbers.any(|number| self.may_have_discarded(*number, inode))
     }
 
-    /// Returns whether the session has no acknowledged bytes, or a truncation may have removed them.
-    fn has_nothing_to_lose(&self, session: &Session) -> bool {
-        session.acks.last().is_none_or(|ack| {
-            self.was_truncated(session.start, session.start, ack.started, Moment::NEVER)
+    /// Returns whether `creator` made a discard that could have removed this file without losing
+    /// another session's acknowledged bytes.
+    fn may_have_discarded(&self, creator: SessionNumber, inode: InodeId) -> bool {
+        self.discarded.get(&creator).is_some_and(|until| {
+            let numbers = self.sessions_by_inode.get(&inode).into_iter().flatten();
+            numbers
+                .filter(|number| **number != creator)
+                .filter_map(|number| self.session(*number))
+                .all(|session| self.has_nothing_to_lose(session, *until))
         })
     }
 
-    /// Drops the files from `vanished` (most recently seen first) that an external program may have
-    /// discarded before any reader saw its bytes. Each such session explains one file, which must
-    /// hold no acknowledged bytes.
-    fn excuse_unidentified_discards(&self, vanished: &mut Vec<(Moment, InodeId)>) {
-        let discarded = self.discarded.iter().filter_map(|it| self.session(*it));
-        for session in discarded.filter(|it| it.inode.is_none()) {
-            let until = session.released.map_or(Moment::NEVER, |(moment, _)| moment);
-            let explained = vanished.iter().position(|(seen, inode)| {
-                let mut writers = self.sessions_of(*inode);
-                *seen < until && writers.all(|it| self.has_nothing_to_lose(it))
-            });
-            if let Some(index) = explained {
-                vanished.remove(index);
+    /// Returns whether the session has no acknowledged bytes, or a truncation may have removed them
+    /// before `until`.
+    fn has_nothing_to_lose(&self, session: &Session, until: Moment) -> bool {
+        session.acks.last().is_none_or(|ack| {
+            self.truncations.iter().any(|it| {
+                it.length <= session.start
+                    && it.effect.until > ack.started
+                    && it.effect.started < until
+            })
+        })
+    }
+
+    /// Returns whether an external program may have created this file without any reader seeing its
+    /// bytes. The file must have been seen only while the program ran.
+    fn may_have_created(&self, number: SessionNumber, inode: InodeId) -> bool {
+        self.session(number).is_some_and(|session| {
+            session.inode.is_none()
+                && session.opened < self.first_seen[&inode]
+                && session
+                    .released
+                    .is_none_or(|(at, _)| self.seen[&inode] < at)
+        })
+    }
+
+    /// Looks for an external program whose discard explains why a file vanished. Each explains only
+    /// one file, so this may reassign files that are already `matched` (bipartite matching).
+    fn match_discard(
+        &self,
+        inode: InodeId,
+        matched: &mut BTreeMap<SessionNumber, InodeId>,
+        tried: &mut BTreeSet<SessionNumber>,
+    ) -> bool {
+        for &number in self.discarded.keys() {
+            let rival = matched.get(&number).copied();
+            if self.may_have_created(number, inode)
+                && self.may_have_discarded(number, inode)
+                && tried.insert(number)
+                && rival.is_none_or(|rival| self.match_discard(rival, matched, tried))
+            {
+                matched.insert(number, inode);
+                return true;
             }
         }
+        false
     }
 
     /// Checks that every file that has vanished is explained by a removal. `existing` holds the
@@ -553,7 +597,10 @@ impl Ledger {
             .map(|(inode, seen)| (*seen, *inode))
             .collect();
         vanished.sort_unstable_by(|one, other| other.cmp(one));
-        self.excuse_unidentified_discards(&mut vanished);
+        // The most recently seen files go first, because the fewest removals can explain them.
+        let mut matched = BTreeMap::new();
+        vanished
+            .retain(|(_, inode)| !self.match_discard(*inode, &mut matched, &mut BTreeSet::new()));
         let mut removals: Vec<Moment> = self.removals.iter().map(|it| it.until).collect();
         removals.sort_unstable_by(|one, other| other.cmp(one));
         // Each removal accounts for at most one file. So if n files have vanished since some

@@ -51,6 +51,25 @@ impl Fixture {
         ledger.truncation_ended(truncate, outcome);
     }
 
+    fn observe(&self, inode: InodeId) {
+        let mut ledger = self.ledger.borrow_mut();
+        let started = ledger.now();
+        ledger.observed(inode, started);
+    }
+
+    fn start_put(&self) -> SessionNumber {
+        let mut ledger = self.ledger.borrow_mut();
+        let client = ledger.client();
+        ledger.opened_externally(client)
+    }
+
+    fn fail_put(&self, session: SessionNumber) {
+        let mut ledger = self.ledger.borrow_mut();
+        ledger.released(session, 0);
+        ledger.discard_begins(session);
+        ledger.discard_ended(session);
+    }
+
     fn check_only_remaining(&self, inode: InodeId) {
         let existing = BTreeSet::from([inode]);
         self.ledger.borrow_mut().check_names(&existing);
@@ -133,7 +152,7 @@ fn file_may_vanish_only_if_it_was_removed() {
 fn creator_may_remove_only_its_own_bytes() {
     let fixture = Fixture::new();
     let (creator, _) = fixture.write(ONE, 0, 8);
-    fixture.ledger.borrow_mut().record_discard(creator);
+    fixture.ledger.borrow_mut().discard_begins(creator);
     fixture.check_only_remaining(OTHER);
     assert_eq!(fixture.violations(), []);
     fixture.write(ONE, 8, 8);
@@ -152,19 +171,67 @@ fn failed_external_writer_explains_one_file_without_acknowledged_bytes() {
         (vec![ONE, OTHER], false, vec![ViolationKind::LostBytes]),
     ] {
         let fixture = Fixture::new();
-        let ledger = || fixture.ledger.borrow_mut();
-        let client = ledger().client();
-        let session = ledger().opened_externally(client);
+        let session = fixture.start_put();
         for inode in &seen {
-            let now = ledger().now();
-            ledger().observed(*inode, now);
+            fixture.observe(*inode);
         }
         if appended {
             fixture.write(ONE, 0, 8);
         }
-        ledger().released(session, 0);
-        ledger().record_discard(session);
+        fixture.fail_put(session);
         fixture.check_only_remaining(InodeId(13));
         assert_eq!(fixture.violations(), lost, "{seen:?} {appended}");
     }
+}
+
+#[test]
+fn truncation_does_not_excuse_an_earlier_discard() {
+    for is_identified in [false, true] {
+        for (truncates_first, lost) in [(true, vec![]), (false, vec![ViolationKind::LostBytes])] {
+            let fixture = Fixture::new();
+            let creator = if is_identified {
+                fixture.write(ONE, 0, 8).0
+            } else {
+                fixture.start_put()
+            };
+            fixture.write(ONE, 8, 8);
+            if truncates_first {
+                fixture.truncate(8, Outcome::Done);
+            }
+            fixture.fail_put(creator);
+            fixture.truncate(8, Outcome::Done);
+            fixture.check_only_remaining(OTHER);
+            assert_eq!(fixture.violations(), lost, "{is_identified}");
+        }
+    }
+}
+
+#[test]
+fn failed_external_writer_does_not_explain_an_older_file() {
+    for (is_older, lost) in [(false, vec![]), (true, vec![ViolationKind::LostBytes])] {
+        let fixture = Fixture::new();
+        if is_older {
+            fixture.observe(ONE);
+        }
+        // A lookup that starts before the writer can still find the writer's file.
+        let started = fixture.ledger.borrow_mut().now();
+        let session = fixture.start_put();
+        fixture.ledger.borrow_mut().observed(ONE, started);
+        fixture.fail_put(session);
+        fixture.check_only_remaining(OTHER);
+        assert_eq!(fixture.violations(), lost);
+    }
+}
+
+#[test]
+fn overlapping_external_writers_each_explain_their_own_file() {
+    let fixture = Fixture::new();
+    let first = fixture.start_put();
+    fixture.observe(ONE);
+    let second = fixture.start_put();
+    fixture.observe(OTHER);
+    fixture.fail_put(first);
+    fixture.fail_put(second);
+    fixture.check_only_remaining(InodeId(13));
+    assert_eq!(fixture.violations(), []);
 }

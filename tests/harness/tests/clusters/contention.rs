@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::cell::{Cell, RefCell};
 use std::io::Write;
-use std::process::{Child, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
@@ -105,14 +105,18 @@ impl PutRunner<'_> {
             }
         }
         drop(input);
-        let succeeded = wait_for_exit(&mut process).await;
+        let status = wait_for_exit(&mut process).await;
         let mut ledger = self.ledger.borrow_mut();
-        ledger.note(format!("{session} (hadal dfs -put) of {path}: {succeeded}"));
+        ledger.note(format!("{session} (hadal dfs -put) of {path}: {status}"));
         ledger.released(session, self.machine.wall_ms());
-        if succeeded {
+        if status.success() {
             ledger.acknowledged(session, started)
         } else {
-            ledger.record_discard(session)
+            ledger.discard_begins(session);
+            // A killed process may have left its discard in flight.
+            if status.code().is_some() {
+                ledger.discard_ended(session);
+            }
         }
     }
 
@@ -132,11 +136,10 @@ impl PutRunner<'_> {
     }
 }
 
-/// Waits for a process to exit and returns whether it succeeded.
-async fn wait_for_exit(process: &mut Child) -> bool {
+async fn wait_for_exit(process: &mut Child) -> ExitStatus {
     loop {
         if let Some(status) = process.try_wait().expect("the child's status is available") {
-            return status.success();
+            return status;
         }
         sleep(Duration::from_millis(10)).await;
     }
