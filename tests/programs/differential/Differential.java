@@ -167,7 +167,7 @@ public final class Differential {
     if (call.method().matches("rename2?") && expected.kind().matches("true|returns")) {
       reservedAtMove.putAll(before.reservedSpace(call.paths().get(0)));
     }
-    boolean lostFile = losesOverwrittenFile(call, before, expected);
+    boolean lostFile = losesOverwrittenFile(call, before, expected, actual);
     boolean deliberate = lostFile && !actual.denied() || isDeliberate(call, expected, actual);
     String difference = deliberate ? null : difference(expected, actual);
     if (difference != null) {
@@ -304,9 +304,9 @@ public final class Differential {
    * HDFS deletes a file that it overwrites before it checks the name quota and the storage policy.
    * Hadal never loses the file.
    */
-  private static boolean losesOverwrittenFile(Call call, Tree before, Outcome expected) {
+  private static boolean losesOverwrittenFile(Call call, Tree before, Outcome expected, Outcome actual) {
     return call.method().equals("create")
-        && (expected.says("The NameSpace quota") || expected.says(UNKNOWN_POLICY))
+        && (expected.says("The NameSpace quota") || expected.says(UNKNOWN_POLICY) && actual.says(UNKNOWN_POLICY))
         && "file".equals(before.fields(call.paths().get(0)).get("type"));
   }
 

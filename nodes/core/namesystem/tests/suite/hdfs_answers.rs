@@ -544,6 +544,25 @@ fn create_checks_the_path_before_the_storage_policy() {
 }
 
 #[test]
+fn overwrite_with_an_unknown_storage_policy_keeps_the_file() {
+    let mut world = tree();
+    let inode = world.stat("/g").unwrap().inode;
+    let mut request = create("/g");
+    if let Request::Create {
+        overwrite,
+        storage_policy,
+        ..
+    } = &mut request
+    {
+        *overwrite = true;
+        *storage_policy = Some("UNKNOWN".into());
+    }
+    assert_eq!(world.fails(request).0, FaultClass::InvalidArgument);
+    // HDFS deletes the file before it fails. Hadal deliberately does not.
+    assert_eq!(world.stat("/g").unwrap().inode, inode);
+}
+
+#[test]
 fn enabling_an_unsupported_feature_fails() {
     let mut world = tree();
     let request = Request::SetStoragePolicy {
