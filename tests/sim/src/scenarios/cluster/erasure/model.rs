@@ -126,18 +126,21 @@ impl Model {
         groups.into_iter().map(|(group, _)| group.clone()).collect()
     }
 
-    /// Returns whether a reader of this file could come across forged parity, or be denied the
-    /// remaining parity because a forgery has made the NameNode distrust it.
+    /// Returns whether a reader of this file could come across forged parity.
     pub(super) fn has_forgery(&self, path: &str) -> bool {
         let is_forged = |(_, member): (u8, Block)| {
             let crc = self.forged.get(&member.id).copied().flatten();
             self.disks.of(member).iter().any(|it| Some(it.crc) == crc)
         };
         let groups = self.groups_of(path);
-        groups.iter().any(|group| {
-            group.members().any(is_forged)
-                || self.is_beyond_repair(group, GroupHealth::Inconsistent)
-        })
+        groups.iter().any(|group| group.members().any(is_forged))
+    }
+
+    /// Returns whether a forgery may have made the NameNode withhold parity that a reader needs.
+    pub(super) fn may_be_unreadable(&self, path: &str) -> bool {
+        self.groups_of(path)
+            .iter()
+            .any(|group| self.is_beyond_repair(group, GroupHealth::Inconsistent))
     }
 
     fn names(&self, nodes: &[NodeId]) -> Vec<String> {

@@ -274,6 +274,17 @@ impl Testbed {
         if self.model().has_forgery(path) {
             return Ok(());
         }
+        let may_fail = self.model().may_be_unreadable(path);
+        let result = self.read_and_compare(dfs, path, offset).await;
+        if may_fail { Ok(()) } else { result }
+    }
+
+    async fn read_and_compare(
+        &self,
+        dfs: &Dfs,
+        path: &str,
+        offset: usize,
+    ) -> Result<(), ClientError> {
         let mut stream = dfs.open(path).await?;
         stream.seek(offset as u64);
         self.check_read(path, offset, &stream.read_to_end().await?);
