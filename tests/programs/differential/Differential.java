@@ -214,7 +214,7 @@ public final class Differential {
   }
 
   /** Recognizes the deliberate differences from HDFS that CHANGELOG.md and the handbook list. */
-  private boolean isDeliberate(Call call, Outcome expected, Outcome actual) {
+  private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
     return switch (call.method()) {
       // Hadal waits briefly for the recovery. The files must still be equal once both are closed.
       case "recoverLease" -> expected.kind().equals("false") && actual.kind().equals("true");
@@ -254,16 +254,31 @@ public final class Differential {
   }
 
   /** HDFS stops looking for an inherited policy at the first directory with any extended attribute. */
-  private boolean missesInheritedEcPolicy(Call call, Outcome expected, Outcome actual) {
+  private boolean missesInheritedEcPolicy(Call call, Outcome expected, Outcome actual) throws Exception {
     if (expected.failed() || actual.failed() || !"".equals(expected.fields().get("ecPolicy"))
         || !expected.fields().differences(actual.fields()).equals(Set.of("ecPolicy"))) {
       return false;
     }
     String path = call.paths().get(0) + "/";
     // HDFS reads the live directory's attributes even for a path in a snapshot.
-    String live = path.replaceFirst("/\\.snapshot/[^/]+", "");
+    String live = Tree.livePath(path);
     return hdfs.tree.paths(entry -> entry.fields().get("xattrs") != null).stream()
-        .anyMatch(directory -> path.startsWith(directory + "/") || live.startsWith(directory + "/"));
+        .anyMatch(directory -> path.startsWith(directory + "/") || live.startsWith(directory + "/"))
+        && nearestEcPolicy(live).equals(actual.fields().get("ecPolicy"));
+  }
+
+  /** The policy of the nearest directory along a path that has one in HDFS, or the empty string. */
+  private String nearestEcPolicy(String path) throws Exception {
+    String nearest = "";
+    // Parents sort before their children.
+    for (String directory : hdfs.tree.paths(entry -> entry.status().isDirectory())) {
+      if (path.startsWith(Tree.child(directory, ""))) {
+        // Unlike getErasureCodingPolicy, a summary also names the replication policy.
+        String policy = hdfs.namenode(Cluster.SUPERUSER).getContentSummary(directory).getErasureCodingPolicy();
+        nearest = policy.isEmpty() ? nearest : policy;
+      }
+    }
+    return nearest;
   }
 
   /**

@@ -61,6 +61,11 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     return (path + "/").contains("/.snapshot/");
   }
 
+  /** Removes {@code .snapshot/NAME} from a path. */
+  static String livePath(String path) {
+    return path.replaceFirst("/\\.snapshot/[^/]+", "");
+  }
+
   List<String> paths(Predicate<Entry> filter) {
     return entries.keySet().stream().filter(path -> filter.test(entries.get(path))).toList();
   }
@@ -90,7 +95,7 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
   List<Long> inodesInSnapshots(String directory) {
     return entries.keySet().stream()
         .filter(Tree::isInSnapshot)
-        .filter(path -> path.replaceFirst("/\\.snapshot/[^/]+", "").startsWith(child(directory, "")))
+        .filter(path -> livePath(path).startsWith(child(directory, "")))
         .map(path -> entries.get(path).status.getFileId())
         .distinct()
         .toList();
@@ -100,7 +105,7 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
   boolean hasMovedSinceSnapshot() {
     Map<Long, String> locations = new TreeMap<>();
     return entries.keySet().stream().anyMatch(path -> {
-      String location = child(path, "").replaceFirst("/\\.snapshot/[^/]+", "");
+      String location = livePath(child(path, ""));
       return !locations.computeIfAbsent(entries.get(path).status.getFileId(), id -> location).equals(location);
     });
   }
