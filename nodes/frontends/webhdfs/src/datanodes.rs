@@ -6,6 +6,7 @@ use hadal_env::Expect;
 use hadal_hadoop::hdfs::host_of;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, Space};
 use hadal_proto::client::ReplicaTarget;
+use hadal_proto::datanode::Impairment;
 use hadal_types::{DatanodeUuid, Role};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -24,8 +25,8 @@ pub(crate) struct Datanode {
     pub(crate) data: SocketAddr,
     /// The HTTP server address.
     pub(crate) http: SocketAddr,
-    /// Whether the node accepts new blocks.
-    is_live: bool,
+    /// Whether the node is in service and can reach the other DataNodes.
+    is_healthy: bool,
     pub(crate) space: Space,
     pub(crate) streams: u32,
 }
@@ -41,11 +42,13 @@ impl Datanode {
         if http.ip().is_unspecified() {
             http.set_ip(data.ip());
         }
+        let mut impairments = status.impairments.iter();
+        let is_isolated = impairments.any(|it| matches!(it, Impairment::Isolated { .. }));
         (http.port() != 0).then_some(Self {
             uuid: status.uuid,
             data,
             http,
-            is_live: status.state == DatanodeState::Live,
+            is_healthy: status.state == DatanodeState::Live && !is_isolated,
             space: status.space(),
             streams: status.streams,
         })
@@ -70,16 +73,18 @@ impl Excluded {
     }
 }
 
-/// Returns the nearest DataNode that holds a replica. `replicas` is sorted by distance.
+/// Returns the nearest DataNode that holds a replica, preferring healthy nodes. `replicas` is
+/// sorted by distance, or by index for a striped file.
 pub(crate) fn nearest_holder<'n>(
     nodes: &'n [Datanode],
     replicas: &[ReplicaTarget],
     excluded: &Excluded,
 ) -> Option<&'n Datanode> {
-    replicas.iter().find_map(|replica| {
+    let holders = replicas.iter().filter_map(|replica| {
         let mut nodes = nodes.iter();
         nodes.find(|node| node.uuid == replica.datanode && !excluded.has(node))
-    })
+    });
+    holders.min_by_key(|node| !node.is_healthy)
 }
 
 /// Fetches the DataNode list from the local NameNode.
@@ -137,8 +142,8 @@ impl Datanodes {
         };
         let is_local = |node: &Datanode| Some(node.data.ip()) == client;
         let choices = [
-            usable(&|node| node.is_live && is_local(node)),
-            usable(&|node| node.is_live),
+            usable(&|node| node.is_healthy && is_local(node)),
+            usable(&|node| node.is_healthy),
             usable(&|_| true),
         ];
         let best = choices.iter().find(|nodes| !nodes.is_empty());
@@ -187,6 +192,14 @@ mod tests {
         for (state, address) in [("dead", "1.2.3.4:80"), ("live", ""), ("live", "1.2.3.4:0")] {
             assert_eq!(http(state, address), None, "{state} {address}");
         }
+    }
+
+    #[test]
+    fn isolated_nodes_are_not_healthy() {
+        let mut status = status("live", "1.2.3.4:80");
+        assert!(Datanode::of(&status).unwrap().is_healthy);
+        status.impairments = vec![Impairment::Isolated { peers: Vec::new() }];
+        assert!(!Datanode::of(&status).unwrap().is_healthy);
     }
 
     #[test]
