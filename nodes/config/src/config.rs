@@ -493,7 +493,7 @@ section! {
         /// How long to wait for the last block's replicas to be reported when closing a file.
         pub close_timeout: Duration = Duration(60_000),
         /// Require all DataNodes in the pipeline to sync a finished block to disk before its last
-        /// packet is acknowledged. This is off by default in HDFS.
+        /// packet is acknowledged. This is off by default in HDFS. WebHDFS uploads always sync.
         pub sync_on_close: bool = true,
         /// When to replace a failed DataNode in a pipeline: `never`, `default` or `always`. With
         /// `default`, a node is replaced only if the replication factor is at least three and one

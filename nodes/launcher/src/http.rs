@@ -189,8 +189,11 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         Some(namenode) if cluster.nameservice.is_empty() => namenode.address.to_string(),
         _ => cluster.nameservice.clone(),
     };
+    let mut client = client_options(config)?;
+    // All uploads share this client, and any of them may set the `sync_block` flag.
+    client.sync_on_close = true;
     Ok(hadal_webhdfs::Options {
-        client: client_options(config)?,
+        client,
         identity: identity.in_process(),
         authority,
         access,
