@@ -25,9 +25,10 @@ final class ExpectedFailures {
 
   /**
    * @param expect a pattern that the failure text must contain; null if the outcome depends on the host
+   * @param mayPass whether the failure depends on a race
    * @param skip whether the test is skipped by default
    */
-  record Entry(Kind kind, String reason, Pattern expect, boolean skip) {}
+  record Entry(Kind kind, String reason, Pattern expect, boolean mayPass, boolean skip) {}
 
   private static final Pattern HEADING = Pattern.compile("\\[(.+?)] (.+)");
 
@@ -43,14 +44,14 @@ final class ExpectedFailures {
       }
       Matcher heading = HEADING.matcher(line);
       if (heading.matches()) {
-        group = new Entry(kind(heading.group(1)), heading.group(2), null, false);
+        group = new Entry(kind(heading.group(1)), heading.group(2), null, false, false);
       } else if (group == null) {
         throw invalid("this line precedes the first heading", line);
-      } else if (line.startsWith("expect: ")) {
-        Pattern expect = Pattern.compile(line.substring("expect: ".length()));
-        group = new Entry(group.kind(), group.reason(), expect, false);
+      } else if (line.startsWith("expect: ") || line.startsWith("allow: ")) {
+        Pattern expect = Pattern.compile(line.split(": ", 2)[1]);
+        group = new Entry(group.kind(), group.reason(), expect, line.startsWith("allow: "), false);
       } else if (line.startsWith("skip: ")) {
-        group = new Entry(group.kind(), group.reason(), group.expect(), true);
+        group = new Entry(group.kind(), group.reason(), group.expect(), group.mayPass(), true);
       } else if (!line.startsWith(" ") || !line.contains("#")) {
         throw invalid("expected an indented CLASS#TEST", line);
       } else if (group.expect() == null && !group.skip()) {

@@ -9,6 +9,7 @@ import java.lang.ProcessBuilder.Redirect;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.nio.file.StandardOpenOption;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -27,6 +28,8 @@ public final class HadalCluster {
   public static final String NAMENODE = "nn1";
   public static final int MAX_DATANODES = 16;
   private static final String JOURNALNODE = "jn1";
+  /** Separates a node's processes in its log. */
+  private static final String STARTED = "--- started\n";
   private static final String BINARY = System.getProperty("suites.hadal");
   private static final Path SCRATCH = Path.of("").toAbsolutePath();
   private static final List<HadalCluster> ALL = new CopyOnWriteArrayList<>();
@@ -148,12 +151,19 @@ public final class HadalCluster {
     return process != null && process.isAlive();
   }
 
+  /** Returns whether a DataNode has registered since it last started. The NameNode still lists its previous process as live. */
+  public boolean hasRegistered(String node) throws IOException {
+    String log = Files.readString(log(node));
+    return log.lastIndexOf("registered with NameNode") > log.lastIndexOf(STARTED);
+  }
+
   public void start(String node) throws IOException {
     ProcessBuilder command = new ProcessBuilder("setpriv", "--pdeathsig", "KILL",
         BINARY, role(node), "--id", node, "--config", writeConfig(node).toString());
     Files.createDirectories(log(node).getParent());
     command.redirectErrorStream(true).redirectOutput(Redirect.appendTo(log(node).toFile()));
     LOG.println("Starting " + log(node));
+    Files.writeString(log(node), STARTED, StandardOpenOption.CREATE, StandardOpenOption.APPEND);
     processes.put(node, CompletableFuture.supplyAsync(() -> {
       try {
         return command.start();

@@ -53,14 +53,15 @@ final class Report {
 
   private void judge(String suite, Result result) {
     Entry entry = expected.getOrDefault(result.name(), expected.get(result.test()));
-    if (entry == null || entry.expect() == null) {
+    boolean failed = result.outcome() == Result.Outcome.FAILED;
+    if (entry == null || entry.expect() == null || (entry.mayPass() && !failed)) {
       switch (result.outcome()) {
         case PASSED -> count(suite, "passed");
         case PASSED_WITHOUT_CLUSTER -> count(suite, "no cluster");
         case ABORTED -> count(suite, "aborted");
         case FAILED -> reject(suite, result.name(), "failed: " + result.detail());
       }
-    } else if (result.outcome() != Result.Outcome.FAILED) {
+    } else if (!failed) {
       reject(suite, result.name(), "no longer fails: remove it from expected-failures.txt");
     } else if (entry.expect().matcher(result.detail()).find()) {
       count(suite, entry.kind().label);

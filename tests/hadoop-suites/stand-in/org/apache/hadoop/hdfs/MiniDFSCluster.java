@@ -343,9 +343,13 @@ public class MiniDFSCluster implements AutoCloseable {
           .filter(report -> report.getCapacity() > 0)
           .map(report -> report.getXferPort())
           .toList();
-      return dataNodes.stream()
-          .map(dataNode -> dataNode.node)
-          .allMatch(node -> !hadal.isRunning(node) || live.contains(hadal.port(node)));
+      for (DataNodeProperties dataNode : dataNodes) {
+        String node = dataNode.node;
+        if (hadal.isRunning(node) && !(live.contains(hadal.port(node)) && hadal.hasRegistered(node))) {
+          return false;
+        }
+      }
+      return true;
     });
   }
 
