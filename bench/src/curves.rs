@@ -329,7 +329,8 @@ fn figures(document: &Document) -> String {
     row("image save", cpu("image", "save", 1e3, "ns/inode"), &|it| {
         seconds(it * TARGET_BLOCKS / 1e9)
     });
-    let confirm = largest("restart", "start to all reported, digests").and_then(|row| {
+    let reporting = |kind: &str| {
+        let row = largest("restart", &format!("start to all reported, {kind}"))?;
         let startup_seconds = largest("restart", "image to started")?.median;
         let replicas = size_of(row)? * 3.0;
         Some((
@@ -337,10 +338,12 @@ fn figures(document: &Document) -> String {
             "ns/replica",
             row,
         ))
-    });
-    row("restart: digests confirm locations", confirm, &|it| {
-        seconds(it * TARGET_REPLICAS / 1e9)
-    });
+    };
+    row(
+        "restart: digests confirm locations",
+        reporting("digests"),
+        &|it| seconds(it * TARGET_REPLICAS / 1e9),
+    );
     row(
         "restart: digest traffic",
         median("restart", "bytes per storage, digests", "B/storage"),
@@ -348,7 +351,7 @@ fn figures(document: &Document) -> String {
     );
     row(
         "restart with full reports instead",
-        cpu("block-report", "full report, first", 1e3, "ns/replica"),
+        reporting("full reports"),
         &|it| {
             format!(
                 "{}, {} GB",
@@ -462,6 +465,7 @@ mod tests {
             text.starts_with("before") && text.ends_with("behind\n") && !text.contains("old\n")
         );
         assert!(text.contains("digests confirm locations"), "{text}");
+        assert!(text.contains("restart with full reports"), "{text}");
         // Save again, overwriting the existing files.
         save(&document, &out, &model).unwrap();
         assert_eq!(
