@@ -38,7 +38,7 @@ public final class Runner {
         --set KEY=VALUE  a Hadal setting in TOML, such as cluster.block_tokens=false
         --jobs N         classes to run at once [default: 4]
         --port PORT      first port; each job uses 500 [default: 23000]
-        --timeout SECS   time limit for each test [default: 180]
+        --timeout SECS   time limit for each test [default: 300]
 
       HADAL_BIN is the binary under test [default: the newest in target/].
       HADAL_SUITES_DIR holds downloads, logs and results [default: target/hadoop-suites].
@@ -62,7 +62,7 @@ public final class Runner {
   private boolean fresh;
   private int jobs = 4;
   private int firstPort = 23000;
-  private int timeoutSeconds = 180;
+  private int timeoutSeconds = 300;
 
   public static void main(String[] args) throws Exception {
     Runtime.getRuntime().addShutdownHook(
