@@ -95,6 +95,7 @@ fn block_config(config: &Config) -> BlockConfig {
         pending_timeout_ms: section.pending_timeout.0,
         parity_check_delay_ms: section.parity_check_delay.0,
         keep_rack_tolerance: section.keep_rack_tolerance,
+        salvage_open_files: section.salvage_open_files,
         max_transfers: section.max_transfers,
         max_transfers_hard: section.max_transfers.saturating_mul(2),
         move_reserve_percent: section.move_reserve_percent,

@@ -74,7 +74,7 @@ pub enum RecoveryError {
     GivenUp(BlockId),
     /// The block's replicas were changed under metadata that has since been abandoned.
     #[error(
-        "the replicas of {0} were changed under newer metadata, so their contents cannot be trusted; start any DataNodes that are down, or restore that metadata"
+        "the replicas of {0} were changed under newer metadata, so their contents cannot be trusted; start any DataNodes that are down, restore that metadata, or see namenode.salvage_open_files"
     )]
     Diverged(BlockId),
     /// A pipeline member has not registered yet, and it may have the only complete replica. Each of

@@ -67,6 +67,8 @@ pub struct BlockConfig {
     /// How long to keep replicas that belong to discarded metadata. An operator discards newer
     /// metadata with `-safemode forceExit`.
     pub discarded_retention_ms: u64,
+    /// Whether block recovery falls back to replicas that were changed under discarded metadata.
+    pub salvage_open_files: bool,
     /// The fraction of complete blocks that must be reported before leaving safe mode
     /// (`dfs.namenode.safemode.threshold-pct`).
     pub safe_mode_threshold: f64,
@@ -111,6 +113,7 @@ impl Default for BlockConfig {
             queued_reports_max: 1_000_000,
             deletions_max: 4_000_000,
             discarded_retention_ms: 7 * 24 * 3_600_000,
+            salvage_open_files: false,
             safe_mode_threshold: 0.999,
             safe_mode_min_datanodes: 0,
             safe_mode_extension_ms: 30_000,

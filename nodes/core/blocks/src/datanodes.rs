@@ -400,7 +400,19 @@ impl BlockManager {
         trash_command: Option<Action>,
     ) -> Vec<Command> {
         if !self.is_populated() {
-            return Vec::new();
+            // The trash may hold the very replicas that startup safe mode is waiting for.
+            let is_starting =
+                self.is_active() && self.safe_mode.ends_automatically() && !self.is_read_only();
+            let outbox = &mut self.nodes.node_mut(node).outbox;
+            return match trash_command {
+                Some(action @ Action::RestoreTrash { .. }) if is_starting => {
+                    if outbox.has_room() {
+                        outbox.send(action);
+                    }
+                    outbox.take(committed)
+                }
+                _ => Vec::new(),
+            };
         }
         let (now, epoch, cause) = (self.now, self.epoch, self.txid);
         let committed = if Planted::CommandBeforeCommit.is_on() {

@@ -81,7 +81,13 @@ impl Lineage {
     pub(crate) fn excluded_from_recovery(&self, stamp: GenerationStamp) -> Vec<StampRange> {
         let newest = self.skipped.iter().rev().take(RECOVERY_RANGES_MAX).copied();
         let skipped = newest.filter(|it| it.last > stamp);
-        skipped.chain(self.discarded_since(stamp)).collect()
+        let foreign = skipped.chain(self.discarded_since(stamp));
+        // `stamp` itself is foreign if an operator is salvaging the block.
+        let above = |range: StampRange| StampRange {
+            after: range.after.max(stamp),
+            ..range
+        };
+        foreign.map(above).collect()
     }
 
     /// Returns whether `replica` continues the `open` block in an upgrade that was rolled back.
@@ -100,8 +106,8 @@ impl Lineage {
 }
 
 impl Partition {
-    /// Returns the storages whose replica of a block was rejected for its foreign stamp.
-    fn foreign_holders(&self, key: u64, view: &View<'_>) -> Vec<u32> {
+    /// Returns the replicas of a block that were rejected for their foreign stamps, by storage.
+    fn foreign_replicas(&self, key: u64, view: &View<'_>) -> Vec<(u32, Block)> {
         let corrupt = self.corrupt.get(&key).into_iter().flatten();
         let queued = self.queued.get(&key).into_iter().flatten();
         let queued = queued.filter(|it| it.state.is_some());
@@ -109,7 +115,6 @@ impl Partition {
             .map(|it| (it.storage, it.block))
             .chain(queued.map(|it| (it.storage, it.block)))
             .filter(|(_, block)| view.is_foreign(block))
-            .map(|(storage, _)| storage)
             .collect()
     }
 }
@@ -119,8 +124,22 @@ impl BlockManager {
     /// recovery there, because a DataNode accepts any replica whose stamp is high enough.
     pub(crate) fn foreign_nodes(&self, block: BlockId) -> Vec<u32> {
         let partition = &self.partitions[partition_of(block)];
-        let storages = partition.foreign_holders(mix(block), &self.view());
-        storages.iter().map(|it| self.nodes.node_of(*it)).collect()
+        let replicas = partition.foreign_replicas(mix(block), &self.view());
+        replicas.iter().map(|it| self.nodes.node_of(it.0)).collect()
+    }
+
+    /// Returns the newest foreign stamp of a block, and the usable storages that have it. Replicas
+    /// with different stamps must not be mixed, because their bytes may differ.
+    pub(crate) fn newest_foreign_version(
+        &self,
+        block: BlockId,
+    ) -> Option<(GenerationStamp, Vec<u32>)> {
+        let partition = &self.partitions[partition_of(block)];
+        let mut replicas = partition.foreign_replicas(mix(block), &self.view());
+        replicas.retain(|(storage, _)| self.nodes.is_usable(*storage));
+        let stamp = replicas.iter().map(|it| it.1.generation_stamp).max()?;
+        replicas.retain(|(_, replica)| replica.generation_stamp == stamp);
+        Some((stamp, replicas.iter().map(|it| it.0).collect()))
     }
 
     /// Returns whether another history is known that may have changed a block with this stamp.

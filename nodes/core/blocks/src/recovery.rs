@@ -102,7 +102,9 @@ impl BlockManager {
                 tried,
             });
         }
-        self.check_not_diverged(block)?;
+        if self.has_diverged(block) {
+            return self.plan_salvage(known, tried);
+        }
         if let Some(plan) = self.plan_group_recovery(block, &tried)? {
             return Ok(plan);
         }
@@ -144,17 +146,32 @@ impl BlockManager {
         })
     }
 
-    /// Fails if another history has replaced the replicas that a recovery needs. The recovery would
-    /// conclude that nothing was written, and silently drop the block.
-    fn check_not_diverged(&self, block: BlockId) -> Result<(), RecoveryError> {
+    /// Returns whether another history has replaced the replicas that a recovery needs. An ordinary
+    /// recovery would conclude that nothing was written, and silently drop the block.
+    fn has_diverged(&self, block: BlockId) -> bool {
         let is_unreported = |id: &BlockId| self.reported_holders(*id).is_empty();
         let unreported = || self.entries_of(block).filter(is_unreported);
-        if unreported().any(|id| !self.foreign_nodes(id).is_empty())
+        unreported().any(|id| !self.foreign_nodes(id).is_empty())
             && unreported().count() > self.parity_of(block)
-        {
-            return Err(RecoveryError::Diverged(block));
-        }
-        Ok(())
+    }
+
+    /// Plans a recovery from the other history's replicas, if the operator has allowed that.
+    fn plan_salvage(&self, block: Block, tried: SmallVec<[u32; 3]>) -> Result<Plan, RecoveryError> {
+        let (generation_stamp, candidates) = self
+            .newest_foreign_version(block.id)
+            .filter(|_| self.config.salvage_open_files && !block.id.is_grouped())
+            .ok_or(RecoveryError::Diverged(block.id))?;
+        Ok(Plan {
+            known: Block {
+                generation_stamp,
+                ..block
+            },
+            candidates,
+            has_missing_member: false,
+            source: None,
+            group: None,
+            tried,
+        })
     }
 
     /// Returns the storages that have reported a current replica of an open block.

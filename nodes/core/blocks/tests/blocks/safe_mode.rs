@@ -2,8 +2,8 @@
 
 use crate::world::{EPOCH, World, block, config};
 use hadal_blocks::{BlockConfig, BlockEvent};
-use hadal_proto::datanode::ChangeKind;
-use hadal_types::{Block, BlockId, HaState, InodeId};
+use hadal_proto::datanode::{Action, ChangeKind};
+use hadal_types::{Block, BlockId, HaState, InodeId, TxId};
 
 const RACK: &str = "/default-rack";
 
@@ -265,4 +265,15 @@ fn empty_blocks_need_no_replica() {
     w.register(0);
     w.report(0, &blocks[..1]);
     assert_eq!(w.safe(), (2, 2));
+}
+
+/// After a restore, the replicas that safe mode is waiting for may be in a DataNode's trash.
+#[test]
+fn trash_is_restored_during_startup() {
+    let (mut w, _) = restarted(5);
+    w.m.become_active(w.now, EPOCH);
+    w.report(0, &[]);
+    w.dns[0].set_aside = vec![TxId(99)];
+    assert!(w.m.in_safe_mode());
+    assert!(matches!(w.execute(0)[..], [Action::RestoreTrash { .. }]));
 }

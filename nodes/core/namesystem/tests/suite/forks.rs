@@ -2,11 +2,11 @@
 
 use crate::datanode::{
     Node, add, assert_replays, cluster, expect_block, locate, new_stamp, open_replicated,
-    recoveries, report_received, with_length,
+    recoveries, recovery_result, report_received, with_length,
 };
 use crate::rollback::prepare;
 use crate::stale_metadata::{PAST_RETENTION_MS, safe_mode, write};
-use crate::support::{World, config, reload};
+use crate::support::{World, config, reload, root};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{Namesystem, NamesystemConfig};
 use hadal_proto::admin::SafeModeAction;
@@ -17,7 +17,11 @@ use std::collections::BTreeSet;
 
 /// Starts another process from the current state of `origin`.
 fn fork(origin: &World, seed: u64) -> World {
-    let mut ns = Namesystem::format(origin.ns.config().clone(), BlockConfig::default(), seed);
+    fork_with(origin, seed, BlockConfig::default())
+}
+
+fn fork_with(origin: &World, seed: u64, blocks: BlockConfig) -> World {
+    let mut ns = Namesystem::format(origin.ns.config().clone(), blocks, seed);
     ns.start(origin.now);
     for (txid, edit) in &origin.journal {
         ns.replay(origin.now, *txid, edit);
@@ -140,6 +144,47 @@ fn open_block_is_recovered_from_an_abandoned_history_only_after_a_rollback() {
         let mut excluded = started.iter().flat_map(|(_, work)| &work.foreign);
         assert!(!excluded.any(|it| it.contains(block.generation_stamp)));
     }
+}
+
+#[test]
+fn operator_can_salvage_an_open_file_from_its_newest_abandoned_replicas() {
+    let (mut origin, _) = cluster();
+    let inode = open_replicated(&mut origin, "/f");
+    let block = expect_block(origin.ok(add("/f", inode, None))).block;
+    let salvage = BlockConfig {
+        salvage_open_files: true,
+        ..BlockConfig::default()
+    };
+    let mut world = fork_with(&origin, 2, salvage);
+    let [older, newer] = [50, 100].map(|length| Block {
+        generation_stamp: new_stamp(&mut origin, "/f", inode, block),
+        length,
+        ..block
+    });
+    world.ns.begin_new_journal(world.wall_ms);
+    let mut nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
+    report_received(&mut world, &mut nodes[..1], older);
+    report_received(&mut world, &mut nodes[1..], newer);
+
+    world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
+    let (primary, work) = recoveries(&mut world, &nodes).remove(0);
+    assert_eq!(work.locations.len(), 2);
+    assert!(
+        !work
+            .foreign
+            .iter()
+            .any(|it| it.contains(newer.generation_stamp))
+    );
+    nodes[primary]
+        .ask(&mut world, recovery_result(&work, 100))
+        .unwrap();
+    let recovered = Block {
+        generation_stamp: work.recovery_id,
+        ..newer
+    };
+    report_received(&mut world, &mut nodes[1..], recovered);
+    let located = locate(&mut world, "/f", 0, 100).blocks.remove(0);
+    assert_eq!((located.block, located.locations.len()), (recovered, 2));
 }
 
 #[test]
