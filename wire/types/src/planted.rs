@@ -169,6 +169,8 @@ faults! {
     DropParityEarly,
     /// A group loses the extra replicas that it needs to survive the loss of a rack.
     DropRackSpares,
+    /// Startup safe mode waits for a group's missing members although they can be decoded.
+    AwaitEveryMember,
     /// Undoing a conversion waits for a silent DataNode instead of decoding its block.
     AwaitSilentHolder,
 

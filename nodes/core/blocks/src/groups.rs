@@ -26,7 +26,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use hadal_proto::erasure::{BlockGroup, Fingerprint, GroupHealth, GroupStats, Verification};
 use hadal_proto::wire_enum;
-use hadal_types::{Block, BlockId, Tick};
+use hadal_types::{Block, BlockId, Planted, Tick};
 
 wire_enum! {
     /// The phase of a converted group, which determines how its data blocks are protected.
@@ -286,9 +286,10 @@ impl Groups {
         let (layout, stats, counts) = (&group.layout, &mut self.stats, group.relies_on_parity());
         let is_missing = group.is_missing();
         let is_degraded = counts && group.live.len() < layout.members().count();
+        let is_safe = group.is_safe() && !(is_degraded && Planted::AwaitEveryMember.is_on());
         for (counter, applies) in [
             (&mut totals.complete, counts),
-            (&mut totals.safe, counts && group.is_safe()),
+            (&mut totals.safe, counts && is_safe),
             (&mut totals.under, is_degraded),
             (&mut totals.missing, is_missing),
             (&mut stats.striped, layout.is_striped()),

@@ -65,6 +65,7 @@ impl Scenario for Erasure {
             "drop-replicas-early",
             "drop-parity-early",
             "drop-rack-spares",
+            "await-every-member",
         ])
     }
 

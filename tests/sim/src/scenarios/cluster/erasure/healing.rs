@@ -40,10 +40,23 @@ impl Testbed {
         for node in victims {
             self.kill(node);
         }
+        if intact == all && rng.chance(1, 2) {
+            for node in &self.cluster.namenodes {
+                self.world.crash(*node, Crash::Process);
+            }
+            self.eventually(|| self.check_writable()).await?;
+        }
         self.eventually(|| self.read_all(&intact)).await?;
         self.eventually(|| self.undo_everything()).await?;
         self.killed.borrow_mut().clear();
         self.check_nothing_leaks().await
+    }
+
+    async fn check_writable(&self) -> Checked {
+        if self.active().await?.1.safe_mode {
+            return Err("the NameNode is in safe mode although all data is readable".into());
+        }
+        Ok(())
     }
 
     /// Succeeds once no converted group is left, not even in a snapshot.
