@@ -228,6 +228,9 @@ wire_enum! {
         73 => RemoveTokens { sequences: Vec<u32> },
         /// Finalizes or abandons the open import from HDFS.
         74 => EndImport { phase: ImportPhase },
+        /// Records that lease recovery found no replica of a block, which its writer may never have
+        /// written. The block counts as missing, but startup safe mode does not wait for it.
+        @since(7) 140 => WriteOff { block: BlockId },
         /// Lowers what a directory is charged for an inode that has moved away. `holder` is the ID of
         /// the newest snapshot that shows the inode there.
         @since(7) 160 => LowerCharge { inode: InodeId, holder: u32, charge: Amount },

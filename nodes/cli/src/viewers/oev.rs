@@ -343,6 +343,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         FinishConversion "OP_FINISH_CONVERSION" { group "BLOCK_ID" }
         BeginRestore "OP_BEGIN_RESTORE" { group "BLOCK_ID" }
         DissolveGroup "OP_DISSOLVE_GROUP" { group "BLOCK_ID" }
+        WriteOff "OP_WRITE_OFF" { block "BLOCK_ID" }
         LowerCharge "OP_LOWER_CHARGE" { inode "INODEID", holder "SNAPSHOTID", charge "CHARGE" }
         AddTokenKey "OP_UPDATE_MASTER_KEY" { key "DELEGATION_KEY" }
         IssueToken "OP_GET_DELEGATION_TOKEN" { identifier "DELEGATION_TOKEN_IDENTIFIER", holder "HOLDER" }

@@ -572,7 +572,8 @@ impl BlockManager {
     }
 
     /// Returns whether a block counts against the safe mode threshold.
-    pub(crate) fn is_awaited(&self, block: BlockId) -> bool {
+    #[must_use]
+    pub fn is_awaited(&self, block: BlockId) -> bool {
         if self.entry(block).is_some_and(Entry::is_member) {
             return self.is_in_missing_group(block);
         }

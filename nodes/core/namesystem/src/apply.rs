@@ -49,6 +49,7 @@ impl State {
             | EditOp::StaleMetadata { .. }
             | EditOp::KeepOlder { .. }
             | EditOp::RollBack { .. } => self.apply_to_history(op, time_ms),
+            EditOp::WriteOff { block } => self.history.write_off(*block),
             EditOp::EndImport { phase } => {
                 let import = self.tree.import.as_mut();
                 import.expect("the namespace was imported").phase = *phase;

@@ -4,6 +4,7 @@
 use crate::namesystem::Namesystem;
 use crate::output::Event;
 use crate::state::Counters;
+use alloc::collections::BTreeSet;
 use hadal_blocks::{DiscardedMetadata, Lineage};
 use hadal_proto::datanode::Newest;
 use hadal_proto::edit::EditOp;
@@ -14,9 +15,12 @@ const FORGED_MARGIN: u64 = 1 << 20;
 /// Maximum number of [`DiscardedMetadata`] records to keep. They are rare, because each one
 /// requires an operator decision.
 const DISCARDED_MAX: usize = 16;
+/// Maximum number of written-off blocks to remember. They must fit in an image's header.
+const WRITTEN_OFF_MAX: usize = 16_384;
 
-/// The namespace's record of newer metadata that has been detected or discarded. This state is
-/// journaled and stored in images.
+/// The namespace's record of where it disagrees with the DataNodes: newer metadata that has been
+/// detected or discarded, and blocks that none of them has. This state is journaled and stored in
+/// images.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct History {
     /// The highest known epoch. This covers epochs in which this namespace was written, and
@@ -27,9 +31,18 @@ pub(crate) struct History {
     /// until an operator intervenes.
     pub(crate) stale_metadata: Option<Newest>,
     pub(crate) lineage: Lineage,
+    /// See [`EditOp::WriteOff`]. The blocks may since have been deleted.
+    pub(crate) written_off: BTreeSet<BlockId>,
 }
 
 impl History {
+    pub(crate) fn write_off(&mut self, block: BlockId) {
+        if self.written_off.len() >= WRITTEN_OFF_MAX {
+            self.written_off.pop_first();
+        }
+        self.written_off.insert(block);
+    }
+
     /// Records that DataNodes have seen a newer state than this namespace. If only the epoch is
     /// newer, nothing was lost: older metadata was in use for a while, and then the current
     /// metadata was restored. In that case, it is enough to claim the journal with a higher epoch.

@@ -207,6 +207,7 @@ pub(crate) fn outcome_of(edit: &Edit) -> Option<Outcome> {
         | EditOp::DissolveGroup { .. } => return None,
         // These edits never result from a client call.
         EditOp::StartSegment { .. }
+        | EditOp::WriteOff { .. }
         | EditOp::LowerCharge { .. }
         | EditOp::EndSegment
         | EditOp::ReassignLease { .. }

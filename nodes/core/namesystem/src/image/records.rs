@@ -7,6 +7,7 @@ use crate::inode_page::InodeRef;
 use crate::lease::Lease;
 use crate::retry::{CreatedFile, Outcome, RetryEntry};
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_blocks::{DiscardedMetadata, Lineage, PIPELINE_MAX};
@@ -153,6 +154,10 @@ pub(crate) fn put_history(out: &mut Vec<u8>, history: &History, version: FormatV
         for range in &history.lineage.skipped {
             put(out, range.after.0);
             put(out, range.last.0);
+        }
+        put(out, history.written_off.len() as u64);
+        for block in &history.written_off {
+            put(out, block.0);
         }
     }
 }
@@ -369,6 +374,7 @@ impl<'a> Reader<'a> {
                 upgrade: Some(TxId(self.number()?)).filter(|upgrade| upgrade.0 > 0),
             });
         }
+        let mut written_off = BTreeSet::new();
         if version >= FormatVersion::V7 {
             lineage.finalized = TxId(self.number()?);
             for _ in 0..self.number()? {
@@ -377,11 +383,15 @@ impl<'a> Reader<'a> {
                     last: GenerationStamp(self.number48()?),
                 });
             }
+            for _ in 0..self.number()? {
+                written_off.insert(BlockId(self.number()?));
+            }
         }
         Ok(History {
             epoch,
             stale_metadata,
             lineage,
+            written_off,
         })
     }
 

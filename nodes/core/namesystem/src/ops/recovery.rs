@@ -14,7 +14,7 @@ use hadal_blocks::RecoveryError;
 use hadal_proto::client::{RENEWED_FILES_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, inode_path};
-use hadal_types::{Block, BlockId, BlockState, ClientId, InodeId, Tick};
+use hadal_types::{Block, BlockId, BlockState, ClientId, FormatVersion, InodeId, Tick};
 
 /// Maximum number of client leases that the lease monitor checks per run.
 const LEASES_PER_RUN: usize = 1_000;
@@ -172,6 +172,7 @@ impl Namesystem {
 
     /// Keeps the last two blocks of open files from prolonging startup safe mode. A writer commits
     /// these before any DataNode has confirmed them, and the journal does not record whether one did.
+    /// The same goes for blocks that were written off when lease recovery closed their files.
     pub(crate) fn excuse_unconfirmed_blocks(&mut self, now: Tick) {
         if now < self.next_excuse {
             return;
@@ -186,8 +187,13 @@ impl Namesystem {
                 let blocks = tree.expect_file(inode).blocks;
                 [blocks.penultimate(), blocks.last()]
             });
+        let written_off = &self.state.history.written_off;
+        let ids = tails
+            .flatten()
+            .map(|it| it.id)
+            .filter(|it| !written_off.contains(it));
+        let ids = ids.chain(written_off.iter().copied());
         // A block that has been converted was certainly written.
-        let ids = tails.flatten().map(|it| it.id);
         self.blocks
             .excuse_from_safe_mode(ids.filter(|it| tree.groups.containing(*it).is_none()));
     }
@@ -384,7 +390,14 @@ impl Namesystem {
             // The block did contain data, because a flush or a truncate recorded its length.
             // Silently shortening the file would hide the loss, so keep the block and let it show
             // up as missing.
+            self.write_off(wall_ms, last.id);
             self.close(wall_ms, inode, holder, Some(last));
+        }
+    }
+
+    fn write_off(&mut self, wall_ms: u64, block: BlockId) {
+        if self.state.format.version >= FormatVersion::V7 {
+            self.internal_edit(wall_ms, EditOp::WriteOff { block });
         }
     }
 
@@ -411,6 +424,12 @@ impl Namesystem {
         if let Some(group) = penultimate.filter(|block| block.id.is_grouped()) {
             let txid = self.applied();
             self.blocks.completed(txid, group);
+        }
+        // A failover completes committed blocks without waiting for a replica.
+        for block in [penultimate, last].into_iter().flatten() {
+            if self.blocks.is_complete(block.id) && self.blocks.is_awaited(block.id) {
+                self.write_off(wall_ms, block.id);
+            }
         }
         self.internal_edit(wall_ms, EditOp::Close { inode, last });
         if !self.lease_monitor.remove(inode) {

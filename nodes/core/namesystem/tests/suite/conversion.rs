@@ -545,7 +545,7 @@ fn eager_rule_does_not_cause_continuous_rescans() {
 }
 
 /// Returns whether a restarted NameNode leaves safe mode once a DataNode has reported `blocks`.
-fn leaves_safe_mode(world: &World, blocks: &[Block]) -> bool {
+pub(crate) fn leaves_safe_mode(world: &World, blocks: &[Block]) -> bool {
     let mut restarted = World::standby(reload(&world.ns));
     let mut node = Node::register(1, &mut restarted);
     for block in blocks {

@@ -1,12 +1,13 @@
 //! Tests for block recovery during lease recovery: which DataNode runs it, how often it is retried,
 //! and how it completes.
 
+use crate::conversion::leaves_safe_mode;
 use crate::datanode::{
     BLOCK, NO, Node, YES, add, assert_replays, cluster, complete, expect_block, locate, new_stamp,
     open_replicated, recoveries, recovery_result, report_received, update_pipeline, with_length,
     written,
 };
-use crate::support::{World, config, renew, root};
+use crate::support::{World, config, reload, renew, root};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{Event, Namesystem};
 use hadal_proto::FaultClass::{
@@ -194,6 +195,39 @@ fn lost_hsynced_data_is_reported_as_a_missing_block() {
     assert_eq!((status.length, status.under_construction), (200, false));
     assert_eq!(world.ns.blocks().stats().missing, 1);
     assert_replays(&world);
+}
+
+#[test]
+fn unwritten_blocks_of_recovered_files_do_not_prolong_safe_mode() {
+    let (mut world, _nodes) = cluster();
+    let paths = ["/a", "/b", "/c"];
+    for path in paths {
+        let inode = open_replicated(&mut world, path);
+        let first = expect_block(world.ok(add(path, inode, None))).block;
+        world.ok(add(path, inode, Some(with_length(first, BLOCK))));
+        world.ok(Request::Fsync {
+            path: path.into(),
+            inode,
+            last_block_length: Some(200),
+        });
+    }
+    // The next active NameNode no longer knows that the first blocks were never confirmed.
+    let mut world = World::standby(reload(&world.ns));
+    world.activate(2);
+    let nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
+    world.advance(60_000);
+    for path in paths {
+        assert_eq!(world.ok(Request::RecoverLease { path: path.into() }), NO);
+        let (primary, work) = recoveries(&mut world, &nodes).pop().unwrap();
+        let mut result = recovery_result(&work, 0);
+        if let FromNode::CommitBlockSynchronization { delete, .. } = &mut result {
+            *delete = true;
+        }
+        nodes[primary].ask(&mut world, result).unwrap();
+        assert!(!world.stat(path).unwrap().under_construction);
+    }
+    assert_eq!(world.ns.blocks().stats().missing, 6);
+    assert!(leaves_safe_mode(&world, &[]));
 }
 
 /// A file can be recovered even if all replicas of an earlier, complete block are lost.
