@@ -29,11 +29,6 @@ import org.apache.hadoop.hdfs.protocol.SnapshottableDirectoryStatus;
 final class Fields {
   private final Map<String, String> values = new LinkedHashMap<>();
 
-  /**
-   * Whether this is a usage that HDFS adds up from the files instead of reading its quota counters.
-   */
-  private boolean isSummed;
-
   /** Converts any return value to fields. */
   static Fields of(Cluster cluster, Object result) throws IOException {
     Fields fields = new Fields();
@@ -93,16 +88,6 @@ final class Fields {
    */
   void removeDirectoryTimes() {
     values.keySet().removeIf(name -> name.endsWith("mtime") && "directory".equals(get(name.replace("mtime", "type"))));
-  }
-
-  /**
-   * For subtrees with an open file. HDFS charges an open block at its full size, except in the
-   * per-type figures of a content summary. Hadal reports what it charges.
-   */
-  void removeSummedTypeUsage() {
-    if (isSummed) {
-      StorageCalls.TYPES.forEach(type -> values.remove(type.name()));
-    }
   }
 
   boolean mentions(String text) {
@@ -202,8 +187,6 @@ final class Fields {
     add("space", usage.getSpaceConsumed());
     add("quota", usage.getQuota());
     add("spaceQuota", usage.getSpaceQuota());
-    isSummed = usage instanceof ContentSummary
-        || usage.getQuota() < 0 && usage.getSpaceQuota() < 0 && !usage.isTypeQuotaSet();
     // HDFS enforces a type quota of zero, but reports it only if some other figure is positive.
     boolean reportsTypes = usage.isTypeQuotaSet() || usage.isTypeConsumedAvailable();
     for (StorageType type : StorageCalls.TYPES) {

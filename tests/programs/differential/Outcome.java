@@ -19,9 +19,6 @@ record Outcome(Fields fields, String exception, String message) {
       if (call.involvesSnapshot()) {
         fields.inSnapshot().removeDirectoryTimes();
       }
-      if (cluster.tree.hasOpenFileWithPolicy("/")) {
-        fields.removeSummedTypeUsage();
-      }
       return new Outcome(fields, null, null);
     } catch (Exception e) {
       return new Outcome(null, className(e), String.valueOf(e.getMessage()).split("\n")[0]);

@@ -74,11 +74,6 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     return !paths(entry -> entry.status.getFileId() == inode && entry.isOpen()).isEmpty();
   }
 
-  boolean hasOpenFileWithPolicy(String directory) {
-    return paths(entry -> entry.isOpen() && entry.status.getStoragePolicy() != 0).stream()
-        .anyMatch(path -> path.startsWith(child(directory, "")));
-  }
-
   /** By how much each quota is exceeded, keyed by inode ID and kind of usage. */
   Map<String, Long> overdrafts() {
     Map<String, Long> overdrafts = new TreeMap<>();
@@ -203,9 +198,6 @@ record Tree(SortedMap<String, Tree.Entry> entries, Map<String, List<String>> sna
     if (status.isDirectory() && status.getChildrenNum() != 0) {
       for (HdfsFileStatus child : children(namenode, path)) {
         add(cluster, child(path, child.getLocalName()), child);
-      }
-      if (hasOpenFileWithPolicy(path)) {
-        fields.removeSummedTypeUsage();
       }
     }
   }

@@ -100,7 +100,8 @@ impl Model {
             return Ok(overdrafts);
         }
         for (path, inode) in self.live.iter().filter(|(_, it)| it.attributes.has_quota()) {
-            let total = summary(driver, path).await?;
+            let usage = Request::GetQuotaUsage { path: path.clone() };
+            let total = query!(driver, usage, Response::ContentSummary { summary } => summary);
             let types = total
                 .types
                 .iter()

@@ -43,6 +43,7 @@ use crate::namesystem::Namesystem;
 use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
 use crate::status::without_unused_policy;
+use crate::summary::SummaryKind;
 use crate::tree::{Entry, Tree};
 use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
 use alloc::boxed::Box;
@@ -93,10 +94,10 @@ impl Namesystem {
                 locations,
             } => self.get_listing(caller, path, start_after, *limit, *locations),
             Request::GetContentSummary { path } => {
-                self.summarize(caller, path, "File does not exist: ")
+                self.summarize(caller, path, SummaryKind::Content)
             }
             Request::GetQuotaUsage { path } => {
-                self.summarize(caller, path, "File/Directory does not exist: ")
+                self.summarize(caller, path, SummaryKind::QuotaUsage)
             }
             Request::Delete { path, recursive } => self.delete(context, path, *recursive, checked),
             Request::Rename {
@@ -116,6 +117,7 @@ impl Namesystem {
                 new_block,
                 writer_host,
             } => self.append(context, path, *new_block, *writer_host),
+            Request::Move { from, to } => self.move_path(context, from, to),
             Request::Truncate { path, length } => self.truncate(context, path, *length),
             _ => return Ok(self.dispatch(context, request)?),
         };
@@ -252,7 +254,6 @@ impl Namesystem {
                 let range = offset..offset.saturating_add(length);
                 self.get_block_locations(caller, &path, range, limit, opens, reader_host)
             }
-            Request::Move { from, to } => self.move_path(context, &from, &to),
             Request::SetPermission { path, permission } => {
                 self.set_permission(context, &path, permission)
             }
@@ -411,6 +412,7 @@ impl Namesystem {
             | Request::Append { .. }
             | Request::Truncate { .. }
             | Request::Delete { .. }
+            | Request::Move { .. }
             | Request::Rename { .. } => {
                 unreachable!("calls that may have to wait are handled in begin_call")
             }

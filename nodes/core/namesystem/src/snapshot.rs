@@ -79,7 +79,7 @@ wire_struct! {
         pub holder: SnapshotId,
         pub parent: InodeId,
         pub name: String,
-        /// What `parent` is charged for an inode that has moved away. The charge never grows.
+        /// What `parent` is charged for an inode that has moved away. Only a restore raises it.
         /// This is zero if `parent` is charged for the retained inode itself.
         pub charge: Amount,
     }

@@ -19,6 +19,13 @@ use hadal_proto::quota::{Quota, SnapshotUsage, TypeUsage};
 use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_types::InodeId;
 
+/// The call that a summary answers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SummaryKind {
+    Content,
+    QuotaUsage,
+}
+
 /// A directory whose entries are being visited.
 struct Cursor {
     directory: InodeId,
@@ -29,6 +36,7 @@ struct Cursor {
 
 /// A content summary in progress.
 pub(crate) struct SummaryWalk {
+    kind: SummaryKind,
     snapshot: Option<Snapshot>,
     usage: Usage,
     quota: Quota,
@@ -38,7 +46,11 @@ pub(crate) struct SummaryWalk {
 
 impl SummaryWalk {
     /// Starts the summary of an existing path. The tree's usage counters must be up to date.
-    pub(crate) fn new(checker: &Checker<'_>, path: &Resolved<'_>) -> Result<Self, Fault> {
+    pub(crate) fn new(
+        checker: &Checker<'_>,
+        path: &Resolved<'_>,
+        kind: SummaryKind,
+    ) -> Result<Self, Fault> {
         let (top, policy) = (path.last(), path.storage_policy());
         let mut quota = top.inode.extras().quota_or_unlimited();
         if path.is_root() {
@@ -50,13 +62,14 @@ impl SummaryWalk {
             Some(_) => Usage::default(),
         };
         let mut walk = Self {
+            kind,
             snapshot: path.snapshot().cloned(),
             usage,
             quota,
             layout: path.layout(),
             stack: Vec::new(),
         };
-        let cursor = visit(checker, path.snapshot(), top, policy, &mut walk.usage.live)?;
+        let cursor = visit(checker, path.snapshot(), top, policy, &mut walk.usage)?;
         walk.stack.extend(cursor);
         Ok(walk)
     }
@@ -83,13 +96,7 @@ impl SummaryWalk {
                 let file = child.and_then(|child| child.inode.file());
                 budget = budget.saturating_sub(1 + file.map_or(0, |it| it.blocks.len() as u64));
                 let below = match child {
-                    Some(child) => visit(
-                        checker,
-                        snapshot,
-                        child,
-                        cursor.policy,
-                        &mut self.usage.live,
-                    )?,
+                    Some(child) => visit(checker, snapshot, child, cursor.policy, &mut self.usage)?,
                     None => None,
                 };
                 if below.is_some() || budget == 0 {
@@ -105,9 +112,15 @@ impl SummaryWalk {
 
     fn summary(&self) -> ContentSummary {
         let (total, retained) = (self.usage.total(), self.usage.retained);
+        // HDFS reports what it charges per storage type only when it reads a quota's own counter.
+        let typed = if self.kind == SummaryKind::QuotaUsage && self.quota != Quota::default() {
+            total
+        } else {
+            total - self.usage.surplus
+        };
         let of_type = |storage_type| TypeUsage {
             storage_type,
-            consumed: total.of_type(storage_type),
+            consumed: typed.of_type(storage_type),
             quota: self.quota.of_type(storage_type),
         };
         ContentSummary {
@@ -129,16 +142,19 @@ impl SummaryWalk {
     }
 }
 
-/// Checks one inode, and adds it to `total` if it is in a snapshot. Returns a cursor if the walk has
+/// Checks one inode, and adds it to `usage` if it is in a snapshot. Returns a cursor if the walk has
 /// to visit the inode's entries.
 fn visit(
     checker: &Checker<'_>,
     snapshot: Option<&Snapshot>,
     entry: Entry<'_>,
     inherited: Option<StoragePolicy>,
-    total: &mut Amount,
+    usage: &mut Usage,
 ) -> Result<Option<Cursor>, Fault> {
-    let policy = entry.inode.extras().storage_policy.or(inherited);
+    let total = &mut usage.live;
+    // As in HDFS, the figures per type follow the current policy and replication factor.
+    let current = snapshot.map_or(entry.inode, |_| checker.tree.expect_inode(entry.id));
+    let policy = current.extras().storage_policy.or(inherited);
     if let Some(file) = entry.inode.file() {
         if snapshot.is_some() {
             let length = file.blocks.length();
@@ -153,6 +169,13 @@ fn visit(
                 };
             let encoded = checker.tree.groups.encoded_in(file);
             *total = *total - encoded.savings(file.replication).under(policy);
+            if ec_policy.is_none()
+                && encoded.stored == 0
+                && let Some(current) = current.file()
+            {
+                let typed = Amount::replicas(length, current.replication).under(policy);
+                usage.surplus = usage.surplus + replicas - typed;
+            }
         }
         return Ok(None);
     }

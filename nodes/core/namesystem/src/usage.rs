@@ -8,7 +8,7 @@ mod moved;
 
 pub(crate) use counters::UsageCounters;
 pub(crate) use hadal_proto::quota::Amount;
-pub(crate) use moved::{Recounts, SnapshotCount};
+pub(crate) use moved::{EntryKey, MoveCount, Recounts, SnapshotCount};
 
 use crate::children::hash_of;
 use crate::inode_page::InodeRef;
@@ -22,6 +22,9 @@ pub(crate) struct Usage {
     pub(crate) live: Amount,
     /// The inodes that have been moved away or deleted, but that snapshots still show here.
     pub(crate) retained: Amount,
+    /// The part of the total by which replicated files exceed their current length times their
+    /// current replication factor: space reserved for writers, or kept for earlier versions.
+    pub(crate) surplus: Amount,
     /// The work needed to recount the subtree: the number of inodes, blocks and former entries.
     weight: u64,
     /// The number of directories that allow snapshots.
@@ -52,6 +55,7 @@ impl Usage {
         Self {
             live: self.live.under(policy),
             retained: self.retained.under(policy),
+            surplus: self.surplus.under(policy),
             ..self
         }
     }
@@ -67,6 +71,7 @@ impl Usage {
         Self {
             live: self.live.combine(other.live, op),
             retained: self.retained.combine(other.retained, op),
+            surplus: self.surplus.combine(other.surplus, op),
             weight: op(self.weight, other.weight),
             snapshottable: op(self.snapshottable, other.snapshottable),
             type_quotas: op(self.type_quotas, other.type_quotas),

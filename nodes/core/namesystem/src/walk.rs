@@ -9,6 +9,7 @@ use crate::permission::{ALL, Checker};
 use crate::snapshot::Snapshot;
 use crate::summary::SummaryWalk;
 use crate::tree::{Entry, Tree};
+use crate::usage::{Amount, EntryKey, MoveCount};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -198,6 +199,7 @@ pub(crate) enum Task {
     Delete(Walker),
     Summary(Box<SummaryWalk>),
     Skip(Gap),
+    Count(Box<MoveCount>),
 }
 
 /// The result of a [`Task`].
@@ -207,6 +209,11 @@ pub(crate) enum TaskResult {
         top: InodeId,
     },
     Summary(ContentSummary),
+    /// What a snapshot shows of the directory that a rename is about to move.
+    Counted {
+        key: EntryKey,
+        shown: Amount,
+    },
     /// The listing can resume after this name.
     Skipped {
         after: String,
@@ -241,6 +248,10 @@ impl TreeWalk {
             Task::Skip(gap) => Ok(gap.skip(&self.tree, STEP).then(|| TaskResult::Skipped {
                 after: gap.after.clone(),
             })),
+            Task::Count(count) => {
+                let (key, shown) = (count.key, count.run(&self.tree, STEP));
+                Ok(shown.map(|shown| TaskResult::Counted { key, shown }))
+            }
             Task::Summary(walk) => walk
                 .run(&checker, STEP)
                 .map(|it| it.map(TaskResult::Summary)),

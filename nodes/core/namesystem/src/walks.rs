@@ -85,6 +85,16 @@ pub(crate) struct CheckedSubtree {
     pub(crate) rounds: u32,
 }
 
+impl CheckedSubtree {
+    fn after_walk(top: InodeId, changed: Option<Vec<Visit>>, earlier_rounds: u32) -> Self {
+        Self {
+            top,
+            changed: changed.unwrap_or_else(|| visit_whole_subtree(top)),
+            rounds: earlier_rounds + 1,
+        }
+    }
+}
+
 /// A long walk over the namespace, to be run on another core.
 pub struct Walk {
     ticket: u64,
@@ -323,11 +333,13 @@ impl Namesystem {
                     WalkResult::Tree(result),
                 ) => match result {
                     Ok(TaskResult::Deletable { top }) => {
-                        let checked = CheckedSubtree {
-                            top,
-                            changed: changed.unwrap_or_else(|| visit_whole_subtree(top)),
-                            rounds: rounds + 1,
-                        };
+                        let checked = CheckedSubtree::after_walk(top, changed, rounds);
+                        self.resume_mutation(now, wall_ms, *pending, checked);
+                    }
+                    Ok(TaskResult::Counted { key, shown }) => {
+                        self.recounts.remember(key, shown);
+                        // A rename starts to count only once it has passed its permission checks.
+                        let checked = CheckedSubtree::after_walk(key.1, changed, rounds);
                         self.resume_mutation(now, wall_ms, *pending, checked);
                     }
                     Ok(TaskResult::Skipped { after }) => {

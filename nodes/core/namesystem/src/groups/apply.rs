@@ -44,9 +44,12 @@ impl State {
             EditOp::FinishConversion { group } => self.change_group(*group, |groups| {
                 groups.advance(*group, ConversionPhase::Encoded, effects);
             }),
-            EditOp::BeginRestore { group } => self.change_group(*group, |groups| {
-                groups.advance(*group, ConversionPhase::Restoring, effects);
-            }),
+            EditOp::BeginRestore { group } => {
+                self.charge_for_restore(*group, effects);
+                self.change_group(*group, |groups| {
+                    groups.advance(*group, ConversionPhase::Restoring, effects);
+                });
+            }
             EditOp::DissolveGroup { group } => {
                 self.change_group(*group, |groups| groups.dissolve(*group, effects));
             }

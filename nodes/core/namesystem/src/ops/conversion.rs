@@ -156,7 +156,7 @@ impl Namesystem {
                         WRITE
                     };
                     let checked = checker.require_access(entry, access);
-                    // Leave a deleted inode to the superuser if no quota would count its replicas,
+                    // Leave a deleted inode to the superuser if version 6 would not charge for it,
                     // or if access is denied, since its permissions can no longer be changed.
                     let is_uncounted = checker.tree.snapshots.has_fixed_charge(entry.id);
                     if (is_uncounted || checked.is_err()) && checker.tree.is_detached(entry.id) {

@@ -123,14 +123,14 @@ impl Namesystem {
     }
 
     /// A truncate can take space: it may copy a block for a snapshot, or break up a converted group.
-    /// If a quota applies, returns the group that the truncate splits, whose replicas it has allowed for.
+    /// Returns the group that the truncate splits, whose replicas it has allowed for.
     pub(super) fn check_truncate_quota(
         &mut self,
         id: InodeId,
         length: u64,
     ) -> Result<Option<BlockId>, Fault> {
         let tree = &self.state.tree;
-        if tree.features.quotas == 0 || quotas(tree, id, NO_PARENT).next().is_none() {
+        if !tree.groups.has_converted(id) && !is_under_quota(tree, id) {
             return Ok(None);
         }
         let (mut last_kept, mut split) = (None, None);
@@ -206,7 +206,11 @@ impl Namesystem {
     /// Checks that a converted group's data may be stored as replicas again.
     pub(super) fn check_restore_quota(&mut self, group: BlockId) -> Result<(), Fault> {
         let converted = self.state.tree.groups.get(group).expect("the group exists");
-        self.check_file_growth(converted.inode, 0, 0, [group])
+        self.check_file_growth(converted.inode, 0, 0, [group])?;
+        for raise in self.state.raises_for_restore(group) {
+            check_growth(&mut self.state.tree, raise.payer, NO_PARENT, raise.growth)?;
+        }
+        Ok(())
     }
 
     /// Checks that a group may replace its data's replicas. That can take more space if the members
@@ -247,9 +251,11 @@ impl Namesystem {
         check_typed_growth(tree, parent, NO_PARENT, growth)
     }
 
+    /// `left_behind` is what the old parent will still be charged for the moved inode.
     pub(super) fn check_rename_quota(
         &mut self,
         moved: InodeId,
+        left_behind: Amount,
         to_parent: InodeId,
         replaced: Option<InodeId>,
     ) -> Result<(), Fault> {
@@ -276,12 +282,9 @@ impl Namesystem {
         let arriving = (usage - released_by(tree, replaced)).under(new_policy);
         check_typed_growth(tree, to_parent, common, arriving)?;
         check_policy_within(tree, moved, own_policy.or(new_policy))?;
-        if quotas(tree, common, NO_PARENT).next().is_none() {
-            return Ok(());
-        }
         // Common ancestors are affected if the policy changes or a snapshot keeps the old location.
-        let leaving = (usage - self.state.charge_after_move(moved)).under(old_policy);
-        check_typed_growth(&mut self.state.tree, common, NO_PARENT, arriving - leaving)
+        let leaving = (usage - left_behind).under(old_policy);
+        check_typed_growth(tree, common, NO_PARENT, arriving - leaving)
     }
 }
 
@@ -362,6 +365,10 @@ fn check_typed_growth(
         };
         check_limits(quota, used, growth, path)
     })
+}
+
+pub(super) fn is_under_quota(tree: &Tree, id: InodeId) -> bool {
+    tree.features.quotas > 0 && quotas(tree, id, NO_PARENT).next().is_some()
 }
 
 fn quotas(tree: &Tree, start: InodeId, end: InodeId) -> impl Iterator<Item = (InodeId, &Quota)> {

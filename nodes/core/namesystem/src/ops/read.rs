@@ -7,7 +7,7 @@ use crate::namesystem::Namesystem;
 use crate::path::Resolved;
 use crate::permission::{ALL, Access, Intent, READ};
 use crate::status::{reserved_status, target_status};
-use crate::summary::SummaryWalk;
+use crate::summary::{SummaryKind, SummaryWalk};
 use crate::walk::Task;
 use crate::walks::Progress;
 use alloc::boxed::Box;
@@ -117,18 +117,21 @@ impl Namesystem {
     }
 
     /// Computes the content summary of a subtree. The caller must be allowed to list every
-    /// directory in it. `missing` is the error message prefix for a path that does not exist.
+    /// directory in it.
     pub(super) fn summarize(
         &mut self,
         caller: &Caller,
         path: &str,
-        missing: &str,
+        kind: SummaryKind,
     ) -> Result<Progress, Fault> {
         self.state.tree.flush_usage();
         let checker = self.checker(caller);
         let resolved = checker.resolve(path, Intent::Read)?;
-        resolved.require_or(missing)?;
-        let mut walk = SummaryWalk::new(&checker, &resolved)?;
+        resolved.require_or(match kind {
+            SummaryKind::Content => "File does not exist: ",
+            SummaryKind::QuotaUsage => "File/Directory does not exist: ",
+        })?;
+        let mut walk = SummaryWalk::new(&checker, &resolved, kind)?;
         Ok(match walk.run(&checker, self.config.inodes_per_step)? {
             Some(summary) => Progress::Done(Response::ContentSummary { summary }),
             None => Progress::Unfinished(Task::Summary(Box::new(walk))),

@@ -2,12 +2,15 @@
 //! `false` in cases where `rename2` returns an error.
 
 use super::namespace::Subtree;
+use super::quota::is_under_quota;
 use super::refused;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, invalid_path};
 use crate::permission::{Access, Checker, Intent, READ};
 use crate::tree::Entry;
+use crate::usage::Amount;
+use crate::walk::Task;
 use crate::walks::{CheckedSubtree, Progress};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -62,8 +65,7 @@ impl Namesystem {
         };
         // HDFS reports the source's snapshots before any problem with the destination.
         let moves_snapshottable = self.require_no_snapshots(context.caller, moved)?;
-        self.finish_rename(context, plan?, moves_snapshottable)?;
-        Ok(Progress::Done(Response::Done))
+        self.finish_rename(context, plan?, moves_snapshottable, Response::Done)
     }
 
     /// Implements the original `rename`, which job committers rely on.
@@ -72,8 +74,8 @@ impl Namesystem {
         context: Context<'_>,
         from: &str,
         to: &str,
-    ) -> Result<Response, Fault> {
-        let respond = |value| Ok(Response::Flag { value });
+    ) -> Result<Progress, Fault> {
+        let respond = |value| Ok(Progress::Done(Response::Flag { value }));
         let (moved, plan) = {
             let checker = self.checker(context.caller);
             let (source, mut target) = self.resolve_rename(context, from, to)?;
@@ -97,11 +99,11 @@ impl Namesystem {
         let moves_snapshottable = self.require_no_snapshots(context.caller, moved)?;
         match plan? {
             ControlFlow::Continue(plan) => {
-                self.finish_rename(context, plan, moves_snapshottable)?
+                let response = Response::Flag { value: true };
+                self.finish_rename(context, plan, moves_snapshottable, response)
             }
-            ControlFlow::Break(value) => return respond(value),
+            ControlFlow::Break(value) => respond(value),
         }
-        respond(true)
     }
 
     /// Checks the rules for snapshots and quotas, and applies the rename.
@@ -110,7 +112,8 @@ impl Namesystem {
         context: Context<'_>,
         plan: Plan,
         moves_snapshottable: bool,
-    ) -> Result<(), Fault> {
+        response: Response,
+    ) -> Result<Progress, Fault> {
         let Plan {
             inode,
             to_parent,
@@ -124,9 +127,20 @@ impl Namesystem {
             to_parent,
             replaced,
         )?;
+        let (mut entry, mut left_behind) = (None, Amount::default());
         // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
         if context.raw_client_id != ClientId::default() {
-            self.check_rename_quota(inode, to_parent, replaced)?;
+            let tree = &self.state.tree;
+            if is_under_quota(tree, InodeId(tree.expect_inode(inode).parent()))
+                && let Some(holder) = tree.holder_of_location(inode)
+            {
+                entry = Some((holder, inode));
+                left_behind = match self.charge_after_move((holder, inode)) {
+                    Ok(charge) => charge,
+                    Err(count) => return Ok(Progress::Unfinished(Task::Count(count))),
+                };
+            }
+            self.check_rename_quota(inode, left_behind, to_parent, replaced)?;
         }
         self.edit_and_reclaim(
             context,
@@ -137,7 +151,12 @@ impl Namesystem {
                 replaced,
             },
         );
-        Ok(())
+        if self.state.recounts_moves()
+            && let Some(op) = entry.and_then(|it| self.state.tree.edit_to_lower(it, left_behind))
+        {
+            self.internal_edit(context.wall_ms, op);
+        }
+        Ok(Progress::Done(response))
     }
 
     fn resolve_rename<'a>(

@@ -6,7 +6,7 @@ use crate::children::name_order;
 use crate::conceal::hide_name;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::path::{Resolved, check_component, invalid_path};
+use crate::path::{Resolved, check_component, check_length, invalid_path};
 use crate::permission::{Access, EXECUTE, Intent, READ};
 use crate::snapshot::diff::Diff;
 use crate::snapshot::{Snapshot, SnapshotId};
@@ -97,6 +97,7 @@ impl Namesystem {
         path: &str,
         name: &str,
     ) -> Result<Response, Fault> {
+        check_length("createSnapshot", path)?;
         let name = name_or_default(name, context.wall_ms);
         let inode = self.resolve_own_snapshots(context, path, check_name(&name, path))?;
         let snapshots = &self.state.tree.snapshots;

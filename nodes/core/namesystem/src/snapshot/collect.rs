@@ -56,7 +56,7 @@ impl Tree {
         }
     }
 
-    fn newest_entry(&self, id: InodeId) -> &FormerEntry {
+    pub(crate) fn newest_entry(&self, id: InodeId) -> &FormerEntry {
         let entry = self.snapshots.past(id).and_then(|past| past.entries.last());
         entry.expect("a retained inode has a former entry")
     }

@@ -279,6 +279,20 @@ impl Tree {
         blocks.iter().map(|it| it.block)
     }
 
+    /// Iterates over the last block that each earlier version of a file shares with the current one.
+    pub(crate) fn last_shared_blocks(&self, id: InodeId) -> impl Iterator<Item = BlockId> {
+        let current = self.expect_file(id).blocks;
+        let versions = self.snapshots.past(id).into_iter().flat_map(Past::files);
+        versions.filter_map(move |version| {
+            (0..version.blocks.len().min(current.len()))
+                .rev()
+                .find_map(|index| {
+                    let block = current.get(index)?.id;
+                    (version.blocks.get(index)?.id == block).then_some(block)
+                })
+        })
+    }
+
     /// Returns a snapshot that still has a block that was truncated from a file.
     pub(crate) fn snapshot_with_block(&self, id: InodeId, block: BlockId) -> Option<&Snapshot> {
         let past = self.snapshots.past(id)?;

@@ -110,6 +110,7 @@ impl Tree {
                     ..Amount::default()
                 },
                 retained: Amount::default(),
+                surplus: Amount::default(),
                 weight: 1,
                 snapshottable: self.snapshots.is_allowed(id).into(),
                 type_quotas: inode.extras().has_type_quota().into(),
@@ -129,23 +130,22 @@ impl Tree {
         {
             bytes += reserved_bytes(policy, file.block_size).saturating_sub(stored(last));
         }
-        let amount = Amount {
-            files: 1,
-            length,
-            ..Amount::in_file(bytes, self.replication_of(id, file), policy)
-        };
-        let amount = match self.groups.has_converted(id) {
-            true => {
-                amount
-                    - self
-                        .groups
-                        .encoded(id)
-                        .savings(self.replication_of(id, file))
-            }
-            false => amount,
-        };
+        let replication = self.replication_of(id, file);
+        let mut space = Amount::in_file(bytes, replication, policy);
+        let mut surplus = Amount::default();
+        if self.groups.has_converted(id) {
+            space = space - self.groups.encoded(id).savings(replication);
+        }
+        if policy.is_none() && self.groups.encoded(id).stored == 0 {
+            surplus = space - Amount::replicas(length, file.replication);
+        }
         Usage {
-            live: amount.under(storage_policy),
+            live: Amount {
+                files: 1,
+                length,
+                ..space.under(storage_policy)
+            },
+            surplus: surplus.under(storage_policy),
             weight: 1 + file.blocks.len() as u64,
             ..Usage::default()
         }
@@ -180,13 +180,14 @@ impl Tree {
         if !self.snapshots.is_retained(id) {
             return usage;
         }
-        let retained = if self.snapshots.has_fixed_charge(id) {
-            Amount::default()
+        let paid = if self.snapshots.has_fixed_charge(id) {
+            Usage::default()
         } else {
-            usage.total()
+            usage
         };
         Usage {
-            retained,
+            retained: paid.total(),
+            surplus: paid.surplus,
             weight: usage.weight,
             ..Usage::default()
         }

@@ -3,7 +3,8 @@
 //! As in HDFS, the old parent pays for what the snapshot shows. Snapshots have no counters, so the
 //! charge starts out as the inode's usage at the time of the move, and is lowered once the snapshot
 //! has been counted. An edit counts small subtrees itself. The active NameNode counts large ones in
-//! the background and journals the result, so all NameNodes agree at every txid.
+//! the background and journals the result, so all NameNodes agree at every txid. If a quota
+//! applies, a large rename waits for the count instead, and the result is journaled along with it.
 
 use super::{Amount, Usage};
 use crate::effect::Effect;
@@ -12,13 +13,14 @@ use crate::snapshot::{Snapshot, SnapshotId};
 use crate::state::State;
 use crate::striping::stored_bytes;
 use crate::tree::Tree;
-use alloc::collections::BTreeSet;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::edit::EditOp;
 use hadal_proto::storage::StoragePolicy;
-use hadal_types::{FormatVersion, HaState, InodeId, Planted, Tick, TxId};
+use hadal_types::{BlockId, FormatVersion, HaState, InodeId, Planted, Tick, TxId};
 
 /// The number of inodes and blocks that one edit or one background step counts. It affects the
 /// result of applying an edit, so changing it requires a new format version.
@@ -29,9 +31,11 @@ const STEP_PAUSE_MS: u64 = 2;
 const EDIT_COST: u64 = 32;
 /// Maximum number of waiting entries. Beyond this limit, a sweep of all entries replaces them.
 const WAITING_MAX: usize = 100_000;
+/// Maximum number of counts that are kept for renames that have yet to finish.
+const COUNTED_MAX: usize = 64;
 
 /// Identifies a former entry by its holder and its inode.
-type EntryKey = (SnapshotId, InodeId);
+pub(crate) type EntryKey = (SnapshotId, InodeId);
 
 /// Adds up a subtree as of a snapshot. The tree may change between steps.
 #[derive(Default)]
@@ -112,6 +116,23 @@ impl SnapshotCount {
     }
 }
 
+/// A count that a rename is waiting for. It runs on a clone of the tree.
+pub(crate) struct MoveCount {
+    pub(crate) key: EntryKey,
+    count: SnapshotCount,
+}
+
+impl MoveCount {
+    /// Returns the total, or `None` if `budget` runs out first.
+    pub(crate) fn run(&mut self, tree: &Tree, mut budget: u64) -> Option<Amount> {
+        let snapshot = tree
+            .snapshots
+            .get(self.key.0)
+            .expect("the tree does not change");
+        self.count.run(tree, snapshot, &mut budget)
+    }
+}
+
 impl Tree {
     /// Returns the position and the charge of a former entry, if it exists and has a charge.
     fn charged_entry(&self, (holder, id): EntryKey) -> Option<(usize, Amount)> {
@@ -121,11 +142,34 @@ impl Tree {
     }
 
     /// Lowers the charge of a former entry to at most `limit`.
-    pub(crate) fn lower_charge(&mut self, key @ (holder, id): EntryKey, limit: Amount) {
+    pub(crate) fn lower_charge(&mut self, key: EntryKey, limit: Amount) {
+        self.change_charge(key, |old| old.capped_at(limit));
+    }
+
+    /// Returns the edit that lowers a charge to what its snapshot shows, unless it is that low already.
+    pub(crate) fn edit_to_lower(
+        &self,
+        key @ (holder, inode): EntryKey,
+        shown: Amount,
+    ) -> Option<EditOp> {
+        let (_, old) = self.charged_entry(key)?;
+        let charge = old.capped_at(shown);
+        (charge != old).then_some(EditOp::LowerCharge {
+            inode,
+            holder,
+            charge,
+        })
+    }
+
+    fn change_charge(
+        &mut self,
+        key @ (holder, id): EntryKey,
+        change: impl FnOnce(Amount) -> Amount,
+    ) {
         let Some((at, old)) = self.charged_entry(key) else {
             panic!("inode {id} has no charge in snapshot {holder}");
         };
-        let new = old.capped_at(limit);
+        let new = change(old);
         let parent = self.snapshots.past(id).expect("found above").entries[at].parent;
         self.snapshots.set_charge(id, at, new);
         self.charge(
@@ -135,21 +179,58 @@ impl Tree {
     }
 }
 
+/// A change to the charge of a former entry.
+pub(crate) struct Raise {
+    key: EntryKey,
+    pub(crate) payer: InodeId,
+    pub(crate) growth: Amount,
+}
+
 impl State {
     /// Returns whether charges are lowered. NameNodes that know only version 6 would not do that.
     pub(crate) fn recounts_moves(&self) -> bool {
         self.format.version >= FormatVersion::V7 && !Planted::OverchargeMoves.is_on()
     }
 
-    /// Returns what an inode's parent would be charged right after the inode moved away.
-    pub(crate) fn charge_after_move(&mut self, id: InodeId) -> Amount {
-        let Some(holder) = self.tree.holder_of_location(id) else {
-            return Amount::default();
+    /// Returns the charges that grow if a converted group is restored. Once a moved inode has been
+    /// deleted, only its old parent is left to pay for the replicas.
+    pub(crate) fn raises_for_restore(&self, group: BlockId) -> Vec<Raise> {
+        let (tree, mut raises, mut budget) = (&self.tree, Vec::new(), BUDGET);
+        let Some(converted) = tree.groups.get(group).filter(|_| self.recounts_moves()) else {
+            return raises;
         };
-        let usage = self.tree.usage(id).total();
-        match SnapshotCount::at_once(&self.tree, (holder, id), &mut { BUDGET }) {
-            Some(shown) if self.recounts_moves() => usage.capped_at(shown),
-            _ => usage,
+        let (file, encoded) = (converted.inode, converted.encoded());
+        let mut members = Amount::in_groups(encoded.stored);
+        let mut replicas =
+            members + encoded.savings(tree.replication_of(file, tree.expect_file(file)));
+        let ancestors =
+            core::iter::successors(tree.get(file), |it| tree.get(InodeId(it.inode.parent())));
+        for ancestor in ancestors.take(PATH_DEPTH_MAX + 1) {
+            let policy = ancestor.inode.extras().storage_policy;
+            (members, replicas) = (members.under(policy), replicas.under(policy));
+            if tree.snapshots.has_fixed_charge(ancestor.id) {
+                let entry = tree.newest_entry(ancestor.id);
+                let key = (entry.holder, ancestor.id);
+                let raised = entry.charge.combine(members, u64::saturating_sub) + replicas;
+                // If the file was converted after the move, the charge includes its replicas already.
+                let shown = SnapshotCount::at_once(tree, key, &mut budget);
+                let growth = raised.capped_at(shown.unwrap_or(raised)) - entry.charge;
+                raises.push(Raise {
+                    key,
+                    payer: entry.parent,
+                    growth,
+                });
+            }
+        }
+        raises
+    }
+
+    /// Applies [`Self::raises_for_restore`] to a group that is still encoded.
+    pub(crate) fn charge_for_restore(&mut self, group: BlockId, effects: &mut Vec<Effect>) {
+        for Raise { key, growth, .. } in self.raises_for_restore(group) {
+            self.tree.change_charge(key, |old| old + growth);
+            let (holder, inode) = key;
+            effects.push(Effect::Recount { holder, inode });
         }
     }
 
@@ -180,6 +261,8 @@ pub(crate) struct Recounts {
     waiting: BTreeSet<EntryKey>,
     /// The last record visited by a sweep of all snapshot records.
     sweep: Option<EntryKey>,
+    /// The results of the latest [`MoveCount`]s, newest first.
+    counted: VecDeque<(EntryKey, Amount)>,
     next_step: Tick,
     last_edit: TxId,
 }
@@ -205,6 +288,11 @@ impl Recounts {
         }
     }
 
+    pub(crate) fn remember(&mut self, key: EntryKey, shown: Amount) {
+        self.counted.push_front((key, shown));
+        self.counted.truncate(COUNTED_MAX);
+    }
+
     fn is_idle(&self) -> bool {
         self.current.is_none() && self.waiting.is_empty() && self.sweep.is_none()
     }
@@ -222,7 +310,7 @@ impl Recounts {
             Some((key, count)) => (key, Some(count)),
             None => (self.next_key(tree)?, None),
         };
-        let (_, old) = tree.charged_entry(key)?;
+        tree.charged_entry(key)?;
         // If the snapshot has been deleted, handing the entry over queues it again.
         let snapshot = tree.snapshots.get(holder)?;
         let mut count = count.unwrap_or_else(|| SnapshotCount::new(tree, inode, snapshot, budget));
@@ -230,16 +318,36 @@ impl Recounts {
             self.current = Some((key, count));
             return None;
         };
-        let charge = old.capped_at(shown);
-        (charge != old).then_some(EditOp::LowerCharge {
-            inode,
-            holder,
-            charge,
-        })
+        tree.edit_to_lower(key, shown)
     }
 }
 
 impl Namesystem {
+    /// Returns what an inode's parent would be charged if the inode moved away, or else the count
+    /// that has to finish first.
+    pub(crate) fn charge_after_move(
+        &mut self,
+        key @ (holder, id): EntryKey,
+    ) -> Result<Amount, Box<MoveCount>> {
+        let usage = self.state.tree.usage(id).total();
+        if !self.state.recounts_moves() {
+            return Ok(usage);
+        }
+        let (tree, counted, mut budget) = (&self.state.tree, &mut self.recounts.counted, BUDGET);
+        let snapshot = tree
+            .snapshots
+            .get(holder)
+            .expect("the holder was just looked up");
+        let mut count = SnapshotCount::new(tree, id, snapshot, &mut budget);
+        let shown = count.run(tree, snapshot, &mut budget).or_else(|| {
+            let at = counted.iter().position(|it| it.0 == key)?;
+            Some(counted.remove(at)?.1)
+        });
+        shown
+            .map(|it| usage.capped_at(it))
+            .ok_or_else(|| Box::new(MoveCount { key, count }))
+    }
+
     pub(crate) fn recount_timeout(&self) -> Option<Tick> {
         let can_run = !self.recounts.is_idle()
             && self.ha == HaState::Active

@@ -7,11 +7,11 @@ use crate::datanode::{
 use crate::quotas::{set_policy, set_replication, space_quota, summary, type_quota};
 use crate::rollback::prepare;
 use crate::snapshots::{delete_snapshot, take_snapshot};
-use crate::support::{World, delete, reload, root};
+use crate::support::{World, delete, reload, rename, root};
 use hadal_blocks::ConversionPhase::{self, Encoded, Encoding, Restoring};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass;
-use hadal_proto::client::{QuotaChange, ReplicaTarget, Request, Response};
+use hadal_proto::client::{ReplicaTarget, Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, Request as FromNode};
 use hadal_proto::erasure::{Fingerprint, GroupOutcome, GroupWork, PolicyState, Verification};
 use hadal_proto::storage::StorageType;
@@ -213,6 +213,75 @@ fn calls_that_restore_a_group_need_quota_for_its_replicas() {
 }
 
 #[test]
+fn deleting_a_file_that_grew_after_a_snapshot_restores_no_replicas() {
+    let mut cluster = Cluster::new();
+    cluster.write("/d/f", &[BLOCK]);
+    take_snapshot(&mut cluster.world, "/d", "s");
+    cluster.write("/d/tail", &[10, 10]);
+    cluster.world.ok(Request::Concat {
+        target: "/d/f".into(),
+        sources: vec!["/d/tail".into()],
+    });
+    cluster.pass("/d", Some(POLICY));
+    cluster.work(90);
+    let before = summary(&mut cluster.world, "/d").space_consumed;
+    cluster.world.ok(delete("/d/f", false));
+    assert!(summary(&mut cluster.world, "/d").space_consumed <= before);
+    assert_eq!(
+        before,
+        2 * BLOCK + 30,
+        "both parts should have been converted"
+    );
+}
+
+#[test]
+fn deleting_the_snapshot_of_a_truncated_file_restores_no_replicas() {
+    let mut cluster = Cluster::new();
+    cluster.write_encoded("/d/f", &[BLOCK, 10]);
+    take_snapshot(&mut cluster.world, "/d", "s");
+    cluster.world.ok(truncate("/d/f", BLOCK));
+    // A quota could be set at this point.
+    let before = summary(&mut cluster.world, "/d").space_consumed;
+    cluster.world.ok(delete_snapshot("/d", "s"));
+    cluster.work(5);
+    assert!(summary(&mut cluster.world, "/d").space_consumed <= before);
+}
+
+#[test]
+fn undo_of_a_moved_and_deleted_file_is_charged_to_its_old_parent() {
+    for (moved, is_converted_first) in [("/q/d/f", true), ("/q/d", true), ("/q/d", false)] {
+        let mut cluster = Cluster::new();
+        cluster.write("/q/d/f", &[BLOCK; 4]);
+        take_snapshot(&mut cluster.world, "/q", "s");
+        let mut requests = [
+            rename(moved, "/moved", false),
+            convert("/q/d/f", Some(POLICY), ""),
+        ];
+        match is_converted_first {
+            true => requests.reverse(),
+            false => requests[1] = convert("/moved/f", Some(POLICY), ""),
+        }
+        for request in requests {
+            cluster.world.ok(request);
+            cluster.work(90);
+        }
+        cluster.world.ok(delete("/moved", true));
+        let undo = convert("/q/.snapshot/s/d/f", None, "");
+        if is_converted_first {
+            cluster.world.ok(space_quota("/q", 12 * BLOCK - 1));
+            assert_eq!(
+                cluster.world.fails(undo.clone()).0,
+                FaultClass::QuotaExceeded
+            );
+            cluster.check(&[Restoring, Encoded], 9 * BLOCK);
+        }
+        cluster.world.ok(space_quota("/q", 12 * BLOCK));
+        cluster.world.ok(undo);
+        cluster.check(&[Restoring; 2], 12 * BLOCK);
+    }
+}
+
+#[test]
 fn rules_skip_the_trash() {
     let mut cluster = Cluster::new();
     cluster.write("/user/ann/.Trash/Current/f", &[BLOCK; 2]);
@@ -374,17 +443,12 @@ fn groups_follow_their_blocks_through_concat_and_snapshots() {
         sources: vec!["/d/g".into()],
     });
     take_snapshot(&mut cluster.world, "/d", "s");
-    // Under a quota, splitting a group restores it at once.
+    // Splitting a group restores it at once.
     assert_eq!(
         cluster.world.fails(truncate("/d/f", BLOCK)).0,
         FaultClass::QuotaExceeded
     );
-    cluster.world.ok(Request::SetQuota {
-        path: "/d".into(),
-        names: QuotaChange::Keep,
-        space: QuotaChange::Clear,
-    });
-    cluster.world.ok(truncate("/d/f", BLOCK));
+    cluster.world.ok(truncate("/d/f", 2 * BLOCK));
     cluster.world.ok(delete("/d/f", false));
     cluster.check(&[Encoded; 2], 6 * BLOCK);
     let path = "/d/.snapshot/s/f";

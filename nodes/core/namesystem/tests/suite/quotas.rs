@@ -314,6 +314,52 @@ fn large_move_is_recounted_in_the_background_even_after_a_failover() {
 }
 
 #[test]
+fn large_move_under_a_quota_is_never_overcharged() {
+    let (from, to) = (String::from("/q/d"), String::from("/q/e"));
+    for request in [rename(&from, &to, false), Request::Move { from, to }] {
+        let mut world = World::new();
+        for index in 0..4_200 {
+            world.touch(&format!("/q/d/{index}"));
+        }
+        take_snapshot(&mut world, "/q", "s");
+        world.touch("/q/d/new");
+        let needed = 1 + 4_202 + 4_201;
+        world.ok(name_quota("/q", needed - 1));
+        throws(&mut world, request.clone(), NameQuota);
+        world.ok(name_quota("/q", needed));
+        world.ok(request);
+        let total = summary(&mut world, "/q");
+        assert_eq!(total.directories + total.files, needed);
+        assert_replays(&world);
+    }
+}
+
+#[test]
+fn content_summary_counts_only_current_contents_per_storage_type() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/q/f", &[BLOCK; 2]);
+    world.ok(set_policy("/q", "ALL_SSD"));
+    take_snapshot(&mut world, "/q", "s");
+    world.ok(truncate("/q/f", BLOCK));
+    world.ok(set_replication("/q/f", 2));
+    let reported = |world: &mut World| {
+        let response = world.ok(Request::GetQuotaUsage { path: "/q".into() });
+        let Response::ContentSummary { summary: usage } = response else {
+            panic!("{response:?}");
+        };
+        [summary(world, "/q"), usage].map(|it| it.types.iter().map(|it| it.consumed).sum::<u64>())
+    };
+    assert_eq!(reported(&mut world), [2 * BLOCK; 2]);
+    world.ok(type_quota("/q", StorageType::Ssd, 6 * BLOCK));
+    assert_eq!(reported(&mut world), [2 * BLOCK, 6 * BLOCK]);
+    throws(&mut world, set_replication("/q/f", 4), TypeQuota);
+
+    // A snapshot contributes only the length.
+    let shown = summary(&mut world, "/q/.snapshot/s").types;
+    assert_eq!(shown.iter().map(|it| it.consumed).sum::<u64>(), 4 * BLOCK);
+}
+
+#[test]
 fn charges_of_version_6_are_lowered_once_the_upgrade_is_finalized() {
     let mut old = World::with(NamesystemConfig {
         format_version: FormatVersion::V6,

@@ -4,6 +4,7 @@ use super::GROUPS_PER_PAGE;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::ops::refused;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -108,6 +109,9 @@ impl Namesystem {
         let is_plain = |block: &Block| {
             block.length > 0 && !block.id.is_grouped() && tree.groups.containing(block.id).is_none()
         };
+        // A group ends where a snapshot's version does. Otherwise, a delete could free part of the
+        // group and turn the rest back into replicas, and no quota can reject a delete.
+        let ends: BTreeSet<_> = tree.last_shared_blocks(inode).collect();
         let progress = &mut plan.progress;
         let mut blocks = file.blocks.iter().peekable();
         while let Some(first) = blocks.next() {
@@ -130,9 +134,13 @@ impl Namesystem {
                 progress.skipped += first.length;
                 continue;
             }
-            let rest = core::iter::from_fn(|| blocks.next_if(is_plain));
-            let run = core::iter::once(first).chain(rest);
-            let converted: Vec<Block> = run.take(usize::from(policy.data())).collect();
+            let mut converted = alloc::vec![first];
+            while converted.len() < usize::from(policy.data())
+                && converted.last().is_some_and(|it| !ends.contains(&it.id))
+                && let Some(next) = blocks.next_if(is_plain)
+            {
+                converted.push(next);
+            }
             let length: u64 = converted.iter().map(|it| it.length).sum();
             let group = BlockGroup {
                 block: self.next_converted_group(length),
