@@ -2,6 +2,7 @@
 //! `fsck / -files` becomes `fsck / --files`.
 
 use crate::admin::snapshots;
+use crate::common::spelling::suggestion;
 use crate::common::unsupported;
 use crate::shell::syntax;
 use clap::Command;
@@ -72,9 +73,19 @@ pub(crate) fn normalize(args: Vec<String>, root: &Command) -> Result<Vec<String>
         name if snapshots::TOOLS.contains(&name) => {
             out.extend(rest.into_iter().map(convert_generic_option));
         }
+        name if name != "help" && root.find_subcommand(name).is_none() => {
+            let hint = suggestion(name, "", subcommand_names(root));
+            return Err(UsageError(format!(
+                "{name}: Unknown command\n{hint}Run `hadal --help' for a list of commands"
+            )));
+        }
         _ => out.extend(rest),
     }
     Ok(out)
+}
+
+fn subcommand_names(command: &Command) -> impl Iterator<Item = &str> {
+    command.get_subcommands().map(Command::get_name)
 }
 
 /// Hadoop's balancer accepts either a list (`-exclude a,b`) or a file that contains one
@@ -132,8 +143,9 @@ fn convert_group_command(
             || unsupported::is_missing(name, bare)
             || matches!(bare, "help" | "h");
         if !known {
+            let hint = suggestion(bare, "-", subcommand_names(group));
             return Err(UsageError(format!(
-                "{bare}: Unknown command\nRun `hadal {name} --help' for a list of commands"
+                "{bare}: Unknown command\n{hint}Run `hadal {name} --help' for a list of commands"
             )));
         }
         // Hadoop's HAAdmin treats `-help` without a command as a usage error.
@@ -192,7 +204,7 @@ fn dfs(out: &mut Vec<String>, rest: Vec<String>) -> Result<(), UsageError> {
     let Some(verb) = requested.strip_prefix('-').and_then(syntax::find) else {
         let hint = match syntax::find(&requested) {
             Some(_) => format!("Did you mean -{requested}?  This command begins with a dash.\n"),
-            None => String::new(),
+            None => suggestion(&requested, "-", syntax::VERBS.iter().map(|verb| verb.name)),
         };
         return Err(UsageError(format!(
             "{requested}: Unknown command\n{hint}Usage: hadal dfs [generic options]\nRun `hadal dfs -help' for a list of commands"

@@ -13,7 +13,7 @@
 //! * `dev`: the development cluster (`dev` and `demo`).
 //! * `setup`: the host setup commands (`tls`, `getconf`, `client-config` and `doctor`).
 //! * `viewers`: the offline viewers (`oiv` and `oev`).
-//! * `pages`: generates shell completions and man pages.
+//! * `pages`: generates the top-level help, shell completions and man pages.
 //! * `common`: global options, cluster connections, paths and output, shared by all commands.
 //!
 //! The `handbook` and `packaging` modules contain only tests.
@@ -35,7 +35,7 @@ mod viewers;
 
 pub use dev::kdc::Kdc;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use common::exit::{FAILED, USAGE, error_report};
 use std::ffi::OsString;
 
@@ -81,7 +81,9 @@ fn parse(args: impl Iterator<Item = OsString>) -> Result<cli::Cli, i32> {
         _ => USAGE,
     };
     let program = std::iter::once("hadal".to_owned());
-    cli::Cli::try_parse_from(program.chain(words)).map_err(|error| {
+    let matches = pages::with_grouped_help(root).try_get_matches_from(program.chain(words));
+    let parsed = matches.and_then(|matches| cli::Cli::from_arg_matches(&matches));
+    parsed.map_err(|error| {
         // Help goes to standard output, and errors go to standard error. If the stream is closed,
         // there is nowhere to report the failure.
         drop(error.print());

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 /// Options shared by all commands.
 #[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
     /// Configuration file. Defaults to the file named by HADAL_CONFIG. If that variable is not set,
     /// nodes use /etc/hadal/hadal.toml, and clients use the first of these files that exists:

@@ -9,5 +9,6 @@ pub(crate) mod paths;
 pub(crate) mod session;
 pub(crate) mod settings;
 pub(crate) mod signals;
+pub(crate) mod spelling;
 pub(crate) mod unsupported;
 pub(crate) mod uri;

@@ -4,9 +4,13 @@ use clap::Args;
 
 /// Options for `fsck`.
 #[derive(Args, Clone, Debug, Default)]
-#[command(arg_required_else_help = true)]
+// As in HDFS, a bare `fsck` is a usage error rather than a scan of the whole namespace.
+#[command(
+    arg_required_else_help = true,
+    override_usage = "hadal fsck <PATH> [OPTIONS]\n       hadal fsck <OPTIONS>"
+)]
 pub(crate) struct FsckArgs {
-    /// Path to check [default: /]
+    /// Path to check, such as /. Required unless an option is given, in which case it defaults to /
     pub(super) path: Option<String>,
     /// Print every file
     #[arg(long)]
