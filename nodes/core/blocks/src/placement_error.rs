@@ -5,6 +5,7 @@ use crate::{BlockManager, PlacementRequest};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{Display, Formatter, Result};
+use hadal_proto::erasure::EcPolicy;
 
 /// Maximum number of DataNodes listed by name for each reason. The rest are only counted.
 const NAMED_MAX: usize = 8;
@@ -81,8 +82,10 @@ impl Display for SkippedNodes {
 pub struct NotEnoughTargets {
     /// The number of DataNodes found, including those that already have the block.
     pub found: usize,
-    /// The minimum replication.
+    /// The minimum replication, or the minimum number of members in a group.
     pub needed: usize,
+    /// The erasure coding policy, if the DataNodes were for a group.
+    pub policy: Option<EcPolicy>,
     /// The number of live DataNodes.
     pub live: usize,
     /// The number of DataNodes that the caller excluded.
@@ -104,7 +107,12 @@ impl NotEnoughTargets {
 impl Display for NotEnoughTargets {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         let (found, needed) = (self.found, self.needed);
-        if found < needed {
+        if let Some(policy) = self.policy {
+            write!(
+                f,
+                "could only be written to {found} of the {needed} required nodes for {policy}."
+            )?;
+        } else if found < needed {
             write!(
                 f,
                 "could only be written to {found} of the {needed} minReplication nodes."
@@ -212,6 +220,7 @@ impl BlockManager {
         NotEnoughTargets {
             found: existing.count() + chosen.len(),
             needed: usize::from(self.config.min_replication),
+            policy: None,
             live: self.nodes.alive.len(),
             excluded,
             block_size: request.block_size,

@@ -11,7 +11,7 @@ use crate::common::operator::{self, Operator};
 use anyhow::Result;
 use clap::Args;
 use hadal_client::ClientError;
-use hadal_proto::JavaException;
+use hadal_proto::{FaultClass, JavaException};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,6 +131,12 @@ async fn execute_on_path(operator: &Operator, input: &str, action: &Action) -> R
             let layout = format!("{name} erasure coding policy");
             confirm(console, &format!("Set {layout} on {input}"));
             warn_unless_empty(operator, path, "setting", &layout).await?;
+            // The policy is already set, so a failure here must not fail the command.
+            if let Err(error) = warn_unless_supported(operator, path).await {
+                console.error(format!(
+                    "Warning: cannot check that the cluster supports this policy: {error}"
+                ));
+            }
         }
         Action::UnsetPolicy => {
             dfs.unset_ec_policy(path).await?;
@@ -153,6 +159,24 @@ async fn execute_on_path(operator: &Operator, input: &str, action: &Action) -> R
             dfs.unset_conversion_rule(path).await?;
             confirm(console, &format!("Unset conversion rule from {input}"));
         }
+    }
+    Ok(())
+}
+
+/// HDFS prints no such warning, so it goes to standard error.
+async fn warn_unless_supported(operator: &Operator, path: &str) -> Result<()> {
+    let Operator { dfs, console, .. } = operator;
+    let Some(policy) = dfs.ec_policy(path).await? else {
+        return Ok(());
+    };
+    match dfs.check_ec_topology(vec![policy.to_string()]).await {
+        Ok((false, reason)) => console.error(format!(
+            "Warning: writes to {path} may fail, or tolerate fewer failures than {policy} should. {reason}"
+        )),
+        Ok((true, _)) => {}
+        // Only superusers may inspect the topology.
+        Err(ClientError::Fault(fault)) if fault.class == FaultClass::AccessDenied => {}
+        Err(error) => return Err(error.into()),
     }
     Ok(())
 }

@@ -41,6 +41,7 @@ impl BlockManager {
         if storages.len() < needed {
             return Err(NotEnoughTargets {
                 needed,
+                policy: Some(policy),
                 ..self.refusal(request, &storages)
             });
         }
