@@ -44,7 +44,7 @@ pub(super) fn with_cluster<T>(
     let views = global.load(console)?.config.nameservice_views();
     let runtime = session::runtime()?;
     let result = runtime.block_on(async {
-        let mut all = Vec::new();
+        let (mut all, mut native) = (Vec::new(), Vec::new());
         for view in views {
             let dfs = session::connect(&view)?;
             let (name, cluster) = (view.cluster.nameservice.clone(), view.cluster);
@@ -56,14 +56,19 @@ pub(super) fn with_cluster<T>(
                     status,
                 }),
                 None => {
-                    console.error(format!(
-                        "warning: hdfs://{name} was not imported, so a rollback discards all of it"
-                    ));
+                    native.push(name);
                     dfs.close().await;
                 }
             }
         }
         ensure!(!all.is_empty(), "this cluster was not imported from HDFS");
+        if all.iter().all(|it| it.phase() != ImportPhase::Finalized) {
+            for name in native {
+                console.error(format!(
+                    "warning: hdfs://{name} was not imported, so a rollback discards all of it"
+                ));
+            }
+        }
         let result = work(&all).await;
         for imported in all {
             imported.dfs.close().await;
