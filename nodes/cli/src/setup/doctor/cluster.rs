@@ -11,7 +11,7 @@ use hadal_config::config::Member;
 use hadal_env::{Address, Expect};
 use hadal_failover::{LeaseFit, LeaseTiming};
 use hadal_proto::FaultClass;
-use hadal_proto::admin::{DatanodeState, Request, Response};
+use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::{HaState, Role};
 use std::collections::BTreeMap;
@@ -57,8 +57,9 @@ struct QueriedNode {
 #[derive(Default)]
 pub(super) struct Cluster {
     queried: Vec<QueriedNode>,
-    /// Names and versions of the live DataNodes.
-    datanodes: Vec<(String, String)>,
+    /// The DataNodes that the active NameNode knows, or why it did not list them. `None` if no
+    /// NameNode is active.
+    datanodes: Option<Result<Vec<DatanodeStatus>, String>>,
     /// The result of checking the block pools on this host's DataNode. Present only if there are
     /// several nameservices and the DataNode responds.
     pools: Option<Finding>,
@@ -216,6 +217,10 @@ impl Cluster {
             .filter(|queried| queried.role != Role::Datanode);
         let mut findings: Vec<Finding> = members.map(|queried| node(queried, is_up)).collect();
         findings.extend(self.missing_active());
+        findings.extend(self.datanodes.as_ref().map(|report| match report {
+            Ok(nodes) => liveness(nodes.iter().map(|node| (node.name.as_str(), node.state))),
+            Err(reason) => Finding::skipped("DataNodes", reason),
+        }));
         findings.extend(self.unhealthy.clone());
         findings.extend(self.lease.clone());
         findings.extend(self.pools.clone());
@@ -249,8 +254,9 @@ impl Cluster {
                 versions.entry(software).or_default().push(name);
             }
         }
-        for (name, version) in &self.datanodes {
-            versions.entry(version).or_default().push(name);
+        let datanodes = self.datanodes.iter().flatten().flatten();
+        for node in datanodes.filter(|node| node.state == DatanodeState::Live) {
+            versions.entry(&node.software).or_default().push(&node.name);
         }
         let all = versions.iter().map(|(version, names)| {
             let mut names = names.clone();
@@ -308,24 +314,52 @@ impl Cluster {
     }
 }
 
-/// Returns the names and versions of the DataNodes that the active NameNode considers live.
-async fn datanodes(dfs: &Dfs, queried: &[QueriedNode]) -> Vec<(String, String)> {
+/// Reports the DataNodes that are out of service, unless an operator took them out.
+fn liveness<'a>(nodes: impl ExactSizeIterator<Item = (&'a str, DatanodeState)>) -> Finding {
+    use DatanodeState::{Dead, Refused, Stale};
+    let (check, total) = ("DataNodes", nodes.len());
+    let remedy = "start the DataNodes, or check their logs; `hadal dfsadmin -report' lists them, and `hadal fsck /' shows the affected files";
+    if total == 0 {
+        return Finding::new(check, Verdict::Poor, "none has registered", remedy);
+    }
+    let down: Vec<_> = nodes
+        .filter(|(_, state)| matches!(state, Dead | Refused | Stale))
+        .collect();
+    if down.is_empty() {
+        return Finding::good(check, format!("{total} registered, none unexpectedly down"));
+    }
+    let verdict = if down.iter().all(|(_, state)| *state == Stale) {
+        Verdict::Poor
+    } else {
+        Verdict::Bad
+    };
+    let names: Vec<_> = down
+        .iter()
+        .map(|(name, state)| format!("{name} is {}", state.name()))
+        .collect();
+    let detail = format!(
+        "{} of {total} unavailable: {}",
+        down.len(),
+        names.join(", ")
+    );
+    Finding::new(check, verdict, detail, remedy)
+}
+
+/// Asks the active NameNode, if there is one, for its DataNodes.
+async fn datanodes(
+    dfs: &Dfs,
+    queried: &[QueriedNode],
+) -> Option<Result<Vec<DatanodeStatus>, String>> {
     let active = queried.iter().find(
         |queried| matches!(&queried.result, QueryResult::Status { state, .. } if *state == HaState::Active),
-    );
-    let Some(active) = active else {
-        return Vec::new();
-    };
+    )?;
     let expect = Expect::node(active.role, active.name.clone());
     let request = Request::DatanodeReport;
-    match dfs.admin(&active.address, &expect, &request).await {
-        Ok(Response::Datanodes { nodes, .. }) => nodes
-            .into_iter()
-            .filter(|node| node.state == DatanodeState::Live)
-            .map(|node| (node.name, node.software))
-            .collect(),
-        _ => Vec::new(),
-    }
+    Some(match dfs.admin(&active.address, &expect, &request).await {
+        Ok(Response::Datanodes { nodes, .. }) => Ok(nodes),
+        Ok(other) => Err(format!("unexpected response {}", other.name())),
+        Err(error) => Err(error.to_string()),
+    })
 }
 
 /// Returns a finding if the node reports problems.
@@ -470,6 +504,17 @@ mod tests {
         findings
             .map(|finding| (finding.check, finding.verdict))
             .collect()
+    }
+
+    #[test]
+    fn datanodes_that_are_unexpectedly_down_are_reported() {
+        use DatanodeState::{Dead, DeadInMaintenance, Live, Stale};
+        let finding = |state| liveness([("dn1", state), ("dn2", Live)].into_iter());
+        assert_eq!(
+            [DeadInMaintenance, Stale, Dead].map(|state| finding(state).verdict),
+            [Verdict::Good, Verdict::Poor, Verdict::Bad]
+        );
+        assert_eq!(finding(Dead).detail, "1 of 2 unavailable: dn1 is dead");
     }
 
     #[test]
