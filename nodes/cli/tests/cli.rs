@@ -645,9 +645,71 @@ fn revoked_certificates_are_renewed_only_when_named() {
 }
 
 #[test]
+fn mistyped_commands_get_suggestions() {
+    for (args, hint) in [
+        (&["dsf"][..], "Did you mean dfs?"),
+        (&["dfs", "-lss"], "Did you mean -ls"),
+        (&["dfsadmin", "-reprot"], "Did you mean -report?"),
+    ] {
+        let result = Shell::new().run(args);
+        assert_eq!(result.code, 255);
+        assert!(result.err.contains(hint), "{}", result.err);
+    }
+}
+
+#[test]
+fn help_groups_commands_and_options() {
+    let shell = Shell::new();
+    assert!(shell.run(&["--help"]).out.contains("Daemons:\n  namenode"));
+    let help = shell.run(&["fsck", "--help"]).out;
+    let (own, global) = help.split_once("Global options:").unwrap();
+    assert!(own.contains("--files") && global.contains("--config"));
+}
+
+#[test]
+fn import_check_uses_the_permissions_of_the_service() {
+    use std::os::unix::fs::{PermissionsExt, chown};
+    let shell = Shell::new();
+    let chmod = |path, mode| {
+        std::fs::set_permissions(shell.path(path), PermissionsExt::from_mode(mode)).unwrap()
+    };
+    let (version, subdir) = ("dn/current/VERSION", "dn/current/subdir");
+    std::fs::create_dir_all(shell.path(subdir)).unwrap();
+    std::fs::create_dir(shell.path("own")).unwrap();
+    let properties = "storageID=DS-1\nclusterID=CID-1\ncTime=0\ndatanodeUuid=1\nstorageType=DATA_NODE\nlayoutVersion=-57\n";
+    std::fs::write(shell.path(version), properties).unwrap();
+    let (own, hdfs) = (shell.path("own/data"), shell.path("dn"));
+    let config = format!("[datanode]\ndirs = [{own:?}]\n[import]\ndatanode_dirs = [{hdfs:?}]\n");
+    std::fs::write(shell.path("hadal.toml"), config).unwrap();
+    if nix::unistd::geteuid().is_root() {
+        for path in ["", "own", "dn", "dn/current", version, subdir] {
+            chown(shell.path(path), Some(65_534), None).unwrap();
+        }
+    }
+    let check = || shell.run(&["--config", "hadal.toml", "import", "check"]);
+    for (path, mode) in [("own", 0o500), ("dn", 0o500), (version, 0o400), (subdir, 0)] {
+        chmod(path, mode);
+        let result = check();
+        chmod(path, 0o700);
+        assert_eq!(result.code, 1, "{path}");
+        let expected = format!("{path}: Permission denied");
+        assert!(
+            result.out.contains(&expected),
+            "{}{}",
+            result.out,
+            result.err
+        );
+    }
+    let result = check();
+    assert_eq!(result.code, 0, "{}{}", result.out, result.err);
+}
+
+#[test]
 fn doctor_reports_problems_and_suggests_fixes() {
     let shell = Shell::new();
-    let result = shell.run(&["doctor", "--json", "--dir", "nowhere"]);
+    let fresh = shell.run(&["doctor"]).out;
+    assert!(fresh.contains("skipped  certificates"), "{fresh}");
+    let result = shell.run(&["doctor", "--json", "--dir", "nowhere", "-Dtls.dir=nowhere"]);
     assert_eq!(result.code, 1);
     let found: serde_json::Value = serde_json::from_str(&result.out).unwrap();
     assert_eq!(found["healthy"], false);

@@ -1,5 +1,6 @@
 //! `hadal import check`.
 
+use super::access::{self, Deployment};
 use super::{Host, ROLES};
 use crate::common::console::Console;
 use crate::common::exit::FAILED;
@@ -37,7 +38,7 @@ pub(crate) struct CheckArgs {
 pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Result<i32> {
     // The nodes of a development cluster share directories, so findings can repeat.
     let (mut warnings, mut obstacles) = (BTreeSet::new(), BTreeSet::new());
-    let nodes: Vec<Node> = match &args.dir {
+    let (nodes, deployment): (Vec<Node>, _) = match &args.dir {
         None => {
             let host = Host::load(global, None)?;
             for node in host.nodes().filter(|_| host.dev.is_none()) {
@@ -48,7 +49,11 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
                     Err(error) => obstacles.extend([error.to_string()]),
                 }
             }
-            host.nodes().cloned().collect()
+            let deployment = match host.dev {
+                Some(_) => Deployment::Dev,
+                None => Deployment::Installed,
+            };
+            (host.nodes().cloned().collect(), deployment)
         }
         Some(file) if file.is_file() => bail!(
             "{} is a file: pass the directory that holds core-site.xml and hdfs-site.xml, or use --image for an fsimage",
@@ -58,16 +63,20 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
             let (tree, mut config) = (HdfsTree::find(dir)?, Config::default());
             tree.configure(&mut config)?;
             config.import.datanode_dirs = tree.datanodes.concat();
-            nodes_of(&config)?
+            (nodes_of(&config)?, Deployment::Dev)
         }
-        Some(dir) => translate(global, console, dir, args, &mut warnings, &mut obstacles)?,
+        Some(dir) => (
+            translate(global, console, dir, args, &mut warnings, &mut obstacles)?,
+            Deployment::Planned,
+        ),
     };
     for node in &nodes {
+        obstacles.extend(access::obstacles(node, deployment)?);
         let volumes = &node.config.import.datanode_dirs;
         if node.role == Role::DataNode && any_exists(volumes) {
             for dir in volumes.iter().filter(|it| !it.join("current").exists()) {
-                warnings.insert(format!(
-                    "the import will refuse this DataNode: {} is missing, unreadable or unformatted. Repair the volume, or remove it from this host's datanode.dirs and import.datanode_dirs",
+                obstacles.insert(format!(
+                    "the import will refuse this DataNode: {} is missing, unreadable or unformatted. Repair the volume, or remove it from this host's dfs.datanode.data.dir, datanode.dirs and import.datanode_dirs",
                     dir.display()
                 ));
             }
@@ -76,7 +85,7 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
             && any_exists(volumes)
             && let Err(error) = hadal_launcher::datanode_rack(&node.config)
         {
-            warnings.insert(format!("the import will refuse this DataNode: {error:#}"));
+            obstacles.insert(format!("the import will refuse this DataNode: {error:#}"));
         }
         match node
             .check_while_running()
@@ -185,6 +194,7 @@ fn translate(
         console.line("No configuration was written, because it would drop access restrictions.");
     }
     for node in &installed {
+        obstacles.extend(access::obstacles(node, Deployment::Planned)?);
         let has_role = node.hdfs_dirs().is_ok_and(|it| !it.is_empty());
         if has_role && let Err(error) = node.check_covers(&translation.config) {
             obstacles.insert(error.to_string());

@@ -1,5 +1,6 @@
 //! `hadal import`, which takes over an HDFS cluster in place.
 
+mod access;
 mod check;
 mod decide;
 mod losses;

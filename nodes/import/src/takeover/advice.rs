@@ -1,6 +1,6 @@
 //! Inspects a host's directories while HDFS may still be running.
 
-use super::{Node, Result, Role, TakeoverError, io_error};
+use super::{Node, Result, Role, TakeoverError, io_error, marker};
 use crate::site;
 use hadal_config::Config;
 use nix::sys::statvfs::statvfs;
@@ -20,6 +20,18 @@ impl Node {
             dir.check_no_upgrade()?;
             if dir.is_fenced {
                 return Err(TakeoverError::Fenced(dir.root));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the import would refuse the directories that are configured for Hadal.
+    pub fn check_destinations(&self) -> Result<()> {
+        self.is_imported()?;
+        for dir in &self.dirs {
+            self.check_separate(dir)?;
+            if self.role == Role::DataNode && marker::has_other_data(dir)? {
+                return Err(TakeoverError::NotEmpty(dir.clone()));
             }
         }
         Ok(())

@@ -18,6 +18,13 @@ const URGENT_DAYS: i64 = 7;
 /// Checks the client certificate and all other certificates on this host.
 pub(super) fn check(config: &Config) -> Vec<Finding> {
     let (dir, cluster) = (&config.tls.dir, &config.cluster);
+    let is_unconfigured = cluster.namenodes.is_empty() && *dir == Config::default().tls.dir;
+    if is_unconfigured && matches!(dir.join("ca.pem").try_exists(), Ok(false)) {
+        return vec![Finding::skipped(
+            "certificates",
+            "no cluster is configured yet",
+        )];
+    }
     // Maps each certificate name to the role that the configuration assigns to it.
     let mut roles: BTreeMap<String, Option<Role>> = BTreeMap::new();
     // With Kerberos, a user can log in with a ticket instead.

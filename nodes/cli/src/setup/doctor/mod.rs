@@ -55,6 +55,13 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, args: &DoctorArgs) -> 
     Ok(i32::from(has_errors))
 }
 
+/// Explains why this user cannot keep a node's files in `dir`, if that is so.
+pub(crate) fn storage_problem(dir: PathBuf) -> Option<String> {
+    let mut findings = storage::check(&[dir]).into_iter();
+    let bad = findings.find(|finding| finding.verdict == Verdict::Bad)?;
+    Some(format!("{}: {}: {}", bad.check, bad.detail, bad.remedy))
+}
+
 fn label(verdict: Verdict) -> (&'static str, u8) {
     match verdict {
         Verdict::Good => ("good", 32),
