@@ -59,10 +59,12 @@ mod import;
 mod input;
 mod kerberos;
 mod local;
+#[cfg(target_os = "linux")]
 mod local_file;
 mod namenode;
 mod options;
 mod output;
+#[cfg(target_os = "linux")]
 mod pages;
 mod peers;
 mod pipeline;

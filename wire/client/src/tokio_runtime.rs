@@ -2,10 +2,12 @@
 
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
+#[cfg(target_os = "linux")]
 use crate::local_file;
 use crate::options::ClientOptions;
+#[cfg(target_os = "linux")]
 use crate::pages::Buffers;
-use hadal_env::{Clock, Opening, Random, Runtime};
+use hadal_env::{Clock, Random, Runtime};
 use hadal_quic::{Identity, QuicNet, TransportOptions, host};
 use hadal_types::Tick;
 use socket2::{Domain, Socket, Type};
@@ -31,6 +33,7 @@ pub struct TokioRuntime {
     /// Caches whether each address belongs to this machine.
     is_local: Arc<Mutex<BTreeMap<IpAddr, bool>>>,
     /// Buffers for reading local files.
+    #[cfg(target_os = "linux")]
     buffers: Buffers,
 }
 
@@ -42,6 +45,7 @@ impl TokioRuntime {
             net,
             start: Instant::now(),
             is_local: Arc::default(),
+            #[cfg(target_os = "linux")]
             buffers: Buffers::default(),
         }
     }
@@ -89,7 +93,9 @@ impl Runtime for TokioRuntime {
         is_local
     }
 
-    fn open_local(&self, socket: &str, ticket: u128) -> Opening {
+    // Elsewhere the default fails, and the client reads over the network.
+    #[cfg(target_os = "linux")]
+    fn open_local(&self, socket: &str, ticket: u128) -> hadal_env::Opening {
         local_file::open(socket, ticket, self.buffers.clone())
     }
 }
