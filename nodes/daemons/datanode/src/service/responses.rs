@@ -352,6 +352,10 @@ fn call_failed(slot: &ActorSlot, call_name: &str, now: Tick, error: Option<CallE
 fn log_failure(slot: &ActorSlot, call_name: &str, error: Option<&CallError>) {
     let name = &slot.peer.name;
     match error {
+        // A NameNode that is still starting asks for a retry, which is routine.
+        Some(error @ CallError::Fault(fault)) if fault.class == FaultClass::Retry => {
+            tracing::info!("{call_name} to NameNode {name} will be retried: {error}");
+        }
         Some(error) => tracing::warn!("{call_name} to NameNode {name} failed: {error}"),
         None => tracing::warn!("{call_name} to NameNode {name} received an unexpected response"),
     }
