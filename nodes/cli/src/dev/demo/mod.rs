@@ -55,7 +55,15 @@ enum Victim {
 /// Runs the demo. Returns 0 only if every byte matched.
 pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
     let started = Instant::now();
-    let tree = Arc::new(Tree::collect(args.tree.as_deref(), args.full)?);
+    let scratch = tempfile::Builder::new()
+        .prefix("hadal-demo-")
+        .tempdir()
+        .context("cannot create a temporary directory")?;
+    let tree = Arc::new(Tree::collect(
+        args.tree.as_deref(),
+        args.full,
+        scratch.path(),
+    )?);
     println!(
         "tree: {} files, {} directories, {:.0} MB from {}, plus one generated file of {:.2} GiB",
         tree.files.len(),
@@ -64,10 +72,6 @@ pub(crate) fn run(args: &DemoArgs) -> Result<i32> {
         tree.root.display(),
         tree::BIG_BYTES as f64 / f64::from(1 << 30),
     );
-    let scratch = tempfile::Builder::new()
-        .prefix("hadal-demo-")
-        .tempdir()
-        .context("cannot create a temporary directory")?;
     let dir = scratch.path().join("cluster");
     let cluster = Cluster::start(&UpArgs {
         dir: dir.clone(),

@@ -10,6 +10,8 @@ use std::process::Command;
 const FILES_MAX: usize = 5_000;
 /// Maximum number of bytes without `--full`.
 const BYTES_MAX: u64 = 600_000_000;
+/// Number of files to generate on a host without a Rust toolchain.
+const GENERATED_FILES: u64 = 1_000;
 /// Length of the generated file. It is over 1 GiB and deliberately not a round number.
 pub(super) const BIG_BYTES: u64 = (1 << 30) + 12_345_679;
 
@@ -32,12 +34,12 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Scans the tree at `path`. Defaults to the Rust toolchain directory, or failing that, the
-    /// Cargo registry.
-    pub(super) fn collect(path: Option<&Path>, full: bool) -> Result<Self> {
+    /// Scans the tree at `path`. Defaults to the Rust toolchain directory, or failing that, to
+    /// files generated in `scratch`.
+    pub(super) fn collect(path: Option<&Path>, full: bool, scratch: &Path) -> Result<Self> {
         let root = match path {
             Some(path) => path.to_owned(),
-            None => default_root()?,
+            None => default_root(scratch)?,
         };
         if !root.is_dir() {
             bail!("{} is not a directory", root.display());
@@ -85,21 +87,22 @@ impl Tree {
     }
 }
 
-fn default_root() -> Result<PathBuf> {
+fn default_root(scratch: &Path) -> Result<PathBuf> {
     if let Ok(output) = Command::new("rustc").args(["--print", "sysroot"]).output()
         && output.status.success()
     {
         return Ok(String::from_utf8(output.stdout)?.trim().into());
     }
-    let home = std::env::var_os("CARGO_HOME")
-        .map(PathBuf::from)
-        .or_else(|| std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cargo")));
-    let registry = home
-        .map(|home| home.join("registry"))
-        .filter(|registry| registry.is_dir());
-    registry.context(
-        "cannot find the Rust toolchain or the Cargo registry: specify a directory with --tree",
-    )
+    let root = scratch.join("generated");
+    for index in 0..GENERATED_FILES {
+        let dir = root.join(format!("dir-{}", index / 50));
+        // Lengths range from 0 bytes to about 1 MiB.
+        let contents = big_bytes(index << 32, (1 << (index % 21)) - 1);
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| std::fs::write(dir.join(format!("file-{index}")), contents))
+            .with_context(|| format!("cannot write to {}", dir.display()))?;
+    }
+    Ok(root)
 }
 
 /// Returns bytes `offset..offset + length` of the generated file. `offset` must be a multiple of 8.
