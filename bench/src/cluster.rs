@@ -364,7 +364,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the daemon does not start.
     pub fn restart_daemon(&self, id: &str) -> Result<()> {
-        self.hadal(&["dev", "start", id]).map(|_| ())
+        self.hadal(&["dev", "start", "--no-wait", id]).map(|_| ())
     }
 
     /// Runs `haadmin -failover`.

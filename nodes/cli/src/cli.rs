@@ -245,9 +245,19 @@ pub(crate) struct DatanodeArgs {
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = false)]
 pub(crate) struct DevArgs {
-    /// Directory that holds the cluster's files
-    #[arg(long, default_value = "hadal-dev", global = true)]
-    dir: PathBuf,
+    /// Directory that holds the cluster's files. Without this option, a new cluster also gets a
+    /// home directory for you [default: hadal-dev, here or in a parent directory]
+    #[arg(long, global = true)]
+    dir: Option<PathBuf>,
+    #[command(flatten)]
+    options: DevOptions,
+    #[command(subcommand)]
+    verb: Option<DevCommand>,
+}
+
+/// Options for starting a development cluster.
+#[derive(Args, Debug, Default, PartialEq)]
+pub(crate) struct DevOptions {
     /// Number of nameservices in a new cluster, all sharing the same DataNodes [default: 1]
     #[arg(long)]
     nameservices: Option<u16>,
@@ -287,13 +297,13 @@ pub(crate) struct DevArgs {
     /// Return once the cluster is ready, and leave it running in the background
     #[arg(long)]
     detach: bool,
-    #[command(subcommand)]
-    verb: Option<DevCommand>,
 }
 
 /// Commands for managing a development cluster.
 #[derive(Subcommand, Debug)]
 pub(crate) enum DevCommand {
+    /// Start the cluster (the default command)
+    Up(DevOptions),
     /// Show the cluster's processes
     Status,
     /// Kill one node with SIGKILL
@@ -306,10 +316,23 @@ pub(crate) enum DevCommand {
         /// Node ID
         id: String,
     },
-    /// Start a stopped node
+    /// Start a stopped node, and wait for it to respond
     Start {
         /// Node ID
         id: String,
+        /// Return as soon as the process exists
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Restart one node or the whole cluster
+    Restart {
+        /// Node ID [default: all nodes]
+        id: Option<String>,
+    },
+    /// Print the logs
+    Logs {
+        /// Node ID [default: all nodes]
+        id: Option<String>,
     },
     /// Stop all nodes
     Down,
@@ -318,7 +341,7 @@ pub(crate) enum DevCommand {
 /// `hadal demo`.
 #[derive(Args, Debug)]
 pub(crate) struct DemoCommand {
-    /// Directory tree to upload [default: the Rust toolchain directory or the Cargo registry]
+    /// Directory tree to upload [default: the Rust toolchain directory, or else generated files]
     #[arg(long, value_name = "PATH")]
     tree: Option<PathBuf>,
     /// Upload the entire tree instead of stopping at 5,000 files or 600 MB
@@ -427,10 +450,22 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
 }
 
 fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
-    let dir = &args.dir;
-    match args.verb {
-        None => dev::up(&UpArgs {
-            dir: args.dir,
+    let DevArgs { dir, options, verb } = args;
+    let is_default_dir = dir.is_none();
+    let dir = &dir.unwrap_or_else(dev::nearest_dir);
+    anyhow::ensure!(
+        !matches!(verb, Some(DevCommand::Up(_))) || options == DevOptions::default(),
+        "put the cluster's options after `up`"
+    );
+    match verb.unwrap_or(DevCommand::Up(options)) {
+        DevCommand::Up(args) => dev::up(&UpArgs {
+            // Never replace a cluster that was merely found in a parent directory.
+            dir: if is_default_dir && (args.fresh || args.import_hdfs.is_some()) {
+                dev::DEFAULT_DIR.into()
+            } else {
+                dir.clone()
+            },
+            create_home: is_default_dir,
             nameservices: args.nameservices,
             namenodes: args.namenodes,
             journalnodes: args.journalnodes,
@@ -449,11 +484,13 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             fresh: args.fresh,
             detach: args.detach,
         }),
-        Some(DevCommand::Status) => dev::status(dir, global.json),
-        Some(DevCommand::Kill { id }) => dev::kill(dir, &id),
-        Some(DevCommand::Stop { id }) => dev::stop(dir, &id),
-        Some(DevCommand::Start { id }) => dev::start(dir, &id),
-        Some(DevCommand::Down) => dev::down(dir),
+        DevCommand::Status => dev::status(dir, global.json),
+        DevCommand::Kill { id } => dev::kill(dir, &id),
+        DevCommand::Stop { id } => dev::stop(dir, &id),
+        DevCommand::Start { id, no_wait } => dev::start(dir, &id, !no_wait),
+        DevCommand::Restart { id } => dev::restart(dir, id.as_deref()),
+        DevCommand::Logs { id } => dev::logs(&global.console(), dir, id.as_deref()),
+        DevCommand::Down => dev::down(dir),
     }
 }
 

@@ -208,7 +208,7 @@ impl TestCluster {
     /// Panics if the node cannot be started.
     #[track_caller]
     pub fn start_node(&self, id: &str) {
-        self.dev(&["start", id]).ok();
+        self.dev(&["start", "--no-wait", id]).ok();
     }
 
     /// Restarts a killed DataNode and waits until it has re-registered. [`TestCluster::await_live`]

@@ -2,14 +2,19 @@
 
 use super::kdc;
 use super::kerberos::{self, KDC_ID};
-use super::layout::Layout;
+use super::layout::{Layout, NodeId, nearest_dir};
 use super::process::{log_tail, pid_of, signal_and_wait, spawn};
 use super::shape::UpArgs;
 use super::status;
+use crate::common::console::Console;
+use crate::common::paths::home_of;
 use crate::common::session;
 use anyhow::{Context, Result, anyhow, bail};
+use hadal_config::Config;
 use hadal_types::Role;
 use nix::sys::signal::Signal;
+use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -19,6 +24,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Startup counts as stalled if it makes no progress for this long. An open file that lacks a
 /// replica is recovered only on the second attempt, after about 12 seconds.
 const STALL_TIMEOUT: Duration = Duration::from_secs(16);
+/// How long `hadal dev start` watches a node, which may be waiting for others that are down.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster, which is stopped on drop.
@@ -87,7 +94,13 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
         );
     }
     let layout = super::import::prepare(args)?;
-    if let Err(error) = launch(&layout).and_then(|()| wait_ready(&layout)) {
+    let is_new = layout.shape.hdfs.is_none() && !is_formatted(&layout, "nn1");
+    if let Err(mut error) = launch(&layout).and_then(|()| wait_ready(&layout)) {
+        let mut stopped = layout.nodes();
+        stopped.retain(|node| pid_of(&layout, &node.id).is_none());
+        if let Some(port) = stopped.iter().find_map(|node| layout.busy_port(node)) {
+            error = error.context(format!("port {port} is already in use"));
+        }
         // Leave the healthy nodes running. They may be all that the user needs, and they help with
         // diagnosing the failure.
         return match running_nodes(&layout) {
@@ -97,6 +110,9 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
                 ids.join(", ")
             )),
         };
+    }
+    if is_new && args.create_home {
+        create_home(&layout)?;
     }
     let dir = layout.dir.display();
     match running {
@@ -115,6 +131,39 @@ pub(crate) fn up(args: &UpArgs) -> Result<i32> {
     wait_for_interrupt()?;
     stop_all(&layout, Signal::SIGTERM)?;
     Ok(0)
+}
+
+fn create_home(layout: &Layout) -> Result<()> {
+    let mut config = layout.admin_config()?;
+    config.tls.prefer_ticket = false;
+    session::runtime()?.block_on(async {
+        let (dfs, user) = session::connect_as(&config)?;
+        let home = home_of(&user);
+        let created = dfs.mkdirs(&home, 0o755, true).await;
+        dfs.close().await;
+        created.with_context(|| format!("the cluster is running, but cannot create {home}"))?;
+        Ok(())
+    })
+}
+
+/// Fails if `config` belongs to the nearest development cluster and that cluster is stopped, so
+/// that a client does not wait for a failover that cannot happen.
+pub(crate) fn require_running(config: &Config) -> Result<()> {
+    // Nodes that were started by hand have no PID file, so also try their HTTP ports.
+    if let Ok(Some(layout)) = Layout::read(&nearest_dir())
+        && config.tls.dir == layout.tls_dir()
+        && running_nodes(&layout).is_empty()
+        && layout
+            .nodes()
+            .iter()
+            .all(|node| TcpStream::connect_timeout(&layout.http(&node.id), POLL_INTERVAL).is_err())
+    {
+        bail!(
+            "the development cluster in {} is stopped: start it with `hadal dev --detach`",
+            layout.dir.display()
+        );
+    }
+    Ok(())
 }
 
 /// Returns the IDs of the nodes that are running.
@@ -274,12 +323,78 @@ fn signal_node(dir: &Path, id: &str, signal: Signal) -> Result<i32> {
 }
 
 /// `hadal dev start ID`.
-pub(crate) fn start(dir: &Path, id: &str) -> Result<i32> {
+pub(crate) fn start(dir: &Path, id: &str, wait: bool) -> Result<i32> {
     let layout = Layout::require(dir)?;
     if id == KDC_ID && layout.has_kdc() {
         kerberos::start_kdc(&layout)?;
     } else {
-        spawn(&layout, &layout.node(id)?)?;
+        let node = layout.node(id)?;
+        spawn(&layout, &node)?;
+        if wait {
+            session::runtime()?.block_on(wait_started(&layout, &node))?;
+        }
     }
+    Ok(0)
+}
+
+/// Waits for a node to respond, and fails if it exits instead.
+async fn wait_started(layout: &Layout, node: &NodeId) -> Result<()> {
+    let id = &node.id;
+    let mut config = layout.admin_config()?;
+    config.tls.prefer_ticket = false;
+    let dfs = session::connect(&config)?;
+    let waited = tokio::time::timeout(START_TIMEOUT, async {
+        while pid_of(layout, id).is_some() && !status::responds(&dfs, layout, node).await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    })
+    .await;
+    dfs.close().await;
+    if pid_of(layout, id).is_none() {
+        bail!("{id} exited during startup:\n{}", log_tail(layout, id));
+    }
+    if waited.is_err() {
+        eprintln!("warning: {id} is running but not responding yet; see `hadal dev logs {id}`");
+    }
+    Ok(())
+}
+
+/// `hadal dev restart [ID]`.
+pub(crate) fn restart(dir: &Path, id: Option<&str>) -> Result<i32> {
+    if let Some(id) = id {
+        signal_and_wait(&Layout::require(dir)?, id, Signal::SIGTERM)?;
+        return start(dir, id, true);
+    }
+    down(dir)?;
+    up(&UpArgs {
+        dir: dir.to_owned(),
+        detach: true,
+        ..UpArgs::default()
+    })
+}
+
+/// `hadal dev logs [ID]`.
+pub(crate) fn logs(console: &Console, dir: &Path, id: Option<&str>) -> Result<i32> {
+    let layout = Layout::require(dir)?;
+    let ids = match id {
+        Some(KDC_ID) => vec![KDC_ID.to_owned()],
+        Some(id) => vec![layout.node(id)?.id],
+        None => layout
+            .nodes()
+            .into_iter()
+            .map(|node| node.id)
+            .filter(|id| layout.log(id).exists())
+            .collect(),
+    };
+    for id in ids {
+        let path = layout.log(&id);
+        let context = || format!("cannot read {}", path.display());
+        let file = std::fs::File::open(&path).with_context(context)?;
+        for line in BufReader::new(file).split(b'\n') {
+            let line = line.with_context(context)?;
+            console.line(format!("{id} | {}", String::from_utf8_lossy(&line)));
+        }
+    }
+    console.flush();
     Ok(0)
 }

@@ -10,7 +10,9 @@ use hadal_env::Address;
 use hadal_quic::pki::KeyType;
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// Validity period of the development certificates, in days.
@@ -24,6 +26,28 @@ const SOCKET_PATH_MAX: usize = 107;
 /// Maximum number of shards per DataNode. Each shard needs a port, so only clusters with few
 /// DataNodes can have multiple shards.
 const SHARDS_MAX: u16 = 4;
+
+/// Name of the cluster's directory if `--dir` is not given.
+pub(crate) const DEFAULT_DIR: &str = "hadal-dev";
+
+/// Finds [`DEFAULT_DIR`] in the current directory or the nearest parent. Defaults to the former.
+pub(crate) fn nearest_dir() -> PathBuf {
+    let here = PathBuf::from(DEFAULT_DIR);
+    if here.exists() {
+        return here;
+    }
+    let Ok(current) = std::env::current_dir() else {
+        return here;
+    };
+    // Another user could plant a configuration in a shared parent such as /tmp.
+    let user = nix::unistd::geteuid().as_raw();
+    let is_ours = |dir: &Path| dir.symlink_metadata().is_ok_and(|meta| meta.uid() == user);
+    current
+        .ancestors()
+        .map(|parent| parent.join(DEFAULT_DIR))
+        .find(|dir| is_ours(dir) && dir.join("client.toml").is_file())
+        .unwrap_or(here)
+}
 
 /// One node of the development cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -71,6 +95,7 @@ impl Layout {
             );
         }
         let dir = std::path::absolute(&args.dir)?;
+        let is_new = existing.is_none();
         let layout = match existing {
             Some(existing) => Self {
                 shape: existing.shape.adjusted(args)?,
@@ -115,6 +140,17 @@ impl Layout {
         if port_base > u16::MAX - PORTS {
             bail!("--port-base {port_base} leaves no room for {PORTS} ports");
         }
+        // Check before the ports are saved, while --port-base can still change them.
+        if is_new
+            && let Some(port) = layout
+                .nodes()
+                .iter()
+                .find_map(|node| layout.busy_port(node))
+        {
+            bail!(
+                "port {port} is already in use, perhaps by another development cluster: free it, or choose other ports with `hadal dev --port-base PORT`"
+            );
+        }
         for name in ["logs", "conf", "run", "data"] {
             let path = layout.dir.join(name);
             std::fs::create_dir_all(&path)
@@ -143,6 +179,21 @@ impl Layout {
         self.write_certificates()?;
         self.write_configuration()?;
         Ok(self)
+    }
+
+    /// Returns one of the node's ports that a process has already bound, if any.
+    pub(super) fn busy_port(&self, node: &NodeId) -> Option<u16> {
+        let (address, http) = (self.address(&node.id), self.http(&node.id));
+        let mut attempts = vec![
+            (address, UdpSocket::bind(address).err()),
+            (http, TcpListener::bind(http).err()),
+        ];
+        if node.role != Role::Journalnode {
+            attempts.push((address, TcpListener::bind(address).err()));
+        }
+        attempts.into_iter().find_map(|(address, error)| {
+            (error?.kind() == ErrorKind::AddrInUse).then_some(address.port())
+        })
     }
 
     /// Returns all nodes in startup order.
@@ -317,7 +368,7 @@ impl Layout {
         Ok(config)
     }
 
-    fn tls_dir(&self) -> PathBuf {
+    pub(super) fn tls_dir(&self) -> PathBuf {
         self.dir.join("tls")
     }
 

@@ -39,6 +39,8 @@ pub(crate) struct UpArgs {
     pub(crate) fresh: bool,
     /// Return once the cluster is ready.
     pub(crate) detach: bool,
+    /// Create the user's home directory in a new cluster, unless it is imported.
+    pub(crate) create_home: bool,
 }
 
 /// The cluster parameters that are saved between commands.

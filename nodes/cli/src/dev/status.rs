@@ -113,6 +113,12 @@ async fn query(dfs: &Dfs, layout: &Layout, node: &NodeId, request: &Request) -> 
         .ok()
 }
 
+pub(super) async fn responds(dfs: &Dfs, layout: &Layout, node: &NodeId) -> bool {
+    query(dfs, layout, node, &Request::GetStatus)
+        .await
+        .is_some()
+}
+
 async fn state(dfs: &Dfs, layout: &Layout, node: &NodeId) -> String {
     match query(dfs, layout, node, &Request::GetStatus).await {
         Some(Response::Status { status }) if node.role == Role::Namenode => match status.state {

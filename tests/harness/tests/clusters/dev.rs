@@ -34,6 +34,7 @@ fn commands_find_the_cluster_in_the_current_directory() {
         &dir,
         &[
             "dev",
+            "up",
             "--detach",
             "--namenodes",
             "1",
@@ -51,6 +52,19 @@ fn commands_find_the_cluster_in_the_current_directory() {
         std::fs::read_to_string(dir.join("back")).unwrap(),
         "hello\n"
     );
+    let sub = dir.join("sub");
+    std::fs::create_dir(&sub).unwrap();
+    // Without a destination, the file goes to the home directory.
+    hadal_in(&sub, &["dfs", "-put", "../hello"]).ok();
+    hadal_in(&sub, &["dev", "restart", "dn1"]).ok();
+    let log = hadal_in(&sub, &["dev", "logs", "dn1"]).ok().stdout;
+    assert_eq!(log.matches("dn1 is listening").count(), 2, "{log}");
+    hadal_in(
+        &dir,
+        &["dev", "--detach", "--dir", "second", "--port-base", &base],
+    )
+    .fails(1, &["in use", "--port-base"]);
+    assert!(!dir.join("second").exists());
     for id in ["nn1", "jn1", "jn2", "jn3", "dn1", "dn2"] {
         hadal_in(&dir, &["dev", "kill", id]).ok();
         hadal_in(&dir, &["dev", "start", id]).ok();
@@ -73,7 +87,7 @@ fn commands_find_the_cluster_in_the_current_directory() {
         &["-D", "client.retry_window=2s", "dfs", "-ls", "/hello"],
     );
     assert_eq!(output.code, 1);
-    assert!(output.stderr.contains("nn1"), "{}", output.stderr);
+    assert!(output.stderr.contains("is stopped"), "{}", output.stderr);
 }
 
 /// The cluster directory records the set of nodes, and manual edits to the files in `conf` survive
@@ -119,6 +133,9 @@ fn failed_startup_names_the_node_and_leaves_the_others_running() {
             "still running: jn1, jn2, jn3, nn1, dn1;",
         ],
     );
+    cluster
+        .dev(&["start", "dn2"])
+        .fails(1, &["dn2 exited", "datanode.shards = 999"]);
     eventually("the other nodes are serving", WAIT_LIMIT, || {
         let listed = cluster.dfs(&["-ls", "-C", "/"]);
         (listed.stdout == "/kept\n")

@@ -12,7 +12,7 @@ fn start_with_one_journalnode(cluster: &TestCluster, id: &str) {
     let mut command = cluster.command();
     command.env("HADAL_CLUSTER__JOURNALNODES", only);
     command.args(["dev", "--dir"]).arg(cluster.root());
-    run(command.args(["start", id])).ok();
+    run(command.args(["start", "--no-wait", id])).ok();
 }
 
 /// Waits until a JournalNode has all edits. A write only needs two of the three JournalNodes, so
