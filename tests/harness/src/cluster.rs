@@ -208,7 +208,12 @@ impl TestCluster {
     /// Panics if the node cannot be started.
     #[track_caller]
     pub fn start_node(&self, id: &str) {
-        self.dev(&["start", "--no-wait", id]).ok();
+        let mut args = vec!["start", id];
+        // 0.3.0 never waits, and rejects the option.
+        if self.command().get_program() == hadal() {
+            args.push("--no-wait");
+        }
+        self.dev(&args).ok();
     }
 
     /// Restarts a killed DataNode and waits until it has re-registered. [`TestCluster::await_live`]
