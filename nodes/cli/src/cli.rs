@@ -11,6 +11,7 @@ use crate::admin::mover::{self, MoverArgs};
 use crate::admin::snapshots::SnapshotTool;
 use crate::admin::storagepolicies::{self, Storagepolicies};
 use crate::common::console::Console;
+use crate::common::dev_dir;
 use crate::common::exit::USAGE;
 use crate::common::global::Global;
 use crate::common::unsupported;
@@ -452,7 +453,7 @@ fn run_namenode(global: &Global, console: &Console, args: NamenodeArgs) -> Resul
 fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
     let DevArgs { dir, options, verb } = args;
     let is_default_dir = dir.is_none();
-    let dir = &dir.unwrap_or_else(dev::nearest_dir);
+    let dir = &dir.unwrap_or_else(dev_dir::nearest_dir);
     anyhow::ensure!(
         !matches!(verb, Some(DevCommand::Up(_))) || options == DevOptions::default(),
         "put the cluster's options after `up`"
@@ -461,7 +462,7 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
         DevCommand::Up(args) => dev::up(&UpArgs {
             // Never replace a cluster that was merely found in a parent directory.
             dir: if is_default_dir && (args.fresh || args.import_hdfs.is_some()) {
-                dev::DEFAULT_DIR.into()
+                dev_dir::DEFAULT_DIR.into()
             } else {
                 dir.clone()
             },

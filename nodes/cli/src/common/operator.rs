@@ -56,7 +56,6 @@ where
     }
     let runtime = session::runtime()?;
     let code = runtime.block_on(async {
-        crate::dev::require_running(&config)?;
         let (dfs, user) = session::connect_as(&config)?;
         let operator = Arc::new(Operator {
             dfs,

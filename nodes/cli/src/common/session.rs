@@ -18,7 +18,7 @@ const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";
 /// Returns the paths that a client searches for its configuration when neither `--config` nor
 /// `HADAL_CONFIG` is set. The first file found wins.
 fn search_paths() -> Vec<PathBuf> {
-    let mut search_paths = vec![crate::dev::nearest_dir().join("client.toml")];
+    let mut search_paths = vec![super::dev_dir::nearest_dir().join("client.toml")];
     if let Some(home) = std::env::home_dir() {
         search_paths.push(home.join(".config/hadal/client.toml"));
     }

@@ -2,11 +2,12 @@
 
 use super::kdc;
 use super::kerberos::{self, KDC_ID};
-use super::layout::{Layout, NodeId, nearest_dir};
+use super::layout::{Layout, NodeId};
 use super::process::{log_tail, pid_of, signal_and_wait, spawn};
 use super::shape::UpArgs;
 use super::status;
 use crate::common::console::Console;
+use crate::common::dev_dir::nearest_dir;
 use crate::common::paths::home_of;
 use crate::common::session;
 use anyhow::{Context, Result, anyhow, bail};

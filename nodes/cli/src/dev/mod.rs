@@ -15,7 +15,6 @@ mod status;
 pub(crate) use cluster::{down, kill, logs, require_running, restart, start, stop, up};
 pub(crate) use import::{HdfsTree, ImportedCluster};
 pub(crate) use kerberos::parse_protection;
-pub(crate) use layout::{DEFAULT_DIR, nearest_dir};
 pub(crate) use shape::UpArgs;
 pub(crate) use status::status;
 
