@@ -128,7 +128,14 @@ wire_enum! {
         16 => ReassignLease { inode: InodeId, holder: ClientId },
         /// Reopens a closed file. If the last block is reopened too, `block` identifies it (with
         /// its generation stamp and length unchanged), and `pipeline` lists its replicas.
-        17 => Append { inode: InodeId, holder: ClientId, block: Option<Block>, pipeline: Vec<PipelineMember> },
+        17 => Append {
+            inode: InodeId,
+            holder: ClientId,
+            block: Option<Block>,
+            pipeline: Vec<PipelineMember>,
+            /// The user behind `holder`. Only this user's block tokens may reopen the replicas.
+            @since(7, None) user: Option<String>,
+        },
         /// Truncates a file to `length` and drops the blocks past that point.
         ///
         /// If the new end falls inside a block, `recovering` holds that block's new length and the

@@ -309,7 +309,7 @@ fn fields(record: &Record, edit: &Edit) -> (&'static str, Fields) {
         SetTimes "OP_TIMES" { inode "INODEID", modified_ms "MTIME", accessed_ms "ATIME" }
         SetReplication "OP_SET_REPLICATION" { inode "INODEID", replication "REPLICATION" }
         ReassignLease "OP_REASSIGN_LEASE" { inode "INODEID", holder "NEWHOLDER" }
-        Append "OP_APPEND" { inode "INODEID", holder "CLIENT_NAME", block "BLOCK", pipeline "PIPELINE" }
+        Append "OP_APPEND" { inode "INODEID", holder "CLIENT_NAME", block "BLOCK", pipeline "PIPELINE", user "USER" }
         BeginAppend "OP_BEGIN_APPEND" { inode "INODEID", generation_stamp "GENSTAMPV2" }
         Truncate "OP_TRUNCATE" { inode "INODEID", length "NEWLENGTH", recovering "BLOCK" }
         Concat "OP_CONCAT_DELETE" { target "INODEID", sources "SOURCE" }

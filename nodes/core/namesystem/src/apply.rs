@@ -453,8 +453,10 @@ impl State {
                 holder,
                 block,
                 pipeline,
+                user,
             } => {
                 self.append(*inode, *holder, *block, effects);
+                self.leases.set_appender(*inode, user.clone());
                 if let Some(block) = block {
                     self.set_pipeline(*inode, block.id, pipeline, effects);
                 }

@@ -73,7 +73,7 @@ fn inode(
         }
     }
     if let Some(lease) = lease {
-        crate::image::records::put_lease(out, lease);
+        crate::image::records::put_lease(out, lease, version);
     }
     text(out, entry.name());
     text(out, owner);

@@ -358,7 +358,7 @@ impl ImagePiece {
                 let open = self.view.open.range(self.next);
                 for (inode, lease) in open.take_while(|(inode, _)| *inode < end) {
                     records::put(out, inode);
-                    records::put_lease(out, lease);
+                    records::put_lease(out, lease, self.view.format.version);
                     self.next = inode + 1;
                     if out.len() >= CHUNK_BYTES {
                         break;

@@ -36,6 +36,9 @@ pub(crate) struct Lease {
     /// The old generation stamp of a reopened block. A holder that appended without requesting a
     /// new stamp keeps using this one. See `ops/kept_stamp.rs`.
     pub(crate) kept_stamp: Option<GenerationStamp>,
+    /// The user who reopened the file, which the holder ID does not reveal. Format version 6 does
+    /// not record this.
+    pub(crate) appender: Option<String>,
 }
 
 /// The leases of all open files, keyed by inode ID.
@@ -56,9 +59,8 @@ pub(crate) struct Leases {
     recovering: BTreeSet<InodeId>,
     /// The time of the last bulk renewal, for clients that renew all their leases in one call.
     bulk_renewals: BTreeMap<ClientId, Tick>,
-    /// The user who reopened each file, which a holder ID does not reveal. Only the NameNode that
-    /// handled the append knows this.
-    appenders: BTreeMap<InodeId, String>,
+    /// Stands in for [`Lease::appender`] under format version 6, until the next failover.
+    unrecorded_appenders: BTreeMap<InodeId, String>,
     /// When this NameNode became active. Every lease is treated as renewed at this time or later.
     promoted_at: Tick,
     count: u64,
@@ -77,6 +79,7 @@ impl Leases {
             holder,
             pipeline: Pipeline::default(),
             kept_stamp: None,
+            appender: None,
         };
         self.insert(inode, lease);
     }
@@ -101,7 +104,7 @@ impl Leases {
     pub(crate) fn remove(&mut self, inode: InodeId) -> Option<ClientId> {
         let holder = self.open.remove(inode.0)?.holder;
         self.count -= 1;
-        self.appenders.remove(&inode);
+        self.unrecorded_appenders.remove(&inode);
         match self.renewed.remove(&inode) {
             Some(renewed) => self.by_age.remove(&(renewed, inode)),
             None => self.recovering.remove(&inode),
@@ -116,11 +119,18 @@ impl Leases {
 
     /// Returns the user who opened a file for append, if known.
     pub(crate) fn appender(&self, inode: InodeId) -> Option<&str> {
-        self.appenders.get(&inode).map(String::as_str)
+        let recorded = self.open.get(inode.0)?.appender.as_ref();
+        recorded
+            .or(self.unrecorded_appenders.get(&inode))
+            .map(String::as_str)
     }
 
-    pub(crate) fn set_appender(&mut self, inode: InodeId, user: &str) {
-        self.appenders.insert(inode, user.into());
+    pub(crate) fn set_appender(&mut self, inode: InodeId, user: Option<String>) {
+        self.update(inode, |lease| lease.appender = user);
+    }
+
+    pub(crate) fn set_unrecorded_appender(&mut self, inode: InodeId, user: &str) {
+        self.unrecorded_appenders.insert(inode, user.into());
     }
 
     /// Transfers the lease of an open file to another holder.

@@ -191,8 +191,9 @@ impl ImageLoader {
             }
             Section::Locations => self.locations(chunk),
             _ => {
+                let version = header.format.version;
                 while !input.is_empty() {
-                    self.read_inline_record(section, &mut input)?;
+                    self.read_inline_record(section, version, &mut input)?;
                 }
                 Ok(None)
             }
@@ -231,6 +232,7 @@ impl ImageLoader {
     fn read_inline_record(
         &mut self,
         section: Section,
+        version: FormatVersion,
         input: &mut Reader<'_>,
     ) -> Result<(), ImageError> {
         match section {
@@ -250,7 +252,7 @@ impl ImageLoader {
             }
             Section::OpenFiles => {
                 let inode = InodeId(input.number()?);
-                let lease = input.lease()?;
+                let lease = input.lease(version)?;
                 let file = self
                     .tree
                     .get(inode)

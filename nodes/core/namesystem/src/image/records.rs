@@ -68,7 +68,7 @@ pub(crate) fn put_inode(out: &mut Vec<u8>, id_delta: u64, inode: InodeRef<'_>, n
 }
 
 /// Appends the lease of an open file.
-pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
+pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease, version: FormatVersion) {
     out.extend_from_slice(&lease.holder.0.to_le_bytes());
     put(out, lease.kept_stamp.map_or(0, |stamp| stamp.0));
     put(out, lease.pipeline.len() as u64);
@@ -77,6 +77,9 @@ pub(crate) fn put_lease(out: &mut Vec<u8>, lease: &Lease) {
         out.extend_from_slice(&member.storage.0.to_le_bytes());
         put_text(out, &member.name);
         out.push(member.index);
+    }
+    if version >= FormatVersion::V7 {
+        put_text(out, lease.appender.as_deref().unwrap_or_default());
     }
 }
 
@@ -409,7 +412,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the lease of an open file. The caller has already read the inode ID.
-    pub(crate) fn lease(&mut self) -> Result<Lease, ImageError> {
+    pub(crate) fn lease(&mut self, version: FormatVersion) -> Result<Lease, ImageError> {
         let holder = ClientId(self.fixed_u128()?);
         let kept_stamp = Some(GenerationStamp(self.number()?)).filter(|stamp| stamp.0 != 0);
         let count = self.number()?;
@@ -425,10 +428,16 @@ impl<'a> Reader<'a> {
             })
         });
         let pipeline = members.collect::<Result<_, _>>()?;
+        let appender = if version >= FormatVersion::V7 {
+            self.text()?
+        } else {
+            ""
+        };
         Ok(Lease {
             holder,
             pipeline,
             kept_stamp,
+            appender: (!appender.is_empty()).then(|| appender.into()),
         })
     }
 

@@ -9,6 +9,7 @@ use crate::status::inode_status;
 use crate::walks::Progress;
 use alloc::boxed::Box;
 use alloc::format;
+use alloc::string::String;
 use core::net::IpAddr;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
@@ -75,6 +76,8 @@ impl Namesystem {
             replicas.extend(self.blocks.unreported_replicas(block.id));
         }
         self.subject.option = new_block;
+        let user = &context.caller.user;
+        let records_user = self.state.format.version >= FormatVersion::V7;
         self.edit(
             context,
             EditOp::Append {
@@ -82,9 +85,12 @@ impl Namesystem {
                 holder: context.client(),
                 block: reopened,
                 pipeline: self.blocks.pipeline_members(&replicas),
+                user: records_user.then(|| String::from(&**user)),
             },
         );
-        self.state.leases.set_appender(inode, &context.caller.user);
+        if !records_user {
+            self.state.leases.set_unrecorded_appender(inode, user);
+        }
         let reopened = reopened.map_or(BlockId(0), |block| block.id);
         let response = self.append_response(context.caller, inode, reopened, writer_host);
         Ok(Progress::Done(response))

@@ -4,14 +4,14 @@ use crate::datanode::{
     BLOCK, Node, YES, add, append, assert_replays, cluster, complete, expect_block, locate,
     recoveries, recovery_result, report_received, update_pipeline, with_length, written,
 };
-use crate::support::{World, root};
+use crate::support::{World, reload, root};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass::{
     AccessDenied, AlreadyBeingCreated, AlreadyExists, InvalidArgument, LeaseExpired, NotFound,
     NotReplicatedYet, RecoveryInProgress,
 };
 use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response};
-use hadal_proto::datanode::ChangeKind;
+use hadal_proto::datanode::{self, ChangeKind};
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, Epoch};
 
@@ -255,4 +255,21 @@ fn append_is_one_edit() {
         world.journal[before].1.op,
         EditOp::Append { block: Some(_), .. }
     ));
+}
+
+#[test]
+fn only_the_appender_may_reopen_replicas_after_a_failover() {
+    let (mut world, mut nodes) = cluster();
+    let (_, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
+    world.ok(append("/f", false));
+    for successor in [world.replayed(), reload(&world.ns)] {
+        let mut world = World::standby(successor);
+        world.activate(2);
+        let mut check = |user: &str| {
+            let (block, user) = (blocks[0].id, user.into());
+            nodes[0].ask(&mut world, datanode::Request::CheckWritable { block, user })
+        };
+        assert_eq!(check("former-writer").unwrap_err().class, LeaseExpired);
+        check(&root().user).unwrap();
+    }
 }
