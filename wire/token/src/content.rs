@@ -14,13 +14,16 @@ const MAC_LEN: usize = 32;
 pub enum Access {
     /// Read the block.
     Read,
+    /// Read this many bytes from the start of the block. A user who may read a file in a snapshot
+    /// has no right to what was appended later.
+    ReadPrefix(u64),
     /// Write the block with the given generation stamp.
     ///
     /// The generation stamp is fixed so that a writer cannot make up stamps. A NameNode that sees
     /// a stamp it never issued must assume that its metadata is stale, and it stops accepting
     /// changes.
     Write(GenerationStamp),
-    /// Both of the above.
+    /// Read and write the whole block.
     ReadWrite(GenerationStamp),
 }
 
@@ -28,7 +31,7 @@ impl Access {
     /// Satisfied by any write token. For a writer's requests that change no generation stamp.
     pub const ANY_WRITE: Self = Self::Write(GenerationStamp(0));
 
-    /// Returns whether this access includes `wanted`.
+    /// Returns whether this access includes `wanted`. A read must also stay within [`read_limit`].
     #[must_use]
     pub fn includes(self, wanted: Self) -> bool {
         let may_read = self.reads() || Planted::WritersMayRead.is_on();
@@ -41,7 +44,7 @@ impl Access {
 
     pub(crate) fn writes_up_to(self) -> Option<GenerationStamp> {
         match self {
-            Self::Read => None,
+            Self::Read | Self::ReadPrefix(_) => None,
             Self::Write(stamp) | Self::ReadWrite(stamp) => Some(stamp),
         }
     }
@@ -51,6 +54,15 @@ impl Access {
 #[must_use]
 pub fn user_of(token: &BlockToken) -> Option<&str> {
     core::str::from_utf8(Content::parse(token)?.user).ok()
+}
+
+/// Returns how many bytes of its block a token allows reading. Does not verify the token.
+#[must_use]
+pub fn read_limit(token: &BlockToken) -> u64 {
+    match Content::parse(token).map(|content| content.access) {
+        Some(Access::ReadPrefix(length)) if !Planted::ReadPastToken.is_on() => length,
+        _ => u64::MAX,
+    }
 }
 
 /// A parsed token. None of its fields can be trusted until the HMAC has been verified.
@@ -87,7 +99,8 @@ impl<'a> Content<'a> {
             key: u64::from_le_bytes(*key),
             block: BlockId(u64::from_le_bytes(*block)),
             access: match kind {
-                0 => Access::Read,
+                0 if *stamp == [0; 8] => Access::Read,
+                0 => Access::ReadPrefix(!u64::from_le_bytes(*stamp)),
                 1 => Access::ReadWrite(GenerationStamp(u64::from_le_bytes(*stamp))),
                 _ => Access::Write(GenerationStamp(u64::from_le_bytes(*stamp))),
             },
@@ -150,6 +163,8 @@ impl Grant<'_> {
     pub(crate) fn encode_unsigned(&self, key: u64, left_ms: u64) -> Vec<u8> {
         let (kind, stamp) = match self.access {
             Access::Read => (0, 0),
+            // Inverted, so that the zero in the tokens of 0.3.0 means no limit.
+            Access::ReadPrefix(length) => (0, !length),
             Access::ReadWrite(stamp) => (1, stamp.0),
             // A 0.3.0 DataNode takes this for `ReadWrite`, so mixed pipelines work.
             Access::Write(stamp) => (2, stamp.0),

@@ -206,6 +206,8 @@ faults! {
     AppendUnderOldStamp,
     /// A block token for writing also allows reading.
     WritersMayRead,
+    /// A block token also allows reading what was appended after it was issued.
+    ReadPastToken,
     /// A DataNode reopens a finalized replica without asking whether its block is being written.
     ReopenClosedBlocks,
 

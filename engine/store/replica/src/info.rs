@@ -188,6 +188,23 @@ pub struct ReadPart {
 }
 
 impl ReadPart {
+    /// Drops the bytes from block offset `end` on. `end` must not precede the last chunk.
+    #[must_use]
+    pub fn truncated(mut self, end: u64, chunk: usize) -> Self {
+        let kept = (end - self.offset) as usize;
+        if kept >= self.data.len() {
+            return self;
+        }
+        let mut crcs: Vec<u32> = self.crcs().collect();
+        let last = crcs.len() - 1;
+        let (whole, prefix) = (&self.data[last * chunk..], &self.data[last * chunk..kept]);
+        // If the stored checksum does not match the whole chunk, the new one must not match either.
+        crcs[last] ^= crc32c(whole) ^ crc32c(prefix);
+        self.checksums = crcs.into_iter().flat_map(u32::to_le_bytes).collect();
+        self.data.truncate(kept);
+        self
+    }
+
     /// The CRC32C of each chunk.
     pub fn crcs(&self) -> impl Iterator<Item = u32> + '_ {
         let checksums = self.checksums.chunks_exact(4);

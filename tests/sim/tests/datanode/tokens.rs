@@ -257,7 +257,7 @@ fn every_operation_requires_valid_token() {
 
     for (operation, access, attempt) in CLIENT_OPERATIONS {
         *scene.token.borrow_mut() = match access {
-            Access::Read => read_token.clone(),
+            Access::Read | Access::ReadPrefix(_) => read_token.clone(),
             Access::Write(stamp) | Access::ReadWrite(stamp) => {
                 create_token(&namenode, stamp.0.max(1), &["dn1", "dn3"])
             }
@@ -429,5 +429,22 @@ fn failed_setup_is_retried_with_new_generation_stamp() {
     for node in [0, 2] {
         let replica = scene.replica(node, 2).expect("the replica should exist");
         assert_eq!(replica.block, block(2, 2, 1000));
+    }
+}
+
+/// A limit inside a chunk must not expose the rest of that chunk.
+#[test]
+fn token_for_a_prefix_exposes_nothing_beyond_it() {
+    let namenode = signer(1);
+    let scene = scene(namenode.keys(NOW), &create_token(&namenode, 1, &["dn1"]));
+    for limit in [0, 1, 512, 700, 4_096, LENGTH - 1] {
+        *scene.token.borrow_mut() =
+            namenode.sign(NOW, "alice", BlockId(1), Access::ReadPrefix(limit));
+        assert!(scene.read(0, 1).unwrap() == content(1, LENGTH as usize)[..limit as usize]);
+        for (name, _, operation) in CLIENT_OPERATIONS {
+            if matches!(name, "checksum" | "local file") {
+                assert_eq!(operation(&scene).unwrap_err().class, FaultClass::Forbidden);
+            }
+        }
     }
 }

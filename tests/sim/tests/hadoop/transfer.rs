@@ -736,6 +736,42 @@ fn planted_read_by_a_writer_is_detected() {
 }
 
 #[test]
+fn snapshot_reader_cannot_read_what_was_appended_later() {
+    for length in [700, 1024, 300_001] {
+        run(1, async move |scene| {
+            let dfs = &scene.dfs;
+            scene.closed_block("/f", 1, length).await;
+            dfs.allow_snapshot("/").await.unwrap();
+            dfs.create_snapshot("/", Some("s")).await.unwrap();
+            dfs.set_permission("/f", 0o600).await.unwrap();
+            let (old, new) = reopen(&mut scene.java("ann")).await;
+            let append = resume(&old, &new, BlockConstructionStage::PipelineSetupAppend);
+            let mut pipeline = scene.begin(&old, append).await.unwrap();
+            pipeline.packet(length..length + 20).await;
+
+            let located = scene.java("bob").locate("/.snapshot/s/f", 0..length).await;
+            let mut block = located.unwrap().remove(0);
+            block.b.num_bytes = Some(length + 20);
+            let node = &block.locs[0];
+            let read = scene.to(node).await.read(&block, 0..length).await;
+            assert!(read.unwrap() == bytes(0..length));
+            for start in [0, length, length + 1] {
+                rejection(scene.to(node).await.read(&block, start..length + 20).await);
+            }
+            rejection(scene.to(node).await.request(&block_checksum(&block)).await);
+        });
+    }
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "expected a rejection")]
+fn planted_read_past_a_snapshot_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::ReadPastToken]);
+    snapshot_reader_cannot_read_what_was_appended_later();
+}
+
+#[test]
 fn unused_stamp_cannot_change_a_closed_block() {
     run(2, async |scene| {
         scene.closed_block("/f", 2, 700).await;

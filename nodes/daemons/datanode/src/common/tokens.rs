@@ -127,6 +127,25 @@ fn fault(name: &str, block: BlockId, refusal: &Refusal) -> Fault {
     Fault::new(FaultClass::InvalidToken, message)
 }
 
+/// Rejects an operation that would expose the first `length` bytes of a block, if the token covers
+/// fewer.
+pub(crate) fn check_read_limit(
+    token: &BlockToken,
+    block: BlockId,
+    length: u64,
+) -> Result<(), Fault> {
+    let limit = hadal_token::read_limit(token);
+    if length <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "no access to {length} bytes of {block}: its block token covers only the first {limit}"
+    );
+    // Not `InvalidToken`: a short-circuit reader should fall back to the network, because a new
+    // token for the same snapshot would be no better.
+    Err(Fault::new(FaultClass::Forbidden, message))
+}
+
 /// Rejects a client's attempt to send an internal block to further DataNodes. A client that does
 /// not understand striping mistakes a group's DataNodes for a pipeline, and would otherwise leave
 /// an unreadable file.

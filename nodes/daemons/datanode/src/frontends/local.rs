@@ -195,8 +195,8 @@ impl<E: Env> LocalShard<E> {
         token: &BlockToken,
         borrower: &Arc<dyn Borrower>,
     ) -> Result<Loan, Fault> {
-        self.check_token(pool, block, token, Access::Read).await?;
         let shard = self.pools.of(pool);
+        calls::check_short_circuit(shard, &self.caller, pool, block, token).await?;
         let (_counted, store) = (shard.count_stream()?, shard.store()?);
         read::step(
             shard,

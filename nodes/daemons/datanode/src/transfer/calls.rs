@@ -6,7 +6,7 @@ use super::group::converted_length;
 use super::group_checksum::group_checksum;
 use super::reopening::{finalized_stamp, require_writable};
 use super::{copy, recovery};
-use crate::common::tokens::{check_pipeline, require_datanode, require_operator};
+use crate::common::tokens::{check_pipeline, check_read_limit, require_datanode, require_operator};
 use crate::error::fault_of;
 use crate::shard::Shard;
 use crate::shard::notice::Notice;
@@ -77,6 +77,21 @@ pub(crate) async fn call_service<E: Env, T>(
     rx.recv().await.map_err(shutting_down)?
 }
 
+/// Checks that the token allows reading the whole replica, as a file descriptor does.
+pub(crate) async fn check_short_circuit<E: Env>(
+    shard: &Rc<Shard<E>>,
+    caller: &Principal,
+    pool: &BlockPoolId,
+    block: Block,
+    token: &BlockToken,
+) -> Result<(), Fault> {
+    check(shard, caller, pool, block, token, Access::Read).await?;
+    match shard.store()?.get(block.id) {
+        Some(replica) => check_read_limit(token, block.id, replica.bytes_on_disk),
+        None => Ok(()),
+    }
+}
+
 pub(crate) async fn transfer<E: Env>(
     shard: &Rc<Shard<E>>,
     caller: &Principal,
@@ -110,6 +125,7 @@ pub(crate) async fn transfer<E: Env>(
             token,
         } => {
             check(shard, caller, &pool, block, &token, Access::Read).await?;
+            check_read_limit(&token, block.id, block.length)?;
             let checksum = block_checksum(shard, block, kind).await?;
             Ok(Response::Checksum { checksum })
         }
@@ -157,7 +173,7 @@ pub(crate) async fn transfer<E: Env>(
             Ok(Response::Updated { storage })
         }
         Request::OpenLocal { pool, block, token } => {
-            check(shard, caller, &pool, block, &token, Access::Read).await?;
+            check_short_circuit(shard, caller, &pool, block, &token).await?;
             shard.disk_of(block.id).check(DiskHealth::ReadsHang)?;
             let tickets = shard.identity()?.local.ok_or_else(|| {
                 let name = &shard.config.name;

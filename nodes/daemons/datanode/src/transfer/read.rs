@@ -3,7 +3,7 @@
 
 use super::group::{DecodedRead, may_be_converted};
 use crate::common::CounterGuard;
-use crate::common::tokens::require_datanode;
+use crate::common::tokens::{check_read_limit, require_datanode};
 use crate::error::fault_of;
 use crate::shard::{Shard, VolumeDisk, scanner};
 use bytes::Bytes;
@@ -122,6 +122,12 @@ impl<E: Env> BlockRead<E> {
     /// # Errors
     /// Fails if the replica is corrupt or has changed, or if the disk times out.
     pub async fn next(&mut self) -> Result<Option<ReadPart>, Fault> {
+        let (end, chunk) = (self.reply.end, self.reply.bytes_per_checksum);
+        let part = self.next_whole_chunks().await?;
+        Ok(part.map(|part| part.truncated(end, chunk as usize)))
+    }
+
+    async fn next_whole_chunks(&mut self) -> Result<Option<ReadPart>, Fault> {
         let (shard, block) = (&self.shard, self.block);
         let (reader, storage) = match &mut self.reader {
             Reader::Stored(reader, storage) => (reader, *storage),
@@ -265,10 +271,12 @@ pub(crate) async fn open_with<E: Env>(
     // Take a stream slot only after checking the token, so that unauthorized readers do not use up
     // slots.
     let count = shard.count_stream()?;
-    let stored = open_stored(shard, header, policy).await;
-    let (reply, reader) = match stored {
+    let (offset, limit) = (header.offset, hadal_token::read_limit(&header.token));
+    check_read_limit(&header.token, block.id, offset)?;
+    let length = header.length.min(limit - offset);
+    let stored = open_stored(shard, header, length, policy).await;
+    let (mut reply, reader) = match stored {
         Err(fault) if purpose == ReadPurpose::Client => {
-            let (offset, length) = (header.offset, header.length);
             let open = Box::pin(DecodedRead::open_converted(
                 shard, block, offset, length, None,
             ));
@@ -277,7 +285,10 @@ pub(crate) async fn open_with<E: Env>(
         }
         stored => stored?,
     };
-    Ok(BlockRead {
+    let ends_mid_chunk = reply.end > limit;
+    reply.end = reply.end.min(limit);
+    reply.visible_length = reply.visible_length.min(limit);
+    let mut read = BlockRead {
         reply,
         shard: Rc::clone(shard),
         block,
@@ -285,12 +296,18 @@ pub(crate) async fn open_with<E: Env>(
         reader,
         _counted: count,
         _span: span,
-    })
+    };
+    if ends_mid_chunk {
+        // The last chunk needs a new checksum, so it cannot be sent from the page cache.
+        read.forgo_cached_parts();
+    }
+    Ok(read)
 }
 
 async fn open_stored<E: Env>(
     shard: &Rc<Shard<E>>,
     header: &ReadBlock,
+    length: u64,
     policy: CachePolicy,
 ) -> Result<(ReadReply, Reader<E>), Fault> {
     let (store, id) = (shard.store()?, header.block.id);
@@ -310,7 +327,7 @@ async fn open_stored<E: Env>(
     }
     shard.disk_of(id).check(DiskHealth::ReadsHang)?;
     let visible = info.readable_length(header.block.length).unwrap_or(0);
-    let length = header.length.min(visible.saturating_sub(header.offset));
+    let length = length.min(visible.saturating_sub(header.offset));
     let policy = if background_class(header.purpose).is_some() {
         CachePolicy::Never
     } else {

@@ -47,9 +47,15 @@ impl<'a> TokenGrant<'a> {
 }
 
 fn read_token(block: &mut LocatedBlock) -> PendingToken<'_> {
+    // Only DataNodes know the length of an open block, and decoding a group takes whole stripes.
+    let access = if block.under_construction || block.block.id.is_grouped() {
+        Access::Read
+    } else {
+        Access::ReadPrefix(block.block.length)
+    };
     PendingToken {
         block: block.block.id,
-        right: TokenGrant::Use(Access::Read),
+        right: TokenGrant::Use(access),
         token: &mut block.token,
     }
 }
