@@ -254,3 +254,40 @@ fn users_of_a_traversable_directory_keep_their_access_and_their_errors() {
     let added = world.call_as(&bob(), 2, add("/top/dir/secret-dir/open", inodes[3], None));
     assert!(added.unwrap_err().message.contains("DiskSpace quota of"));
 }
+
+#[test]
+fn undo_cursors_reveal_no_names_in_deleted_directories() {
+    let mut world = World::new();
+    for name in 'a'..='h' {
+        world.mkdirs(&format!("/d/gone/secret-{name}/secret"));
+    }
+    world.mkdirs("/elsewhere/z");
+    let [gone, outside] = ["/d/gone", "/elsewhere/z"].map(|it| world.stat(it).unwrap().inode.0);
+    chmod(&mut world, "/d/gone", 0o700);
+    crate::snapshots::take_snapshot(&mut world, "/d", "s");
+    chmod(&mut world, "/d/gone", 0o755);
+    world.ok(delete("/d/gone", true));
+    let listed = world.call_as(&bob(), 2, list("/d/.snapshot/s/gone", "", 0));
+    assert_eq!(listed.unwrap_err().class, FaultClass::AccessDenied);
+
+    let mut next = |cursor: &String| {
+        let request = Request::Convert {
+            path: "/d".into(),
+            policy: None,
+            start_after: cursor.clone(),
+        };
+        match world.call_as(&bob(), 2, request) {
+            Ok(Response::Conversion { page }) => page.next,
+            other => panic!("{other:?}"),
+        }
+    };
+    let cursors = Vec::from_iter(std::iter::successors(Some(String::new()), &mut next).take(20));
+    assert!(!cursors.concat().contains("secret"), "{cursors:?}");
+    assert_eq!(cursors.len(), 5, "17 directories, four to a page");
+
+    // A forged cursor must not show how a guess sorts among the hidden names.
+    let first = next(&format!(":{gone}"));
+    for guess in ["a", "secret-c", "z", &format!("::{outside}")] {
+        assert_eq!(next(&format!(":{gone}/{guess}")), first, "{guess}");
+    }
+}

@@ -13,6 +13,9 @@ use hadal_types::InodeId;
 /// Deleted entries can share a name, so a cursor identifies them by this prefix and their inode ID.
 /// No valid name contains it.
 const DELETED: char = ':';
+/// The entries of a deleted directory get this prefix and their inode ID. Their names are visible
+/// only in snapshots, whose permissions may not allow the caller to list them.
+const HIDDEN: &str = "::";
 
 /// Which entries of each directory to visit.
 #[derive(Clone, Copy)]
@@ -25,6 +28,23 @@ pub(super) enum Scope<'a> {
 
 fn deleted_id(component: &str) -> Option<InodeId> {
     component.strip_prefix(DELETED)?.parse().ok().map(InodeId)
+}
+
+/// Returns whether a component identifies a deleted entry or something below one.
+fn is_id(component: &str) -> bool {
+    component.starts_with(DELETED)
+}
+
+/// Translates a component inside a deleted directory to its ordinary form. Anything but the ID of
+/// an entry yields `None`, so that callers cannot have names of their choice compared with hidden
+/// ones. If the entry has been reclaimed, the directory is therefore visited again.
+fn unhide<'a>(tree: &'a Tree, directory: InodeId, component: &'a str) -> Option<&'a str> {
+    if deleted_id(component).is_some() {
+        return Some(component);
+    }
+    let id = InodeId(component.strip_prefix(HIDDEN)?.parse().ok()?);
+    let name = tree.get(id)?.name();
+    (tree.child_in(directory, name, None)?.id == id).then_some(name)
 }
 
 impl<'a> Scope<'a> {
@@ -63,6 +83,7 @@ impl<'a> Scope<'a> {
         tree: &'a Tree,
         directory: InodeId,
         after: &'a str,
+        hides_names: bool,
     ) -> impl Iterator<Item = (Cow<'a, str>, Option<Entry<'a>>)> {
         let last = deleted_id(after);
         let named = last
@@ -71,7 +92,10 @@ impl<'a> Scope<'a> {
         let named = named
             .into_iter()
             .flatten()
-            .map(|(name, entry)| (name.into(), entry));
+            .map(move |(name, entry)| match entry {
+                Some(it) if hides_names => (format!("{HIDDEN}{}", it.id.0).into(), entry),
+                _ => (name.into(), entry),
+            });
         let from = InodeId(last.map_or(0, |id| id.0.saturating_add(1)));
         let deleted = self.deleted(tree, directory, from);
         named.chain(deleted.map(|it| (format!("{DELETED}{}", it.id.0).into(), Some(it))))
@@ -106,18 +130,22 @@ impl FilePage {
             return Ok(page);
         }
         // For each directory on the current path: the last name visited, and the remaining entries.
-        let mut levels = Vec::new();
+        let mut levels: Vec<(Cow<'_, str>, _)> = Vec::new();
         let (mut cursor, mut directory) = (names(start_after), Some(top));
         loop {
             while let Some(entry) = directory.take()
                 && can_descend(&levels)
                 && include(entry)?
             {
-                let name = cursor.next();
-                let after = name.unwrap_or("");
+                let hides_names = levels.last().is_some_and(|(it, _)| is_id(it));
+                let component = cursor.next();
+                let name = match component {
+                    Some(it) if hides_names => unhide(tree, entry.id, it),
+                    _ => component,
+                };
                 levels.push((
-                    Cow::from(after),
-                    scope.children_after(tree, entry.id, after),
+                    Cow::from(component.unwrap_or("")),
+                    scope.children_after(tree, entry.id, name.unwrap_or(""), hides_names),
                 ));
                 let child = name.and_then(|name| scope.child(tree, entry.id, name));
                 directory = child.filter(|it| it.inode.is_dir());
@@ -152,8 +180,13 @@ impl FilePage {
 
 /// Renames can put files beyond the reach of any valid path. Leaving them out bounds the cursor.
 fn can_descend<T>(levels: &[(Cow<'_, str>, T)]) -> bool {
-    let lengths = levels
-        .iter()
-        .map(|(name, _)| 1 + name.encode_utf16().count());
+    // An ID counts as the shortest name, so that it cannot put a valid path out of reach.
+    let lengths = levels.iter().map(|(name, _)| {
+        if is_id(name) {
+            2
+        } else {
+            1 + name.encode_utf16().count()
+        }
+    });
     levels.len() < PATH_DEPTH_MAX && lengths.sum::<usize>() < PATH_LEN_MAX
 }
