@@ -3,6 +3,7 @@
 
 mod fair_queue;
 mod health;
+mod key_probe;
 
 use crate::error::AuthError;
 use crate::principal::Principal;
@@ -104,17 +105,19 @@ impl Acceptor {
         Ok(Self { logins, wake })
     }
 
-    /// Starts a thread that checks the keytab and the replay cache for [`Self::problem`].
+    /// Starts threads that check the keytab, its keys and the replay cache for [`Self::problem`].
     ///
     /// # Errors
-    /// Fails if the thread cannot be started.
+    /// Fails if a thread cannot be started.
     pub fn watch(&self) -> Result<(), AuthError> {
-        let logins = Arc::downgrade(&self.logins);
-        let thread = std::thread::Builder::new().name("kerberos watch".into());
-        let spawned = thread.spawn(move || health::watch(&logins));
-        spawned
-            .map(drop)
-            .map_err(|error| AuthError::Thread(error.kind()))
+        // A slow KDC must not delay the checks of the files.
+        for watch in [health::watch, key_probe::watch] {
+            let logins = Arc::downgrade(&self.logins);
+            let thread = std::thread::Builder::new().name("kerberos watch".into());
+            let spawned = thread.spawn(move || watch(&logins));
+            spawned.map_err(|error| AuthError::Thread(error.kind()))?;
+        }
+        Ok(())
     }
 
     /// Returns why even valid tickets would be refused, if they would. Does not block.

@@ -24,6 +24,8 @@ pub(crate) const FULL_PROTECTION: u32 = 2 | 4 | 8 | 16 | 32;
 pub(crate) const CACHE_NOT_FOUND: i32 = -1_765_328_243;
 pub(crate) const CACHE_FILE_NOT_FOUND: i32 = -1_765_328_189;
 pub(crate) const KEYTAB_END: i32 = -1_765_328_202;
+pub(crate) const PREAUTH_FAILED: i32 = -1_765_328_360;
+pub(crate) const BAD_INTEGRITY: i32 = -1_765_328_353;
 
 pub(crate) const KERBEROS: Oid = Oid::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
 pub(crate) const SPNEGO: Oid = Oid::new(b"\x2b\x06\x01\x05\x05\x02");
@@ -106,6 +108,11 @@ pub(crate) struct KeytabEntry {
     key: *mut u8,
 }
 
+/// Room for a `krb5_creds`, which takes 120 bytes on 64-bit hosts. Hadal reads none of its fields.
+#[repr(C)]
+#[derive(Default)]
+pub(crate) struct Credentials([u64; 16]);
+
 macro_rules! functions {
     ($($name:ident($($argument:ident: $Type:ty),*) $(-> $Result:ty)?;)+) => {
         /// The library's functions.
@@ -163,6 +170,10 @@ functions! {
         inner_name: *const c_char, default: *const c_char, value: &mut *mut c_char) -> c_long;
     profile_release_string(value: *mut c_char);
     profile_release(profile: Handle);
+    krb5_get_init_creds_keytab(context: Handle, credentials: &mut Credentials, client: Handle,
+        keytab: Handle, start_s: i32, service: *const c_char, options: Handle) -> i32;
+    krb5_free_cred_contents(context: Handle, credentials: &mut Credentials);
+    krb5_parse_name(context: Handle, name: *const c_char, principal: &mut Handle) -> i32;
     krb5_unparse_name(context: Handle, principal: Handle, name: &mut *mut c_char) -> i32;
     krb5_free_unparsed_name(context: Handle, name: *mut c_char);
     krb5_free_principal(context: Handle, principal: Handle);

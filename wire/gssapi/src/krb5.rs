@@ -1,7 +1,7 @@
 //! The Kerberos configuration, ticket cache and keytab contents, which GSSAPI does not expose.
 
 use crate::Error;
-use crate::ffi::{self, Api, Handle, KeytabEntry, api};
+use crate::ffi::{self, Api, Credentials, Handle, KeytabEntry, api};
 use crate::handles::c_path;
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char};
@@ -150,6 +150,40 @@ pub fn has_cache() -> Result<bool, Error> {
     };
     match code {
         ffi::CACHE_NOT_FOUND | ffi::CACHE_FILE_NOT_FOUND => Ok(false),
+        _ => session.check(code).map(|()| true),
+    }
+}
+
+/// Returns whether the keytab's newest key for `principal` is the one that the KDC has. This logs
+/// in and discards the ticket, so a wrong key can count toward an account lockout.
+///
+/// # Errors
+/// Fails if the attempt says nothing about the key, as when no KDC answers within the library's
+/// timeout or the principal may not log in.
+pub fn is_key_current(path: &Path, principal: &str) -> Result<bool, Error> {
+    let (session, location) = (Session::open("test the key")?, c_path("FILE:", path)?);
+    let name =
+        CString::new(principal).map_err(|it| Error::failed(session.action, it.to_string()))?;
+    let (api, context) = (session.api, session.raw);
+    let (mut client, mut keytab, mut ticket) = (null_mut(), null_mut(), Credentials::default());
+    // SAFETY: Each object is used only if the call that creates it succeeds, and is freed once. The
+    // service and the options may be null.
+    let code = unsafe {
+        session.check((api.krb5_parse_name)(context, name.as_ptr(), &mut client))?;
+        let mut code = (api.krb5_kt_resolve)(context, location.as_ptr(), &mut keytab);
+        if code == 0 {
+            let log_in = api.krb5_get_init_creds_keytab;
+            code = log_in(context, &mut ticket, client, keytab, 0, null(), null_mut());
+            (api.krb5_kt_close)(context, keytab);
+        }
+        if code == 0 {
+            (api.krb5_free_cred_contents)(context, &mut ticket);
+        }
+        (api.krb5_free_principal)(context, client);
+        code
+    };
+    match code {
+        ffi::PREAUTH_FAILED | ffi::BAD_INTEGRITY => Ok(false),
         _ => session.check(code).map(|()| true),
     }
 }

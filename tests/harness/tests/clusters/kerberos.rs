@@ -68,6 +68,14 @@ fn namenode_is_healthy_only_while_it_can_accept_logins() {
 
 #[test]
 #[ignore = "needs the MIT KDC and curl"]
+fn namenode_is_unhealthy_while_its_key_is_outdated() {
+    let target = Target::start(1, &[]);
+    keytab::outdated_key(&target);
+    keytab::inconclusive_answers(&target);
+}
+
+#[test]
+#[ignore = "needs the MIT KDC and curl"]
 fn tokens_and_cancellations_survive_failover_and_restart() {
     let mut target = Target::start(2, &[("HADAL_SECURITY__TOKEN_KEY_INTERVAL", "1ms")]);
     tokens::failover_and_restart(&mut target);

@@ -6,7 +6,7 @@ use hadal_gssapi::check_replay_cache;
 use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// No token makes the library compute for this long, so it must be waiting for a file.
 const STUCK_AFTER: Duration = Duration::from_secs(15);
 
@@ -16,6 +16,7 @@ pub(super) struct Health(Mutex<Findings>);
 #[derive(Default)]
 struct Findings {
     failure: Option<String>,
+    key_problem: Option<String>,
     /// When each unfinished library call began.
     calls: Vec<Instant>,
 }
@@ -36,12 +37,16 @@ impl Health {
         result
     }
 
+    pub(super) fn set_key_problem(&self, problem: Option<String>) {
+        self.findings().key_problem = problem;
+    }
+
     pub(super) fn problem(&self) -> Option<String> {
         let findings = self.findings();
         if findings.calls.iter().any(|it| it.elapsed() >= STUCK_AFTER) {
             return Some("access to the keytab or the replay cache is stuck".into());
         }
-        findings.failure.clone()
+        findings.failure.clone().or(findings.key_problem.clone())
     }
 }
 

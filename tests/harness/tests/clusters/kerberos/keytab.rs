@@ -6,6 +6,7 @@ use super::tickets::{HTTP, NAMENODE};
 use super::web;
 use harness::{WAIT_LIMIT, eventually};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 pub(super) fn path(target: &Target) -> PathBuf {
     target.cluster.root().join("keytabs/hadal.keytab")
@@ -41,4 +42,50 @@ pub(super) fn missing_file(target: &Target, file: &Path) {
         });
         assert_eq!(target.alice().is_ok(), works);
     }
+}
+
+fn kadmin(target: &Target, request: &str) {
+    let root = target.cluster.root().display().to_string();
+    let script = format!("cd '{root}'; ./kadmin {request}");
+    target.cluster.script(&script).ok();
+}
+
+fn wait_for_health(target: &Target, expected: bool) {
+    eventually("the health check follows the key", WAIT_LIMIT, || {
+        (web::is_healthy(target) == expected)
+            .then_some(())
+            .ok_or(format!("healthy should be {expected}"))
+    });
+}
+
+/// The library reports a wrong key differently with and without preauthentication.
+pub(super) fn outdated_key(target: &Target) {
+    for (service, flag) in [(NAMENODE, "+requires_preauth"), (HTTP, "-requires_preauth")] {
+        kadmin(target, &format!("modprinc {flag} {service}"));
+        kadmin(target, &format!("cpw -randkey {service}"));
+        wait_for_health(target, false);
+        let export = format!("ktadd -norandkey -k keytabs/hadal.keytab {service}");
+        kadmin(target, &export);
+        wait_for_health(target, true);
+    }
+}
+
+/// Anyone who can reach the KDC can lock a principal out by guessing passwords.
+pub(super) fn inconclusive_answers(target: &Target) {
+    let provoke = |cause: &str| {
+        let logged = target.cluster.log(&target.active).len();
+        let keytab = std::fs::File::open(path(target)).unwrap();
+        keytab.set_modified(SystemTime::now()).unwrap();
+        eventually("the NameNode asks the KDC", WAIT_LIMIT, || {
+            let text = target.cluster.log(&target.active).split_off(logged);
+            text.contains(cause).then_some(()).ok_or(text)
+        });
+        assert!(web::is_healthy(target), "{cause}");
+        target.alice().unwrap();
+    };
+    // The KDC answers as it does during a lockout.
+    kadmin(target, &format!("modprinc -allow_tix {NAMENODE}"));
+    provoke("credentials have been revoked");
+    target.cluster.kill_node("kdc");
+    provoke("Cannot contact any KDC");
 }
