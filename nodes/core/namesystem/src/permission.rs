@@ -130,7 +130,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    fn require(
+    pub(crate) fn require(
         &self,
         inode: InodeRef<'_>,
         access: u16,

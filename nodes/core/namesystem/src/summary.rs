@@ -8,7 +8,7 @@ use crate::path::Resolved;
 use crate::permission::{Checker, EXECUTE, READ};
 use crate::snapshot::Snapshot;
 use crate::striping::stored_bytes;
-use crate::tree::Entry;
+use crate::tree::{Entry, Tree};
 use crate::usage::{Amount, Usage};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -36,7 +36,8 @@ struct Cursor {
 
 /// A content summary in progress.
 pub(crate) struct SummaryWalk {
-    kind: SummaryKind,
+    /// What counts toward the directory's quota, if the answer is to report that instead of `usage`.
+    charged: Option<Usage>,
     snapshot: Option<Snapshot>,
     usage: Usage,
     quota: Quota,
@@ -51,18 +52,28 @@ impl SummaryWalk {
         path: &Resolved<'_>,
         kind: SummaryKind,
     ) -> Result<Self, Fault> {
-        let (top, policy) = (path.last(), path.storage_policy());
-        let mut quota = top.inode.extras().quota_or_unlimited();
-        if path.is_root() {
+        let (tree, top) = (checker.tree, path.last());
+        // HDFS copies only the top directory of a snapshot. The others report their current quota,
+        // and what currently counts toward it.
+        let is_copy = path.snapshot().is_some_and(|it| it.directory == top.id);
+        let inode = if is_copy {
+            top.inode
+        } else {
+            tree.expect_inode(top.id)
+        };
+        let mut quota = inode.extras().quota_or_unlimited();
+        if top.id == InodeId::ROOT {
             // HDFS gives the root an effectively unlimited quota, which `count -q` displays.
             quota.names.get_or_insert(i64::MAX as u64);
         }
-        let usage = match path.snapshot() {
-            None => checker.tree.flushed_usage(top.id).under(policy),
-            Some(_) => Usage::default(),
+        let current = || tree.flushed_usage(top.id).under(path.storage_policy());
+        let (usage, policy) = match path.snapshot() {
+            None => (current(), None),
+            Some(_) => (Usage::default(), reported_policy(tree, top.id)),
         };
+        let reads_counter = kind == SummaryKind::QuotaUsage && quota != Quota::default();
         let mut walk = Self {
-            kind,
+            charged: (reads_counter && !is_copy).then(current),
             snapshot: path.snapshot().cloned(),
             usage,
             quota,
@@ -111,12 +122,13 @@ impl SummaryWalk {
     }
 
     fn summary(&self) -> ContentSummary {
-        let (total, retained) = (self.usage.total(), self.usage.retained);
+        let usage = self.charged.unwrap_or(self.usage);
+        let (total, retained) = (usage.total(), usage.retained);
         // HDFS reports what it charges per storage type only when it reads a quota's own counter.
-        let typed = if self.kind == SummaryKind::QuotaUsage && self.quota != Quota::default() {
+        let typed = if self.charged.is_some() {
             total
         } else {
-            total - self.usage.surplus
+            total - usage.surplus
         };
         let of_type = |storage_type| TypeUsage {
             storage_type,
@@ -142,6 +154,16 @@ impl SummaryWalk {
     }
 }
 
+/// Returns the policy at an inode's current location. An inode that was moved and then deleted
+/// inherits none.
+fn reported_policy(tree: &Tree, id: InodeId) -> Option<StoragePolicy> {
+    if !tree.has_storage_policies() {
+        return None;
+    }
+    tree.self_and_payers(id)
+        .find_map(|it| tree.expect_inode(it).extras().storage_policy)
+}
+
 /// Checks one inode, and adds it to `usage` if it is in a snapshot. Returns a cursor if the walk has
 /// to visit the inode's entries.
 fn visit(
@@ -154,7 +176,11 @@ fn visit(
     let total = &mut usage.live;
     // As in HDFS, the figures per type follow the current policy and replication factor.
     let current = snapshot.map_or(entry.inode, |_| checker.tree.expect_inode(entry.id));
-    let policy = current.extras().storage_policy.or(inherited);
+    let policy = if snapshot.is_some() && checker.tree.has_former_entries(entry.id) {
+        reported_policy(checker.tree, entry.id)
+    } else {
+        current.extras().storage_policy.or(inherited)
+    };
     if let Some(file) = entry.inode.file() {
         if snapshot.is_some() {
             let length = file.blocks.length();

@@ -22,8 +22,8 @@ pub(crate) struct Usage {
     pub(crate) live: Amount,
     /// The inodes that have been moved away or deleted, but that snapshots still show here.
     pub(crate) retained: Amount,
-    /// The part of the total by which replicated files exceed their current length times their
-    /// current replication factor: space reserved for writers, or kept for earlier versions.
+    /// The part of the total that content summaries leave out of their figures per storage type:
+    /// space reserved for writers, kept for earlier versions, or cut off from its storage policy.
     pub(crate) surplus: Amount,
     /// The work needed to recount the subtree: the number of inodes, blocks and former entries.
     weight: u64,
@@ -38,14 +38,6 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn of_former_entry(charge: Amount) -> Self {
-        Self {
-            retained: charge,
-            weight: 1,
-            ..Self::default()
-        }
-    }
-
     pub(crate) fn total(&self) -> Amount {
         self.live + self.retained
     }

@@ -311,6 +311,16 @@ impl Namesystem {
             let state = format!("{path}/{SNAPSHOT_DIR}/{name}");
             self.checker(caller)
                 .resolve_for(&state, Intent::Read, Access::target(READ))?;
+            // For the current state, HDFS's RPC applies the mode in the newest snapshot.
+            if name.is_empty()
+                && !checker.is_exempt()
+                && let Ok(id) = require_snapshot_dir(&resolved)
+                && let Some(newest) = tree.newest_containing(id).filter(|it| it.directory == id)
+            {
+                checker.require(tree.inode_in(id, Some(newest)), EXECUTE, || {
+                    resolved.to_string()
+                })?;
+            }
         }
         // HDFS looks for the snapshottable directory before it reports a missing target.
         let nearest = match resolved.target().or(resolved.parent()) {

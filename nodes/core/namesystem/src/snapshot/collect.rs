@@ -13,7 +13,7 @@
 use super::{FormerEntry, Snapshot, SnapshotId, Sweep};
 use crate::effect::{Cleanup, Effect};
 use crate::tree::{Entry, NO_PARENT, Tree};
-use crate::usage::{Amount, Usage};
+use crate::usage::Amount;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::{InodeId, Planted};
@@ -37,7 +37,7 @@ impl Tree {
     pub(crate) fn retain(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) {
         self.snapshots.set_arrived_after(id, None);
         self.set_parent(id, NO_PARENT);
-        self.snapshots.set_retained(id, NO_PARENT, true);
+        self.recharge_entries(id, |it| it.set_retained(id, NO_PARENT, true));
         self.assign_to_former_parent(id, cleanup);
         if self.expect_inode(id).is_dir() {
             let sweep = Sweep {
@@ -64,7 +64,7 @@ impl Tree {
     /// Charges a retained subtree to the directory that contains it in its newest snapshot. Returns
     /// `false` if that directory has since been moved into the subtree and not yet swept out.
     fn assign_to_former_parent(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) -> bool {
-        let FormerEntry { parent, charge, .. } = *self.newest_entry(id);
+        let parent = self.newest_entry(id).parent;
         let parent_of = |at: &InodeId| Some(InodeId(self.inode(at.0)?.parent()));
         if core::iter::successors(Some(parent), parent_of).any(|at| at == id) {
             return false;
@@ -75,13 +75,11 @@ impl Tree {
         self.set_parent(id, parent);
         cleanup.effects.push(Effect::Reparented { inode: id });
         if !cleanup.keeps_charges {
-            self.snapshots.update(id, |past| {
-                past.entries.last_mut().expect("read above").charge = Amount::default();
+            self.recharge_entries(id, |snapshots| {
+                snapshots.update(id, |past| {
+                    past.entries.last_mut().expect("read above").charge = Amount::default();
+                });
             });
-            self.charge(
-                parent,
-                Usage::of_former_entry(Amount::default()) - Usage::of_former_entry(charge),
-            );
         }
         self.charge(parent, self.share_of_parent(id, usage));
         true
@@ -93,7 +91,7 @@ impl Tree {
         let parent = InodeId(self.expect_inode(id).parent());
         self.charge(parent, -self.share_of_parent(id, usage));
         self.set_parent(id, NO_PARENT);
-        self.snapshots.set_retained(id, parent, false);
+        self.recharge_entries(id, |it| it.set_retained(id, parent, false));
         self.snapshots.sweeps.remove_mut(&id);
     }
 
@@ -179,7 +177,7 @@ impl Tree {
                     self.snapshots
                         .add_entry(id, FormerEntry { holder, ..entry });
                 }
-                None => self.charge(entry.parent, -Usage::of_former_entry(entry.charge)),
+                None => self.charge(entry.parent, -self.entry_usage(id, entry.charge)),
             }
         }
         if loses_newest_entry {

@@ -161,7 +161,11 @@ impl<'a> Diff<'a> {
         if let Some(new) = new.filter(|_| !has_stayed) {
             page.visits += tree.cost_with_ancestors(new.id);
             if !self.is_reported_as_renamed(new.id) {
-                self.require(new.id, self.later, READ)?;
+                // HDFS's RPC checks only snapshots. The caller may list the parent, so the name is
+                // no secret.
+                if self.later.is_some() {
+                    self.require(new.id, self.later, READ)?;
+                }
                 page.report(DiffChange::Created, directory, new);
             }
         }

@@ -4,7 +4,7 @@ use super::{FormerEntry, RetainedBlock, SnapshotId, Version};
 use crate::effect::Effect;
 use crate::inode_page::SavedInode;
 use crate::tree::Tree;
-use crate::usage::{Amount, Usage};
+use crate::usage::Amount;
 use alloc::vec::Vec;
 use hadal_types::{Block, InodeId, Planted};
 
@@ -33,7 +33,7 @@ impl Tree {
                 name: current.name().into(),
                 charge,
             };
-            self.charge(entry.parent, Usage::of_former_entry(charge));
+            self.charge(entry.parent, self.entry_usage(id, charge));
             self.snapshots.add_entry(id, entry);
         }
         self.snapshots.set_arrived_after(id, None);

@@ -219,8 +219,8 @@ impl Tree {
         }
         let enter = |directory: InodeId| {
             let former = self.snapshots.former_entries(directory, "");
-            let sum = former.fold(Usage::default(), |sum, (_, it)| {
-                sum + Usage::of_former_entry(it.charge)
+            let sum = former.fold(Usage::default(), |sum, (id, it)| {
+                sum + self.entry_usage(id, it.charge)
             });
             let children = self.child_ids_after(self.expect_inode(directory), "");
             (

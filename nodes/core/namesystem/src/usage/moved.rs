@@ -9,7 +9,7 @@
 use super::{Amount, Usage};
 use crate::effect::Effect;
 use crate::namesystem::Namesystem;
-use crate::snapshot::{Snapshot, SnapshotId};
+use crate::snapshot::{Snapshot, SnapshotId, Snapshots};
 use crate::state::State;
 use crate::striping::stored_bytes;
 use crate::tree::Tree;
@@ -134,6 +134,47 @@ impl MoveCount {
 }
 
 impl Tree {
+    /// Returns what one of an inode's former entries adds to the usage of its directory.
+    pub(crate) fn entry_usage(&self, id: InodeId, charge: Amount) -> Usage {
+        let mut usage = Usage {
+            retained: charge,
+            weight: 1,
+            ..Usage::default()
+        };
+        // In HDFS, an inode that was moved and then deleted has no parent. It still counts toward
+        // type quotas, but inherits no policy in a content summary.
+        if self.snapshots.has_fixed_charge(id) {
+            usage.surplus = Amount {
+                first_replicas: charge.first_replicas,
+                other_replicas: charge.other_replicas,
+                members: charge.members,
+                ..Amount::default()
+            };
+        }
+        usage
+    }
+
+    /// Makes a change that may affect the [usage](Self::entry_usage) of all of an inode's entries.
+    pub(crate) fn recharge_entries(&mut self, id: InodeId, change: impl FnOnce(&mut Snapshots)) {
+        let usages = |tree: &Self| -> Vec<_> {
+            let entries = tree
+                .snapshots
+                .past(id)
+                .into_iter()
+                .flat_map(|it| &it.entries);
+            entries
+                .map(|it| (it.parent, tree.entry_usage(id, it.charge)))
+                .collect()
+        };
+        let before = usages(self);
+        change(&mut self.snapshots);
+        for ((parent, old), (_, new)) in before.into_iter().zip(usages(self)) {
+            if new != old {
+                self.charge(parent, new - old);
+            }
+        }
+    }
+
     /// Returns the position and the charge of a former entry, if it exists and has a charge.
     fn charged_entry(&self, (holder, id): EntryKey) -> Option<(usize, Amount)> {
         let entries = &self.snapshots.past(id)?.entries;
@@ -174,7 +215,7 @@ impl Tree {
         self.snapshots.set_charge(id, at, new);
         self.charge(
             parent,
-            Usage::of_former_entry(new) - Usage::of_former_entry(old),
+            self.entry_usage(id, new) - self.entry_usage(id, old),
         );
     }
 }

@@ -343,11 +343,7 @@ fn content_summary_counts_only_current_contents_per_storage_type() {
     world.ok(truncate("/q/f", BLOCK));
     world.ok(set_replication("/q/f", 2));
     let reported = |world: &mut World| {
-        let response = world.ok(Request::GetQuotaUsage { path: "/q".into() });
-        let Response::ContentSummary { summary: usage } = response else {
-            panic!("{response:?}");
-        };
-        [summary(world, "/q"), usage].map(|it| it.types.iter().map(|it| it.consumed).sum::<u64>())
+        [summary(world, "/q"), quota_usage(world, "/q")].map(|it| typed_bytes(&it))
     };
     assert_eq!(reported(&mut world), [2 * BLOCK; 2]);
     world.ok(type_quota("/q", StorageType::Ssd, 6 * BLOCK));
@@ -395,4 +391,70 @@ fn finished_block_cannot_grow_after_its_successor_is_abandoned() {
     });
     world.ok(space_quota("/q", 3));
     world.fails(complete("/q/f", inode, Some(with_length(first, BLOCK))));
+}
+
+fn quota_usage(world: &mut World, path: &str) -> ContentSummary {
+    match world.ok(Request::GetQuotaUsage { path: path.into() }) {
+        Response::ContentSummary { summary } => summary,
+        other => panic!("expected a content summary, got {other:?}"),
+    }
+}
+
+fn typed_bytes(summary: &ContentSummary) -> u64 {
+    summary.types.iter().map(|it| it.consumed).sum()
+}
+
+#[test]
+fn moved_and_deleted_file_inherits_no_policy_in_summaries_but_still_uses_quota() {
+    for removal in [delete("/q/g", false), rename("/empty", "/q/g", true)] {
+        let (mut world, mut nodes) = cluster();
+        written(&mut world, &mut nodes, "/q/d/f", &[BLOCK]);
+        world.touch("/empty");
+        world.ok(set_policy("/q", "ALL_SSD"));
+        world.ok(type_quota("/q", StorageType::Ssd, 9 * BLOCK));
+        take_snapshot(&mut world, "/q", "s");
+        world.ok(rename("/q/d/f", "/q/f", false));
+        take_snapshot(&mut world, "/q", "t");
+        world.ok(rename("/q/f", "/q/g", false));
+        world.ok(removal);
+        for path in ["/q", "/q/d", "/q/.snapshot/s", "/q/.snapshot/s/d/f"] {
+            assert_eq!(typed_bytes(&summary(&mut world, path)), 0, "{path}");
+        }
+        assert_eq!(typed_bytes(&quota_usage(&mut world, "/q")), 6 * BLOCK);
+        for name in ["t", "s"] {
+            world.ok(delete_snapshot("/q", name));
+            world.advance(1_000);
+            assert_eq!(typed_bytes(&summary(&mut world, "/q")), 0);
+            world.ns.view().verify().unwrap();
+        }
+    }
+}
+
+#[test]
+fn summary_of_a_snapshot_uses_the_policy_at_a_moved_files_new_location() {
+    let (mut world, mut nodes) = cluster();
+    written(&mut world, &mut nodes, "/q/f", &[BLOCK]);
+    world.ok(set_policy("/q", "ALL_SSD"));
+    take_snapshot(&mut world, "/q", "s");
+    world.ok(rename("/q/f", "/f", false));
+    assert_eq!(typed_bytes(&summary(&mut world, "/q/.snapshot/s")), 0);
+}
+
+#[test]
+fn subdirectory_in_a_snapshot_reports_its_current_quota() {
+    let mut world = World::new();
+    world.touch("/q/d/old");
+    take_snapshot(&mut world, "/q", "s");
+    world.touch("/q/d/new");
+    let reported = |world: &mut World, path| {
+        [summary(world, path), quota_usage(world, path)].map(|it| (it.quota, it.files))
+    };
+    assert_eq!(reported(&mut world, "/q/.snapshot/s/d"), [(None, 1); 2]);
+    world.ok(name_quota("/q", 9));
+    world.ok(name_quota("/q/d", 5));
+    assert_eq!(
+        reported(&mut world, "/q/.snapshot/s/d"),
+        [(Some(5), 1), (Some(5), 2)]
+    );
+    assert_eq!(reported(&mut world, "/q/.snapshot/s"), [(None, 1); 2]);
 }

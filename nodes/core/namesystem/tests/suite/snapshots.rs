@@ -362,3 +362,44 @@ fn deleted_file_cannot_be_completed_while_a_snapshot_has_it() {
     let (class, _) = world.fails(complete("/d/f", inode, None));
     assert_eq!(class, FaultClass::NotFound);
 }
+
+#[test]
+fn diff_with_the_current_state_names_a_new_private_directory_but_not_its_contents() {
+    let mut world = World::new();
+    world.touch("/d/f");
+    take_snapshot(&mut world, "/d", "s");
+    world.touch("/d/private/secret");
+    world.ok(Request::SetPermission {
+        path: "/d/private".into(),
+        permission: 0o700,
+    });
+    let alice = Caller::user("alice", &[]);
+    let report = format!("{:?}", world.call_as(&alice, 2, diff("/d", "s")).unwrap());
+    assert!(
+        report.contains("private") && !report.contains("secret"),
+        "{report}"
+    );
+
+    world.ok(rename("/d/f", "/d/private/secret", true));
+    let fault = world.call_as(&alice, 2, diff("/d", "s")).unwrap_err();
+    assert_eq!(fault.class, FaultClass::AccessDenied);
+    assert!(!fault.message.contains("secret"), "{fault}");
+}
+
+#[test]
+fn diff_with_the_current_state_requires_access_to_the_newest_snapshot() {
+    let mut world = World::new();
+    world.mkdirs("/d");
+    let chmod = |permission| Request::SetPermission {
+        path: "/d".into(),
+        permission,
+    };
+    world.ok(chmod(0o700));
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(chmod(0o755));
+    let alice = Caller::user("alice", &[]);
+    let fault = world.call_as(&alice, 2, diff("/d", "")).unwrap_err();
+    assert_eq!(fault.class, FaultClass::AccessDenied);
+    take_snapshot(&mut world, "/d", "t");
+    world.call_as(&alice, 2, diff("/d", "")).unwrap();
+}
