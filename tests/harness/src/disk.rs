@@ -3,6 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// Returns whether this process may mount file systems, which even root may not in most containers.
+/// If not, reports the current test as skipped.
+#[must_use]
+pub fn may_mount() -> bool {
+    let probe = Command::new("unshare")
+        .args(["--mount", "mount", "-t", "tmpfs", "tmpfs", "/tmp"])
+        .output();
+    let may_mount = probe.is_ok_and(|output| output.status.success());
+    if !may_mount {
+        crate::report_skipped("mounting a file system requires root");
+    }
+    may_mount
+}
+
 /// An in-memory file system of a few MiB that is unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);

@@ -24,7 +24,7 @@ pub use binary::{example, hadal, without_settings};
 pub use client::{TestClient, refusal};
 pub use cluster::TestCluster;
 pub use daemon::daemon;
-pub use disk::{ReadOnly, SmallDisk};
+pub use disk::{ReadOnly, SmallDisk, may_mount};
 pub use frozen_thread::FrozenThread;
 pub use load::{CALLERS, Load, WARMUP_CHANGES};
 pub use output::{Output, run};
@@ -68,4 +68,15 @@ pub fn eventually<T>(
             Err(_) => std::thread::sleep(POLL),
         }
     }
+}
+
+/// Reports that the current test cannot run on this machine.
+pub fn report_skipped(reason: &str) {
+    let thread = std::thread::current();
+    let line = format!("SKIPPED {}: {reason}\n", thread.name().unwrap_or("a test"));
+    // The test harness would hide the output of `eprintln!`.
+    drop(std::io::Write::write_all(
+        &mut std::io::stderr(),
+        line.as_bytes(),
+    ));
 }

@@ -264,6 +264,9 @@ fn directory_from_another_cluster_is_rejected() {
 /// directory. `doctor` also reports the problem.
 #[test]
 fn read_only_directory_is_named_in_the_error() {
+    if !harness::may_mount() {
+        return;
+    }
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();

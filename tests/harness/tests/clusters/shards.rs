@@ -142,7 +142,7 @@ fn stuck_shard_is_logged_and_triggers_a_failover() {
     };
     let (active, _) = roles.settled();
     if freeze(&active, "hadal", &active).is_none() {
-        return eprintln!("NOT tested: this user is not allowed to stop threads with ptrace");
+        return harness::report_skipped("this user is not allowed to stop threads with ptrace");
     }
     assert_eq!(roles.settled().0, active);
     for thread in ["net1", "journal"] {
