@@ -1,12 +1,11 @@
-//! Directory operations. They are rare and run on tokio's blocking threads, so that a large or
+//! Directory operations. They are rare and run on the disk's worker threads, so that a large or
 //! uncached directory does not stall the shard.
 
-use crate::Cores;
+use crate::workers::{DiskWorkers, reading};
 use futures_util::stream::{self, TryStreamExt};
 use hadal_env::{DirEntry, DiskError, DiskOp};
 use std::fs;
 use std::io;
-use std::panic::resume_unwind;
 use std::path::Path;
 use std::pin::pin;
 
@@ -15,18 +14,6 @@ const BATCH_SIZE: usize = 2048;
 /// The number of batches whose lengths are looked up concurrently. These lookups take most of the
 /// time that a DataNode needs to restart.
 const CONCURRENT_BATCHES: usize = 4;
-
-/// Runs `work` on a blocking thread. If it panics, the panic is propagated to the caller.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let unpinned = move || {
-        Cores.unpin_thread();
-        work()
-    };
-    match tokio::task::spawn_blocking(unpinned).await {
-        Ok(value) => value,
-        Err(error) => resume_unwind(error.into_panic()),
-    }
-}
 
 /// Creates any missing directories in `path` and syncs the parent of every component. This includes
 /// components that already exist, because a process may have created them and then crashed before
@@ -78,15 +65,15 @@ pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
 
 /// Visits a directory's entries, holding only a few batches in memory.
 pub(crate) async fn visit_entries(path: &Path, mut visit: impl FnMut(DirEntry)) -> io::Result<()> {
-    let path = path.to_owned();
-    let dir = blocking(move || fs::read_dir(path)).await?;
+    let workers = &DiskWorkers::of(path).reads;
+    let dir = reading(path, |path| fs::read_dir(path)).await?;
     let batches = stream::try_unfold(dir, |mut dir| {
-        blocking(move || {
+        workers.run(move || {
             let batch: Vec<_> = dir.by_ref().take(BATCH_SIZE).collect();
             io::Result::Ok((!batch.is_empty()).then_some((batch, dir)))
         })
     });
-    let batches = batches.map_ok(|batch| blocking(move || stat_entries(batch)));
+    let batches = batches.map_ok(|batch| workers.run(move || stat_entries(batch)));
     let mut batches = pin!(batches.try_buffered(CONCURRENT_BATCHES));
     while let Some(batch) = batches.try_next().await? {
         batch.into_iter().for_each(&mut visit);

@@ -1,38 +1,45 @@
 //! A shard's disk implementation.
 
-use crate::directory::{blocking, create_all, list, visit_entries};
+use crate::descriptor::{self, Descriptor};
+use crate::directory::{create_all, list, visit_entries};
 use crate::page_cache;
-use crate::ring::submitted;
-use crate::{Pool, ShardBuf, ShardFile};
+use crate::workers::{reading, writing};
+use crate::{IoBackend, Pool, ShardBuf, ShardFile};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
 use nix::fcntl::{Flock, FlockArg};
 use rustix::fs::{Advice, OFlags, fadvise};
 use std::future::Future;
 use std::io;
 use std::marker::PhantomData;
-use std::os::unix::fs::OpenOptionsExt;
-use std::panic::resume_unwind;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Accesses local files, mostly through the shard's io_uring. It can be used only on the shard's
-/// thread.
+/// Accesses local files. It can be used only on the shard's thread.
 ///
-/// Open, rename, unlink, read and write operations use the ring, unless the kernel can serve them
-/// from its caches. Truncation, locking, directory operations and queries for existence or free
-/// space run on blocking threads. The length of an open file comes from an ordinary system call.
+/// Open, rename, unlink, read, write and sync operations use the shard's [`IoBackend`], unless the
+/// kernel can serve them from its caches. Truncation, locking, directory operations and queries for
+/// existence or free space always run on the disk's threads (see [`crate::register_disk`]). The
+/// length of an open file comes from an ordinary system call.
 #[derive(Clone, Debug)]
 pub struct ShardDisk {
+    backend: IoBackend,
     pool: Pool,
     _not_send: PhantomData<Rc<()>>,
 }
 
 impl ShardDisk {
-    pub(crate) fn new(pool: Pool) -> Self {
+    pub(crate) fn new(backend: IoBackend, pool: Pool) -> Self {
         Self {
+            backend,
             pool,
             _not_send: PhantomData,
         }
+    }
+
+    /// Returns how this shard performs disk I/O.
+    #[must_use]
+    pub fn backend(&self) -> IoBackend {
+        self.backend
     }
 
     /// Returns the buffer pool, for metrics and for code that needs buffers but no disk.
@@ -59,12 +66,10 @@ impl Disk for ShardDisk {
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<ShardFile, DiskError> {
-        let mut ring_options = tokio_uring::fs::OpenOptions::new();
-        ring_options.read(true).write(options.write);
         let mut flags = 0;
         match options.create {
             Create::No => {}
-            // Use raw flags, because tokio-uring will not create a file that is opened read-only.
+            // Use raw flags, because `OpenOptions` will not create a file that it opens read-only.
             Create::IfMissing => flags |= libc::O_CREAT,
             Create::New => flags |= libc::O_CREAT | libc::O_EXCL,
         }
@@ -74,7 +79,6 @@ impl Disk for ShardDisk {
         if options.dsync {
             flags |= libc::O_DSYNC;
         }
-        ring_options.custom_flags(flags);
         let access = if options.write {
             OFlags::RDWR
         } else {
@@ -83,10 +87,12 @@ impl Disk for ShardDisk {
         let cached = (options.create == Create::No)
             .then(|| page_cache::open(path, access | OFlags::from_bits_retain(flags as u32)));
         let file = match cached.flatten() {
-            Some(fd) => tokio_uring::fs::File::from_std(fd.into()),
-            None => open_detached(path, ring_options).await.map_err(|source| {
-                DiskError::new(DiskOp::Open, path, explain_open_error(source, options))
-            })?,
+            Some(fd) => Descriptor::new(self.backend, path, fd.into()),
+            None => Descriptor::open(self.backend, path, options.write, flags)
+                .await
+                .map_err(|source| {
+                    DiskError::new(DiskOp::Open, path, explain_open_error(source, options))
+                })?,
         };
         let file = ShardFile::new(file, path.to_owned(), options.direct);
         if options.random {
@@ -97,13 +103,11 @@ impl Disk for ShardDisk {
     }
 
     async fn create_dir_all(&self, path: &Path) -> Result<(), DiskError> {
-        let path = path.to_owned();
-        blocking(move || create_all(&path)).await
+        writing(path, create_all).await
     }
 
     async fn read_dir(&self, path: &Path) -> Result<Vec<DirEntry>, DiskError> {
-        let path = path.to_owned();
-        blocking(move || list(&path)).await
+        reading(path, list).await
     }
 
     async fn visit_dir(&self, path: &Path, visit: impl FnMut(DirEntry)) -> Result<(), DiskError> {
@@ -113,46 +117,42 @@ impl Disk for ShardDisk {
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        submitted(tokio_uring::fs::rename(from, to))
+        descriptor::rename(self.backend, from, to)
             .await
             .map_err(|source| DiskError::new(DiskOp::Rename, from, source))
     }
 
     async fn remove_file(&self, path: &Path) -> Result<(), DiskError> {
-        submitted(tokio_uring::fs::remove_file(path))
+        descriptor::remove_file(self.backend, path)
             .await
             .map_err(|source| DiskError::new(DiskOp::Remove, path, source))
     }
 
     async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
-        let owned = path.to_owned();
-        let removed = blocking(move || std::fs::remove_dir_all(owned)).await;
+        let removed = writing(path, |path| std::fs::remove_dir_all(path)).await;
         removed.map_err(|source| DiskError::new(DiskOp::Remove, path, source))
     }
 
     async fn sync_dir(&self, path: &Path) -> Result<(), DiskError> {
-        let mut options = tokio_uring::fs::OpenOptions::new();
-        options.read(true).custom_flags(libc::O_DIRECTORY);
-        let directory = open_detached(path, options)
+        let directory = Descriptor::open(self.backend, path, false, libc::O_DIRECTORY)
             .await
             .map_err(|source| DiskError::new(DiskOp::Directory, path, source))?;
-        submitted(directory.sync_all())
+        directory
+            .sync_all()
             .await
             .map_err(|source| DiskError::new(DiskOp::Sync, path, source))
     }
 
     async fn exists(&self, path: &Path) -> Result<bool, DiskError> {
         // Unless the path is cached, the lookup waits for the disk or the file server.
-        let owned = path.to_owned();
-        blocking(move || owned.try_exists())
+        reading(path, Path::try_exists)
             .await
             .map_err(|source| DiskError::new(DiskOp::Directory, path, source))
     }
 
     async fn space(&self, path: &Path) -> Result<Space, DiskError> {
         // On a network or FUSE file system, this call waits for the server.
-        let owned = path.to_owned();
-        let stat = blocking(move || nix::sys::statvfs::statvfs(&owned))
+        let stat = reading(path, nix::sys::statvfs::statvfs)
             .await
             .map_err(|errno| DiskError::new(DiskOp::Directory, path, errno.into()))?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
@@ -163,14 +163,13 @@ impl Disk for ShardDisk {
     }
 
     async fn lock(&self, path: &Path) -> Result<DirLock, DiskError> {
-        let owned = path.to_owned();
-        let locked = blocking(move || {
+        let locked = writing(path, |path| {
             let file = std::fs::OpenOptions::new()
                 .read(true)
                 .write(true)
                 .create(true)
                 .truncate(false)
-                .open(owned)?;
+                .open(path)?;
             Flock::lock(file, FlockArg::LockExclusiveNonblock)
                 .map_err(|(_, errno)| io::Error::from(errno))
         });
@@ -178,19 +177,6 @@ impl Disk for ShardDisk {
             .await
             .map_err(|source| DiskError::new(DiskOp::Lock, path, source))?;
         Ok(DirLock { _flock: flock })
-    }
-}
-
-/// Opens a file in a separate task, which keeps running if the caller is canceled. Otherwise, the
-/// descriptor that the kernel eventually returns would leak.
-async fn open_detached(
-    path: &Path,
-    options: tokio_uring::fs::OpenOptions,
-) -> io::Result<tokio_uring::fs::File> {
-    let path = path.to_owned();
-    match tokio::task::spawn_local(async move { submitted(options.open(&path)).await }).await {
-        Ok(opened) => opened,
-        Err(error) => resume_unwind(error.into_panic()),
     }
 }
 

@@ -1,37 +1,64 @@
-//! Files accessed through the shard's ring.
+//! A shard's open files.
 
-use crate::directory::blocking;
+use crate::ShardBuf;
+use crate::descriptor::Descriptor;
 use crate::page_cache;
-use crate::ring::submitted;
-use crate::{Cores, ShardBuf};
+use crate::workers::DiskWorkers;
+use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
 use hadal_env::{ALIGN, DiskError, DiskOp, File};
 use nix::sys::stat::fstat;
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
-use tokio_uring::buf::BoundedBuf;
 
-/// An open file. It uses the ring for writes, syncs, space reservations and uncached reads.
+/// An open file.
 #[derive(Debug)]
 pub struct ShardFile {
-    file: tokio_uring::fs::File,
+    file: Descriptor,
     path: PathBuf,
     direct: bool,
-    /// The `errno` of the first failed sync. Every later sync returns the same error, because the
-    /// kernel reports a lost write only once, and the next sync would succeed without having saved
-    /// anything.
-    sync_failed: Cell<Option<i32>>,
+    syncs: Syncs,
+}
+
+/// A sync that outlives its caller. The error is an `errno`.
+type SharedSync = Shared<LocalBoxFuture<'static, Result<(), i32>>>;
+
+/// The syncs of a file that are not known to have succeeded. The kernel reports a lost write only
+/// once, and any other sync would succeed without having saved anything. A sync therefore also
+/// fails if an earlier or a concurrent one does, even one that was canceled.
+#[derive(Debug, Default)]
+struct Syncs(RefCell<Vec<SharedSync>>);
+
+impl Syncs {
+    async fn run(&self, sync: impl Future<Output = io::Result<()>> + 'static) -> Result<(), i32> {
+        if let Some(errno) = self.0.borrow().iter().find_map(|it| it.peek()?.err()) {
+            return Err(errno);
+        }
+        let errno = |error: io::Error| error.raw_os_error().unwrap_or(libc::EIO);
+        let sync = sync
+            .map(move |result| result.map_err(errno))
+            .boxed_local()
+            .shared();
+        self.0.borrow_mut().push(sync.clone());
+        sync.await?;
+        self.0.borrow_mut().retain(|it| it.peek() != Some(&Ok(())));
+        let others = self.0.borrow().clone();
+        for other in others {
+            other.await?;
+        }
+        Ok(())
+    }
 }
 
 impl ShardFile {
-    pub(crate) fn new(file: tokio_uring::fs::File, path: PathBuf, direct: bool) -> Self {
+    pub(crate) fn new(file: Descriptor, path: PathBuf, direct: bool) -> Self {
         Self {
             file,
             path,
             direct,
-            sync_failed: Cell::new(None),
+            syncs: Syncs::default(),
         }
     }
 
@@ -74,8 +101,11 @@ impl ShardFile {
     }
 
     pub(crate) fn fd(&self) -> BorrowedFd<'_> {
-        // SAFETY: The result borrows `self.file`, which keeps the descriptor open.
-        unsafe { BorrowedFd::borrow_raw(self.file.as_raw_fd()) }
+        self.file.fd()
+    }
+
+    pub(crate) fn workers(&self) -> &'static DiskWorkers {
+        DiskWorkers::of(&self.path)
     }
 
     async fn read_loop(
@@ -91,9 +121,9 @@ impl ShardFile {
             done = page_cache::read(self.fd(), &mut buf.as_mut()[range.clone()], offset);
         }
         while done < range.len() {
-            let slice = buf.slice(range.start + done..range.end);
-            let (result, slice) = submitted(self.file.read_at(slice, offset + done as u64)).await;
-            buf = slice.into_inner();
+            let rest = range.start + done..range.end;
+            let (result, returned) = self.file.read_at(buf, rest, offset + done as u64).await;
+            buf = returned;
             match result {
                 Ok(0) => break,
                 Ok(bytes) => done += bytes,
@@ -117,10 +147,9 @@ impl ShardFile {
     ) -> (io::Result<()>, ShardBuf) {
         let mut done = 0;
         while done < range.len() {
-            let slice = buf.slice(range.start + done..range.end);
-            let (result, slice) =
-                submitted(self.file.write_at(slice, offset + done as u64).submit()).await;
-            buf = slice.into_inner();
+            let rest = range.start + done..range.end;
+            let (result, returned) = self.file.write_at(buf, rest, offset + done as u64).await;
+            buf = returned;
             let before = done;
             match result {
                 Ok(bytes) => done += bytes,
@@ -187,22 +216,17 @@ impl File for ShardFile {
     }
 
     async fn sync_data(&self) -> Result<(), DiskError> {
-        let result = match self.sync_failed.get() {
-            None => submitted(self.file.sync_data()).await,
-            Some(errno) => Err(io::Error::from_raw_os_error(errno)),
-        };
-        result.map_err(|source| {
-            self.sync_failed
-                .set(Some(source.raw_os_error().unwrap_or(libc::EIO)));
-            self.error(DiskOp::Sync, source)
-        })
+        let file = self.file.clone();
+        let result = self.syncs.run(async move { file.sync_data().await }).await;
+        result.map_err(|errno| self.error(DiskOp::Sync, io::Error::from_raw_os_error(errno)))
     }
 
     async fn reserve(&self, offset: u64, length: u64) -> Result<(), DiskError> {
         if length == 0 {
             return Ok(());
         }
-        submitted(self.file.fallocate(offset, length, 0))
+        self.file
+            .allocate(offset, length)
             .await
             .map_err(|source| self.error(DiskOp::Allocate, explain_unsupported(source)))
     }
@@ -213,10 +237,9 @@ impl File for ShardFile {
 
     fn start_writeback(&self, range: Range<u64>) {
         if let Ok(fd) = self.fd().try_clone_to_owned() {
-            tokio::task::spawn_blocking(move || {
-                Cores.unpin_thread();
-                page_cache::start_writeback(&fd, range);
-            });
+            self.workers()
+                .writes
+                .spawn(move || page_cache::start_writeback(&fd, range));
         }
     }
 
@@ -224,7 +247,12 @@ impl File for ShardFile {
         // Use a blocking thread, because io_uring cannot truncate and freeing a large file's space
         // is slow.
         let result = match self.fd().try_clone_to_owned() {
-            Ok(fd) => blocking(move || std::fs::File::from(fd).set_len(length)).await,
+            Ok(fd) => {
+                self.workers()
+                    .writes
+                    .run(move || std::fs::File::from(fd).set_len(length))
+                    .await
+            }
             Err(error) => Err(error),
         };
         result.map_err(|source| self.error(DiskOp::Truncate, source))
@@ -234,5 +262,31 @@ impl File for ShardFile {
         let stat = fstat(self.fd().as_fd())
             .map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use tokio::sync::oneshot;
+
+    #[test]
+    fn sync_fails_if_a_concurrent_or_canceled_sync_got_the_error() {
+        for is_canceled in [false, true] {
+            let syncs = Syncs::default();
+            let (finish, finished) = oneshot::channel();
+            let mut first = Box::pin(syncs.run(async { finished.await.unwrap() }));
+            assert_eq!(first.as_mut().now_or_never(), None);
+            if is_canceled {
+                drop(first);
+            }
+            let mut second = pin!(syncs.run(async { Ok(()) }));
+            assert_eq!(second.as_mut().now_or_never(), None);
+            finish
+                .send(Err(io::Error::from_raw_os_error(libc::ENOSPC)))
+                .unwrap();
+            assert_eq!(second.now_or_never(), Some(Err(libc::ENOSPC)));
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The production implementation of `hadal_env`. A shard is a thread with a tokio current-thread
-//! runtime and an io_uring. quinn runs on the same thread, through [`udp::runtime`].
+//! runtime and an io_uring. quinn runs on the same thread, through [`udp::runtime`]. Where io_uring
+//! is unavailable, disk I/O falls back to threads ([`IoBackend`]).
 //!
 //! Start a shard with [`Shard::spawn`] or [`run_on_this_thread`]. Its main function receives a
 //! [`ShardHandle`], and [`ShardHandle::env`] combines that with a network to form the [`ShardEnv`]
@@ -13,9 +14,11 @@
 //!
 //! No other crate in the workspace uses tokio-uring, and only `hadal_gssapi` also uses `unsafe`.
 
+mod backend;
 mod cgroup;
 mod clock;
 mod cores;
+mod descriptor;
 mod directory;
 mod disk;
 mod env;
@@ -34,7 +37,9 @@ mod tcp;
 mod thread;
 pub mod udp;
 mod watchdog;
+mod workers;
 
+pub use backend::IoBackend;
 pub use clock::ShardClock;
 pub use cores::Cores;
 pub use disk::{DirLock, ShardDisk};
@@ -43,7 +48,9 @@ pub use file::ShardFile;
 pub use panic::{PANIC_EXIT_CODE, exit_within};
 pub use pool::{Pool, ShardBuf};
 pub use resources::{POOL_BYTES_MIN, Resources};
+pub use ring::{RingError, probe as probe_ring};
 pub use shared_words::SharedWords;
 pub use start::StartError;
 pub use tcp::{DetachedStream, ShardListener, ShardStream};
 pub use thread::{Shard, ShardHandle, ShardOptions, run_on_this_thread};
+pub use workers::register_disk;

@@ -1,5 +1,5 @@
 //! System calls that are served from the kernel's caches. Shards try these first, because for
-//! cached data they are much cheaper than a round trip through the ring.
+//! cached data they are much cheaper than a round trip through the ring or a thread.
 
 use hadal_env::ALIGN;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap, munmap};
@@ -13,7 +13,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// Opens an existing file if the kernel has cached every component of its path.
+/// Opens an existing file if the kernel has cached every component of its path. Always fails
+/// before Linux 5.12.
 pub(crate) fn open(path: &Path, flags: OFlags) -> Option<OwnedFd> {
     let flags = flags | OFlags::CLOEXEC;
     openat2(CWD, path, flags, Mode::empty(), ResolveFlags::CACHED).ok()
@@ -22,7 +23,7 @@ pub(crate) fn open(path: &Path, flags: OFlags) -> Option<OwnedFd> {
 /// Reads up to the first uncached byte, and returns the number of bytes read.
 pub(crate) fn read(file: BorrowedFd<'_>, buf: &mut [u8], offset: u64) -> usize {
     let buf = &mut [IoSliceMut::new(buf)];
-    // The caller reads the rest through the ring, which also reports any real error.
+    // The caller reads the rest through its backend, which also reports any real error.
     preadv2(file, buf, offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
 }
 

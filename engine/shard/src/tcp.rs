@@ -1,6 +1,6 @@
 //! TCP on a shard. Like the QUIC sockets, these sockets are driven by the shard's epoll instance.
 
-use crate::directory::blocking;
+use crate::workers::joined;
 use crate::{ShardEnv, ShardFile, page_cache};
 use bytes::{Buf, Bytes, BytesMut};
 use hadal_env::{Net, Sockets, TcpStream};
@@ -195,8 +195,11 @@ impl<N: Net> Sockets for ShardEnv<N> {
                     if started.elapsed() > EVICTION_TIME
                         && !page_cache::holds(file.fd(), cached.clone())
                     {
-                        let (file, range) = (file.fd().try_clone_to_owned()?, cached.clone());
-                        blocking(move || page_cache::load(file, range)).await?;
+                        let (fd, range) = (file.fd().try_clone_to_owned()?, cached.clone());
+                        file.workers()
+                            .reads
+                            .run(move || page_cache::load(fd, range))
+                            .await?;
                     }
                 }
                 Err(error) => return Err(error),
@@ -226,6 +229,10 @@ impl<N: Net> Sockets for ShardEnv<N> {
     }
 
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        blocking(work).await
+        joined(tokio::task::spawn_blocking(move || {
+            crate::Cores.unpin_thread();
+            work()
+        }))
+        .await
     }
 }

@@ -1,15 +1,15 @@
 //! Starts and runs a shard's thread.
 
 use crate::panic::ShardMark;
-use crate::ring::{COMPLETION_ENTRIES, SUBMISSION_ENTRIES, raise_worker_limit};
-use crate::watchdog;
-use crate::{Cores, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
+use crate::{Cores, IoBackend, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
+use crate::{backend, ring, watchdog};
 use hadal_env::Net;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::future::Future;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
+use tokio::task::LocalSet;
 
 /// Options for starting a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +20,9 @@ pub struct ShardOptions {
     pub pin: Option<usize>,
     /// The limit on I/O buffer memory in use, in bytes. Nothing is allocated up front.
     pub buffer_pool_bytes: usize,
+    /// The backend for disk I/O. With `None`, the shard uses io_uring if it can, and threads
+    /// otherwise.
+    pub backend: Option<IoBackend>,
 }
 
 impl ShardOptions {
@@ -30,6 +33,7 @@ impl ShardOptions {
             name: name.into(),
             pin: None,
             buffer_pool_bytes: Resources::available().pool_bytes(0),
+            backend: IoBackend::required(),
         }
     }
 
@@ -93,7 +97,7 @@ pub struct Shard<T> {
 }
 
 impl<T: Send + 'static> Shard<T> {
-    /// Spawns a thread and runs `main`'s future on it. Returns once the shard's io_uring is set up,
+    /// Spawns a thread and runs `main`'s future on it. Returns once the shard's runtime is set up,
     /// or returns an error that explains why setup failed. When the future completes, the shard's
     /// other tasks are dropped and the thread exits.
     pub fn spawn<F>(
@@ -106,7 +110,7 @@ impl<T: Send + 'static> Shard<T> {
         let name = options.name.clone();
         let (started, outcome) = mpsc::sync_channel(1);
         let body = move || {
-            let prepared = pin_thread(&options).and_then(|()| runtime());
+            let prepared = pin_thread(&options).and_then(|()| Runtime::new(&options));
             match prepared {
                 Ok(runtime) => {
                     // Cannot fail: the spawner waits for this message.
@@ -159,17 +163,17 @@ pub fn run_on_this_thread<F: Future>(
     main: impl FnOnce(ShardHandle) -> F,
 ) -> Result<F::Output, StartError> {
     pin_thread(&options)?;
-    let runtime = runtime()?;
+    let runtime = Runtime::new(&options)?;
     Ok(run(&runtime, options, main))
 }
 
 fn run<F: Future>(
-    runtime: &tokio_uring::Runtime,
+    runtime: &Runtime,
     options: ShardOptions,
     main: impl FnOnce(ShardHandle) -> F,
 ) -> F::Output {
     let _mark = ShardMark::new();
-    let disk = ShardDisk::new(Pool::new(options.buffer_pool_bytes));
+    let disk = ShardDisk::new(runtime.backend(), Pool::new(options.buffer_pool_bytes));
     let name = options.name.clone();
     let handle = ShardHandle {
         name: options.name,
@@ -199,19 +203,47 @@ fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
     })
 }
 
-/// Builds the shard's runtime: a tokio current-thread runtime with I/O and time drivers, a
-/// `LocalSet`, and the io_uring.
-fn runtime() -> Result<tokio_uring::Runtime, StartError> {
-    StartError::check_kernel()?;
-    let mut ring = tokio_uring::uring_builder();
-    ring.setup_cqsize(COMPLETION_ENTRIES);
-    let mut builder = tokio_uring::builder();
-    builder.entries(SUBMISSION_ENTRIES).uring_builder(&ring);
-    let runtime = tokio_uring::Runtime::new(&builder).map_err(StartError::from_ring)?;
-    if let Err(error) = raise_worker_limit() {
-        tracing::warn!(
-            "cannot raise the limit on io_uring workers, so a hung disk may block other disks: {error}"
-        );
+/// A tokio current-thread runtime with I/O and time drivers and a `LocalSet`.
+enum Runtime {
+    Ring(tokio_uring::Runtime),
+    /// The tasks come first, so that they are dropped before their runtime.
+    Threads(LocalSet, tokio::runtime::Runtime),
+}
+
+impl Runtime {
+    fn new(options: &ShardOptions) -> Result<Self, StartError> {
+        if options.backend.unwrap_or_else(IoBackend::current) == IoBackend::IoUring {
+            match ring::runtime() {
+                Ok(runtime) => return Ok(Self::Ring(runtime)),
+                Err(error) if options.backend.is_some() => return Err(StartError::Ring(error)),
+                Err(error) => {
+                    backend::fall_back(error);
+                    tracing::info!("{} uses {}", options.name, IoBackend::describe());
+                }
+            }
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        Ok(Self::Threads(
+            LocalSet::new(),
+            runtime.map_err(StartError::Runtime)?,
+        ))
     }
-    Ok(runtime)
+
+    fn backend(&self) -> IoBackend {
+        match self {
+            Self::Ring(_) => IoBackend::IoUring,
+            Self::Threads(..) => IoBackend::Threads,
+        }
+    }
+
+    fn block_on<F: Future>(&self, future: F) -> F::Output {
+        // A daemon's future is large, and each branch would have its own copies on the stack.
+        let future = std::pin::pin!(future);
+        match self {
+            Self::Ring(runtime) => runtime.block_on(future),
+            Self::Threads(tasks, runtime) => tasks.block_on(runtime, future),
+        }
+    }
 }

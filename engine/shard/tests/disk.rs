@@ -3,11 +3,11 @@
 mod common;
 
 use bytes::Bytes;
-use common::{dir, on_shard};
+use common::on_each_backend;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions};
-use hadal_shard::{ShardBuf, ShardDisk, ShardFile, ShardOptions, run_on_this_thread};
+use hadal_shard::{IoBackend, ShardBuf, ShardDisk, ShardFile, ShardOptions, run_on_this_thread};
 use std::fs::{DirEntry, read_link};
 use std::io::ErrorKind;
 use std::os::fd::{AsRawFd, RawFd};
@@ -32,8 +32,7 @@ async fn read(disk: &ShardDisk, file: &ShardFile, bytes: usize, offset: u64) -> 
 
 #[test]
 fn direct_durable_writes_can_be_read_back() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let file = disk
             .open(&path, OpenOptions::create_new().direct().dsync())
@@ -61,8 +60,7 @@ fn direct_durable_writes_can_be_read_back() {
 
 #[test]
 fn a_read_is_short_only_at_the_end_of_the_file() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let file = disk.open(&path, OpenOptions::create()).await.unwrap();
         write(disk, &file, 5000, 7, 0).await;
@@ -80,8 +78,7 @@ fn a_read_is_short_only_at_the_end_of_the_file() {
 
 #[test]
 fn only_the_given_buffer_range_is_transferred() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let disk = shard.disk();
         let file = disk
             .open(&dir.path().join("data"), OpenOptions::create())
@@ -106,8 +103,7 @@ fn only_the_given_buffer_range_is_transferred() {
 
 #[test]
 fn misaligned_and_out_of_bounds_io_is_rejected_with_a_reason() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let direct = disk
             .open(&path, OpenOptions::create().direct())
@@ -155,7 +151,7 @@ fn misaligned_and_out_of_bounds_io_is_rejected_with_a_reason() {
 
 #[test]
 fn full_file_system_is_detected() {
-    on_shard(async |shard| {
+    on_each_backend(async |shard, _| {
         let disk = shard.disk();
         let file = disk
             .open(Path::new("/dev/full"), OpenOptions::write())
@@ -173,8 +169,7 @@ fn full_file_system_is_detected() {
 /// and would let the next sync succeed.
 #[test]
 fn sync_failure_is_sticky() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let disk = shard.disk();
         // Devices like this one cannot be synced.
         let device = Path::new("/dev/zero");
@@ -208,7 +203,7 @@ fn descriptor_of(path: &Path) -> RawFd {
 
 #[test]
 fn missing_direct_io_support_is_explained() {
-    on_shard(async |shard| {
+    on_each_backend(async |shard, _| {
         let opened = shard
             .disk()
             .open(Path::new("/proc/self/status"), OpenOptions::read().direct())
@@ -221,8 +216,7 @@ fn missing_direct_io_support_is_explained() {
 
 #[test]
 fn open_creates_file_only_when_requested() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         assert!(
             disk.open(&path, OpenOptions::write())
@@ -254,8 +248,7 @@ fn open_creates_file_only_when_requested() {
 
 #[test]
 fn reserved_space_reads_as_zero_and_truncate_shrinks_file() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let disk = shard.disk();
         let file = disk
             .open(&dir.path().join("data"), OpenOptions::create().direct())
@@ -286,8 +279,7 @@ fn reserved_space_reads_as_zero_and_truncate_shrinks_file() {
 
 #[test]
 fn directories_are_created_listed_renamed_and_removed() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, nested) = (shard.disk(), dir.path().join("a/b/c"));
         disk.create_dir_all(&nested).await.unwrap();
         disk.create_dir_all(&nested).await.unwrap();
@@ -361,8 +353,7 @@ fn directories_are_created_listed_renamed_and_removed() {
 
 #[test]
 fn locked_directory_cannot_be_locked_again() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("in_use.lock"));
         let guard = disk.lock(&path).await.unwrap();
         assert!(disk.lock(&path).await.map(drop).unwrap_err().is_locked());
@@ -393,8 +384,7 @@ fn dropping_buffer_on_another_thread_unblocks_exhausted_pool() {
 
 #[test]
 fn canceled_operation_releases_buffer_after_completion() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let (disk, path) = (shard.disk(), dir.path().join("data"));
         let file = disk
             .open(&path, OpenOptions::create().direct())
@@ -404,13 +394,16 @@ fn canceled_operation_releases_buffer_after_completion() {
         let dropped = file
             .write_at(filled_buf(disk, write_len, 3).await, 0..write_len, 0)
             .now_or_never();
-        assert!(
-            dropped.is_none(),
-            "a 1 MiB direct write should not complete immediately"
-        );
         // The dropped write may or may not take effect. Its buffer must not be reused until the
-        // kernel is done with it.
-        assert_eq!(disk.pool().used_bytes(), write_len);
+        // kernel is done with it. A thread may be done already, so `workers.rs` tests that case.
+        if disk.backend() == IoBackend::IoUring {
+            assert!(
+                dropped.is_none(),
+                "a 1 MiB direct write should not complete immediately"
+            );
+            assert_eq!(disk.pool().used_bytes(), write_len);
+        }
+        drop(dropped);
         while disk.pool().used_bytes() > 0 {
             // Drive the ring so that it reaps completions.
             file.sync_data().await.unwrap();

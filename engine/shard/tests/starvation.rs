@@ -3,8 +3,11 @@
 
 mod common;
 
-use common::{dir, on_shard};
-use hadal_env::{Create, Disk, File, OpenOptions};
+use common::on_each_backend;
+use futures_util::FutureExt;
+use hadal_env::{Compute, Create, Disk, File, OpenOptions};
+use hadal_shard::{Cores, IoBackend, register_disk};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -29,8 +32,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn writes_complete_while_another_task_is_always_ready() {
-    let dir = dir();
-    on_shard(async |shard| {
+    on_each_backend(async |shard, dir| {
         let disk = shard.disk();
         let file = disk
             .open(&dir.path().join("data"), OpenOptions::create())
@@ -64,8 +66,13 @@ fn writes_complete_while_another_task_is_always_ready() {
             result.unwrap();
             buf = returned;
         }
+        // A thread can finish a write before the task has to wait for it.
+        let waits = match disk.backend() {
+            IoBackend::IoUring => 1000,
+            IoBackend::Threads => 0,
+        };
         assert!(
-            polls.get() > before + 1000,
+            polls.get() > before + waits,
             "the busy task should have run during the writes"
         );
         busy.abort();
@@ -74,30 +81,47 @@ fn writes_complete_while_another_task_is_always_ready() {
 }
 
 #[test]
-fn syncs_complete_while_many_other_operations_are_stuck() {
-    let dir = dir();
-    let fifo = dir.path().join("fifo");
-    nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
-    on_shard(async |shard| {
-        // Opening a FIFO blocks a kernel worker until the other end is opened.
+fn hung_disk_does_not_take_the_threads_of_another() {
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
+    on_each_backend(async |shard, dir| {
+        let [hung, healthy] = ["1", "10"].map(|name| dir.path().join(name));
+        for dir in [&hung, &healthy] {
+            std::fs::create_dir(dir).unwrap();
+            register_disk(dir);
+        }
+        // Opening a FIFO blocks a thread until the other end is opened.
+        let fifo = hung.join("fifo");
+        nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
         let options = OpenOptions {
             create: Create::IfMissing,
             ..OpenOptions::read()
         };
         let disk = shard.disk();
-        let stuck = futures_util::future::join_all((0..32).map(|_| disk.open(&fifo, options)));
+        // More than the 512 threads of tokio's blocking pool.
+        let mut stuck: Vec<_> = (0..600)
+            .map(|_| Box::pin(disk.open(&fifo, options)))
+            .collect();
+        for open in &mut stuck {
+            assert!(open.now_or_never().is_none());
+        }
         let other = async {
-            let sync = async {
-                let file = disk
-                    .open(&dir.path().join("data"), OpenOptions::create())
-                    .await;
-                file.unwrap().sync_data().await.unwrap();
-            };
-            let synced = tokio::time::timeout(WRITE_TIMEOUT, sync).await;
-            let other_end = std::fs::File::options().read(true).write(true).open(&fifo);
-            (synced, other_end.unwrap())
+            let file = disk
+                .open(&healthy.join("data"), OpenOptions::create())
+                .await;
+            file.unwrap().sync_data().await.unwrap();
+            assert_eq!(disk.read_dir(&healthy).await.unwrap().len(), 1);
+            // Only its writes are stuck.
+            assert_eq!(disk.read_dir(&hung).await.unwrap().len(), 1);
+            Cores.compute(|| ()).await;
         };
-        let (_, (synced, _)) = futures_util::future::join(stuck, other).await;
-        synced.expect("the sync should not wait for the stuck operations");
+        let finished = tokio::time::timeout(WRITE_TIMEOUT, other).await;
+        let _other_end = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .open(&fifo)
+            .unwrap();
+        futures_util::future::join_all(stuck).await;
+        finished.expect("the healthy disk should not wait for the hung one");
     });
 }

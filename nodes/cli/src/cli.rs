@@ -364,6 +364,9 @@ pub(crate) fn run(cli: Cli) -> Result<i32> {
         _ => (LogMode::Command, "hadal"),
     };
     let _logging = hadal_trace::init_logging(mode, service);
+    if matches!(command, Command::Oiv(_) | Command::Debug(_)) {
+        global.apply_disk_backend();
+    }
     match command {
         Command::Dfs(args) => {
             hadal_trace::span!(None, "hadal dfs").in_scope(|| shell::run(&global, console, args))

@@ -23,6 +23,8 @@ sections! {
         pub journalnode: Journalnode,
         /// DataNodes on this host.
         pub datanode: Datanode,
+        /// Disk I/O on this host.
+        pub disk: Disk,
         /// Access for Hadoop clients.
         pub hadoop: Hadoop,
         /// Kerberos authentication, delegation tokens and encryption for Hadoop clients.
@@ -599,6 +601,27 @@ choice! {
         Wait = "wait",
         /// Drop log lines.
         Drop = "drop",
+    }
+}
+
+section! {
+    /// Disk I/O for all nodes and for the import.
+    pub struct Disk {
+        /// How to perform disk I/O: `auto`, `io_uring` or `threads`. `auto` uses io_uring where it
+        /// works, and threads elsewhere. With `io_uring`, a node that cannot use it does not start.
+        pub backend: DiskBackend = DiskBackend::Auto,
+    }
+}
+
+choice! {
+    /// How to perform disk I/O.
+    pub enum DiskBackend {
+        /// Use io_uring if it works, and threads otherwise.
+        Auto = "auto",
+        /// Use io_uring, or fail.
+        IoUring = "io_uring",
+        /// Use threads, without trying io_uring.
+        Threads = "threads",
     }
 }
 

@@ -1,16 +1,12 @@
-//! Runs a job on a DataNode's volumes, with one glommio executor per disk.
+//! Runs a job on a DataNode's volumes, with one executor per disk.
 
-use glommio::{LocalExecutor, LocalExecutorBuilder, PoolPlacement};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use crate::executor;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io, panic, thread};
 use store_replica::adopted::FormatError;
 use thiserror::Error;
-
-/// The number of threads per disk for system calls that io_uring lacks.
-pub(crate) const BLOCKING_THREADS: usize = 8;
 
 /// One block pool in one of HDFS's data directories.
 #[derive(Clone, Debug)]
@@ -35,10 +31,6 @@ pub enum VolumeError {
     Layout { path: PathBuf, version: i32 },
     #[error("the index {path} is damaged ({error}): treat this disk as failed")]
     Index { path: PathBuf, error: FormatError },
-    #[error(
-        "cannot set up io_uring: {0}. Raise the locked-memory limit with `ulimit -l 65536`, or run `hadal doctor` to find the cause"
-    )]
-    Executor(String),
 }
 
 pub(crate) type Result<T> = std::result::Result<T, VolumeError>;
@@ -69,12 +61,8 @@ pub(crate) fn run<T: Send>(
         let device = fs::metadata(hdfs_dir).map_err(io_error(hdfs_dir))?.dev();
         disks.entry(device).or_default().push(position);
     }
-    // glommio refuses to start with less than 512 KiB. It reports that itself if this fails.
-    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_MEMLOCK) {
-        let _ = setrlimit(Resource::RLIMIT_MEMLOCK, hard, hard);
-    }
     let run_disk = &|positions: Vec<usize>| -> Result<Vec<(usize, T)>> {
-        executor()?.run(async {
+        executor::block_on(async {
             let mut results = Vec::new();
             for position in positions {
                 results.push((position, job(position).await?));
@@ -97,20 +85,4 @@ pub(crate) fn run<T: Send>(
         }
         Ok(results.into_values().collect())
     })
-}
-
-fn executor() -> Result<LocalExecutor> {
-    // glommio panics if io_uring is disabled.
-    let result = panic::catch_unwind(|| {
-        LocalExecutorBuilder::default()
-            // Registered buffers count toward the user's locked memory, which a running DataNode
-            // needs too. Larger reads get their buffers from the heap.
-            .io_memory(64 << 10)
-            .blocking_thread_pool_placement(PoolPlacement::Unbound(BLOCKING_THREADS))
-            .make()
-            .map_err(|error| io::Error::from(error).to_string())
-    });
-    result
-        .unwrap_or_else(|_| Err("the kernel refused it".into()))
-        .map_err(VolumeError::Executor)
 }

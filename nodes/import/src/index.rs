@@ -10,7 +10,8 @@ pub(crate) mod tests;
 
 pub use crate::disks::{Volume, VolumeError};
 
-use crate::disks::{self, BLOCKING_THREADS, Result, if_found, io_error};
+use crate::disks::{self, Result, if_found, io_error};
+use crate::executor::{BLOCKING_THREADS, blocking};
 use futures_util::{StreamExt, stream};
 use select::{FINALIZED, Found, Listing, ROOTS};
 use std::os::unix::fs::DirEntryExt;
@@ -204,7 +205,7 @@ async fn walk(root: &Path, layout: Layout) -> Result<Found> {
                 let subdirs = listing.subdirs.iter().map(|name| dir.join(name)).collect();
                 Ok((subdirs, select::pair(&dir, listing, layout)))
             };
-            async move { glommio::executor().spawn_blocking(job).await }
+            blocking(job)
         });
         // Wait for all jobs even if one fails, because glommio panics if a job outlives it.
         let results: Vec<_> = jobs.buffered(4 * BLOCKING_THREADS).collect().await;

@@ -3,6 +3,7 @@
 
 mod disks;
 mod durable;
+mod executor;
 pub mod index;
 pub mod namespace;
 pub mod site;

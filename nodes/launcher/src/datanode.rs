@@ -245,7 +245,15 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let shards = datanode_shards(section)?;
     let pins = pins(section, shards)?;
     let identity = identity(&config, Role::Datanode, &id)?;
-    for dir in &data_dirs(section)?.0 {
+    let dirs = data_dirs(section)?.0;
+    for dir in dirs
+        .iter()
+        .chain(&config.import.datanode_dirs)
+        .chain([&section.state_dir])
+    {
+        hadal_shard::register_disk(dir);
+    }
+    for dir in &dirs {
         warn_about_unknown_nameservices(&config.cluster, dir);
     }
     let settings: Result<Vec<DatanodeConfig>> = config

@@ -35,7 +35,7 @@ pub use data_dirs::data_dirs;
 pub use datanode::{accept_volumes, datanode, datanode_shards};
 pub use journalnode::journalnode;
 pub use namenode::namenode;
-pub use process::{endpoint, transport};
+pub use process::{apply_disk_backend, endpoint, transport};
 pub use rack::datanode_rack;
 pub use security::{
     datanode_principal, default_realm, host_name, http_principal, name_rules, namenode_principal,

@@ -360,6 +360,8 @@ pub fn namenode(args: &NodeArgs) -> Result<i32> {
         arrivals: arrivals.clone(),
         front_end: None,
     };
+    hadal_shard::register_disk(&config.namenode.dir);
+    hadal_shard::register_disk(&config.cluster.shared_edits_dir);
     let (shard, node_identity) = (ShardOptions::new(&member.id), &endpoints.identity);
     let result = run_daemon(
         shard,

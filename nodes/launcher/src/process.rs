@@ -3,11 +3,11 @@
 
 use crate::NodeArgs;
 use anyhow::{Context, Result, bail};
-use hadal_config::config::{Cluster, Config, Member};
+use hadal_config::config::{Cluster, Config, DiskBackend, Member};
 use hadal_env::{Address, Net};
 use hadal_quic::{Identity, LaneSocket, QuicNet, TransportOptions, host};
 use hadal_shard::{
-    Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
+    IoBackend, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
 };
 use hadal_types::Role;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -26,7 +26,18 @@ use tokio::sync::watch;
 /// Loads the configuration and applies overrides from the environment and the command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     restrict_umask();
-    Ok(hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config)
+    let config = hadal_config::load(args.config.as_deref(), std::env::vars(), &args.set)?.config;
+    apply_disk_backend(&config);
+    Ok(config)
+}
+
+/// Applies `disk.backend` to this process, unless a backend has been chosen already.
+pub fn apply_disk_backend(config: &Config) {
+    match config.disk.backend {
+        DiskBackend::Auto => {}
+        DiskBackend::IoUring => IoBackend::IoUring.require(),
+        DiskBackend::Threads => IoBackend::Threads.require(),
+    }
 }
 
 /// Like [`load`], but returns the configuration for this NameNode's nameservice. The ID is looked
@@ -178,7 +189,7 @@ impl Endpoints {
     pub(crate) fn lanes(&self, count: NonZeroU8) -> Result<Vec<LaneSocket>> {
         let bound = udp::bind_lanes(self.address, udp::BUFFER_BYTES, count);
         let bound = bound.with_context(|| cannot_listen(self.address))?;
-        warn_about_small_buffers(&bound[0]);
+        log_small_buffers(&bound[0]);
         let address = bound[0].socket.local_addr()?;
         let sockets = bound.into_iter().map(|bound| bound.socket).collect();
         let lanes = QuicNet::lanes(sockets, udp::runtime(), &self.identity, &self.transport)?;
@@ -206,7 +217,7 @@ pub fn endpoint(
     listen: bool,
 ) -> Result<QuicNet> {
     let bound = udp::bind(address, udp::BUFFER_BYTES).with_context(|| cannot_listen(address))?;
-    warn_about_small_buffers(&bound);
+    log_small_buffers(&bound);
     Ok(QuicNet::new(
         bound.socket,
         udp::runtime(),
@@ -222,10 +233,11 @@ fn cannot_listen(address: SocketAddr) -> String {
     )
 }
 
-fn warn_about_small_buffers(bound: &udp::Bound) {
-    if !bound.has_buffers_of(udp::BUFFER_BYTES) {
-        tracing::warn!(
-            "UDP socket buffers are {} and {} bytes instead of the requested {}, so bulk traffic will lose packets; run `hadal doctor`",
+fn log_small_buffers(bound: &udp::Bound) {
+    static IS_LOGGED: AtomicBool = AtomicBool::new(false);
+    if !bound.has_buffers_of(udp::BUFFER_BYTES) && !IS_LOGGED.swap(true, Ordering::Relaxed) {
+        tracing::info!(
+            "UDP socket buffers are {} and {} bytes instead of the requested {}, which limits throughput; `hadal doctor` shows how to raise them",
             bound.recv_buffer_bytes,
             bound.send_buffer_bytes,
             udp::BUFFER_BYTES
@@ -346,6 +358,7 @@ where
     raise_open_file_limit();
     let serve = async move |shard: ShardHandle| {
         let name = shard.name().to_owned();
+        tracing::info!("{name} uses {}", IoBackend::describe());
         let net = endpoint()?;
         let env = shard.env(net.clone());
         let mut terminate =

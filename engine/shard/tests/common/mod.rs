@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use hadal_env::{Address, Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
-use hadal_shard::{ShardHandle, ShardOptions, run_on_this_thread};
+use hadal_shard::{IoBackend, ShardHandle, ShardOptions, probe_ring, run_on_this_thread};
 use hadal_types::{FormatRange, FormatVersion, Principal};
 use std::future::Future;
+use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
@@ -19,6 +20,33 @@ pub(crate) fn dir() -> TempDir {
 /// Runs `main` on a shard on this thread.
 pub(crate) fn on_shard<F: Future>(main: impl FnOnce(ShardHandle) -> F) -> F::Output {
     run_on_this_thread(ShardOptions::new("test"), main).unwrap()
+}
+
+/// Runs `main` once with each backend, in a fresh directory.
+pub(crate) fn on_each_backend(main: impl AsyncFn(ShardHandle, &TempDir)) {
+    for backend in [IoBackend::Threads, IoBackend::IoUring] {
+        if backend == IoBackend::IoUring
+            && let Err(error) = probe_ring()
+        {
+            let thread = std::thread::current();
+            // The test harness would hide the output of `eprintln!`.
+            let line = format!(
+                "SKIPPED {} with io_uring: {error}\n",
+                thread.name().unwrap()
+            );
+            std::io::stderr().write_all(line.as_bytes()).unwrap();
+            continue;
+        }
+        println!("with {backend}");
+        let (options, dir) = (
+            ShardOptions {
+                backend: Some(backend),
+                ..ShardOptions::new("test")
+            },
+            dir(),
+        );
+        run_on_this_thread(options, |shard| main(shard, &dir)).unwrap();
+    }
 }
 
 /// The environment variable that holds a child process's role.

@@ -59,6 +59,16 @@ impl Global {
         Ok((loaded.config, default))
     }
 
+    /// Applies `disk.backend` for an offline tool, which must also work without a valid configuration.
+    pub(crate) fn apply_disk_backend(&self) {
+        if let Ok(settings) = self.settings() {
+            drop(session::load_config_with(
+                self.config.as_deref(),
+                &settings.overrides,
+            ));
+        }
+    }
+
     fn load_with(&self, settings: &Settings, console: &Console) -> Result<Loaded> {
         let mut loaded = session::load_config_with(self.config.as_deref(), &settings.overrides)?;
         if let Some(chosen) = settings.chosen(&loaded.config.cluster) {

@@ -66,6 +66,7 @@ pub(crate) fn load_config_with(
     });
     let path = config_path(explicit);
     let mut loaded = hadal_config::load(path.as_deref(), environment, flags)?;
+    hadal_launcher::apply_disk_backend(&loaded.config);
     // A file is shared by many users and commands, so the certificate it names is only a default.
     if let Some(origin @ (Origin::Flag | Origin::Environment(_))) =
         loaded.origins.get("tls.name").cloned()

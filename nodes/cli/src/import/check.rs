@@ -11,6 +11,7 @@ use clap::Args;
 use hadal_config::Config;
 use hadal_import::site;
 use hadal_import::takeover::{Node, Role, convert_image};
+use hadal_shard::{IoBackend, StartError, probe_ring};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -96,6 +97,11 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
         }
     }
     obstacles.extend(foreign_dirs(&nodes));
+    if IoBackend::required() == Some(IoBackend::IoUring)
+        && let Err(error) = probe_ring()
+    {
+        obstacles.insert(StartError::Ring(error).to_string());
+    }
     let has_volumes = nodes
         .iter()
         .any(|it| any_exists(&it.config.import.datanode_dirs));

@@ -28,7 +28,7 @@ export function nodePage(path, draw) {
     show(live, badge('good', `Connected to ${state.name}`));
     show(nav, Object.entries(state.pages).filter(([, page]) => page).map(([name, page]) => el('a', { href: `${page}/` }, name)));
     show(content, draw(state));
-    show(footer, state.cluster && `Cluster ${state.cluster}, version ${state.software}. `, el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX'));
+    show(footer, state.cluster && `Cluster ${state.cluster}, version ${state.software}. This node uses ${state.diskIo}. `, el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX'));
   }, () => 2000);
 }
 

@@ -211,7 +211,7 @@ export function overview(root) {
       show(root,
         banner(state, findIssues(state)),
         el('div', { class: 'cards' }, namenodes(state), storage(state), namespace(state), erasureCoding(state), journal(state), failovers(state)),
-        el('footer', null, state.cluster ? `Cluster ${state.cluster}, version ${state.software}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
+        el('footer', null, state.cluster ? `Cluster ${state.cluster}, version ${state.software}. This node uses ${state.diskIo}. ` : '', el('a', { href: '/metrics' }, 'Metrics'), ' · ', el('a', { href: '/jmx' }, 'JMX')));
     },
     disconnected() {
       show(root, el('section', { class: 'banner bad' },

@@ -42,6 +42,7 @@ pub(crate) fn overview(snapshot: &Snapshot, now_ms: u64, has_webhdfs: bool) -> V
         "hasWebhdfs": has_webhdfs,
         "absent": snapshot.local.as_ref().err().map(|absent| absent.reason()),
         "trouble": local.and_then(|local| local.diagnosis.summary()),
+        "diskIo": hadal_shard::IoBackend::describe(),
         "software": status.map(|status| &status.software),
         "cluster": status.map(|status| status.info.cluster_id.to_string()),
         "pool": status.map(|status| status.info.block_pool_id.to_string()),

@@ -89,6 +89,7 @@ fn of(name: &str, info: &DatanodeInfo, pages: Value) -> Value {
     });
     json!({
         "name": name,
+        "diskIo": hadal_shard::IoBackend::describe(),
         "software": info.software,
         "cluster": info.namespace.cluster_id.to_string(),
         "streams": info.streams,

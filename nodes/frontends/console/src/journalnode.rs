@@ -71,6 +71,7 @@ async fn overview(State(console): State<Arc<Console>>) -> Json<Value> {
         Err(error) => json!({"absent": error}),
     };
     reply["name"] = json!(console.node.member.name);
+    reply["diskIo"] = json!(hadal_shard::IoBackend::describe());
     reply["software"] = json!(env!("CARGO_PKG_VERSION"));
     reply["pages"] = Member::pages(&console.node.namenodes);
     Json(reply)

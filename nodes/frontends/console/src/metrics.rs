@@ -17,6 +17,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use std::collections::BTreeMap;
 use std::fmt::Error;
@@ -29,6 +30,9 @@ pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Respon
     local.register_collector(Box::new(node));
     local.register_collector(Box::new(transport));
     local.register_collector(Box::new(LogMetrics(hadal_trace::log_status())));
+    let help = "How this node performs disk I/O: `io_uring` or `threads`. The log explains a fallback to threads";
+    let backend = hadal_shard::IoBackend::current().name();
+    local.register("disk_backend", help, Info::new([("backend", backend)]));
     let mut process = Registry::with_prefix("process");
     process.register_collector(Box::new(ProcessMetrics(Usage::now())));
     let mut text = String::new();

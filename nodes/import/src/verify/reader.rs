@@ -2,64 +2,21 @@
 //! clients are using from the page cache.
 
 use super::Damage;
-use futures_util::{FutureExt, StreamExt, stream};
-use glommio::io::{BufferedFile, DmaFile, ReadResult};
+use crate::executor::{ALIGNMENT, File, sleep};
+use futures_util::{StreamExt, stream};
 use std::cell::Cell;
 use std::io;
 use std::ops::Range;
-use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use store_replica::adopted::MetaHeader;
 
 const READ_BYTES: u64 = 1 << 20;
 const READS_IN_FLIGHT: usize = 4;
-/// Suits disks with either sector size. glommio's own value can be that of another disk, because it
-/// ignores the minor device number.
-const ALIGNMENT: u64 = 4096;
-
-fn unreadable(error: glommio::GlommioError<()>) -> Damage {
-    Damage::Unreadable(error.into())
-}
-
-enum DataFile {
-    Direct(DmaFile),
-    Buffered(BufferedFile),
-}
-
-impl DataFile {
-    async fn open(path: &Path, is_direct: bool) -> Result<Self, Damage> {
-        if !is_direct {
-            return BufferedFile::open(path)
-                .await
-                .map(Self::Buffered)
-                .map_err(unreadable);
-        }
-        // glommio panics if the file is removed while it is being opened, or sysfs is restricted.
-        match AssertUnwindSafe(DmaFile::open(path)).catch_unwind().await {
-            Ok(file) => file.map(Self::Direct).map_err(unreadable),
-            Err(_) => Err(Damage::Unreadable(io::ErrorKind::Unsupported.into())),
-        }
-    }
-
-    async fn length(&self) -> glommio::Result<u64, ()> {
-        match self {
-            Self::Direct(file) => file.file_size().await,
-            Self::Buffered(file) => file.file_size().await,
-        }
-    }
-
-    async fn read(&self, offset: u64, bytes: usize) -> glommio::Result<ReadResult, ()> {
-        match self {
-            Self::Direct(file) => file.read_at_aligned(offset, bytes).await,
-            Self::Buffered(file) => file.read_at(offset, bytes).await,
-        }
-    }
-}
 
 struct Replica {
-    data: DataFile,
-    meta: BufferedFile,
+    data: File,
+    meta: File,
     header: MetaHeader,
 }
 
@@ -112,19 +69,21 @@ impl Reader {
         is_direct: bool,
         on_verified: &dyn Fn(u64),
     ) -> Result<(), Damage> {
-        let data = DataFile::open(data, is_direct).await?;
-        let found = data.length().await.map_err(unreadable)?;
+        let data = File::open(data, is_direct)
+            .await
+            .map_err(Damage::Unreadable)?;
+        let found = data.length().await.map_err(Damage::Unreadable)?;
         if found != length {
             return Err(Damage::Length {
                 found,
                 expected: length,
             });
         }
-        let meta = BufferedFile::open(meta).await.map_err(unreadable)?;
+        let meta = File::open(meta, false).await.map_err(Damage::Unreadable)?;
         let header = meta
-            .read_at(0, MetaHeader::BYTES)
+            .read(0, MetaHeader::BYTES)
             .await
-            .map_err(unreadable)?;
+            .map_err(Damage::Unreadable)?;
         let header = MetaHeader::decode(&header).map_err(Damage::Header)?;
         let replica = Replica { data, meta, header };
 
@@ -143,7 +102,7 @@ impl Reader {
             has_failed.set(outcome.is_err());
         }
         outcome?;
-        let meta_length = replica.meta.file_size().await.map_err(unreadable)?;
+        let meta_length = replica.meta.length().await.map_err(Damage::Unreadable)?;
         if header.has_extra_checksums(length, meta_length) {
             return Err(Damage::Truncated { length });
         }
@@ -157,7 +116,10 @@ impl Reader {
         let first = start - start % ALIGNMENT;
         let bytes = end.next_multiple_of(ALIGNMENT) - first;
         self.throttle(bytes).await;
-        let buffer = data.read(first, bytes as usize).await.map_err(unreadable)?;
+        let buffer = data
+            .read(first, bytes as usize)
+            .await
+            .map_err(Damage::Unreadable)?;
         let Some(chunks) = buffer.get((start - first) as usize..(end - first) as usize) else {
             return Err(Damage::Unreadable(io::ErrorKind::UnexpectedEof.into()));
         };
@@ -168,9 +130,9 @@ impl Reader {
             return Ok(end);
         }
         let crcs = meta
-            .read_at(crcs_start, crcs_bytes)
+            .read(crcs_start, crcs_bytes)
             .await
-            .map_err(unreadable)?;
+            .map_err(Damage::Unreadable)?;
         let offset = start + header.verified(chunks, &crcs) as u64;
         if offset < end {
             return Err(Damage::Checksum { offset });
@@ -187,7 +149,7 @@ impl Reader {
         let due = self.next_read.get().max(now);
         self.next_read.set(due + Duration::from_nanos(nanos));
         if due > now {
-            glommio::timer::sleep(due - now).await;
+            sleep(due - now).await;
         }
     }
 }

@@ -108,6 +108,30 @@ fn samples_match_their_manifests_and_roll_back_unchanged() {
 }
 
 #[test]
+fn import_works_without_io_uring_and_with_little_locked_memory() {
+    let _turn = take_turn();
+    let cluster = unpack("a", 1);
+    let verify = format!(
+        "hadal --config '{}' import verify",
+        cluster.config_file("dn1").display()
+    );
+    crate::platforms::on_linux_4_18(|| {
+        cluster.up().ok();
+        assert_matches_manifest(&cluster, "a");
+        cluster.script(&verify).ok();
+    });
+    let damage = "block=$(find hdfs/dn1 -path '*finalized*' -name 'blk_*[0-9]' -size +8 | head -1)
+        echo damaged | dd of=$block bs=1 seek=2000 conv=notrunc";
+    cluster.script(damage).ok();
+    let output = cluster.script(&format!("ulimit -l 64; {verify} 2>&1"));
+    assert!(
+        output.code == 1 && output.stdout.contains("checksum") && !output.stdout.contains("panic"),
+        "{}",
+        output.stdout
+    );
+}
+
+#[test]
 fn refused_imports_change_nothing() {
     let stale_standby = "cd hdfs/nn/current; rm edits_* seen_txid *.md5 fsimage_*298
         mv fsimage_*300 fsimage_0000000000000000100";

@@ -2,11 +2,11 @@
 
 use super::finding::{Finding, Verdict};
 use crate::common::humanize::report_size;
-use hadal_shard::{Resources, Shard, ShardOptions};
+use hadal_shard::{IoBackend, Resources, Shard, ShardOptions};
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::utsname::uname;
 
-/// The amount of locked memory, in bytes, that io_uring may need on older kernels.
+/// The amount of locked memory, in bytes, that io_uring may need on some kernels.
 const MEMLOCK: u64 = 64 << 20;
 /// Number of open files that a busy node may need. Each client connection uses one.
 const OPEN_FILES: u64 = 65_536;
@@ -38,25 +38,34 @@ fn kernel() -> Finding {
     }
 }
 
-/// Checks io_uring support by starting a shard, as every daemon does. If that fails, the error
-/// explains what to fix.
+/// Starts a shard, as every daemon does, and reports which backend it gets.
 fn ring() -> Finding {
+    let check = "io_uring";
     match Shard::spawn(ShardOptions::new("doctor"), |_| async {}) {
-        Ok(shard) => {
-            shard.join();
-            Finding::good("io_uring", "available")
-        }
-        Err(error) => Finding::new("io_uring", Verdict::Bad, error.to_string(), ""),
+        Ok(shard) => shard.join(),
+        Err(error) => return Finding::new(check, Verdict::Bad, error.to_string(), ""),
+    }
+    match IoBackend::fallback_reason() {
+        Some(reason) => Finding::new(
+            check,
+            Verdict::Poor,
+            "Hadal uses threads for disk I/O, which costs more CPU time",
+            reason.to_string(),
+        ),
+        None => Finding::good(check, format!("Hadal uses {}", IoBackend::describe())),
     }
 }
 
 fn locked_memory() -> Finding {
+    if IoBackend::current() == IoBackend::Threads {
+        return Finding::good("locked memory", "not needed without io_uring");
+    }
     let limit = getrlimit(Resource::RLIMIT_MEMLOCK).map(|(soft, _)| soft);
     check_limit(
         "locked memory",
         limit,
         MEMLOCK,
-        "older kernels count io_uring memory against this limit: use `ulimit -l 65536', `LimitMEMLOCK=64M' in the systemd unit, or `--ulimit memlock=67108864' for a container",
+        "some kernels count io_uring memory against this limit: use `ulimit -l 65536', `LimitMEMLOCK=64M' in the systemd unit, or `--ulimit memlock=67108864' for a container",
     )
 }
 

@@ -38,7 +38,7 @@ pub(super) fn buffers() -> Vec<Finding> {
                 udp::BUFFER_BYTES
             ),
             format!(
-                "small buffers drop packets under load: run `sysctl -w net.core.rmem_max={0} net.core.wmem_max={0}', or give the daemons CAP_NET_ADMIN",
+                "small buffers limit throughput: run `sysctl -w net.core.rmem_max={0} net.core.wmem_max={0}', or give the daemons CAP_NET_ADMIN",
                 udp::BUFFER_BYTES
             ),
         )

@@ -407,6 +407,7 @@ async fn the_handbook_lists_every_metric() {
     let common_prefixes = [
         "hadal_build",
         "hadal_certificate_",
+        "hadal_disk_",
         "hadal_log_",
         "hadal_peer_",
         "process_",
