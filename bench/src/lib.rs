@@ -11,6 +11,7 @@
 //! and the latency under exactly that load.
 #![forbid(unsafe_code)]
 
+pub mod backends;
 pub mod background;
 pub mod balancer;
 pub mod block_report;

@@ -8,9 +8,9 @@ use hadal_bench::hdfs::striped;
 use hadal_bench::report::{BenchmarkResult, DOCUMENT_VERSION, Document};
 use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
-    background, balancer, block_report, compare, cores, curves, disk, edits, endurance, failover,
-    fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot, quic,
-    recovery, replicas, restart, small_files, snapshots, standby,
+    backends, background, balancer, block_report, compare, cores, curves, disk, edits, endurance,
+    failover, fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot,
+    quic, recovery, replicas, restart, small_files, snapshots, standby,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -118,6 +118,8 @@ enum BenchCommand {
         #[arg(long, value_name = "PROGRAM")]
         baseline: Option<PathBuf>,
     },
+    /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
+    Backends,
     /// Internal: the subprocess that `memory` spawns.
     #[command(hide = true)]
     Footprint,
@@ -145,8 +147,8 @@ struct Options {
     /// Duration of each timed run, in seconds.
     #[arg(long, global = true, default_value_t = 2.0)]
     seconds: f64,
-    /// Output directory for the `curves`, `goals`, `hdfs`, `import` and `network` commands. The
-    /// cost model is written to `SCALE.md` in the parent of this directory.
+    /// Output directory for the commands that write a report. The cost model is written to
+    /// `SCALE.md` in the parent of this directory.
     #[arg(
         long,
         global = true,
@@ -186,6 +188,7 @@ struct Options {
     rate: Option<f64>,
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
     /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
+    /// For backends: benchmark names.
     #[arg(long, global = true, value_delimiter = ',')]
     op: Vec<String>,
     /// Blocks per storage to measure, one value per row (block-report).
@@ -307,7 +310,8 @@ const ALL: [Benchmark; 21] = [
 
 /// Prints a description of the hardware and software.
 fn print_environment(environment: &Environment) {
-    println!("{}\n", environment.line());
+    println!("{}", environment.line());
+    println!("Hadal uses {}.\n", hadal_shard::IoBackend::describe());
     if !environment.optimized {
         eprintln!(
             "hadal-bench: results from a debug build are meaningless; use cargo run --release"
@@ -423,6 +427,24 @@ fn run_network(
     Ok(ExitCode::SUCCESS)
 }
 
+fn run_backends(options: &Options, command: &str) -> Result<ExitCode> {
+    let settings = options.settings()?;
+    let environment = Environment::read(&settings.dir);
+    let page = page(
+        "Threads compared with io_uring",
+        command,
+        &environment,
+        &backends::run(&settings)?,
+    );
+    print!("{page}");
+    // A partial run must not overwrite the published page.
+    if settings.operations.is_empty() {
+        std::fs::create_dir_all(&options.out)?;
+        std::fs::write(options.out.join("backends.md"), page)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
 fn run_import(options: &Options, replicas: usize, command: &str) -> Result<ExitCode> {
     let settings = options.settings()?;
     let environment = Environment::read(&settings.dir);
@@ -507,7 +529,9 @@ fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
 
 fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
     ensure!(arguments.has_enough_runs(), "--runs must be at least 3");
+    hadal_launcher::apply_disk_backend(&hadal_config::load(None, std::env::vars(), &[])?.config);
     match &arguments.benchmark {
+        BenchCommand::Backends => run_backends(&arguments.options, &command),
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
         BenchCommand::Goals => run_goals(&arguments.options, command),

@@ -1,0 +1,112 @@
+//! Compares the two disk I/O backends. Each round runs a benchmark once with each of them, in
+//! alternating order, so that a drift in the machine's speed cancels out.
+
+use crate::compare::{Pair, pairs};
+use crate::report::{Document, number};
+use crate::settings::Settings;
+use crate::stats::median;
+use anyhow::{Context, Result, ensure};
+use hadal_shard::IoBackend;
+use std::process::{Command, Stdio};
+
+/// The benchmarks that depend on disk I/O, with their options.
+const BENCHMARKS: [(&str, &str); 6] = [
+    ("disk", "--bytes 512MiB"),
+    ("edits", "--threads 1,64"),
+    ("namespace", "--op mkdirs --threads 1,64"),
+    ("small-files", "--threads 1,64"),
+    ("pipeline", "--bytes 512MiB"),
+    ("flush", ""),
+];
+
+const HEADER: &str = "
+Each figure is the median over all rounds. Speed and CPU time are those of threads relative to io_uring in the same round.
+
+| Benchmark | Figure | Load | Unit | io_uring | Threads | Speed | Range | CPU time |
+|---|---|---|---|--:|--:|--:|--:|--:|
+";
+
+/// Runs `settings.runs` rounds of each benchmark, and returns a Markdown table.
+///
+/// # Errors
+/// Fails if io_uring is unavailable, or if a benchmark fails.
+pub fn run(settings: &Settings) -> Result<String> {
+    hadal_shard::probe_ring()?;
+    let is_selected = |name: &str| {
+        settings.operations.is_empty() || settings.operations.iter().any(|it| it == name)
+    };
+    let mut table = HEADER.to_owned();
+    for benchmark in BENCHMARKS.into_iter().filter(|(name, _)| is_selected(name)) {
+        let mut rounds = Vec::new();
+        for round in 0..settings.runs {
+            eprintln!("{}: round {} of {}", benchmark.0, round + 1, settings.runs);
+            let run = |backend| measure(benchmark, backend, settings);
+            rounds.push(if round % 2 == 0 {
+                (run(IoBackend::IoUring)?, run(IoBackend::Threads)?)
+            } else {
+                let threads = run(IoBackend::Threads)?;
+                (run(IoBackend::IoUring)?, threads)
+            });
+        }
+        let rounds: Vec<_> = rounds
+            .iter()
+            .map(|(ring, threads)| pairs(ring, threads))
+            .collect();
+        for index in 0..rounds[0].len() {
+            let samples: Option<Vec<_>> = rounds.iter().map(|it| it.get(index)).collect();
+            table += &samples
+                .and_then(|it| line(&it))
+                .with_context(|| format!("the runs of {} have different rows", benchmark.0))?;
+        }
+    }
+    Ok(table)
+}
+
+/// Uses a child process, because a process and the nodes that it starts have only one backend.
+fn measure(
+    (name, options): (&str, &str),
+    backend: IoBackend,
+    settings: &Settings,
+) -> Result<Document> {
+    let result = tempfile::NamedTempFile::new()?;
+    let status = Command::new(std::env::current_exe()?)
+        .env("HADAL_DISK__BACKEND", backend.name())
+        .arg(name)
+        .args(options.split_whitespace())
+        .args(["--seconds", &settings.time.as_secs_f64().to_string()])
+        .arg("--dir")
+        .arg(&settings.dir)
+        .arg("--json")
+        .arg(result.path())
+        .stdout(Stdio::null())
+        .status()?;
+    ensure!(status.success(), "{name} failed with {backend}: {status}");
+    Document::load(result.path())
+}
+
+/// Summarizes one row over all rounds.
+fn line(rounds: &[&Pair<'_>]) -> Option<String> {
+    let all = |take: fn(&Pair<'_>) -> Option<f64>| -> Option<Vec<f64>> {
+        rounds.iter().map(|pair| take(pair)).collect()
+    };
+    let middle = |take| Some(number(median(&all(take)?)?));
+    let row = rounds[0].first?;
+    let range = all(|pair| pair.gain()).map(|mut gains| {
+        gains.sort_by(f64::total_cmp);
+        format!("{:.2} to {:.2}", gains[0], gains[gains.len() - 1])
+    });
+    let cpu =
+        middle(|pair| Some(pair.second?.cpu.as_ref()?.seconds / pair.first?.cpu.as_ref()?.seconds));
+    let cells = [
+        rounds[0].benchmark,
+        &row.figure,
+        &row.load,
+        &row.unit,
+        &middle(|pair| Some(pair.first?.median))?,
+        &middle(|pair| Some(pair.second?.median))?,
+        &middle(|pair| pair.gain()).unwrap_or_default(),
+        &range.unwrap_or_default(),
+        &cpu.unwrap_or_default(),
+    ];
+    Some(format!("| {} |\n", cells.join(" | ")))
+}
