@@ -246,8 +246,7 @@ pub(crate) struct DatanodeArgs {
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = false)]
 pub(crate) struct DevArgs {
-    /// Directory that holds the cluster's files. Without this option, a new cluster also gets a
-    /// home directory for you [default: hadal-dev, here or in a parent directory]
+    /// Directory that holds the cluster's files [default: hadal-dev, here or in a parent directory]
     #[arg(long, global = true)]
     dir: Option<PathBuf>,
     #[command(flatten)]
@@ -295,6 +294,9 @@ pub(crate) struct DevOptions {
     /// Delete the directory's existing contents first
     #[arg(long)]
     fresh: bool,
+    /// Do not create your home directory in a new cluster
+    #[arg(long)]
+    no_home: bool,
     /// Return once the cluster is ready, and leave it running in the background
     #[arg(long)]
     detach: bool,
@@ -458,8 +460,9 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
     let is_default_dir = dir.is_none();
     let dir = &dir.unwrap_or_else(dev_dir::nearest_dir);
     anyhow::ensure!(
-        !matches!(verb, Some(DevCommand::Up(_))) || options == DevOptions::default(),
-        "put the cluster's options after `up`"
+        !matches!(verb, Some(DevCommand::Up(_) | DevCommand::Restart { .. }))
+            || options == DevOptions::default(),
+        "these options apply only to starting a cluster: put them after `hadal dev up`"
     );
     match verb.unwrap_or(DevCommand::Up(options)) {
         DevCommand::Up(args) => dev::up(&UpArgs {
@@ -469,7 +472,7 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             } else {
                 dir.clone()
             },
-            create_home: is_default_dir,
+            create_home: !args.no_home,
             nameservices: args.nameservices,
             namenodes: args.namenodes,
             journalnodes: args.journalnodes,

@@ -36,6 +36,7 @@ impl Shell {
             .current_dir(self.dir.path())
             .env_clear()
             .env("HOME", self.dir.path())
+            .env("PATH", format!("{}:/bin:/usr/bin", self.path("bin")))
             .output()
             .unwrap();
         CommandOutput {
@@ -658,6 +659,40 @@ fn mistyped_commands_get_suggestions() {
 }
 
 #[test]
+fn mistyped_ec_commands_get_suggestions() {
+    let err = Shell::new().run(&["ec", "-setPolcy"]).err;
+    assert!(err.contains("Did you mean -setPolicy?"), "{err}");
+}
+
+#[test]
+fn dev_restart_rejects_options_that_it_would_ignore() {
+    let err = Shell::new().run(&["dev", "--fresh", "restart"]).err;
+    assert!(err.contains("after `hadal dev up`"), "{err}");
+}
+
+#[test]
+fn clients_recognize_a_stopped_dev_cluster_in_any_directory() {
+    let shell = Shell::new();
+    let dir = shell.path("other");
+    std::fs::create_dir_all(format!("{dir}/run")).unwrap();
+    std::fs::write(format!("{dir}/cluster.json"), "").unwrap();
+    // A stale PID file.
+    std::fs::write(format!("{dir}/run/nn1.pid"), "1").unwrap();
+    shell.configure(&format!(
+        "tls.dir = '{dir}/tls'\ncluster.namenodes = [{{ id = 'nn1', address = '127.0.0.1:1', http = '127.0.0.1:2' }}]"
+    ));
+    for args in [
+        ["dfs", "-ls"],
+        ["fsck", "/"],
+        ["dfsadmin", "-report"],
+        ["ec", "-listPolicies"],
+    ] {
+        let err = shell.run(&args).err;
+        assert!(err.contains(&format!("dev --detach --dir {dir}`")), "{err}");
+    }
+}
+
+#[test]
 fn help_groups_commands_and_options() {
     let shell = Shell::new();
     assert!(shell.run(&["--help"]).out.contains("Daemons:\n  namenode"));
@@ -668,7 +703,7 @@ fn help_groups_commands_and_options() {
 
 #[test]
 fn import_check_uses_the_permissions_of_the_service() {
-    use std::os::unix::fs::{PermissionsExt, chown};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
     let shell = Shell::new();
     let chmod = |path, mode| {
         std::fs::set_permissions(shell.path(path), PermissionsExt::from_mode(mode)).unwrap()
@@ -702,6 +737,22 @@ fn import_check_uses_the_permissions_of_the_service() {
     }
     let result = check();
     assert_eq!(result.code, 0, "{}{}", result.out, result.err);
+
+    let owner = Path::new(&hdfs).metadata().unwrap().uid().to_string();
+    std::fs::create_dir(shell.path("bin")).unwrap();
+    for (user, file, code) in [
+        ("other", "hadal.toml", 1),
+        (&owner, "hadal.toml", 0),
+        ("other", "unrelated.toml", 0),
+    ] {
+        let script =
+            format!("#!/bin/sh\necho Environment=HADAL_CONFIG=$PWD/{file} A=b; echo User={user}");
+        std::fs::write(shell.path("bin/systemctl"), script).unwrap();
+        chmod("bin/systemctl", 0o755);
+        let result = check();
+        assert_eq!(result.code, code, "{}{}", result.out, result.err);
+        assert_eq!(result.out.contains("service runs as other"), code == 1);
+    }
 }
 
 #[test]

@@ -170,6 +170,10 @@ impl TestCluster {
             .args(["--namenodes", &self.namenodes.to_string()])
             .args(["--datanodes", &self.datanodes.to_string()])
             .args(self.options);
+        // Tests expect an empty root. 0.3.0 creates no home directory, and rejects the option.
+        if command.get_program() == hadal() {
+            command.arg("--no-home");
+        }
         run(&mut command)
     }
 

@@ -16,8 +16,8 @@ use std::sync::Arc;
 pub(crate) struct Global {
     /// Configuration file. Defaults to the file named by HADAL_CONFIG. If that variable is not set,
     /// nodes use /etc/hadal/hadal.toml, and clients use the first of these files that exists:
-    /// ./hadal-dev/client.toml, ~/.config/hadal/client.toml, /etc/hadal/client.toml,
-    /// /etc/hadal/hadal.toml
+    /// hadal-dev/client.toml (here or in a parent directory), ~/.config/hadal/client.toml,
+    /// /etc/hadal/client.toml, /etc/hadal/hadal.toml
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Override a setting for this command, for example -D client.replication=2

@@ -160,6 +160,7 @@ pub(crate) fn connect(config: &Config) -> Result<Dfs> {
 
 /// Like [`connect`], but uses the user's [`identity`] and also returns the user name.
 pub(crate) fn connect_as(config: &Config) -> Result<(Dfs, String)> {
+    super::dev_dir::require_running(config)?;
     let options = options(config)?;
     let identity = identity(config)?;
     let dfs = hadal_client::connect(options, &identity)?;

@@ -7,15 +7,12 @@ use super::process::{log_tail, pid_of, signal_and_wait, spawn};
 use super::shape::UpArgs;
 use super::status;
 use crate::common::console::Console;
-use crate::common::dev_dir::nearest_dir;
 use crate::common::paths::home_of;
 use crate::common::session;
 use anyhow::{Context, Result, anyhow, bail};
-use hadal_config::Config;
 use hadal_types::Role;
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -138,33 +135,15 @@ fn create_home(layout: &Layout) -> Result<()> {
     let mut config = layout.admin_config()?;
     config.tls.prefer_ticket = false;
     session::runtime()?.block_on(async {
-        let (dfs, user) = session::connect_as(&config)?;
-        let home = home_of(&user);
-        let created = dfs.mkdirs(&home, 0o755, true).await;
-        dfs.close().await;
-        created.with_context(|| format!("the cluster is running, but cannot create {home}"))?;
+        for view in config.nameservice_views() {
+            let (dfs, user) = session::connect_as(&view)?;
+            let home = home_of(&user);
+            let created = dfs.mkdirs(&home, 0o755, true).await;
+            dfs.close().await;
+            created.with_context(|| format!("the cluster is running, but cannot create {home}"))?;
+        }
         Ok(())
     })
-}
-
-/// Fails if `config` belongs to the nearest development cluster and that cluster is stopped, so
-/// that a client does not wait for a failover that cannot happen.
-pub(crate) fn require_running(config: &Config) -> Result<()> {
-    // Nodes that were started by hand have no PID file, so also try their HTTP ports.
-    if let Ok(Some(layout)) = Layout::read(&nearest_dir())
-        && config.tls.dir == layout.tls_dir()
-        && running_nodes(&layout).is_empty()
-        && layout
-            .nodes()
-            .iter()
-            .all(|node| TcpStream::connect_timeout(&layout.http(&node.id), POLL_INTERVAL).is_err())
-    {
-        bail!(
-            "the development cluster in {} is stopped: start it with `hadal dev --detach`",
-            layout.dir.display()
-        );
-    }
-    Ok(())
 }
 
 /// Returns the IDs of the nodes that are running.

@@ -345,7 +345,7 @@ impl Layout {
         Ok(config)
     }
 
-    pub(super) fn tls_dir(&self) -> PathBuf {
+    fn tls_dir(&self) -> PathBuf {
         self.dir.join("tls")
     }
 

@@ -12,7 +12,7 @@ mod process;
 mod shape;
 mod status;
 
-pub(crate) use cluster::{down, kill, logs, require_running, restart, start, stop, up};
+pub(crate) use cluster::{down, kill, logs, restart, start, stop, up};
 pub(crate) use import::{HdfsTree, ImportedCluster};
 pub(crate) use kerberos::parse_protection;
 pub(crate) use shape::UpArgs;

@@ -9,6 +9,7 @@ use std::ffi::CString;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Determines who runs a node, and how much of its setup can be checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,6 +50,66 @@ pub(super) fn obstacles(node: &Node, deployment: Deployment) -> Result<Vec<Strin
         }
         found
     })
+}
+
+/// Reports a systemd unit that would run this node, with `config_file`, as the wrong user.
+pub(super) fn wrong_unit_user(node: &Node, config_file: &Path) -> Option<String> {
+    let root = node.hdfs_dirs().ok()?.into_iter().next()?.root;
+    let uid = Uid::from_raw(root.metadata().ok()?.uid());
+    let owner = User::from_uid(uid).ok().flatten();
+    let owner = owner.map_or_else(|| uid.to_string(), |it| it.name);
+    let role = match node.role {
+        Role::NameNode => "namenode",
+        Role::JournalNode => "journalnode",
+        Role::DataNode => "datanode",
+    };
+    // An instance can have its own drop-in. Its ID is unknown here, but it is the name of a key.
+    // The made-up ID shows the template's settings.
+    let keys = node
+        .config
+        .tls
+        .dir
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten();
+    let ids = keys.filter_map(|it| {
+        Some(
+            it.file_name()
+                .to_str()?
+                .strip_suffix("-key.pem")?
+                .to_owned(),
+        )
+    });
+    let ids = std::iter::once("any".to_owned()).chain(ids);
+    // systemctl's calls have their own timeout. Without systemd, it prints no properties.
+    let output = Command::new("systemctl")
+        .args(["show", "--property=User,Environment"])
+        .args(ids.map(|id| format!("hadal-{role}@{id}.service")))
+        .output()
+        .ok()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let setting = format!(
+        "HADAL_CONFIG={}",
+        std::path::absolute(config_file).ok()?.display()
+    );
+    let users: Vec<&str> = text
+        .split("\n\n")
+        .filter(|unit| unit.split_whitespace().any(|it| it.ends_with(&setting)))
+        .filter_map(|unit| unit.lines().find_map(|it| it.strip_prefix("User=")))
+        .map(|user| if user.is_empty() { "root" } else { user })
+        .collect();
+    if users
+        .iter()
+        .any(|it| *it == owner || *it == uid.to_string())
+    {
+        return None;
+    }
+    Some(format!(
+        "hadal-{role}@.service runs as {}, but {} belongs to {owner}: set User={owner} under [Service] with `systemctl edit hadal-{role}@.service`",
+        users.first()?,
+        root.display()
+    ))
 }
 
 /// If this process is root, runs `work` as the owner of `dir`, so that the kernel applies the

@@ -5,6 +5,7 @@ use super::{Host, ROLES};
 use crate::common::console::Console;
 use crate::common::exit::FAILED;
 use crate::common::global::Global;
+use crate::common::session;
 use crate::dev::HdfsTree;
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -71,8 +72,16 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
             Deployment::Planned,
         ),
     };
+    let config_file = session::daemon_config_path(global.config.as_deref());
     for node in &nodes {
         obstacles.extend(access::obstacles(node, deployment)?);
+        let wrong_user = || access::wrong_unit_user(node, config_file.as_deref()?);
+        match deployment {
+            Deployment::Installed => obstacles.extend(wrong_user()),
+            // The units are set up after the configuration has been generated.
+            Deployment::Planned => warnings.extend(wrong_user()),
+            Deployment::Dev => {}
+        }
         let volumes = &node.config.import.datanode_dirs;
         if node.role == Role::DataNode && any_exists(volumes) {
             for dir in volumes.iter().filter(|it| !it.join("current").exists()) {

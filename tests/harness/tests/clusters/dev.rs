@@ -35,6 +35,8 @@ fn commands_find_the_cluster_in_the_current_directory() {
         &[
             "dev",
             "up",
+            "--dir",
+            "hadal-dev",
             "--detach",
             "--namenodes",
             "1",

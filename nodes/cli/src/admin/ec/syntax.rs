@@ -2,6 +2,7 @@
 //! codes depend on the order of its checks. Messages that Hadoop's tests match keep their typos.
 
 use crate::common::exit::{FAILED, USAGE};
+use crate::common::spelling::suggestion;
 use hadal_config::Duration;
 use hadal_proto::client::REPLICATION_POLICY;
 use hadal_proto::erasure::PolicyState;
@@ -251,6 +252,10 @@ pub(super) fn parse(words: &[String]) -> Result<Verb, EarlyExit> {
             if !command.starts_with('-') {
                 problem += "Command names must start with dashes.\n";
             }
+            let names = COMMANDS
+                .iter()
+                .filter_map(|(synopsis, _)| synopsis[1..].split(' ').next());
+            problem += &suggestion(command, "-", names);
             return Err(usage(&problem));
         }
     };

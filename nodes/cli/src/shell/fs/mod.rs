@@ -74,8 +74,7 @@ impl FileSystems {
             cluster: cluster.clone(),
             ..self.config.clone()
         };
-        let (dfs, user) = crate::dev::require_running(&config)
-            .and_then(|()| session::connect_as(&config))
+        let (dfs, user) = session::connect_as(&config)
             .map_err(|error| Failure::Fatal(crate::common::exit::error_report(&error)))?;
         let client = Arc::new(Client { dfs, config, user });
         clients.push(Arc::clone(&client));
