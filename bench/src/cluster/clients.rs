@@ -7,8 +7,9 @@ use hadal_env::{Expect, Net};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::datanode::DatanodeProtocol;
 use hadal_quic::{CallClient, ClusterCa, QuicNet, TransportOptions, Validity};
+use hadal_shard::udp;
 use hadal_types::{NamespaceInfo, Role};
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::Ipv4Addr;
 
 /// The user for calls that must not run as the superuser.
 const USER: &str = "bench";
@@ -50,7 +51,7 @@ impl Cluster {
         options.local_reads = local_reads;
         let mtu = self.config.cluster.mtu;
         options.mtu = (mtu > 0).then_some(mtu);
-        Ok(connect_on(options, identity, hadal_shard::udp::runtime())?)
+        Ok(connect_on(options, identity, udp::runtime())?)
     }
 
     fn superuser(&self) -> Result<Identity> {
@@ -98,13 +99,13 @@ impl Cluster {
         let Response::Status { status } = status.await? else {
             bail!("{namenode} did not return its status");
         };
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let socket = udp::bind((Ipv4Addr::LOCALHOST, 0).into(), udp::BUFFER_BYTES)?.socket;
         let identity = self.identity(Role::Datanode, name)?;
         let options = TransportOptions {
             mtu: Some(self.config.cluster.mtu).filter(|mtu| *mtu > 0),
             ..TransportOptions::default()
         };
-        let runtime = hadal_shard::udp::runtime();
+        let runtime = udp::runtime();
         let net = QuicNet::new(socket, runtime, &identity, &options, false)?;
         let conn = net.connect(&member.address, &expect).await?;
         let (client, driver) = CallClient::open(&conn).await?;

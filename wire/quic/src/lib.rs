@@ -29,6 +29,7 @@ mod call_frame;
 pub mod calls;
 mod certificate;
 pub mod code;
+mod congestion;
 mod conn;
 mod connection_counts;
 mod connections;

@@ -1,10 +1,11 @@
 //! Transport settings.
 
+use crate::congestion::CappedCubicConfig;
 use crate::conn::var_int;
 use hadal_types::FormatRange;
 use quinn::congestion::CubicConfig;
 use quinn::{IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -15,6 +16,8 @@ pub const SAFE_MTU: u16 = 1452;
 pub const JUMBO_MTU: u16 = 8900;
 /// The datagram payload size between peers on the same machine.
 pub const LOOPBACK_MTU: u16 = 65000;
+/// The largest datagram payload accepted, which is the maximum for UDP.
+const MAX_PAYLOAD: u16 = 65527;
 /// The initial congestion window, in datagrams (RFC 9002, 7.2). Loopback has no congestion, so it
 /// uses a larger one.
 const INITIAL_WINDOW_DATAGRAMS: u64 = 10;
@@ -109,6 +112,9 @@ pub struct TransportOptions {
     /// The maximum number of bytes sent but not yet acknowledged by the peer's transport, across
     /// all streams on a connection.
     pub send_window: u32,
+    /// The size of the socket's receive buffer, in bytes. An endpoint lowers this value to what the
+    /// kernel granted, and shrinks its windows and its loopback datagrams to fit.
+    pub socket_buffer: usize,
     /// The maximum number of streams that a peer may have open on a connection.
     pub concurrent_streams: u32,
     /// The stream limit for peers that are nodes. It applies only if it is higher than
@@ -140,6 +146,7 @@ impl Default for TransportOptions {
             stream_window: 2 << 20,
             user_window: 64 << 20,
             send_window: 8 << 20,
+            socket_buffer: usize::MAX,
             concurrent_streams: 4096,
             node_streams: 4096,
             user_connections: 10_000,
@@ -151,6 +158,21 @@ impl Default for TransportOptions {
 }
 
 impl TransportOptions {
+    /// Returns the options for an endpoint on `socket`.
+    pub(crate) fn fitted_to(&self, socket: &UdpSocket) -> std::io::Result<Self> {
+        let reported = socket2::SockRef::from(socket).recv_buffer_size()?;
+        // Linux reports twice the granted size, to cover its own bookkeeping.
+        let granted = if cfg!(target_os = "linux") {
+            reported / 2
+        } else {
+            reported
+        };
+        Ok(Self {
+            socket_buffer: self.socket_buffer.min(granted),
+            ..self.clone()
+        })
+    }
+
     pub(crate) fn check(&self) -> Result<(), TransportError> {
         let out_of_range = |option, value, range| {
             Err(TransportError::Option {
@@ -199,6 +221,13 @@ impl TransportOptions {
         Ok(())
     }
 
+    /// Returns the largest datagram payload to send on loopback or to accept. A congestion window
+    /// never falls below two datagrams, so those of several connections must fit in the buffer.
+    pub(crate) fn max_payload(&self) -> u16 {
+        let fitting = (self.socket_buffer / 16).clamp(JUMBO_MTU.into(), MAX_PAYLOAD.into());
+        (fitting as u16).max(self.mtu.unwrap_or(0))
+    }
+
     /// Builds the transport configuration for one connection.
     pub(crate) fn transport(&self, path: PathKind, may_pause: bool) -> Arc<TransportConfig> {
         let pause_ms = if may_pause { self.pause_timeout_ms } else { 0 };
@@ -206,7 +235,8 @@ impl TransportOptions {
         let (initial, bound, window_datagrams) = match self.mtu {
             Some(mtu) => (mtu, mtu, INITIAL_WINDOW_DATAGRAMS),
             None if path == PathKind::Loopback => {
-                (LOOPBACK_MTU, LOOPBACK_MTU, LOOPBACK_WINDOW_DATAGRAMS)
+                let mtu = self.max_payload().min(LOOPBACK_MTU);
+                (mtu, mtu, LOOPBACK_WINDOW_DATAGRAMS)
             }
             None => (SAFE_MTU, JUMBO_MTU, INITIAL_WINDOW_DATAGRAMS),
         };
@@ -214,26 +244,36 @@ impl TransportOptions {
         discovery
             .upper_bound(bound)
             .black_hole_cooldown(BLACK_HOLE_COOLDOWN);
-        let factor = if path == PathKind::Long {
-            LONG_PATH_FACTOR
+        // Leave room for enough datagrams that the peer does not delay its acknowledgments.
+        let buffer = (self.socket_buffer as u64).max(4 * u64::from(bound));
+        let (stream, send) = (u64::from(self.stream_window), u64::from(self.send_window));
+        let (stream_window, send_window) = if path == PathKind::Long {
+            (LONG_PATH_FACTOR * stream, LONG_PATH_FACTOR * send)
         } else {
-            1
+            // This protects a small buffer from a peer with a large one. The window also covers data that
+            // has left the socket but has not been read yet.
+            (stream.min(buffer.saturating_mul(2)), send)
         };
         // Scale the initial window with the MTU. With quinn's default window, a 12,000-byte
         // datagram would never be sent.
         let mut cubic = CubicConfig::default();
         cubic.initial_window(window_datagrams * u64::from(initial));
         let mut transport = TransportConfig::default();
+        let cubic = Arc::new(cubic);
+        if buffer < stream {
+            transport.congestion_controller_factory(Arc::new(CappedCubicConfig { cubic, buffer }));
+        } else {
+            transport.congestion_controller_factory(cubic);
+        }
         transport
             .initial_mtu(initial)
             .mtu_discovery_config(Some(discovery))
-            .congestion_controller_factory(Arc::new(cubic))
             .initial_rtt(Duration::from_millis(INITIAL_RTT_MS))
-            .stream_receive_window(var_int(factor * u64::from(self.stream_window)))
+            .stream_receive_window(var_int(stream_window))
             // `NetworkConn` lifts this limit once the peer has authenticated as a node.
             .receive_window(VarInt::from_u32(self.user_window))
             .packet_threshold(REORDERING_PACKETS)
-            .send_window(factor * u64::from(self.send_window))
+            .send_window(send_window)
             .max_concurrent_bidi_streams(VarInt::from_u32(self.concurrent_streams))
             .max_concurrent_uni_streams(VarInt::from_u32(1))
             .max_idle_timeout(Some(IdleTimeout::from(idle_timeout)))

@@ -43,8 +43,6 @@ pub const GREETING: u8 = 1;
 /// On a high-latency path, the dialer reconnects to get larger flow control windows. This is the
 /// timeout for reconnecting, in round trips. If it expires, the first connection is used instead.
 const REDIAL_ROUND_TRIPS: u32 = 10;
-/// The largest datagram payload accepted, which is the maximum for UDP.
-const MAX_PAYLOAD: u16 = 65527;
 /// Limits on the bytes buffered for handshakes that have not been admitted yet, per peer and in
 /// total. A legitimate peer sends only a few datagrams at this stage.
 const INCOMING_BUFFER: u64 = 64 << 10;
@@ -244,6 +242,7 @@ impl QuicNet {
         options: &TransportOptions,
         listen: bool,
     ) -> Result<Self, TransportError> {
+        let options = &options.fitted_to(&socket)?;
         let socket = runtime.wrap_udp_socket(socket)?;
         Self::on_socket(socket, runtime, identity, options, listen, None)
     }
@@ -281,9 +280,9 @@ impl QuicNet {
         identity: &Identity,
         options: &TransportOptions,
     ) -> Result<Vec<LaneSocket>, TransportError> {
-        let shared = PortState::new(runtime, identity, options)?;
         let count = u8::try_from(sockets.len()).ok().and_then(NonZeroU8::new);
         let count = count.expect("a port must have between 1 and 255 sockets");
+        let shared = PortState::new(runtime, identity, &options.fitted_to(&sockets[0])?)?;
         let lanes = sockets
             .into_iter()
             .zip(0..=u8::MAX)
@@ -312,7 +311,7 @@ impl QuicNet {
         let mut endpoint_config = stateless_reset::endpoint_config(identity, local_addr, lane);
         endpoint_config
             .rng_seed(seed)
-            .max_udp_payload_size(MAX_PAYLOAD)
+            .max_udp_payload_size(shared.options.max_payload())
             .expect("the maximum UDP payload is in range");
         let endpoint = Endpoint::new(
             endpoint_config,

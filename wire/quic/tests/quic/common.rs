@@ -73,6 +73,9 @@ impl Cluster {
 pub(crate) fn socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_nonblocking(true).unwrap();
+    socket2::SockRef::from(&socket)
+        .set_recv_buffer_size(8 << 20)
+        .unwrap();
     socket
 }
 

@@ -113,8 +113,12 @@ async fn connections_per_user_are_limited() {
 /// a smaller MTU.
 #[tokio::test]
 async fn bulk_transfer_works_at_every_mtu() {
+    let buffer = socket2::SockRef::from(&crate::common::socket())
+        .recv_buffer_size()
+        .unwrap()
+        / 2;
     for (mtu, expected) in [
-        (None, 65_000),
+        (None, (buffer / 16).clamp(8_900, 65_000) as u16),
         (Some(65_000), 65_000),
         (Some(20_000), 20_000),
         (Some(8_900), 8_900),

@@ -1,20 +1,24 @@
-//! Checks that a slow reader on one stream does not block other streams on the same connection.
+//! Checks that a slow reader on one stream does not block other streams on the same connection,
+//! and that senders do not overflow a small socket buffer.
 
-use crate::common::{long_timeouts, pair_with};
+use crate::common::{Cluster, long_timeouts, pair_with, socket};
 use bytes::Bytes;
-use hadal_env::{Conn, RecvStream, SendStream};
-use hadal_quic::{QuicConn, TransportOptions};
+use hadal_env::{Conn, Expect, Net, RecvStream, SendStream};
+use hadal_quic::{QuicConn, QuicNet, TransportOptions};
 use hadal_types::Role;
 use std::time::Duration;
 
 /// A timeout that is long enough to expire only if there is a deadlock.
 const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Fits in any socket buffer, so that the endpoint does not lower it.
+const STREAM_WINDOW: u32 = 64 << 10;
+
 /// Fills many streams that are never read, then sends the first byte on a stream that was opened
 /// before them.
 async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
     let (mut first, _other_half) = sender.open().await.unwrap();
-    let window = Bytes::from(vec![7; long_timeouts().stream_window as usize]);
+    let window = Bytes::from(vec![7; STREAM_WINDOW as usize]);
     let mut full = Vec::new();
     for _ in 0..16 {
         let (mut send, recv) = sender.open().await.unwrap();
@@ -31,7 +35,8 @@ async fn overtake_full_streams(sender: &QuicConn, receiver: &QuicConn) {
 #[tokio::test]
 async fn unread_streams_from_a_node_do_not_block_others() {
     let options = TransportOptions {
-        user_window: 8 << 20,
+        stream_window: STREAM_WINDOW,
+        user_window: 4 * STREAM_WINDOW,
         ..long_timeouts()
     };
     let nodes = pair_with(Role::Datanode, &options).await;
@@ -45,4 +50,38 @@ async fn unread_streams_from_a_node_do_not_block_others() {
             .await
             .expect("unread streams should not cause a deadlock");
     }
+}
+
+#[tokio::test]
+async fn default_socket_buffers_lose_few_packets() {
+    let cluster = Cluster::new();
+    let [sender, receiver] = ["dn1", "dn2"].map(|name| {
+        let (socket, identity) = (socket(), cluster.identity(Role::Datanode, name));
+        socket2::SockRef::from(&socket)
+            .set_recv_buffer_size(208 << 10)
+            .unwrap();
+        let runtime = std::sync::Arc::new(quinn::TokioRuntime);
+        QuicNet::new(socket, runtime, &identity, &long_timeouts(), true).unwrap()
+    });
+    let expect = Expect::role(Role::Datanode);
+    let (sender, receiver) = futures_util::join!(
+        sender.connect(receiver.local_addr(), &expect),
+        receiver.accept()
+    );
+    let (sender, receiver) = (sender.unwrap(), receiver.unwrap());
+    let transfers = (0..8).map(async |_| {
+        let (mut send, _other_half) = sender.open().await.unwrap();
+        let sending = async {
+            send.write_chunk(vec![7; 4 << 20].into()).await.unwrap();
+            send.finish();
+        };
+        let receiving = async {
+            let (_other_half, mut recv) = receiver.accept().await.unwrap();
+            while recv.read_chunk(1 << 20).await.unwrap().is_some() {}
+        };
+        futures_util::join!(sending, receiving);
+    });
+    futures_util::future::join_all(transfers).await;
+    let path = sender.stats().path;
+    assert!(path.lost_packets * 25 < path.sent_packets, "{path:?}");
 }
