@@ -140,13 +140,9 @@ fn observer_serves_reads_and_stays_out_of_elections() {
 /// image.
 fn check_fetch_image(cluster: &TestCluster, roles: &Roles<'_>) {
     let (active, _) = roles.settled();
-    let no_image = cluster.run(&["dfsadmin", "-fetchImage", "fetched"]);
-    assert_ne!(no_image.code, 0, "there is no image yet");
-    assert!(
-        no_image.stderr.contains("-saveNamespace"),
-        "{}",
-        no_image.stderr
-    );
+    // There has been no checkpoint yet.
+    let first = "hadal dfs -mkdir /early && hadal dfsadmin -fetchImage first && hadal oiv -p Delimited -i first/*";
+    assert!(cluster.script(first).ok().stdout.contains("/early"));
     cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
     cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
     cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();

@@ -149,9 +149,9 @@ fn nodes_fall_back_to_threads_and_explain_how_to_enable_io_uring() {
                 doctor.contains("uses threads") && doctor.contains(advice),
                 "{doctor}"
             );
-            cluster.run(&["dfsadmin", "-fetchImage", "."]).ok();
+            cluster.run(&["dfsadmin", "-fetchImage", "backup"]).ok();
             cluster
-                .script("hadal oiv -p Delimited -i fsimage_* && rm fsimage_*")
+                .script("hadal oiv -p Delimited -i backup/* && rm -r backup")
                 .ok();
         });
         for (id, page) in [

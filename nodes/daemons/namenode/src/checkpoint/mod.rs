@@ -190,12 +190,38 @@ fn section_of(id: SectionId) -> Option<Section> {
 /// The request is rejected if this NameNode has not read to the end of the journal. Operators start
 /// new journals from these images, so any edits missing from the image would be lost.
 pub(crate) async fn save_namespace<E: Env>(node: Rc<Node<E>>) -> Result<TxId, Fault> {
+    if node
+        .namesystem
+        .borrow()
+        .as_ref()
+        .is_some_and(|it| !it.in_safe_mode())
+    {
+        return Err(Fault::new(
+            FaultClass::InvalidArgument,
+            "Safe mode should be turned ON in order to create namespace image.",
+        ));
+    }
+    save_unless_busy(&node).await
+}
+
+/// Saves an image if there is none, so that a cluster can be backed up before its first checkpoint.
+/// Unlike HDFS, Hadal writes no image when it is formatted.
+pub(crate) async fn ensure_image<E: Env>(node: &Rc<Node<E>>) -> Result<(), Fault> {
+    let images = store_fsimage::list(node.env.disk(), &node.images.dir).await;
+    // The caller runs into the same error, and reports it.
+    if images.is_ok_and(|images| images.is_empty()) {
+        save_unless_busy(node).await?;
+    }
+    Ok(())
+}
+
+async fn save_unless_busy<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
     if node.images.saving.replace(true) {
         return Err(
             Fault::new(FaultClass::Busy, "an image is already being saved").with_value(1000),
         );
     }
-    let saved = save(&node).await;
+    let saved = save(node).await;
     node.images.saving.set(false);
     saved
 }
@@ -207,10 +233,6 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
             None => Some(Fault::new(
                 FaultClass::Retry,
                 "the NameNode is starting; try again",
-            )),
-            Some(namesystem) if !namesystem.in_safe_mode() => Some(Fault::new(
-                FaultClass::InvalidArgument,
-                "Safe mode should be turned ON in order to create namespace image.",
             )),
             Some(namesystem) if !namesystem.has_caught_up() => Some(Fault::new(
                 FaultClass::Retry,

@@ -25,7 +25,7 @@ use hadal_quic::{
     AppendReceiver, CallRequests, CallStream, Incoming, ReadResponder, Requests, Responder, accept,
     code,
 };
-use hadal_types::{HaState, Planted, Principal};
+use hadal_types::{HaState, Planted, Principal, Role};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -369,10 +369,15 @@ fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>)
                 namesystem.set_last_checkpoint(txid);
             }
         }),
-        Stream::ImageDownload(stream) => {
-            let images = Rc::clone(&node.images);
-            env.spawn("namenode image leaves", fetch::serve(images, stream));
-        }
+        Stream::ImageDownload(stream) => env.spawn("namenode image leaves", async move {
+            // A NameNode needs no image, because it can replay the journal instead.
+            if peer.role == Role::Admin
+                && let Err(fault) = checkpoint::ensure_image(&node).await
+            {
+                return stream.refuse(fault).await;
+            }
+            fetch::serve(Rc::clone(&node.images), stream).await;
+        }),
     }
 }
 
