@@ -464,6 +464,14 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             || options == DevOptions::default(),
         "these options apply only to starting a cluster: put them after `hadal dev up`"
     );
+    anyhow::ensure!(
+        !matches!(
+            verb,
+            Some(DevCommand::Start { .. } | DevCommand::Restart { .. })
+        ) || global.node_overrides()?.is_empty(),
+        "-D applies only to a new cluster: to change a node's settings, edit its file in {}",
+        dir.join("conf").display()
+    );
     match verb.unwrap_or(DevCommand::Up(options)) {
         DevCommand::Up(args) => dev::up(&UpArgs {
             // Never replace a cluster that was merely found in a parent directory.

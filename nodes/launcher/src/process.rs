@@ -237,7 +237,7 @@ fn log_small_buffers(bound: &udp::Bound) {
     static IS_LOGGED: AtomicBool = AtomicBool::new(false);
     if !bound.has_buffers_of(udp::BUFFER_BYTES) && !IS_LOGGED.swap(true, Ordering::Relaxed) {
         tracing::info!(
-            "UDP socket buffers are {} and {} bytes instead of the requested {}, which limits throughput; `hadal doctor` shows how to raise them",
+            "UDP socket buffers are {} bytes (receive) and {} bytes (send) instead of the requested {}, which limits throughput; `hadal doctor` shows how to raise them",
             bound.recv_buffer_bytes,
             bound.send_buffer_bytes,
             udp::BUFFER_BYTES

@@ -157,7 +157,7 @@ impl Shape {
         ] {
             if conflicts {
                 bail!(
-                    "{option}: the cluster in {dir} was created {created}; omit the option to start it unchanged, or create another cluster with --dir"
+                    "{option}: the cluster in {dir} was created {created}; omit the option to start it unchanged (its settings are in {dir}/conf), or create another cluster with --dir"
                 );
             }
         }

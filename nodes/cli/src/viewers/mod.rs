@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufWriter, Write};
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 /// A viewer's input and output files.
@@ -33,6 +34,18 @@ pub(crate) struct ViewerFiles {
 }
 
 impl ViewerFiles {
+    /// Names an input that `viewer` cannot parse. A healthy file of HDFS must not look corrupt.
+    pub(crate) fn describe_unreadable(&self, viewer: &str) -> String {
+        let (path, mut start) = (self.input.display(), [0; 8]);
+        let read = File::open(&self.input).and_then(|file| file.read_exact_at(&mut start, 0));
+        // An edit log starts with HDFS's negative layout version, and a word of zero flags.
+        if read.is_ok() && matches!(&start, b"HDFSIMG1" | [0xff, 0xff, 0xff, _, 0, 0, 0, 0]) {
+            format!("{path} is in HDFS's format, not Hadal's (use `hdfs {viewer}`)")
+        } else {
+            path.to_string()
+        }
+    }
+
     /// Calls `write` with the output file or standard output. If `write` fails, the output written
     /// so far is kept, and the error names the input file.
     pub(crate) fn show(

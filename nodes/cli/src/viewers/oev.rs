@@ -58,7 +58,8 @@ pub(crate) fn run(console: &Console, args: &OevArgs) -> Result<i32> {
     let input = &args.files.input;
     let render = || input.display().to_string();
     let bytes = std::fs::read(input).with_context(|| format!("cannot read {}", render()))?;
-    let view = SegmentView::new(Bytes::from(bytes)).with_context(render)?;
+    let view = SegmentView::new(Bytes::from(bytes))
+        .with_context(|| args.files.describe_unreadable("oev"))?;
     args.files
         .show(console, |out| write(out, view, args.processor))
 }

@@ -108,8 +108,7 @@ pub(crate) fn run(console: &Console, args: OivArgs) -> Result<i32> {
     let read = run_on_this_thread(ShardOptions::new("oiv"), |shard| async move {
         read_image(shard.disk(), &Cores, &path).await
     })?;
-    let display_path = || args.files.input.display().to_string();
-    let image = read.with_context(display_path)?;
+    let image = read.with_context(|| args.files.describe_unreadable("oiv"))?;
     args.files.show(console, |out| {
         match args.processor {
             Processor::Delimited => table(out, &image.view, args.delimiter, args.include)?,

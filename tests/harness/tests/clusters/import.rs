@@ -132,6 +132,15 @@ fn import_works_without_io_uring_and_with_little_locked_memory() {
 }
 
 #[test]
+fn viewers_recognize_the_files_of_hdfs() {
+    let cluster = unpack("a", 1);
+    for (viewer, files) in [("oiv", "fsimage_*[0-9][0-9]"), ("oev", "edits_0*")] {
+        let script = format!("set -- hdfs/nn/current/{files}; hadal {viewer} -i $1");
+        assert_refused(&cluster.script(&script), &format!("use `hdfs {viewer}`"));
+    }
+}
+
+#[test]
 fn refused_imports_change_nothing() {
     let stale_standby = "cd hdfs/nn/current; rm edits_* seen_txid *.md5 fsimage_*298
         mv fsimage_*300 fsimage_0000000000000000100";

@@ -65,7 +65,7 @@ fn locked_memory() -> Finding {
         "locked memory",
         limit,
         MEMLOCK,
-        "some kernels count io_uring memory against this limit: use `ulimit -l 65536', `LimitMEMLOCK=64M' in the systemd unit, or `--ulimit memlock=67108864' for a container",
+        "some kernels count io_uring memory against this limit: use `ulimit -l 65536' (KiB), `LimitMEMLOCK=64M' in the systemd unit, or `--ulimit memlock=67108864' for a container",
     )
 }
 
