@@ -69,8 +69,8 @@ impl Workers {
     /// Runs `work`, and propagates a panic to the caller.
     ///
     /// If the future is dropped, work that has begun runs to completion, and keeps what it owns
-    /// meanwhile. Work that is still queued is dropped at once, so that it neither ties up a buffer nor
-    /// takes effect long after its caller gave up.
+    /// meanwhile. Work that is still queued is dropped at once, so that it neither ties up a
+    /// buffer nor takes effect long after its caller gave up.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

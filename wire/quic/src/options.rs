@@ -250,8 +250,8 @@ impl TransportOptions {
         let (stream_window, send_window) = if path == PathKind::Long {
             (LONG_PATH_FACTOR * stream, LONG_PATH_FACTOR * send)
         } else {
-            // This protects a small buffer from a peer with a large one. The window also covers data that
-            // has left the socket but has not been read yet.
+            // This protects a small buffer from a peer with a large one. The window also covers
+            // data that has left the socket but has not been read yet.
             (stream.min(buffer.saturating_mul(2)), send)
         };
         // Scale the initial window with the MTU. With quinn's default window, a 12,000-byte

@@ -59,7 +59,7 @@ impl Global {
         Ok((loaded.config, default))
     }
 
-    /// Applies `disk.backend` for an offline tool, which must also work without a valid configuration.
+    /// Applies `disk.backend` for an offline tool, which must work even without a configuration.
     pub(crate) fn apply_disk_backend(&self) {
         if let Ok(settings) = self.settings() {
             drop(session::load_config_with(
