@@ -55,6 +55,15 @@ fn links(text: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
+/// Returns the anchor of each Markdown heading.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    let headings = text.lines().filter(|line| line.starts_with('#'));
+    headings.map(|heading| {
+        let words = heading.replace(|it: char| !it.is_alphanumeric() && !" -_".contains(it), "");
+        words.trim().to_lowercase().replace(' ', "-")
+    })
+}
+
 /// Returns the comment lines of a Rust file.
 fn comments(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().filter_map(|line| line.split_once("//"));
@@ -82,13 +91,13 @@ fn link_targets_exist() {
     for (page, text) in files(&["md"]) {
         for (label, target) in links(&text) {
             let path = target.split('#').next().unwrap_or_default();
-            if path.is_empty() || target.contains("://") {
+            if target.contains("://") {
                 continue;
             }
-            let file = page
-                .parent()
-                .expect("the page has a parent directory")
-                .join(path);
+            let file = match path {
+                "" => page.clone(),
+                path => page.with_file_name(path),
+            };
             let code = std::fs::read_to_string(&file).unwrap_or_default();
             let name = label.trim_matches('`');
             // The label may name a function (usually a test) or a type.
@@ -100,7 +109,10 @@ fn link_targets_exist() {
             } else {
                 format!("fn {name}")
             };
-            if !file.exists() || is_name && !code.contains(&item) {
+            let has_section = target
+                .split_once('#')
+                .is_none_or(|(_, anchor)| anchors(&code).any(|it| it == anchor));
+            if !file.exists() || !has_section || is_name && !code.contains(&item) {
                 broken.push(format!("{}: [{label}]({target})", page.display()));
             }
         }

@@ -333,7 +333,7 @@ final class Calls {
 
   private Call setOwner() {
     Target target = target(Arguments.Kind.EXISTING);
-    // No empty names: HDFS stores them, and Hadal deliberately does not (CHANGELOG.md).
+    // No empty names: HDFS stores them, and Hadal deliberately does not.
     String owner = random.oneOf(null, null, user, random.user());
     String group = random.percent(35) ? null : random.group();
     return mutation("setOwner", List.of(target, "owner=" + owner, "group=" + group), command(target,

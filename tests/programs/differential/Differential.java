@@ -206,7 +206,7 @@ public final class Differential {
     return kinds.isEmpty() ? null : "results differ in " + kinds;
   }
 
-  /** Recognizes the deliberate differences from HDFS that CHANGELOG.md and the handbook list. */
+  /** Recognizes the differences from HDFS that nodes/handbook/differences.md lists. */
   private boolean isDeliberate(Call call, Outcome expected, Outcome actual) throws Exception {
     if (hidesName(call, expected, actual)) {
       return true;

@@ -1,5 +1,6 @@
-//! Checks that the transport makes only the copies listed in `nodes/README.md`. Every copy needs a
-//! destination buffer, so this test counts allocated bytes and must run in its own process.
+//! Checks that the transport makes only the copies listed in `nodes/architecture/network.md`.
+//! Every copy needs a destination buffer, so this test counts allocated bytes and must run in its
+//! own process.
 
 #[allow(dead_code, reason = "the other tests use the rest")]
 #[path = "quic/common.rs"]
