@@ -1,6 +1,6 @@
 //! Tests for block replication that runs alongside client traffic.
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::ReplicaState;
 

@@ -1,6 +1,6 @@
 //! Tests that stalled streams do not tie up a DataNode's limited supply of buffers.
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_proto::FaultClass;
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::WriteStage;

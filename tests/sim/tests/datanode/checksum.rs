@@ -1,6 +1,6 @@
 //! Tests for the HDFS block checksums that DataNodes return to clients.
 
-use crate::scene::{Plan, Scene, block};
+use super::scene::{Plan, Scene, block};
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_proto::transfer::{BlockChecksum, BlockChecksumKind, Request, Response};
 use hadal_types::{BlockPoolId, CrcType, ReplicaState, WriterCrc};

@@ -1,7 +1,7 @@
 //! Tests for DataNodes that serve several nameservices. The nameservices use the same block IDs,
 //! but their blocks are unrelated.
 
-use crate::scene::{Plan, Scene, block, claim, content, pool_of};
+use super::scene::{Plan, Scene, block, claim, content, pool_of};
 use hadal_datanode::EXIT_VOLUMES_FAILED;
 use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, ChangeKind, Request, TransferWork};

@@ -1,6 +1,6 @@
 //! Tests for the contents of heartbeats, and for the commands in their responses.
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_proto::admin::Histogram;
 use hadal_proto::datanode::{Action, ChangeKind, Heartbeat, Request, TransferWork};
 use hadal_proto::transfer::WriteStage;

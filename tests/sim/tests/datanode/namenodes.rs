@@ -1,7 +1,7 @@
 //! Tests for one DataNode with several NameNodes. They cover which commands the DataNode executes,
 //! which NameNodes it reports to, and when it gives up.
 
-use crate::scene::{Plan, Scene, block, claim, content, info};
+use super::scene::{Plan, Scene, block, claim, content, info};
 use hadal_proto::FaultClass;
 use hadal_proto::admin;
 use hadal_proto::datanode::{
@@ -451,7 +451,7 @@ fn corrupt_transfer_source_is_reported_to_every_namenode() {
         };
         queue_command(1);
         let bad_block_reports =
-            |namenode: &crate::scene::Namenode| namenode.count("dn1", "ReportBadBlocks");
+            |namenode: &super::scene::Namenode| namenode.count("dn1", "ReportBadBlocks");
         scene.until("the corrupt replica is reported to both NameNodes", |_| {
             bad_block_reports(active) >= 1 && bad_block_reports(standby) >= 1
         });

@@ -1,7 +1,7 @@
 //! Tests for pipeline operations other than block creation: append, append recovery, close
 //! recovery, and adding replacement nodes.
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, ChangeKind, TransferWork};
 use hadal_proto::frame::FrameKind;

@@ -1,6 +1,6 @@
 //! Tests for block recovery with real DataNodes.
 
-use crate::scene::{Namenode, Plan, Scene, block, claim, content};
+use super::scene::{Namenode, Plan, Scene, block, claim, content};
 use hadal_proto::FaultClass;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request};

@@ -1,6 +1,6 @@
 //! Tests that the block scanner detects corrupt replicas even if no client reads them.
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_blockpool::ScannerConfig;
 use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, Request};

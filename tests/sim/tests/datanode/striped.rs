@@ -1,6 +1,6 @@
 //! Tests for the calls that treat a striped group as a whole: checksums and block recovery.
 
-use crate::scene::{Plan, Scene, block};
+use super::scene::{Plan, Scene, block};
 use hadal_proto::datanode::{Action, RecoveryWork};
 use hadal_proto::erasure::{BlockGroup, Codec, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
 use hadal_proto::frame::FrameKind;

@@ -1,7 +1,7 @@
 //! Tests for access control on a DataNode. Clients need a block token signed by a NameNode, and
 //! internal operations are authorized by role alone.
 
-use crate::scene::{Plan, Scene, Task, block, content};
+use super::scene::{Plan, Scene, Task, block, content};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::{Action, BlockKey};
 use hadal_proto::frame::FrameKind;

@@ -1,6 +1,6 @@
 //! Tests for the trash, where a DataNode keeps deleted replicas during a rolling upgrade.
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_proto::datanode::{Action, ChangeKind, Request, RolledBack, StampRange};
 use hadal_types::{GenerationStamp, TxId};
 use sim::Crash;

@@ -1,7 +1,7 @@
 //! Tests for failed and slow DataNode volumes, including the limit on failed volumes
 //! (`dfs.datanode.failed.volumes.tolerated` in HDFS).
 
-use crate::scene::{Plan, Scene, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_datanode::EXIT_VOLUMES_FAILED;
 use hadal_proto::datanode::Request;
 use hadal_proto::frame::FrameKind;

@@ -1,7 +1,7 @@
 //! Long background work leaves room for a NameNode's other tasks. The simulator fails any task that
 //! runs many steps without yielding, so these tests only have to provide the work.
 
-use crate::cluster::{Cluster, Task, automatic};
+use super::cluster::{Cluster, Task, automatic};
 use hadal_client::CreateOptions;
 use hadal_env::Env;
 use hadal_types::Role;

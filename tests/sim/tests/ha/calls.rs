@@ -1,7 +1,7 @@
 //! Tests that callers are not delayed when another caller, a standby or a JournalNode is slow,
 //! unresponsive or partitioned.
 
-use crate::cluster::{Cluster, Started, automatic, manual};
+use super::cluster::{Cluster, Started, automatic, manual};
 use hadal_client::ClientError;
 use hadal_proto::admin::{Request, Response};
 use hadal_types::HaState;
@@ -17,7 +17,7 @@ fn all_done<T>(started: &[Started<T>]) -> bool {
 
 fn mkdirs(
     cluster: &Cluster,
-    dfs: &crate::cluster::Dfs,
+    dfs: &super::cluster::Dfs,
     node: sim::NodeId,
     path: String,
 ) -> Started<Result<bool, ClientError>> {

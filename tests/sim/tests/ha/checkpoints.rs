@@ -1,7 +1,7 @@
 //! Tests for checkpoints that run while the standby or the active NameNode is handling other
 //! requests.
 
-use crate::cluster::{Cluster, PERIOD_MS, Setup, automatic, manual, namenode_name};
+use super::cluster::{Cluster, PERIOD_MS, Setup, automatic, manual, namenode_name};
 use hadal_client::FaultClass;
 use hadal_namesystem::CheckpointConfig;
 use hadal_proto::admin::{Request, Response, SafeModeAction};

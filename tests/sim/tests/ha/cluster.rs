@@ -104,7 +104,7 @@ pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
             Ok(()) => return env.stop(0, "ended"),
         }
         let done = match index {
-            0 if setup.is_imported => crate::import::import_namespace(&env, &config).await,
+            0 if setup.is_imported => super::import::import_namespace(&env, &config).await,
             0 => {
                 let options = FormatOptions {
                     cluster_id: "CID-sim".into(),

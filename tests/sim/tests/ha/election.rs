@@ -1,7 +1,7 @@
 //! Tests that elections are fast and need no additional daemon, and that any client can query the
 //! result.
 
-use crate::cluster::{
+use super::cluster::{
     Cluster, Task, automatic, journalnode_address, journalnode_name, namenode_address,
     namenode_config, namenode_name,
 };

@@ -1,6 +1,6 @@
 //! Tests the change feed across failovers, purges and journal outages.
 
-use crate::cluster::{Cluster, Setup, automatic, manual};
+use super::cluster::{Cluster, Setup, automatic, manual};
 use futures_util::StreamExt;
 use hadal_client::{ClientError, EventBatch, FaultClass, TxId};
 use hadal_proto::admin::{Request, SafeModeAction};

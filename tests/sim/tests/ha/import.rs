@@ -1,7 +1,7 @@
 //! Tests that an imported cluster keeps HDFS's files intact until finalization is committed.
 
-use crate::cluster::{Cluster, Setup, Task, automatic};
-use crate::snapshot_data::{assert_content, content, power_cycle, run};
+use super::cluster::{Cluster, Setup, Task, automatic};
+use super::snapshot_data::{assert_content, content, power_cycle, run};
 use hadal_client::{AppendOptions, ClientError, Originals};
 use hadal_env::{Clock, Disk, Env, File, OpenOptions, until};
 use hadal_namenode::{CheckedImport, NamenodeConfig};

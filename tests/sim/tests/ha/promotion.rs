@@ -2,7 +2,7 @@
 //! mode. The promotion must not wait for the save or upload to finish. These tests take about 1 s
 //! of CPU time in total.
 
-use crate::cluster::{Cluster, Setup, manual, namenode_name};
+use super::cluster::{Cluster, Setup, manual, namenode_name};
 use hadal_namesystem::CheckpointConfig;
 use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_types::HaState;

@@ -1,6 +1,6 @@
 //! Tests for role changes requested by an operator.
 
-use crate::cluster::{Cluster, EDITS, HIDDEN_DIR, Setup, automatic, manual, namenode_name};
+use super::cluster::{Cluster, EDITS, HIDDEN_DIR, Setup, automatic, manual, namenode_name};
 use hadal_proto::admin::Request;
 use hadal_types::HaState;
 use sim::{Crash, Status};

@@ -1,7 +1,7 @@
 //! Tests nodes that are alive but cannot do their job. In each case, service is restored without
 //! operator intervention, and the node's diagnosis and log name the cause.
 
-use crate::cluster::{Cluster, Setup, Task, automatic, journalnode_address, journalnode_name};
+use super::cluster::{Cluster, Setup, Task, automatic, journalnode_address, journalnode_name};
 use hadal_env::Expect;
 use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};

@@ -1,6 +1,6 @@
 //! Tests that a snapshot keeps its data while the live file is appended to and truncated.
 
-use crate::cluster::{Cluster, Dfs, Task, automatic};
+use super::cluster::{Cluster, Dfs, Task, automatic};
 use hadal_client::{AppendOptions, CreateOptions};
 use hadal_proto::client::Request;
 use hadal_types::Role;

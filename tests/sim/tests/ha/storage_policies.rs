@@ -1,7 +1,7 @@
 //! Replicas follow their storage policies through renames, crashes and failovers. Each of the three
 //! DataNodes has every storage type, so all moves are between the volumes of one DataNode.
 
-use crate::cluster::{Cluster, PERIOD_MS, Setup, Task, automatic};
+use super::cluster::{Cluster, PERIOD_MS, Setup, Task, automatic};
 use hadal_client::StoragePolicy::{self, AllSsd, Cold, OneSsd, Warm};
 use hadal_client::StorageType::{self, Archive, Disk, Ssd};
 use hadal_client::{AppendOptions, CreateOptions};

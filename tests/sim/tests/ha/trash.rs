@@ -1,6 +1,6 @@
 //! Tests of the trash with the real client and NameNodes.
 
-use crate::cluster::{Cluster, Dfs, Setup, automatic};
+use super::cluster::{Cluster, Dfs, Setup, automatic};
 use hadal_client::FaultClass;
 use hadal_types::{HaState, InodeId};
 use sim::Crash;

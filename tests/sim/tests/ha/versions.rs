@@ -1,6 +1,6 @@
 //! Tests for mixed-version clusters: rolling upgrade, downgrade and rollback.
 
-use crate::cluster::{Cluster, automatic};
+use super::cluster::{Cluster, automatic};
 use hadal_client::{ClientError, Fault, FaultClass};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};

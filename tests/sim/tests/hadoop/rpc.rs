@@ -1,6 +1,6 @@
 //! Tests for Hadoop RPC on the NameNode.
 
-use crate::{Scene, exception_class, run, run_with};
+use super::{Scene, exception_class, run, run_with};
 use hadal_env::{Env, Expect, Runtime};
 use hadal_hadoop::access::Access;
 use hadal_hadoop::client::{

@@ -1,7 +1,7 @@
 //! Tests pipelines in which a DataNode has a hung disk or is isolated. The Java client must be told
 //! within seconds which node has failed.
 
-use crate::run_configured;
+use super::run_configured;
 use hadal_env::Clock;
 use hadal_hadoop::hdfs::DatanodeInfoProto;
 use sim::daemons::{datanode_address, datanode_name};

@@ -1,6 +1,6 @@
 //! Tests for striped files over Hadoop's protocols.
 
-use crate::{Scene, exception_class, run};
+use super::{Scene, exception_class, run};
 use hadal_client::CreateOptions;
 use hadal_hadoop::client::{
     EmptyProto, LocatedBlockResponseProto, SetPolicyRequestProto,

@@ -1,6 +1,6 @@
 //! Tests for DataTransferProtocol and ClientDatanodeProtocol on the DataNodes.
 
-use crate::{Scene, exception_class, run};
+use super::{Scene, exception_class, run};
 use hadal_client::CreateOptions;
 use hadal_hadoop::client::{
     AppendRequestProto, AppendResponseProto, CompleteRequestProto, EmptyProto, FlagProto,

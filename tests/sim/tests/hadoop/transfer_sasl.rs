@@ -1,7 +1,7 @@
 //! Tests for SASL on DataTransferProtocol.
 
-use crate::transfer::{block_checksum, bytes, rejection};
-use crate::{Scene, run_cluster};
+use super::transfer::{block_checksum, bytes, rejection};
+use super::{Scene, run_cluster};
 use bytes::{Bytes, BytesMut};
 use data_encoding::BASE64;
 use hadal_auth::Protection::{Authentication, Integrity, Privacy};

@@ -1,6 +1,6 @@
 //! Tests for how real nodes respond to invalid certificates.
 
-use crate::cluster::add;
+use super::cluster::add;
 use hadal_env::{Expect, Net, NetErrorKind, Runtime};
 use hadal_quic::{ClusterCa, Identity, IssuedCertificate, TransportOptions, Validity};
 use hadal_types::Role;

@@ -1,7 +1,7 @@
 //! Runs the real daemons and the real client over QUIC, in a small cluster on an unreliable
 //! network.
 
-use crate::paths::{identity, unreliable_network};
+use super::paths::{identity, unreliable_network};
 use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
 use hadal_env::Clock;
 use hadal_quic::{ClusterCa, Identity, TransportOptions, Validity};
