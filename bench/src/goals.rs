@@ -1,6 +1,5 @@
-//! `goals`: compares Hadal's results with its performance goals. Two slower measurements are run
-//! separately: failover with a million files (`failover --files`), and the impact of a checkpoint
-//! on the active NameNode's callers (`standby`).
+//! `goals`: compares Hadal's results with its performance goals. Failover with a million files is
+//! slow to measure, so it runs separately (`failover --files`).
 
 use crate::report::{BenchmarkResult, Better, Document, Row, number};
 use crate::settings::Settings;

@@ -2,8 +2,7 @@
 //! tables.
 //!
 //! Each benchmark has its own module and returns a [`report::BenchmarkResult`]; `README.md` lists
-//! them all. [`report`] prints and stores results, [`compare`] compares two results, and [`plot`]
-//! draws a chart.
+//! them all. [`report`] prints and stores results, and [`compare`] compares two results.
 //!
 //! Each row shows the median and spread of at least three runs, following a warm-up. Latencies come
 //! from HDR histograms. Loads are closed-loop: a caller sends its next request only after receiving
@@ -13,7 +12,6 @@
 
 pub mod backends;
 pub mod background;
-pub mod balancer;
 pub mod block_report;
 pub mod cluster;
 pub mod compare;
@@ -22,7 +20,6 @@ pub mod cpu;
 pub mod curves;
 pub mod disk;
 pub mod edits;
-pub mod endurance;
 pub mod environment;
 pub mod failover;
 pub mod fairness;
@@ -42,7 +39,6 @@ pub mod memory;
 pub mod namespace;
 pub mod network;
 pub mod pipeline;
-pub mod plot;
 pub mod quic;
 pub mod recovery;
 pub mod replicas;
@@ -51,5 +47,5 @@ pub mod restart;
 pub mod settings;
 pub mod small_files;
 pub mod snapshots;
-pub mod standby;
 pub mod stats;
+mod writers;

@@ -1,5 +1,4 @@
-//! Usage: `hadal-bench BENCHMARK [--json FILE] [--plot FILE.svg]` or
-//! `hadal-bench compare A.json B.json`.
+//! Usage: `hadal-bench BENCHMARK [--json FILE]` or `hadal-bench compare A.json B.json`.
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
@@ -8,9 +7,9 @@ use hadal_bench::hdfs::striped;
 use hadal_bench::report::{BenchmarkResult, DOCUMENT_VERSION, Document};
 use hadal_bench::settings::{Settings, normalize, parse_bytes};
 use hadal_bench::{
-    backends, background, balancer, block_report, compare, cores, curves, disk, edits, endurance,
-    failover, fairness, flush, goals, hdfs, image, memory, namespace, network, pipeline, plot,
-    quic, recovery, replicas, restart, small_files, snapshots, standby,
+    backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
+    flush, goals, hdfs, image, memory, namespace, network, pipeline, quic, recovery, replicas,
+    restart, small_files, snapshots,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,21 +61,15 @@ enum Benchmark {
     Memory,
     /// Time from killing the active NameNode to the next successful write.
     Failover,
-    /// Sustained full load on NameNodes and DataNodes, which must not cause a failover.
-    Endurance,
     /// Impact on other clients when one user runs counts, listings, renames and deletes on very
     /// large trees.
     Fairness,
     /// The life of a snapshot of a very large directory, and its impact on other clients.
     Snapshots,
-    /// Standby lag, and the impact of checkpoints on the active NameNode.
-    Standby,
     /// Appending records with a flush after each one.
     Flush,
     /// Re-replication and pipeline recovery after a DataNode failure.
     Recovery,
-    /// Moving blocks to a newly added DataNode.
-    Balancer,
     /// Client latency while DataNodes replicate, move and scan blocks.
     Background,
     /// Work per CPU second of a daemon's busiest thread, with 1, 2 and 4 shards.
@@ -137,9 +130,6 @@ struct Options {
     /// Also write the result as JSON.
     #[arg(long, global = true, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Also plot the result as an SVG chart.
-    #[arg(long, global = true, value_name = "FILE.svg")]
-    plot: Option<PathBuf>,
     /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`
     /// and `import`.
     #[arg(long, global = true, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
@@ -179,11 +169,10 @@ struct Options {
     #[arg(long, global = true)]
     connections: Option<usize>,
     /// Number of operations or files per run (namespace, small-files, image), or number of existing
-    /// files (failover, standby, snapshots, import).
+    /// files (failover, snapshots, import).
     #[arg(long, global = true)]
     files: Option<usize>,
-    /// Total calls per second during checkpoints (standby). Defaults to half the callers' maximum
-    /// rate.
+    /// Calls per second of the clients whose latency is measured (fairness, snapshots).
     #[arg(long, global = true)]
     rate: Option<f64>,
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
@@ -271,20 +260,17 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
         Benchmark::Restart => restart::run(settings),
         Benchmark::Memory => memory::run(settings),
         Benchmark::Failover => failover::run(settings),
-        Benchmark::Endurance => endurance::run(settings),
         Benchmark::Fairness => fairness::run(settings),
         Benchmark::Snapshots => snapshots::run(settings),
-        Benchmark::Standby => standby::run(settings),
         Benchmark::Flush => flush::run(settings),
         Benchmark::Recovery => recovery::run(settings),
-        Benchmark::Balancer => balancer::run(settings),
         Benchmark::Background => background::run(settings),
         Benchmark::Cores => cores::run(settings),
     }
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Benchmark; 21] = [
+const ALL: [Benchmark; 18] = [
     Benchmark::Disk,
     Benchmark::Quic,
     Benchmark::Edits,
@@ -297,13 +283,10 @@ const ALL: [Benchmark; 21] = [
     Benchmark::Memory,
     Benchmark::Replicas,
     Benchmark::Failover,
-    Benchmark::Endurance,
     Benchmark::Fairness,
     Benchmark::Snapshots,
-    Benchmark::Standby,
     Benchmark::Flush,
     Benchmark::Recovery,
-    Benchmark::Balancer,
     Benchmark::Background,
     Benchmark::Cores,
 ];
@@ -319,13 +302,10 @@ fn print_environment(environment: &Environment) {
     }
 }
 
-/// Writes the result to the files requested on the command line.
-fn save_outputs(document: &Document, options: &Options) -> Result<()> {
+/// Writes the result to the file requested on the command line.
+fn save_json(document: &Document, options: &Options) -> Result<()> {
     if let Some(path) = &options.json {
         document.save(path)?;
-    }
-    if let Some(path) = &options.plot {
-        plot::save(document, path)?;
     }
     Ok(())
 }
@@ -358,7 +338,7 @@ fn run_benchmarks(
         }
     }
     if !document.benchmarks.is_empty() {
-        save_outputs(&document, options)?;
+        save_json(&document, options)?;
     }
     Ok(if failed {
         ExitCode::from(FAILED)
@@ -519,7 +499,7 @@ fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
     };
     println!("{}", goals::table(&document));
     goals::save(&document, &options.out)?;
-    save_outputs(&document, options)?;
+    save_json(&document, options)?;
     Ok(if goals::is_complete(&document) {
         ExitCode::SUCCESS
     } else {

@@ -27,7 +27,7 @@ pub struct Settings {
     pub connections: Option<usize>,
     /// Files or operations per run, or `None` for each benchmark's default.
     pub files: Option<usize>,
-    /// Calls per second for `standby`, or `None` for half the callers' maximum rate.
+    /// Calls per second for `fairness` and `snapshots`, or `None` for their default.
     pub rate: Option<f64>,
     /// The operations for `namespace` to run. If empty, it runs all of them.
     pub operations: Vec<String>,

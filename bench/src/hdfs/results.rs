@@ -2,14 +2,13 @@
 
 use super::plan::Workload;
 use crate::environment::Environment;
-use crate::plot::text;
 use crate::report::number;
 use crate::stats::median;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
-use svg::node::element::{Line, Rectangle};
+use svg::node::element::{Line, Rectangle, Text};
 
 /// The resolution of CPU time measurements (one clock tick), in seconds. Smaller values are rounded
 /// up to this to keep the ratios finite.
@@ -304,6 +303,14 @@ limits the speed ratios, and server CPU time is more informative. The last colum
             .set("viewBox", (0, 0, WIDTH, bottom + 12.0))
             .set("width", WIDTH)
     }
+}
+
+fn text(x: f64, y: f64, size: f64, content: &str) -> Text {
+    Text::new(content)
+        .set("x", x)
+        .set("y", y)
+        .set("font-size", size)
+        .set("font-family", "sans-serif")
 }
 
 #[cfg(test)]
