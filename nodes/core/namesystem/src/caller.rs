@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::IpAddr;
 use hadal_types::ClientId;
 use sha2::{Digest, Sha256};
 
@@ -13,12 +14,30 @@ pub struct Caller {
     pub user: String,
     /// Groups the user is a member of.
     pub groups: Vec<String>,
-    /// Whether the user is `cluster.superuser` or is in the superuser group, and so bypasses
-    /// permission checks.
+    /// Whether the user is `cluster.superuser` or is in the superuser group. The authorizer
+    /// decides what that allows.
     pub superuser: bool,
 }
 
+/// A caller, and the other end of the connection that a call arrived on.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer<'a> {
+    /// The effective user, after any impersonation.
+    pub caller: &'a Caller,
+    /// `None` for a call from within the process.
+    pub address: Option<IpAddr>,
+}
+
 impl Caller {
+    /// Pairs the user with the address that a call arrived from.
+    #[must_use]
+    pub fn at(&self, address: Option<IpAddr>) -> Peer<'_> {
+        Peer {
+            caller: self,
+            address,
+        }
+    }
+
     /// Creates a superuser with the given name.
     #[must_use]
     pub fn superuser(user: impl Into<String>) -> Self {

@@ -4,8 +4,9 @@
 //! and it leads through directories that the caller may only traverse. Such calls work as in HDFS,
 //! but their replies are stripped here, so that no operation has to watch its own messages.
 
+use crate::authorizer::{EXECUTE, READ};
 use crate::path::{Resolved, has_reserved_prefix, names};
-use crate::permission::{Checker, EXECUTE, Intent, READ};
+use crate::permission::{Checker, Intent};
 use crate::tree::Entry;
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -47,14 +48,12 @@ impl Concealment {
 
 impl Checker<'_> {
     fn may_list(&self, directory: Entry<'_>) -> bool {
-        self.is_exempt()
-            || self.allows(directory.inode, READ | EXECUTE)
-            || Planted::RevealNames.is_on()
+        self.require_access(directory, READ | EXECUTE).is_ok() || Planted::RevealNames.is_on()
     }
 
     /// Returns whether the caller may list every directory on the way from `top` to an inode.
     pub(crate) fn may_find(&self, top: InodeId, id: InodeId) -> bool {
-        if self.is_exempt() {
+        if self.is_unrestricted() {
             return true;
         }
         let tree = self.tree;
@@ -89,17 +88,19 @@ impl Checker<'_> {
     }
 
     pub(crate) fn concealment(&self, path: &str) -> Option<Concealment> {
-        if self.is_exempt() || !has_reserved_prefix(path) {
+        if !has_reserved_prefix(path) {
             return None;
         }
         let resolved = Resolved::unchecked(self.tree, path).ok()?;
         let directories = &resolved.entries[..resolved.implied];
         let unlistable = directories.iter().find(|it| !self.may_list(**it))?;
         // Without execute permission, the call is denied there, and its error names nothing below.
-        self.allows(unlistable.inode, EXECUTE).then(|| Concealment {
-            path: path.into(),
-            hides_target: self.is_name_hidden(&resolved),
-        })
+        self.require_access(*unlistable, EXECUTE)
+            .is_ok()
+            .then(|| Concealment {
+                path: path.into(),
+                hides_target: self.is_name_hidden(&resolved),
+            })
     }
 
     /// Strips a fault about an open file if the file has moved from `path`, where its writer knows

@@ -1,8 +1,10 @@
 //! The per-call context.
 
-use crate::caller::Caller;
+use crate::authorizer::Actor;
+use crate::caller::{Caller, Peer};
 use core::cell::OnceCell;
-use hadal_proto::client::{ProxiedClient, ProxiedUser};
+use core::net::IpAddr;
+use hadal_proto::client::{ClientCall, ProxiedClient, ProxiedUser};
 use hadal_types::{CallId, ClientId, Tick};
 
 /// The information every operation needs: the caller, the current time, and the call ID.
@@ -11,6 +13,9 @@ pub(crate) struct Context<'a> {
     pub(crate) now: Tick,
     pub(crate) wall_ms: u64,
     pub(crate) caller: &'a Caller,
+    address: Option<IpAddr>,
+    /// The call's name. `None` for the NameNode's own work.
+    operation: Option<&'static str>,
     /// Set if a node is making the call on the caller's behalf.
     pub(crate) proxied: Option<&'a ProxiedUser>,
     /// Caches the result of [`Self::client`]. `None` if there is no client.
@@ -25,19 +30,45 @@ impl<'a> Context<'a> {
     pub(crate) fn new(
         now: Tick,
         wall_ms: u64,
-        caller: &'a Caller,
-        client: ClientId,
-        call: CallId,
+        peer: Peer<'a>,
+        call: &ClientCall,
         holder: &'a OnceCell<ClientId>,
     ) -> Self {
+        let actor = Actor::new(peer, call);
+        Self {
+            address: actor.address,
+            operation: Some(actor.operation),
+            holder: Some(holder),
+            raw_client_id: call.client,
+            call: call.call,
+            ..Self::internal(now, wall_ms, peer.caller)
+        }
+    }
+
+    /// Creates the context for the NameNode's own work, to which no access rules apply.
+    pub(crate) fn internal(now: Tick, wall_ms: u64, caller: &'a Caller) -> Self {
         Self {
             now,
             wall_ms,
             caller,
+            address: None,
+            operation: None,
             proxied: None,
-            holder: Some(holder),
-            raw_client_id: client,
-            call,
+            holder: None,
+            raw_client_id: ClientId::default(),
+            call: CallId(0),
+        }
+    }
+
+    pub(crate) fn is_internal(&self) -> bool {
+        self.operation.is_none()
+    }
+
+    pub(crate) fn actor(&self) -> Actor<'a> {
+        Actor {
+            caller: self.caller,
+            address: self.address,
+            operation: self.operation.unwrap_or_default(),
         }
     }
 

@@ -30,6 +30,15 @@ wire_struct! {
 }
 
 impl Extras {
+    /// Returns whether any attribute is set that directories pass down.
+    pub(crate) fn is_inheritable(&self) -> bool {
+        self.storage_policy.is_some() || self.layout.is_some() || self.conversion.is_some()
+    }
+
+    pub(crate) fn has_xattr(&self, name: &str) -> bool {
+        self.xattrs.iter().any(|it| it.name == name)
+    }
+
     pub(crate) fn has_type_quota(&self) -> bool {
         self.quota.as_ref().is_some_and(|it| !it.types.is_empty())
     }

@@ -1,7 +1,7 @@
 //! The namespace's part of the change feed: it records paths in edits and authorizes consumers.
 //! The driver reads the events from the journal.
 
-use crate::caller::Caller;
+use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::tree::Tree;
 use alloc::string::String;
@@ -14,15 +14,15 @@ use hadal_types::{Block, InodeId, TxId};
 
 impl Namesystem {
     /// Returns the last applied txid. The barrier holds the reply until it is committed.
-    pub(crate) fn current_txid(&self, caller: &Caller) -> Result<Response, Fault> {
-        self.checker(caller).superuser()?;
+    pub(crate) fn current_txid(&self, context: Context<'_>) -> Result<Response, Fault> {
+        self.checker(context).superuser()?;
         let txid = self.applied();
         Ok(Response::CurrentTxid { txid })
     }
 
     /// Returns an empty page for the driver to fill once the applied edits are committed.
-    pub(crate) fn begin_events(&self, caller: &Caller, from: TxId) -> Result<Response, Fault> {
-        self.checker(caller).superuser()?;
+    pub(crate) fn begin_events(&self, context: Context<'_>, from: TxId) -> Result<Response, Fault> {
+        self.checker(context).superuser()?;
         let page = EventPage::empty(from.max(TxId(1)), self.applied());
         Ok(Response::Events { page })
     }

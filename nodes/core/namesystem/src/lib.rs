@@ -23,6 +23,7 @@
 //!    Then run [`LocationSource`] one chunk at a time.
 //! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.
 //! 8. Call [`Namesystem::supply_token_secret`] before passing in a `GetDelegationToken` call.
+//! 9. To apply other access rules than [`Modes`], call [`Namesystem::set_authorizer`].
 //!
 //! Every mutation is a single [`hadal_proto::edit::Edit`]. The active, the standby and startup
 //! replay all apply edits with the same function, and nothing else modifies the tree.
@@ -37,6 +38,7 @@ mod acl;
 mod allocation;
 mod ancestors;
 mod apply;
+pub mod authorizer;
 mod barrier;
 mod call_index;
 mod caller;
@@ -57,11 +59,13 @@ mod holders;
 mod image;
 mod impersonation;
 pub mod import;
+mod inherited;
 mod inode;
 mod inode_page;
 mod inode_view;
 mod lease;
 mod lease_monitor;
+mod modes;
 mod namesystem;
 mod ops;
 mod output;
@@ -88,7 +92,7 @@ mod verify;
 mod walk;
 mod walks;
 
-pub use caller::Caller;
+pub use caller::{Caller, Peer};
 pub use checkpointer::{
     CheckpointCommand, CheckpointConfig, Checkpointer, ImageRejection, UploadOutcome,
 };
@@ -101,6 +105,7 @@ pub use image::{
 pub use impersonation::{Allowed, ProxyUser};
 pub use inode_view::{FileView, InodeView, LastIds, SnapshotView};
 pub use lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
+pub use modes::Modes;
 pub use namesystem::Namesystem;
 pub use output::{Answer, Event, Output};
 pub use state::View;

@@ -4,6 +4,7 @@ mod calls;
 mod role;
 
 use crate::allocation::Allocator;
+use crate::authorizer::Authorizer;
 use crate::barrier::Barrier;
 use crate::committed_view::CommittedView;
 use crate::config::NamesystemConfig;
@@ -15,6 +16,7 @@ use crate::holders::Holders;
 use crate::image::Loaded;
 use crate::lease::Leases;
 use crate::lease_monitor::LeaseMonitor;
+use crate::modes::Modes;
 use crate::ops::{Conversions, HeldRecoveries, TokenUpkeep, TrashEmptier};
 use crate::output::{Event, Output};
 use crate::path::Resolved;
@@ -39,6 +41,7 @@ use hadal_types::{BlockId, CallId, ClientId, Epoch, HaState, InodeId, Planted, T
 /// block manager. See the crate documentation for how to drive it.
 pub struct Namesystem {
     pub(crate) config: NamesystemConfig,
+    pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) state: State,
     pub(crate) blocks: BlockManager,
     pub(crate) barrier: Barrier,
@@ -158,6 +161,9 @@ impl Namesystem {
         let upgrade = UpgradeProgress::new(config.formats.newest);
         let policy_walk = PolicyWalk::new(&state.tree);
         let mut namesystem = Self {
+            authorizer: Arc::new(Modes {
+                enabled: config.permissions_enabled,
+            }),
             config,
             state,
             blocks,

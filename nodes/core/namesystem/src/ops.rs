@@ -37,8 +37,9 @@ pub(crate) use locations::is_unlocated;
 pub(crate) use trash::TrashEmptier;
 
 use crate::acl::AclChange;
-use crate::caller::Caller;
+use crate::authorizer::Authorizer;
 use crate::context::Context;
+use crate::modes::Modes;
 use crate::namesystem::Namesystem;
 use crate::permission::{Checker, Intent};
 use crate::retry::{CreatedFile, Outcome};
@@ -68,7 +69,7 @@ impl Namesystem {
         request: Request,
         checked: Option<CheckedSubtree>,
     ) -> Result<Response, CallError> {
-        let Some(concealment) = self.checker(context.caller).concealment_for(&request) else {
+        let Some(concealment) = self.checker(context).concealment_for(&request) else {
             return self.execute(context, request, checked);
         };
         match self.execute(context, request, checked) {
@@ -85,19 +86,18 @@ impl Namesystem {
         checked: Option<CheckedSubtree>,
     ) -> Result<Response, CallError> {
         check_datanode_lists(&request)?;
-        let caller = context.caller;
         let progress = match &request {
             Request::GetListing {
                 path,
                 start_after,
                 limit,
                 locations,
-            } => self.get_listing(caller, path, start_after, *limit, *locations),
+            } => self.get_listing(context, path, start_after, *limit, *locations),
             Request::GetContentSummary { path } => {
-                self.summarize(caller, path, SummaryKind::Content)
+                self.summarize(context, path, SummaryKind::Content)
             }
             Request::GetQuotaUsage { path } => {
-                self.summarize(caller, path, SummaryKind::QuotaUsage)
+                self.summarize(context, path, SummaryKind::QuotaUsage)
             }
             Request::Delete { path, recursive } => self.delete(context, path, *recursive, checked),
             Request::Rename {
@@ -135,21 +135,22 @@ impl Namesystem {
     }
 
     fn dispatch(&mut self, context: Context<'_>, request: Request) -> Result<Response, Fault> {
-        let caller = context.caller;
         match request {
-            Request::GetFileInfo { path } => self.get_file_info(caller, &path),
+            Request::GetFileInfo { path } => self.get_file_info(context, &path),
             Request::GetLocatedFileInfo {
                 path,
                 for_reading,
                 reader_host,
-            } => self.get_located_file_info(caller, &path, for_reading, reader_host),
+            } => self.get_located_file_info(context, &path, for_reading, reader_host),
             Request::GetBatchedListing {
                 paths,
                 from,
                 locations,
-            } => self.get_batched_listing(caller, &paths, &from, locations),
-            Request::GetPreferredBlockSize { path } => self.get_preferred_block_size(caller, &path),
-            Request::CheckAccess { path, access } => self.check_access(caller, &path, access),
+            } => self.get_batched_listing(context, &paths, &from, locations),
+            Request::GetPreferredBlockSize { path } => {
+                self.get_preferred_block_size(context, &path)
+            }
+            Request::CheckAccess { path, access } => self.check_access(context, &path, access),
             Request::Mkdirs {
                 path,
                 permission,
@@ -252,7 +253,7 @@ impl Namesystem {
                 reader_host,
             } => {
                 let range = offset..offset.saturating_add(length);
-                self.get_block_locations(caller, &path, range, limit, opens, reader_host)
+                self.get_block_locations(context, &path, range, limit, opens, reader_host)
             }
             Request::SetPermission { path, permission } => {
                 self.set_permission(context, &path, permission)
@@ -280,17 +281,14 @@ impl Namesystem {
             Request::GetDataEncryptionKey => Ok(Response::DataEncryptionKey { key: None }),
             Request::GetFsStats => Ok(self.fs_stats()),
             Request::ListOpenFiles { after, path } => {
-                self.list_open_files(context.caller, after, &path, OpenFiles::All)
+                self.list_open_files(context, after, &path, OpenFiles::All)
             }
-            Request::ListFilesBlockingDecommission { after, path } => self.list_open_files(
-                context.caller,
-                after,
-                &path,
-                OpenFiles::BlockingDecommission,
-            ),
-            Request::IsFileClosed { path } => self.is_file_closed(context.caller, &path),
+            Request::ListFilesBlockingDecommission { after, path } => {
+                self.list_open_files(context, after, &path, OpenFiles::BlockingDecommission)
+            }
+            Request::IsFileClosed { path } => self.is_file_closed(context, &path),
             Request::ListCorruptFileBlocks { path, cookie } => {
-                self.list_corrupt_file_blocks(context.caller, &path, cookie)
+                self.list_corrupt_file_blocks(context, &path, cookie)
             }
             Request::SetConversionRule {
                 path,
@@ -304,7 +302,7 @@ impl Namesystem {
             } => self.convert(context, &path, policy.as_deref(), &start_after),
             Request::Concat { target, sources } => self.concat(context, &target, &sources),
             Request::Discard { path, inode, last } => self.discard(context, &path, inode, last),
-            Request::GetAclStatus { path } => self.get_acl_status(caller, &path),
+            Request::GetAclStatus { path } => self.get_acl_status(context, &path),
             Request::SetAcl { path, entries } => {
                 self.change_acl(context, &path, AclChange::Replace(&entries))
             }
@@ -327,8 +325,8 @@ impl Namesystem {
                 replace,
             } => self.set_xattr(context, &path, xattr, create, replace),
             Request::RemoveXAttr { path, name } => self.remove_xattr(context, &path, &name),
-            Request::GetXAttrs { path, names } => self.get_xattrs(caller, &path, &names),
-            Request::ListXAttrs { path } => self.get_xattrs(caller, &path, &[]),
+            Request::GetXAttrs { path, names } => self.get_xattrs(context, &path, &names),
+            Request::ListXAttrs { path } => self.get_xattrs(context, &path, &[]),
             Request::SetQuota { path, names, space } => {
                 self.set_quota(context, &path, names, space)
             }
@@ -337,12 +335,12 @@ impl Namesystem {
                 storage_type,
                 space,
             } => self.set_type_quota(context, &path, storage_type, space),
-            Request::GetStoragePolicy { path } => self.get_storage_policy(caller, &path),
+            Request::GetStoragePolicy { path } => self.get_storage_policy(context, &path),
             Request::SetStoragePolicy { path, policy } => {
                 self.set_storage_policy(context, &path, Some(&policy))
             }
             Request::UnsetStoragePolicy { path } => self.set_storage_policy(context, &path, None),
-            Request::SatisfyStoragePolicy { path } => self.satisfy_storage_policy(caller, &path),
+            Request::SatisfyStoragePolicy { path } => self.satisfy_storage_policy(context, &path),
             Request::ListErasureCodingPolicies => Ok(Response::ErasureCodingPolicies {
                 policies: self.state.tree.ec_policies.sorted(),
             }),
@@ -353,16 +351,16 @@ impl Namesystem {
                 self.set_policy_state(context, &policy, state)
             }
             Request::CheckErasureCodingTopology { policies } => {
-                self.check_ec_topology(caller, &policies)
+                self.check_ec_topology(context, &policies)
             }
-            Request::GetErasureCodingPolicy { path } => self.get_erasure_coding(caller, &path),
+            Request::GetErasureCodingPolicy { path } => self.get_erasure_coding(context, &path),
             Request::SetErasureCodingPolicy { path, policy } => {
                 self.set_erasure_coding(context, &path, Some(&policy))
             }
             Request::UnsetErasureCodingPolicy { path } => {
                 self.set_erasure_coding(context, &path, None)
             }
-            Request::GetEncryptionZone { path } => self.get_encryption_zone(caller, &path),
+            Request::GetEncryptionZone { path } => self.get_encryption_zone(context, &path),
             Request::GetDelegationToken {
                 owner,
                 real_user,
@@ -383,28 +381,28 @@ impl Namesystem {
                 self.rename_snapshot(context, &path, from, to)
             }
             Request::DeleteSnapshot { path, name } => self.delete_snapshot(context, &path, name),
-            Request::ListSnapshottableDirectories => Ok(self.list_snapshottable(caller)),
-            Request::ListSnapshots { path } => self.list_snapshots(caller, &path),
+            Request::ListSnapshottableDirectories => Ok(self.list_snapshottable(context)),
+            Request::ListSnapshots { path } => self.list_snapshots(context, &path),
             Request::GetSnapshotDiff {
                 path,
                 from,
                 to,
                 start_after,
-            } => self.diff_snapshots(caller, &path, [&from, &to], &start_after),
-            Request::GetImportStatus => self.import_status(caller),
+            } => self.diff_snapshots(context, &path, [&from, &to], &start_after),
+            Request::GetImportStatus => self.import_status(context),
             Request::FinalizeImport => self.end_import(context, ImportPhase::Finalized),
             Request::AbandonImport => self.end_import(context, ImportPhase::Abandoned),
-            Request::ListImportedFiles { from } => self.list_imported_files(caller, from),
-            Request::ListRollbackLosses { from } => self.list_rollback_losses(caller, from),
+            Request::ListImportedFiles { from } => self.list_imported_files(context, from),
+            Request::ListRollbackLosses { from } => self.list_rollback_losses(context, from),
             Request::CheckSuperuser { .. } => {
-                self.checker(context.caller).superuser()?;
+                self.checker(context).superuser()?;
                 Ok(Response::Done)
             }
             // The client only needs the reply's txid, and the barrier holds the reply until that
             // txid is committed.
             Request::Msync => Ok(Response::Done),
-            Request::GetCurrentTxid => self.current_txid(caller),
-            Request::GetEvents { from } => self.begin_events(caller, from),
+            Request::GetCurrentTxid => self.current_txid(context),
+            Request::GetEvents { from } => self.begin_events(context, from),
             Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
             Request::GetContentSummary { .. }
             | Request::GetListing { .. }
@@ -481,25 +479,24 @@ impl Namesystem {
         if self.state.leases.holder(inode) != Some(context.client()) {
             return fault;
         }
-        self.checker(context.caller)
-            .conceal_moved(path, inode, fault)
+        self.checker(context).conceal_moved(path, inode, fault)
     }
 
-    pub(crate) fn checker<'a>(&'a self, caller: &'a Caller) -> Checker<'a> {
-        Checker {
-            tree: &self.state.tree,
-            caller,
-            enabled: self.config.permissions_enabled,
-        }
+    pub(crate) fn checker<'a>(&'a self, context: Context<'a>) -> Checker<'a> {
+        let authorizer: &dyn Authorizer = match context.is_internal() {
+            true => &Modes { enabled: false },
+            false => &*self.authorizer,
+        };
+        Checker::new(&self.state.tree, authorizer, context.actor())
     }
 
     /// Resolves a directory for a change that only superusers may make.
     fn resolve_as_superuser<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         path: &'a str,
     ) -> Result<Entry<'a>, Fault> {
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         checker.superuser()?;
         checker.resolve(path, Intent::Write)?.require_directory()
     }

@@ -12,7 +12,6 @@ use alloc::string::String;
 use core::fmt;
 use hadal_proto::client::{NAME_LEN_MAX, PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
-use hadal_proto::storage::StoragePolicy;
 use hadal_proto::{Fault, FaultClass, JavaException};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
@@ -330,21 +329,6 @@ impl<'a> Resolved<'a> {
         } else {
             file
         }
-    }
-
-    /// Returns the storage policy of the deepest inode on the path that has one. In a snapshot,
-    /// returns the inode's current policy.
-    pub(crate) fn storage_policy(&self) -> Option<StoragePolicy> {
-        if !self.tree.has_storage_policies() {
-            return None;
-        }
-        if self.snapshot.is_some() {
-            return self.tree.storage_policy(self.last().id);
-        }
-        self.entries
-            .iter()
-            .rev()
-            .find_map(|entry| entry.inode.extras().storage_policy)
     }
 
     /// Returns the target's name, which is empty for the root.

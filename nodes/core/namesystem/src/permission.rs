@@ -1,11 +1,9 @@
-//! Permission checks that match `FSPermissionChecker` in HDFS: POSIX mode bits, ACLs, the sticky
-//! bit and superuser privileges.
+//! Puts the questions that an operation raises to the [`Authorizer`], in the same order as HDFS.
 
-use crate::acl;
 use crate::ancestors::Ancestry;
-use crate::caller::Caller;
-use crate::inode::STICKY;
-use crate::inode_page::InodeRef;
+use crate::authorizer::{
+    Action, Actor, Authorizer, EXECUTE, Lookup, Privilege, READ, SubtreeRules, Target, WRITE,
+};
 use crate::path::Resolved;
 use crate::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
@@ -13,15 +11,6 @@ use alloc::format;
 use alloc::string::String;
 use hadal_proto::{Fault, FaultClass, JavaException, check_new_path};
 use hadal_types::InodeId;
-
-/// Read permission.
-pub(crate) const READ: u16 = 4;
-/// Write permission.
-pub(crate) const WRITE: u16 = 2;
-/// Execute permission, which allows traversing a directory.
-pub(crate) const EXECUTE: u16 = 1;
-/// Read, write and execute permission.
-pub(crate) const ALL: u16 = 7;
 
 /// The permissions that an operation requires. Zero means no requirement.
 #[derive(Clone, Copy)]
@@ -77,45 +66,48 @@ pub(crate) enum Intent {
     Create,
 }
 
-/// Checks permissions for one caller.
+/// Checks permissions for one call.
 #[derive(Clone, Copy)]
 pub(crate) struct Checker<'a> {
     /// The tree to read owners and modes from.
     pub(crate) tree: &'a Tree,
-    /// The user whose permissions are checked.
-    pub(crate) caller: &'a Caller,
-    /// `false` if permission checking is disabled.
-    pub(crate) enabled: bool,
+    authorizer: &'a dyn Authorizer,
+    actor: Actor<'a>,
 }
 
 impl<'a> Checker<'a> {
-    /// Returns whether the caller is exempt from permission checks.
-    pub(crate) fn is_exempt(&self) -> bool {
-        !self.enabled || self.caller.superuser
+    pub(crate) fn new(tree: &'a Tree, authorizer: &'a dyn Authorizer, actor: Actor<'a>) -> Self {
+        Self {
+            tree,
+            authorizer,
+            actor,
+        }
     }
 
-    fn owns(&self, inode: InodeRef<'_>) -> bool {
-        self.tree.owner(inode).0 == self.caller.user
+    pub(crate) fn has_privilege(&self, privilege: Privilege) -> bool {
+        self.authorizer.has_privilege(&self.actor, privilege)
     }
 
-    pub(crate) fn allows(&self, inode: InodeRef<'_>, access: u16) -> bool {
-        let (owner, group) = self.tree.owner(inode);
-        let bits = if owner == self.caller.user {
-            inode.permission() >> 6
-        } else if let entries @ [first, ..] = inode.extras().acl.as_slice()
-            && !first.is_default
-        {
-            return acl::allows(inode.permission(), entries, group, self.caller, access);
-        } else if self.caller.is_in(group) {
-            inode.permission() >> 3
-        } else {
-            inode.permission()
-        };
-        bits & access == access
+    /// Returns what decides access at and below a directory of the current tree.
+    pub(crate) fn subtree(&self, top: Entry<'_>) -> SubtreeRules {
+        self.authorizer
+            .subtree(&self.actor, &Target::new(self.tree, top, None))
+    }
+
+    pub(crate) fn authorize(&self, target: &Target<'_>, action: Action<'_>) -> Result<(), Fault> {
+        match action {
+            Action::Access(0) => Ok(()),
+            _ => self.authorizer.check(&self.actor, target, action),
+        }
+    }
+
+    /// Checks an action on an entry of the current tree.
+    pub(crate) fn require(&self, entry: Entry<'_>, action: Action<'_>) -> Result<(), Fault> {
+        self.authorize(&Target::new(self.tree, entry, None), action)
     }
 
     pub(crate) fn require_access(&self, entry: Entry<'_>, access: u16) -> Result<(), Fault> {
-        self.require(entry.inode, access, || self.tree.path_of(entry.id))
+        self.require(entry, Action::Access(access))
     }
 
     /// Like [`Self::require_access`], but checks the inode as of a snapshot that contains it.
@@ -125,47 +117,21 @@ impl<'a> Checker<'a> {
         snapshot: Option<&Snapshot>,
         access: u16,
     ) -> Result<(), Fault> {
-        self.require(self.tree.inode_in(id, snapshot), access, || {
-            self.tree.path_in(id, snapshot)
-        })
+        self.authorize(
+            &Target::with_id(self.tree, id, snapshot),
+            Action::Access(access),
+        )
     }
 
-    pub(crate) fn require(
+    pub(crate) fn require_removable(
         &self,
-        inode: InodeRef<'_>,
-        access: u16,
-        path: impl FnOnce() -> String,
+        parent: Entry<'_>,
+        entry: Entry<'_>,
     ) -> Result<(), Fault> {
-        if access == 0 || self.allows(inode, access) {
-            return Ok(());
-        }
-        let (owner, group) = self.tree.owner(inode);
-        Err(denied(format!(
-            "Permission denied: user={}, access={}, inode=\"{}\":{owner}:{group}:{}",
-            self.caller.user,
-            access_name(access),
-            path(),
-            mode_text(inode),
-        )))
-    }
-
-    pub(crate) fn sticky(&self, parent: Entry<'_>, entry: Entry<'_>) -> Result<(), Fault> {
-        if parent.inode.permission() & STICKY == 0
-            || self.owns(parent.inode)
-            || self.owns(entry.inode)
-        {
-            return Ok(());
-        }
-        let (owner, group) = self.tree.owner(entry.inode);
-        let (parent_owner, parent_group) = self.tree.owner(parent.inode);
-        Err(denied(format!(
-            "Permission denied by sticky bit: user={}, path=\"{}\":{owner}:{group}:{}, parent=\"{}\":{parent_owner}:{parent_group}:{}",
-            self.caller.user,
-            self.tree.path_of(entry.id),
-            mode_text(entry.inode),
-            self.tree.path_of(parent.id),
-            mode_text(parent.inode),
-        )))
+        self.require(
+            entry,
+            Action::RemoveFrom(&Target::new(self.tree, parent, None)),
+        )
     }
 
     /// Resolves a path for the caller, who needs execute permission on every ancestor directory.
@@ -201,18 +167,18 @@ impl<'a> Checker<'a> {
     /// Checks execute permission on every ancestor of the target. An ancestor that is a file is an
     /// error regardless of the caller.
     pub(crate) fn traverse(&self, resolved: &Resolved<'_>, intent: Intent) -> Result<(), Fault> {
-        for (depth, entry) in resolved.ancestors().iter().enumerate() {
-            if !entry.inode.is_dir() {
-                let message = format!("{} (is not a directory)", resolved.prefix(depth));
-                let fault = Fault::new(FaultClass::ParentNotDirectory, message);
-                return Err(match intent {
-                    Intent::Create => fault,
-                    Intent::Read | Intent::Write => fault.thrown_as(JavaException::AccessControl),
-                });
-            }
-            if !self.is_exempt() {
-                self.require(entry.inode, EXECUTE, || resolved.prefix(depth))?;
-            }
+        self.authorizer
+            .check_lookup(&self.actor, Lookup::new(resolved))?;
+        // Resolution stops at a file, so only the last ancestor can be one.
+        if let [above @ .., last] = resolved.ancestors()
+            && !last.inode.is_dir()
+        {
+            let message = format!("{} (is not a directory)", resolved.prefix(above.len()));
+            let fault = Fault::new(FaultClass::ParentNotDirectory, message);
+            return Err(match intent {
+                Intent::Create => fault,
+                Intent::Read | Intent::Write => fault.thrown_as(JavaException::AccessControl),
+            });
         }
         Ok(())
     }
@@ -220,14 +186,11 @@ impl<'a> Checker<'a> {
     /// Checks the permissions that an operation requires beyond traversal, in the same order as
     /// HDFS.
     pub(crate) fn check(&self, resolved: &Resolved<'_>, access: Access) -> Result<(), Fault> {
-        if self.is_exempt() {
-            return Ok(());
-        }
         let (target, parent) = (resolved.target(), resolved.parent());
         if access.parent & WRITE != 0
             && let (Some(parent), Some(target)) = (parent, target)
         {
-            self.sticky(parent, target)?;
+            self.require_removable(parent, target)?;
         }
         if let Some(ancestor) = resolved.ancestors().last() {
             self.require_access(*ancestor, access.ancestor)?;
@@ -235,13 +198,11 @@ impl<'a> Checker<'a> {
         if let Some(parent) = parent {
             self.require_access(parent, access.parent)?;
         }
-        if let Some(target) = target {
-            self.require(target.inode, access.target, || format!("{resolved}"))?;
-            if access.owner && !self.owns(target.inode) {
-                return Err(denied(format!(
-                    "Permission denied. user={} is not the owner of inode={resolved}",
-                    self.caller.user
-                )));
+        if target.is_some() {
+            let target = Target::last_of(resolved);
+            self.authorize(&target, Action::Access(access.target))?;
+            if access.owner {
+                self.authorize(&target, Action::Own)?;
             }
         }
         Ok(())
@@ -258,83 +219,30 @@ impl<'a> Checker<'a> {
         }
         let allows = |current: InodeId| {
             let access = if current == id { READ } else { EXECUTE };
-            let inode = tree.inode(current.0);
-            inode.is_some_and(|inode| self.allows(inode, access))
+            let entry = tree.get(current);
+            entry.is_some_and(|it| self.require_access(it, access).is_ok())
         };
         tree.ancestry(id, InodeId::ROOT) == Ancestry::Within
-            && (self.is_exempt() || tree.self_and_ancestors(id).all(allows))
+            && (self.is_unrestricted() || tree.self_and_ancestors(id).all(allows))
     }
 
-    /// Checks that the caller is a superuser.
+    /// Returns whether the authorizer allows the caller everything, on every inode.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.subtree(self.tree.root()) == SubtreeRules::Unrestricted
+    }
+
+    /// Checks that the caller may make the calls that HDFS reserves for superusers.
     pub(crate) fn superuser(&self) -> Result<(), Fault> {
-        if self.is_exempt() {
+        if self.has_privilege(Privilege::Administer) {
             return Ok(());
         }
         Err(denied(format!(
             "Access denied for user {}. Superuser privilege is required",
-            self.caller.user
+            self.actor.caller.user
         )))
-    }
-
-    /// Checks whether the caller, who owns the inode, may set this owner and group. Only the
-    /// superuser may change the owner, and the caller must belong to the new group.
-    pub(crate) fn chown(&self, owner: &str, group: &str) -> Result<(), Fault> {
-        if self.is_exempt() {
-            return Ok(());
-        }
-        if !owner.is_empty() && owner != self.caller.user {
-            return Err(denied(format!(
-                "User {} is not a super user (non-super user cannot change owner).",
-                self.caller.user
-            )));
-        }
-        if !group.is_empty() && !self.caller.is_in(group) {
-            return Err(denied(format!(
-                "User {} does not belong to {group}",
-                self.caller.user
-            )));
-        }
-        Ok(())
     }
 }
 
 pub(crate) fn denied(message: String) -> Fault {
     Fault::new(FaultClass::AccessDenied, message)
-}
-
-/// Returns the HDFS `FsAction` name for a set of permission bits.
-fn access_name(access: u16) -> &'static str {
-    match access {
-        1 => "EXECUTE",
-        2 => "WRITE",
-        3 => "WRITE_EXECUTE",
-        4 => "READ",
-        5 => "READ_EXECUTE",
-        6 => "READ_WRITE",
-        7 => "ALL",
-        _ => "NONE",
-    }
-}
-
-/// Formats a mode the way `ls` does, with a leading file type character.
-fn mode_text(inode: InodeRef<'_>) -> String {
-    let mut text = String::with_capacity(10);
-    text.push(if inode.is_dir() { 'd' } else { '-' });
-    for bit in (0..9).rev() {
-        let set = inode.permission() >> bit & 1 == 1;
-        text.push(match (set, bit % 3) {
-            _ if bit == 0 && inode.permission() & STICKY != 0 => {
-                if set {
-                    't'
-                } else {
-                    'T'
-                }
-            }
-            (false, _) => '-',
-            (true, 2) => 'r',
-            (true, 1) => 'w',
-            (true, _) => 'x',
-        });
-    }
-    text
 }

@@ -5,7 +5,7 @@
 //! they are linearizable. If this NameNode is too far behind or is missing block locations, it
 //! rejects the read and redirects the client to the active.
 
-use crate::caller::Caller;
+use crate::caller::{Caller, Peer};
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::ops::is_unlocated;
@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use core::cell::OnceCell;
+use core::net::IpAddr;
 use hadal_proto::client::{ClientCall, Reply, Response};
 use hadal_proto::{Fault, FaultClass, encode};
 use hadal_types::{BlockId, FormatVersion, HaState, Planted, Tick, TxId};
@@ -30,6 +31,7 @@ struct WaitingRead {
     /// When the read arrived, in milliseconds since the Unix epoch.
     wall_ms: u64,
     caller: Caller,
+    address: Option<IpAddr>,
     call: ClientCall,
     bytes: usize,
 }
@@ -108,12 +110,12 @@ impl Namesystem {
         &mut self,
         now: Tick,
         wall_ms: u64,
-        caller: &Caller,
+        peer: Peer<'_>,
         ticket: u64,
         call: ClientCall,
     ) {
         if call.seen <= self.applied() || Planted::StaleStandbyReads.is_on() {
-            return self.serve_standby_read(now, wall_ms, caller, ticket, call);
+            return self.serve_standby_read(now, wall_ms, peer, ticket, call);
         }
         let bytes = encode(&call, FormatVersion::NEWEST).len();
         let waiting_bytes = self.standby_reads.bytes;
@@ -127,10 +129,10 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         let deadline = now.after_ms(self.config.standby_read_wait_ms);
-        let caller = caller.clone();
         let read = WaitingRead {
             wall_ms,
-            caller,
+            caller: peer.caller.clone(),
+            address: peer.address,
             call,
             bytes,
         };
@@ -144,7 +146,8 @@ impl Namesystem {
             let Some((ticket, read)) = self.standby_reads.pop_ready(self.applied()) else {
                 return;
             };
-            self.serve_standby_read(now, read.wall_ms, &read.caller, ticket, read.call);
+            let peer = read.caller.at(read.address);
+            self.serve_standby_read(now, read.wall_ms, peer, ticket, read.call);
         }
     }
 
@@ -174,14 +177,14 @@ impl Namesystem {
         &mut self,
         now: Tick,
         wall_ms: u64,
-        caller: &Caller,
+        peer: Peer<'_>,
         ticket: u64,
         call: ClientCall,
     ) {
         let holder = OnceCell::new();
-        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder)
-            .with_proxied(call.proxied.as_ref());
-        if let Err(fault) = self.check_token_login(context) {
+        let context =
+            Context::new(now, wall_ms, peer, &call, &holder).with_proxied(call.proxied.as_ref());
+        if let Err(fault) = self.admit(context) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         let mut outcome = match self.begin_call(context, call.request, None) {
@@ -190,11 +193,7 @@ impl Namesystem {
             Err(CallError::Restoring { .. }) => unreachable!("a read changes no block"),
             Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
-                let pending = PendingCall {
-                    ticket,
-                    caller: caller.clone(),
-                    call: ClientCall { request, ..call },
-                };
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
                 return self.begin_walk(pending, unfinished.task, 0);
             }
         };

@@ -1,11 +1,11 @@
 //! File status as reported to clients.
 
+use crate::inherited::Inherited;
 use crate::path::Resolved;
 use crate::snapshot::Snapshot;
 use crate::tree::{Entry, Tree};
 use alloc::string::String;
 use hadal_proto::client::FileStatus;
-use hadal_proto::erasure::EcPolicy;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::InodeId;
 
@@ -15,14 +15,17 @@ pub(crate) fn target_status(resolved: &Resolved<'_>) -> Option<FileStatus> {
         resolved.tree,
         resolved.target()?,
         resolved.snapshot(),
-        resolved.storage_policy(),
-        resolved.inherited_ec_policy(),
+        Inherited::above(resolved),
     )))
 }
 
 /// Returns the current status of an inode, without an inherited erasure coding policy.
 pub(crate) fn inode_status(tree: &Tree, id: InodeId) -> FileStatus {
-    let status = status_in(tree, tree.expect(id), None, tree.storage_policy(id), None);
+    let above = Inherited {
+        storage_policy: tree.storage_policy(id),
+        ..Inherited::default()
+    };
+    let status = status_in(tree, tree.expect(id), None, above);
     without_unused_policy(status)
 }
 
@@ -39,10 +42,10 @@ pub(crate) fn status_in(
     tree: &Tree,
     entry: Entry<'_>,
     snapshot: Option<&Snapshot>,
-    inherited: Option<StoragePolicy>,
-    inherited_ec: Option<EcPolicy>,
+    above: Inherited,
 ) -> FileStatus {
     let (inode, extras) = (entry.inode, entry.inode.extras());
+    let inherited = above.passed_to(entry);
     let as_top = snapshot.filter(|snapshot| snapshot.directory == entry.id);
     let (owner, group) = tree.owner(inode);
     let file = inode.file();
@@ -69,9 +72,9 @@ pub(crate) fn status_in(
             Some(_) if as_top.is_some() && extras.storage_policy.is_some() => extras.storage_policy,
             // Snapshots share their blocks, so only the current policy says where the data is.
             Some(_) => tree.storage_policy(entry.id),
-            None => extras.storage_policy.or(inherited),
+            None => inherited.storage_policy,
         },
-        ec_policy: inode.ec_policy_under(inherited_ec),
+        ec_policy: inherited.ec_policy(),
         locations: None,
     }
 }

@@ -1,11 +1,15 @@
 //! Content summaries.
 //!
 //! The totals for the current tree come from [`crate::usage`]. A walk is needed only to check that
-//! the caller may list every directory, and it skips each subtree whose counter proves that.
+//! the caller may list every directory. Where the authorizer goes by modes alone, the walk skips
+//! each subtree whose counter proves that.
+//!
 //! Snapshots have no counters, so for a path in a snapshot the walk also adds up the totals.
 
+use crate::authorizer::{Action, EXECUTE, READ, SubtreeRules, Target};
+use crate::inherited::Inherited;
 use crate::path::Resolved;
-use crate::permission::{Checker, EXECUTE, READ};
+use crate::permission::Checker;
 use crate::snapshot::Snapshot;
 use crate::striping::stored_bytes;
 use crate::tree::{Entry, Tree};
@@ -66,7 +70,8 @@ impl SummaryWalk {
             // HDFS gives the root an effectively unlimited quota, which `count -q` displays.
             quota.names.get_or_insert(i64::MAX as u64);
         }
-        let current = || tree.flushed_usage(top.id).under(path.storage_policy());
+        let inherited = Inherited::at(path);
+        let current = || tree.flushed_usage(top.id).under(inherited.storage_policy);
         let (usage, policy) = match path.snapshot() {
             None => (current(), None),
             Some(_) => (Usage::default(), reported_policy(tree, top.id)),
@@ -77,7 +82,7 @@ impl SummaryWalk {
             snapshot: path.snapshot().cloned(),
             usage,
             quota,
-            layout: path.layout(),
+            layout: inherited.layout,
             stack: Vec::new(),
         };
         let cursor = visit(checker, path.snapshot(), top, policy, &mut walk.usage)?;
@@ -160,8 +165,8 @@ fn reported_policy(tree: &Tree, id: InodeId) -> Option<StoragePolicy> {
     if !tree.has_storage_policies() {
         return None;
     }
-    tree.self_and_payers(id)
-        .find_map(|it| tree.expect_inode(it).extras().storage_policy)
+    let payers = tree.self_and_payers(id);
+    Inherited::along(payers.map(|it| (it, tree.expect_inode(it)))).storage_policy
 }
 
 /// Checks one inode, and adds it to `usage` if it is in a snapshot. Returns a cursor if the walk has
@@ -205,13 +210,13 @@ fn visit(
         }
         return Ok(None);
     }
-    if !checker.is_exempt() {
-        checker.require_access_in(entry.id, snapshot, READ | EXECUTE)?;
-    }
-    let counter = checker.tree.counters.get(entry.id);
+    checker.authorize(
+        &Target::new(checker.tree, entry, snapshot),
+        Action::Access(READ | EXECUTE),
+    )?;
     if snapshot.is_some() {
         total.directories += 1;
-    } else if checker.is_exempt() || counter.is_some_and(|it| it.is_as_listable_as(entry.inode)) {
+    } else if is_listable_throughout(checker, entry) {
         return Ok(None);
     }
     Ok(Some(Cursor {
@@ -219,4 +224,16 @@ fn visit(
         after: String::new(),
         policy,
     }))
+}
+
+/// Returns whether a caller who may list `top` is known to be allowed to list everything below it.
+fn is_listable_throughout(checker: &Checker<'_>, top: Entry<'_>) -> bool {
+    match checker.subtree(top) {
+        SubtreeRules::Unrestricted => true,
+        SubtreeRules::ByMode => {
+            let counter = checker.tree.counters.get(top.id);
+            counter.is_some_and(|it| it.is_as_listable_as(top.inode))
+        }
+        SubtreeRules::ByPath => false,
+    }
 }

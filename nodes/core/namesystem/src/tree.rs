@@ -17,10 +17,8 @@ use crate::tokens::TokenTable;
 use crate::usage::{Amount, Usage, UsageCounters};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use hadal_proto::client::PATH_DEPTH_MAX;
 use hadal_proto::erasure::EcPolicy;
 use hadal_proto::import::ImportInfo;
-use hadal_proto::storage::StoragePolicy;
 use hadal_types::{InodeId, Planted};
 use rpds::RedBlackTreeSetSync;
 
@@ -48,7 +46,8 @@ impl Counts {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct FeatureCounts {
     pub(crate) extras: i64,
-    pub(crate) ec_policies: i64,
+    pub(crate) inheritable: i64,
+    ec_policies: i64,
     pub(crate) quotas: i64,
     storage_policies: i64,
 }
@@ -58,6 +57,7 @@ impl FeatureCounts {
         if let Some(extras) = extras {
             self.extras += count;
             self.ec_policies += count * i64::from(extras.ec_policy().is_some());
+            self.inheritable += count * i64::from(extras.is_inheritable());
             self.quotas += count * i64::from(extras.quota.is_some());
             self.storage_policies += count * i64::from(extras.storage_policy.is_some());
         }
@@ -208,18 +208,6 @@ impl Tree {
     /// Returns whether any inode has a storage policy.
     pub(crate) fn has_storage_policies(&self) -> bool {
         self.features.storage_policies > 0
-    }
-
-    /// Returns the storage policy of an inode, or else of its nearest ancestor that has one. A
-    /// retained inode inherits from its former parent.
-    pub(crate) fn storage_policy(&self, id: InodeId) -> Option<StoragePolicy> {
-        if !self.has_storage_policies() {
-            return None;
-        }
-        let ancestors = core::iter::successors(self.inode(id.0), |it| self.inode(it.parent()));
-        ancestors
-            .take(PATH_DEPTH_MAX + 1)
-            .find_map(|it| it.extras().storage_policy)
     }
 
     /// Tells the block manager how many replicas each of a file's blocks needs.

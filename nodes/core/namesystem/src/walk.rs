@@ -2,17 +2,20 @@
 //! point and resume later, on the same tree or on a clone.
 
 use crate::ancestors::Ancestry;
+use crate::authorizer::{ALL, Actor, Authorizer, SubtreeRules};
 use crate::caller::Caller;
 use crate::children::Position;
 use crate::inode::STICKY;
-use crate::permission::{ALL, Checker};
+use crate::permission::Checker;
 use crate::snapshot::Snapshot;
 use crate::summary::SummaryWalk;
 use crate::tree::{Entry, Tree};
 use crate::usage::{Amount, EntryKey, MoveCount};
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::net::IpAddr;
 use hadal_proto::Fault;
 use hadal_proto::client::ContentSummary;
 use hadal_types::InodeId;
@@ -30,8 +33,8 @@ struct Cursor {
     directory: InodeId,
     next: Position,
     deep: bool,
-    /// Whether the directory's sticky bit applies to the caller.
-    sticky: bool,
+    /// Whether each entry needs its own check, because of the sticky bit or a rule on paths.
+    checks_entries: bool,
 }
 
 /// A walk over all or part of a subtree.
@@ -98,11 +101,11 @@ impl Walker {
             {
                 cursor.next = next;
                 *budget -= 1;
-                if cursor.sticky {
+                if cursor.checks_entries {
                     let child = tree
                         .get(InodeId(id))
                         .expect("every directory entry has an inode");
-                    checker.sticky(directory, child)?;
+                    checker.require_removable(directory, child)?;
                 }
                 let inode = tree.inode(id).expect("every directory entry has an inode");
                 match inode.file() {
@@ -135,6 +138,14 @@ impl Walker {
             return Ok(());
         };
         if entry.id != self.top {
+            // Renaming an ancestor changes every path in the subtree.
+            let top = tree.expect(self.top);
+            if visit.deep
+                && checker.subtree(top) == SubtreeRules::ByPath
+                && tree.is_within(top.id, entry.id)
+            {
+                return self.enter(checker, top, true);
+            }
             // Skip an inode that is outside the subtree or too deep to locate. A deep inode was
             // reachable by path when it changed, so one of its ancestors must have been renamed
             // since then. The inode will be checked when the walk visits that ancestor's subtree.
@@ -143,11 +154,9 @@ impl Walker {
             }
             // Check the parent too. Empty directories are exempt from the check, and the parent may
             // have been empty before this change.
-            if !checker.is_exempt() {
-                let parent = tree.expect(InodeId(entry.inode.parent()));
-                checker.require_access(parent, ALL)?;
-                checker.sticky(parent, entry)?;
-            }
+            let parent = tree.expect(InodeId(entry.inode.parent()));
+            checker.require_access(parent, ALL)?;
+            checker.require_removable(parent, entry)?;
         }
         self.enter(checker, entry, visit.deep)
     }
@@ -156,16 +165,18 @@ impl Walker {
         if entry.inode.child_count() == 0 {
             return Ok(());
         }
-        if !checker.is_exempt() {
-            checker.require_access(entry, ALL)?;
-        }
-        let sticky = !checker.is_exempt() && entry.inode.permission() & STICKY != 0;
-        if deep || sticky {
+        checker.require_access(entry, ALL)?;
+        let checks_entries = match checker.subtree(entry) {
+            SubtreeRules::Unrestricted => false,
+            SubtreeRules::ByMode => entry.inode.permission() & STICKY != 0,
+            SubtreeRules::ByPath => true,
+        };
+        if deep || checks_entries {
             self.path.push(Cursor {
                 directory: entry.id,
                 next: Position::default(),
                 deep,
-                sticky,
+                checks_entries,
             });
         }
         Ok(())
@@ -228,18 +239,21 @@ const STEP: u64 = 1_000;
 pub(crate) struct TreeWalk {
     pub(crate) tree: Tree,
     pub(crate) caller: Caller,
-    pub(crate) permissions_enabled: bool,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) operation: &'static str,
+    pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) task: Task,
 }
 
 impl TreeWalk {
     /// Runs one step of the walk. Returns the result once the walk has finished.
     pub(crate) fn step(&mut self) -> Option<Result<TaskResult, Fault>> {
-        let checker = Checker {
-            tree: &self.tree,
+        let actor = Actor {
             caller: &self.caller,
-            enabled: self.permissions_enabled,
+            address: self.address,
+            operation: self.operation,
         };
+        let checker = Checker::new(&self.tree, &*self.authorizer, actor);
         let result = match &mut self.task {
             Task::Delete(walker) => {
                 let is_done = walker.run(&checker, &mut { STEP });

@@ -10,16 +10,19 @@
 //!
 //! Each user runs one walk at a time, so no user can occupy more than one core.
 
-use crate::caller::Caller;
+use crate::authorizer::Actor;
+use crate::caller::{Caller, Peer};
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::output::Answer;
+use crate::permission::Checker;
 use crate::state::View;
 use crate::walk::{Task, TaskResult, TreeWalk, Visit};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
+use core::net::IpAddr;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
@@ -138,7 +141,23 @@ impl Walk {
 pub(crate) struct PendingCall {
     pub(crate) ticket: u64,
     pub(crate) caller: Caller,
+    pub(crate) address: Option<IpAddr>,
     pub(crate) call: ClientCall,
+}
+
+impl PendingCall {
+    pub(crate) fn new(ticket: u64, peer: Peer<'_>, call: ClientCall) -> Self {
+        Self {
+            ticket,
+            caller: peer.caller.clone(),
+            address: peer.address,
+            call,
+        }
+    }
+
+    fn actor(&self) -> Actor<'_> {
+        Actor::new(self.caller.at(self.address), &self.call)
+    }
 }
 
 /// A call that is waiting for its [`Walk`] to finish.
@@ -237,6 +256,15 @@ impl Walks {
         }
     }
 
+    /// Makes every delete whose walk is in progress check its whole subtree again.
+    pub(crate) fn invalidate_checks(&mut self) {
+        for running in self.running.values_mut() {
+            if let Running::Client { changed, .. } = running {
+                *changed = None;
+            }
+        }
+    }
+
     /// Returns an immediate deadline if a finished walk is waiting for
     /// [`Namesystem::finish_walks`].
     pub(crate) fn poll_timeout(&self) -> Option<Tick> {
@@ -283,10 +311,13 @@ impl Namesystem {
             return;
         }
         let ticket = pending.ticket;
+        let actor = pending.actor();
         let tree_walk = TreeWalk {
             tree: self.state.tree.clone(),
             caller: pending.caller.clone(),
-            permissions_enabled: self.config.permissions_enabled,
+            address: actor.address,
+            operation: actor.operation,
+            authorizer: self.authorizer.clone(),
             task,
         };
         let work = Work::Tree(Box::new(tree_walk));
@@ -346,12 +377,13 @@ impl Namesystem {
                         let PendingCall {
                             ticket,
                             caller,
+                            address,
                             mut call,
                         } = *pending;
                         if let Request::GetListing { start_after, .. } = &mut call.request {
                             *start_after = after;
                         }
-                        self.handle_client(now, wall_ms, &caller, ticket, call);
+                        self.handle_client(now, wall_ms, caller.at(address), ticket, call);
                     }
                     Ok(TaskResult::Summary(summary)) => {
                         let response = Response::ContentSummary { summary };
@@ -362,7 +394,7 @@ impl Namesystem {
                         );
                     }
                     Err(fault) => {
-                        let fault = self.concealed(&pending.caller, &pending.call, fault);
+                        let fault = self.concealed(&pending, fault);
                         self.reply_as_of(txid, pending.ticket, Answer::Client(Err(fault)))
                     }
                 },
@@ -373,9 +405,10 @@ impl Namesystem {
             let PendingCall {
                 ticket,
                 caller,
+                address,
                 call,
             } = pending;
-            self.handle_client(now, wall_ms, &caller, ticket, call);
+            self.handle_client(now, wall_ms, caller.at(address), ticket, call);
         }
     }
 
@@ -389,6 +422,7 @@ impl Namesystem {
         let PendingCall {
             ticket,
             caller,
+            address,
             call,
         } = pending;
         if checked.rounds > ROUNDS_MAX {
@@ -399,11 +433,19 @@ impl Namesystem {
             let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        self.process_client_call(now, wall_ms, &caller, ticket, call, Some(checked));
+        self.process_client_call(
+            now,
+            wall_ms,
+            caller.at(address),
+            ticket,
+            call,
+            Some(checked),
+        );
     }
 
-    fn concealed(&self, caller: &Caller, call: &ClientCall, fault: Fault) -> Fault {
-        match self.checker(caller).concealment_for(&call.request) {
+    fn concealed(&self, pending: &PendingCall, fault: Fault) -> Fault {
+        let checker = Checker::new(&self.state.tree, &*self.authorizer, pending.actor());
+        match checker.concealment_for(&pending.call.request) {
             Some(concealment) => concealment.fault(fault),
             None => fault,
         }

@@ -104,7 +104,13 @@ fn call(ns: &mut Namesystem, request: Request) -> Response {
         request,
         trace: None,
     };
-    ns.handle_client(Tick::from_ms(1), 1, &Caller::superuser("hdfs"), 1, call);
+    ns.handle_client(
+        Tick::from_ms(1),
+        1,
+        Caller::superuser("hdfs").at(None),
+        1,
+        call,
+    );
     while let Some(mut walk) = ns.poll_walk() {
         ns.handle_walked(
             std::iter::repeat_with(|| walk.step())

@@ -1,7 +1,8 @@
 //! Entry points for calls from clients, DataNodes and operators.
 
 use super::Namesystem;
-use crate::caller::Caller;
+use crate::authorizer::{Actor, Authorizer};
+use crate::caller::Peer;
 use crate::conceal::named_as_requested;
 use crate::context::Context;
 use crate::lease::is_namenode;
@@ -9,6 +10,7 @@ use crate::output::{Answer, Event};
 use crate::path::names;
 use crate::walks::{CallError, CheckedSubtree, PendingCall};
 use alloc::format;
+use alloc::sync::Arc;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
 use hadal_proto::admin::SafeModeAction;
@@ -34,11 +36,11 @@ impl Namesystem {
         &mut self,
         now: Tick,
         wall_ms: u64,
-        caller: &Caller,
+        peer: Peer<'_>,
         ticket: u64,
         call: ClientCall,
     ) {
-        self.process_client_call(now, wall_ms, caller, ticket, call, None);
+        self.process_client_call(now, wall_ms, peer, ticket, call, None);
     }
 
     /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a tree
@@ -47,7 +49,7 @@ impl Namesystem {
         &mut self,
         now: Tick,
         wall_ms: u64,
-        caller: &Caller,
+        peer: Peer<'_>,
         ticket: u64,
         call: ClientCall,
         checked: Option<CheckedSubtree>,
@@ -55,14 +57,15 @@ impl Namesystem {
         // Service state queries and the rejections below do not depend on the namespace, so they
         // bypass the barrier.
         if matches!(call.request, Request::GetServiceState) {
-            let reply = Reply {
+            let admitted = self.authorizer.check_call(&Actor::new(peer, &call));
+            let reply = admitted.map(|()| Reply {
                 txid: self.committed(),
                 response: self.service_state(),
-            };
-            return self.barrier.send(ticket, Answer::Client(Ok(reply)));
+            });
+            return self.barrier.send(ticket, Answer::Client(reply));
         }
         if self.can_serve_as_standby(&call) {
-            return self.standby_read(now, wall_ms, caller, ticket, call);
+            return self.standby_read(now, wall_ms, peer, ticket, call);
         }
         if let Err(fault) = self.require_active() {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
@@ -74,22 +77,22 @@ impl Namesystem {
         // Plain reads do not need the holder ID.
         let cached_holder = match call.request.is_standby_read() {
             true => None,
-            false => self.holders.get(&caller.user, call.client),
+            false => self.holders.get(&peer.caller.user, call.client),
         };
         let holder = cached_holder.map_or_else(OnceCell::new, OnceCell::from);
-        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder)
-            .with_proxied(call.proxied.as_ref());
+        let context =
+            Context::new(now, wall_ms, peer, &call, &holder).with_proxied(call.proxied.as_ref());
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
         let opens = matches!(&call.request, Request::GetBlockLocations { opens: true, path, .. }
             if !names(path).any(|name| name == SNAPSHOT_DIR));
-        let unwritten = self.unwritten_block(caller, &call.request);
+        let unwritten = self.unwritten_block(context, &call.request);
         let outcome = self.client_call(context, call.request, checked);
         if cached_holder.is_none()
             && let Some(holder) = holder.get()
         {
-            self.holders.keep(&caller.user, call.client, *holder);
+            self.holders.keep(&peer.caller.user, call.client, *holder);
         }
         let outcome = match outcome {
             Ok(_) if unwritten.is_some_and(|block| self.hold_for_recovery(now, ticket, block)) => {
@@ -99,20 +102,12 @@ impl Namesystem {
             Err(CallError::Fault(fault)) => Err(fault),
             Err(CallError::Unfinished(unfinished)) => {
                 let request = unfinished.request;
-                let pending = PendingCall {
-                    ticket,
-                    caller: caller.clone(),
-                    call: ClientCall { request, ..call },
-                };
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
                 return self.begin_walk(pending, unfinished.task, rounds);
             }
             Err(CallError::Restoring { request, group }) => {
                 let request = *request;
-                let pending = PendingCall {
-                    ticket,
-                    caller: caller.clone(),
-                    call: ClientCall { request, ..call },
-                };
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
                 return self.hold_for_restore(now, pending, group);
             }
         };
@@ -142,7 +137,7 @@ impl Namesystem {
         &mut self,
         now: Tick,
         wall_ms: u64,
-        caller: &Caller,
+        peer: Peer<'_>,
         call: &ClientCall,
     ) -> Option<Result<Reply, Fault>> {
         let reads_journal = matches!(call.request, Request::GetEvents { .. });
@@ -153,10 +148,10 @@ impl Namesystem {
         let mut committed_view = self.committed_view.take()?;
         let mut committed = committed_view.state_at(txid);
         let holder = OnceCell::new();
-        let context = Context::new(now, wall_ms, caller, call.client, call.call, &holder)
-            .with_proxied(call.proxied.as_ref());
+        let context =
+            Context::new(now, wall_ms, peer, call, &holder).with_proxied(call.proxied.as_ref());
         core::mem::swap(&mut self.state, &mut committed);
-        let login = self.check_token_login(context).map_err(CallError::from);
+        let login = self.admit(context).map_err(CallError::from);
         core::mem::swap(&mut self.state, &mut committed);
         let response = login.and_then(|()| match &call.request {
             Request::GetServiceState => Ok(self.service_state()),
@@ -185,6 +180,22 @@ impl Namesystem {
             Err(CallError::Fault(fault)) => Some(Err(fault)),
             Err(CallError::Unfinished(_) | CallError::Restoring { .. }) => None,
         }
+    }
+
+    /// Replaces the access rules, which start out as [`Modes`](crate::Modes). Rules are not
+    /// journaled, so the driver must pass them to every namespace that it loads, before any call.
+    ///
+    /// A read whose walk has started finishes under the old rules. Every later edit obeys the new
+    /// ones.
+    pub fn set_authorizer(&mut self, authorizer: Arc<dyn Authorizer>) {
+        self.authorizer = authorizer;
+        self.walks.invalidate_checks();
+    }
+
+    /// Runs the checks that precede every operation.
+    pub(crate) fn admit(&self, context: Context<'_>) -> Result<(), Fault> {
+        self.check_token_login(context)?;
+        self.authorizer.check_call(&context.actor())
     }
 
     fn overloaded(&self) -> Option<Fault> {
@@ -216,7 +227,7 @@ impl Namesystem {
         checked: Option<CheckedSubtree>,
     ) -> Result<Reply, CallError> {
         // This precedes the retry cache, whose responses can include new block tokens.
-        self.check_token_login(context)?;
+        self.admit(context)?;
         let (kind, applied_before) = (request.kind(), self.applied());
         if let Kind::Mutation { refusal, retry } = kind {
             if context.client() == ClientId::default() || is_namenode(context.client()) {

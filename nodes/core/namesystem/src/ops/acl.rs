@@ -2,7 +2,6 @@
 
 use super::invalid;
 use crate::acl::AclChange;
-use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::permission::{Access, Intent};
@@ -16,8 +15,12 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, JavaException};
 
 impl Namesystem {
-    pub(super) fn get_acl_status(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let resolved = self.checker(caller).resolve(path, Intent::Read)?;
+    pub(super) fn get_acl_status(
+        &self,
+        context: Context<'_>,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let resolved = self.checker(context).resolve(path, Intent::Read)?;
         if resolved.is_snapshot_dir() {
             return Ok(Response::Acl {
                 status: Box::new(reserved_status(resolved.name(), 0o777, "")),
@@ -38,7 +41,7 @@ impl Namesystem {
         change: AclChange<'_>,
     ) -> Result<Response, Fault> {
         let op = {
-            let checker = self.checker(context.caller);
+            let checker = self.checker(context);
             let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
             let target = resolved.require_or("Directory/File does not exist ")?;
             let rejected = |reason: String| {

@@ -1,10 +1,10 @@
 //! The `append` operation, which reopens a closed file.
 
 use super::recovery::RecoverLeaseOp;
-use crate::caller::Caller;
+use crate::authorizer::{Action, WRITE};
 use crate::context::Context;
 use crate::namesystem::Namesystem;
-use crate::permission::{Access, Intent, WRITE};
+use crate::permission::{Access, Intent};
 use crate::status::inode_status;
 use crate::walks::Progress;
 use alloc::boxed::Box;
@@ -52,8 +52,8 @@ impl Namesystem {
             |last: &Block| last.length < block_size && !self.blocks.is_needed_for_rollback(last.id);
         // A 0.3.0 DataNode lets every writer read. While the cluster may have one, a user without
         // read permission gets no token for existing data.
-        let may_reopen = self.state.format.version >= FormatVersion::V7
-            || self.may_read_data(context.caller, inode);
+        let may_reopen =
+            self.state.format.version >= FormatVersion::V7 || self.may_read_data(context, inode);
         let reopened = last.filter(|last| !new_block && may_reopen && can_reopen(last));
         // As in HDFS, this applies even if the last block stays closed. A new one would not fit
         // either.
@@ -92,13 +92,13 @@ impl Namesystem {
             self.state.leases.set_unrecorded_appender(inode, user);
         }
         let reopened = reopened.map_or(BlockId(0), |block| block.id);
-        let response = self.append_response(context.caller, inode, reopened, writer_host);
+        let response = self.append_response(context, inode, reopened, writer_host);
         Ok(Progress::Done(response))
     }
 
     /// Resolves the file to append to, running the checks in the same order as HDFS.
     fn check_append(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve(path, Intent::Write)?;
         let target = resolved.target();
         if target.is_some_and(|target| target.inode.is_dir()) {
@@ -155,7 +155,7 @@ impl Namesystem {
     /// block stayed closed.
     fn append_response(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         inode: InodeId,
         reopened: BlockId,
         writer_host: Option<IpAddr>,
@@ -181,13 +181,14 @@ impl Namesystem {
             reopened,
             last,
             status: Box::new(inode_status(&self.state.tree, inode)),
-            is_readable: self.may_read_data(caller, inode),
+            is_readable: self.may_read_data(context, inode),
         }
     }
 
-    fn may_read_data(&self, caller: &Caller, file: InodeId) -> bool {
+    fn may_read_data(&self, context: Context<'_>, file: InodeId) -> bool {
         let entry = self.state.tree.expect(file);
-        self.checker(caller).may_read(file) && self.check_superuser_may_read(caller, entry).is_ok()
+        let checker = self.checker(context);
+        checker.may_read(file) && checker.require(entry, Action::ReadData).is_ok()
     }
 
     /// Builds the response to a retried append, provided the caller still has the file open.
@@ -202,7 +203,7 @@ impl Namesystem {
         let file = entry.and_then(|entry| entry.inode.file());
         let holds_lease = self.state.leases.holder(inode) == Some(context.client());
         if holds_lease && file.is_some_and(|file| file.is_open) {
-            return Ok(self.append_response(context.caller, inode, reopened, writer_host));
+            return Ok(self.append_response(context, inode, reopened, writer_host));
         }
         Err(Fault::new(
             FaultClass::LeaseExpired,

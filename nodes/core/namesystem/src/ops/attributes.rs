@@ -1,11 +1,12 @@
 //! The `setPermission`, `setOwner`, `setTimes` and `setReplication` operations.
 
 use super::invalid;
+use crate::authorizer::{Action, WRITE};
 use crate::context::Context;
 use crate::inode::PERMISSION_MASK;
 use crate::namesystem::Namesystem;
 use crate::path::check_not_reserved;
-use crate::permission::{Access, Intent, WRITE};
+use crate::permission::{Access, Intent};
 use alloc::format;
 use alloc::string::ToString;
 use hadal_proto::client::{NAME_LEN_MAX, Response};
@@ -16,7 +17,7 @@ use hadal_types::{InodeId, U48};
 impl Namesystem {
     /// Resolves a path to an inode and checks that the caller owns it.
     fn resolve_owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         check_not_reserved(path)?;
         let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
         Ok(resolved.require_or("Directory/File does not exist ")?.id)
@@ -55,9 +56,10 @@ impl Namesystem {
             }
         }
         let inode = self.resolve_owned(context, path)?;
-        self.checker(context.caller).chown(owner, group)?;
         let tree = &self.state.tree;
         let entry = tree.get(inode).expect("the path was just resolved");
+        self.checker(context)
+            .require(entry, Action::Chown { owner, group })?;
         let (old_owner, old_group) = tree.owner(entry.inode);
         let new_or_old = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
         let op = EditOp::SetOwner {
@@ -83,7 +85,7 @@ impl Namesystem {
                 )));
             }
         }
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
         let Some(entry) = resolved.target() else {
             let message = format!("File/Directory {resolved} does not exist.");
@@ -128,7 +130,7 @@ impl Namesystem {
         replication: u16,
     ) -> Result<Response, Fault> {
         self.check_replication(path, replication)?;
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let target = checker
             .resolve_for(path, Intent::Write, Access::target(WRITE))?
             .target()

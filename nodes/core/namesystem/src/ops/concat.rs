@@ -3,11 +3,12 @@
 
 use super::snapshots::snapshot_fault;
 use super::{illegal, invalid, refused};
+use crate::authorizer::{Action, READ, WRITE};
 use crate::context::Context;
 use crate::feed::concat_fits;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, has_reserved_prefix, names};
-use crate::permission::{Access, Intent, READ, WRITE};
+use crate::permission::{Access, Intent};
 use crate::tree::{Entry, Tree};
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -66,7 +67,7 @@ impl Namesystem {
                 sources.len()
             )));
         }
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve_for(target, Intent::Write, Access::target(WRITE))?;
         let target_entry = resolved.require_file()?;
         let target_file = target_entry
@@ -108,7 +109,7 @@ impl Namesystem {
         source: &str,
         resolved: &Resolved<'_>,
     ) -> Result<(InodeId, usize), Fault> {
-        let (tree, checker) = (&self.state.tree, self.checker(context.caller));
+        let (tree, checker) = (&self.state.tree, self.checker(context));
         let target_entry = resolved.last();
         let directory = resolved
             .parent()
@@ -127,12 +128,10 @@ impl Namesystem {
         // Concat makes the source's data readable through the target and then deletes the source,
         // so the caller needs permission to both read and delete it. Access to the directory was
         // already checked for the target.
-        if !checker.is_exempt() {
-            checker.require_access(entry, READ)?;
-            checker.sticky(directory, entry)?;
-            checker.require_access(directory, WRITE)?;
-        }
-        self.check_superuser_may_read(context.caller, entry)?;
+        checker.require_access(entry, READ)?;
+        checker.require_removable(directory, entry)?;
+        checker.require_access(directory, WRITE)?;
+        checker.require(entry, Action::ReadData)?;
         let file = entry
             .inode
             .file()

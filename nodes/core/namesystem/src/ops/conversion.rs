@@ -11,15 +11,16 @@ mod restore;
 mod sweep;
 
 use super::refused;
+use crate::authorizer::{Action, EXECUTE, Privilege, READ, Target, WRITE};
 use crate::context::Context;
+use crate::inherited::Inherited;
 use crate::namesystem::Namesystem;
-use crate::path::Resolved;
-use crate::permission::{EXECUTE, Intent, READ, WRITE};
+use crate::permission::Intent;
 use crate::tree::Tree;
 use alloc::format;
 use alloc::vec::Vec;
 use hadal_proto::Fault;
-use hadal_proto::client::{PATH_DEPTH_MAX, Response};
+use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::{ConversionPage, ConversionRule, EcPolicy};
 use hadal_types::{BlockId, InodeId, Tick};
@@ -40,27 +41,10 @@ pub(crate) struct Conversions {
 }
 
 impl Tree {
-    /// Returns the nearest directory at or above an inode that has a rule, along with the rule.
-    fn conversion_rule(&self, id: InodeId) -> Option<(InodeId, ConversionRule)> {
-        if self.conversion_rules.is_empty() {
-            return None;
-        }
-        let mut ancestors = self.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
-        ancestors.find_map(|id| Some((id, self.inode(id.0)?.extras().conversion?)))
-    }
-
     /// Returns whether a file has been unmodified for as long as `rule` requires.
     fn is_cold(&self, file: InodeId, rule: ConversionRule, wall_ms: u64) -> bool {
         wall_ms.saturating_sub(self.expect_inode(file).modified_ms()) >= rule.after_ms
             && !self.is_in_trash(file)
-    }
-}
-
-impl Resolved<'_> {
-    /// Returns the rule of the deepest directory on the path that has one.
-    pub(crate) fn conversion_rule(&self) -> Option<ConversionRule> {
-        let mut entries = self.entries.iter().rev();
-        entries.find_map(|entry| entry.inode.extras().conversion)
     }
 }
 
@@ -73,9 +57,7 @@ impl Namesystem {
         policy: Option<&str>,
         after_ms: u64,
     ) -> Result<Response, Fault> {
-        let directory = self
-            .resolve_writable(context.caller, path)?
-            .require_directory()?;
+        let directory = self.resolve_writable(context, path)?.require_directory()?;
         let (inode, old) = (directory.id, directory.inode.extras().conversion);
         let policy = policy.map(|name| self.enabled_policy(name)).transpose()?;
         let rule = policy.map(|policy| ConversionRule { policy, after_ms });
@@ -84,7 +66,7 @@ impl Namesystem {
             if rule != old {
                 self.conversions.sweep.request_pass(inode, context.now);
             }
-        } else if let Some((ancestor, _)) = self.state.tree.conversion_rule(inode) {
+        } else if let Some((ancestor, _)) = Inherited::of(&self.state.tree, inode).conversion {
             return Err(refused(format!(
                 "{path} has no conversion rule of its own; it inherits the rule of {}",
                 self.state.tree.path_of(ancestor)
@@ -121,11 +103,12 @@ impl Namesystem {
         policy: Option<&str>,
         start_after: &str,
     ) -> Result<(FilePage, Option<EcPolicy>), Fault> {
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
+        let is_admin = checker.has_privilege(Privilege::Administer);
         // Restoring replicas does not change what a snapshot shows. It is reserved for superusers,
         // because the files may have other owners and paths by now.
         let resolved = match checker.resolve(path, Intent::Read)? {
-            it if it.snapshot().is_some() && policy.is_none() && checker.is_exempt() => it,
+            it if it.snapshot().is_some() && policy.is_none() && is_admin => it,
             _ => checker.resolve(path, Intent::Write)?,
         };
         let scope = match (resolved.snapshot(), policy) {
@@ -134,8 +117,9 @@ impl Namesystem {
             (None, Some(_)) => Scope::Live,
         };
         let top = resolved.require_or(NOT_FOUND)?;
-        let inherited = resolved.conversion_rule().map(|rule| rule.policy);
-        let policy = match (policy, inherited.or(resolved.ec_policy())) {
+        let inherited = Inherited::at(&resolved);
+        let by_rule = inherited.conversion_rule().map(|rule| rule.policy);
+        let policy = match (policy, by_rule.or(inherited.ec_policy())) {
             (None, _) => None,
             (Some(""), Some(inherited)) => Some(inherited),
             (Some(name), _) => Some(self.enabled_policy(name)?),
@@ -149,21 +133,20 @@ impl Namesystem {
         let budget = self.config.inodes_per_step;
         let page =
             FilePage::read::<Fault>(checker.tree, top, scope, start_after, budget, |entry| {
-                if !checker.is_exempt() {
-                    let access = if entry.inode.is_dir() {
-                        READ | EXECUTE
-                    } else {
-                        WRITE
-                    };
-                    let checked = checker.require_access(entry, access);
-                    // Leave a deleted inode to the superuser if version 6 would not charge for it,
-                    // or if access is denied, since its permissions can no longer be changed.
-                    let is_uncounted = checker.tree.snapshots.has_fixed_charge(entry.id);
-                    if (is_uncounted || checked.is_err()) && checker.tree.is_detached(entry.id) {
-                        return Ok(false);
-                    }
-                    checked?;
+                let access = if entry.inode.is_dir() {
+                    READ | EXECUTE
+                } else {
+                    WRITE
+                };
+                let target = Target::new(checker.tree, entry, resolved.snapshot());
+                let checked = checker.authorize(&target, Action::Access(access));
+                // Leave a deleted inode to the superuser if version 6 would not charge for it,
+                // or if access is denied, since its permissions can no longer be changed.
+                let is_uncounted = !is_admin && checker.tree.snapshots.has_fixed_charge(entry.id);
+                if (is_uncounted || checked.is_err()) && checker.tree.is_detached(entry.id) {
+                    return Ok(false);
                 }
+                checked?;
                 Ok(true)
             })?;
         Ok((page, policy))

@@ -4,11 +4,12 @@ use super::namespace::{MissingDirectories, implicit_permission, parent_missing};
 use super::recovery::RecoverLeaseOp;
 use super::{created_status, refused};
 use crate::acl::inherit;
+use crate::authorizer::WRITE;
 use crate::context::Context;
 use crate::inode::REPLICATION_MAX;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, has_reserved_prefix, invalid_path};
-use crate::permission::{Access, Intent, WRITE};
+use crate::permission::{Access, Intent};
 use crate::retry::{Outcome, outcome_of};
 use alloc::boxed::Box;
 use alloc::format;
@@ -129,7 +130,7 @@ impl Namesystem {
         if is_in_reserved && !has_reserved_prefix(path) {
             return Err(invalid_path(path));
         }
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
         match resolved.target() {
             Some(target) if target.inode.is_dir() => {

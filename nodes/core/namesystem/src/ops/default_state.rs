@@ -1,39 +1,40 @@
 //! Encryption zones, which Hadal supports only in their default state: there are none. Ordinary
 //! applications query that state, so the call goes through the same checks as in HDFS and succeeds.
 
-use crate::caller::Caller;
+use crate::authorizer::{READ, WRITE};
+use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::Resolved;
-use crate::permission::{Access, Intent, READ, WRITE};
+use crate::permission::{Access, Intent};
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 
 impl Namesystem {
     pub(super) fn resolve_readable<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         path: &'a str,
     ) -> Result<Resolved<'a>, Fault> {
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         checker.resolve_for(path, Intent::Read, Access::target(READ))
     }
 
     pub(super) fn resolve_writable<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         path: &'a str,
     ) -> Result<Resolved<'a>, Fault> {
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         checker.resolve_for(path, Intent::Write, Access::target(WRITE))
     }
 
     /// Succeeds even if the path does not exist, because clients call this before creating a file.
     pub(super) fn get_encryption_zone(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        self.resolve_readable(caller, path)?;
+        self.resolve_readable(context, path)?;
         Ok(Response::Done)
     }
 }

@@ -32,7 +32,7 @@ impl Namesystem {
         inode: InodeId,
         last: Option<Block>,
     ) -> Result<bool, Fault> {
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve(path, Intent::Write)?;
         let target = resolved.target().filter(|target| target.id == inode);
         if !target.is_some_and(|target| self.is_unchanged(context, target, last)) {

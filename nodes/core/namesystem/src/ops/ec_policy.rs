@@ -1,9 +1,9 @@
 //! The operations on erasure coding policies (`FSDirErasureCodingOp` in HDFS).
 
 use super::{illegal, invalid, refused};
-use crate::caller::Caller;
 use crate::context::Context;
 use crate::ec_policies::DEFAULT_POLICY;
+use crate::inherited::Inherited;
 use crate::namesystem::Namesystem;
 use crate::path::Resolved;
 use alloc::format;
@@ -63,7 +63,7 @@ impl Namesystem {
         block_size: u64,
     ) -> Result<Option<EcPolicy>, Fault> {
         let policy = match requested {
-            None | Some("") => path.inherited_ec_policy(),
+            None | Some("") => Inherited::above(path).ec_policy(),
             Some(name) => self.policy_or_replication(name)?,
         };
         match policy {
@@ -78,15 +78,16 @@ impl Namesystem {
 
     pub(super) fn get_erasure_coding(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        let resolved = self.resolve_readable(caller, path)?;
+        let resolved = self.resolve_readable(context, path)?;
         if resolved.is_reserved() || resolved.name() == SNAPSHOT_DIR {
             return Ok(Response::Done);
         }
         resolved.require_or(NOT_FOUND)?;
-        Ok(match (resolved.ec_policy(), resolved.conversion_rule()) {
+        let inherited = Inherited::at(&resolved);
+        Ok(match (inherited.ec_policy(), inherited.conversion_rule()) {
             (None, None) => Response::Done,
             (policy, conversion) => Response::ErasureCoding { policy, conversion },
         })
@@ -105,7 +106,7 @@ impl Namesystem {
                 policy,
             })
         });
-        let resolved = self.resolve_writable(context.caller, path)?;
+        let resolved = self.resolve_writable(context, path)?;
         let entry = resolved.require_or(NOT_FOUND)?;
         if !entry.inode.is_dir() {
             return Err(refused(match layout {
@@ -131,7 +132,7 @@ impl Namesystem {
         context: Context<'_>,
         specs: &[PolicySpec],
     ) -> Result<Response, Fault> {
-        self.checker(context.caller).superuser()?;
+        self.checker(context).superuser()?;
         check_count(specs.len())?;
         let results = specs
             .iter()
@@ -177,7 +178,7 @@ impl Namesystem {
         name: &str,
         state: PolicyState,
     ) -> Result<Response, Fault> {
-        self.checker(context.caller).superuser()?;
+        self.checker(context).superuser()?;
         let Some(old) = self.state.tree.ec_policies.named(name) else {
             return Err(illegal(format!("The policy name {name} does not exist")));
         };
@@ -197,10 +198,10 @@ impl Namesystem {
 
     pub(super) fn check_ec_topology(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         requested: &[String],
     ) -> Result<Response, Fault> {
-        self.checker(caller).superuser()?;
+        self.checker(context).superuser()?;
         check_count(requested.len())?;
         let known = &self.state.tree.ec_policies;
         let mut policies = Vec::new();

@@ -5,7 +5,7 @@
 //! pipeline. That takes one heartbeat interval, so the NameNode delays its reply, and a single call
 //! still closes the file.
 
-use crate::caller::Caller;
+use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::output::Answer;
 use crate::permission::Intent;
@@ -48,11 +48,15 @@ impl HeldRecoveries {
 impl Namesystem {
     /// Returns the file's last block if `request` is a lease recovery and the block appears to be
     /// unwritten.
-    pub(crate) fn unwritten_block(&self, caller: &Caller, request: &Request) -> Option<BlockId> {
+    pub(crate) fn unwritten_block(
+        &self,
+        context: Context<'_>,
+        request: &Request,
+    ) -> Option<BlockId> {
         let Request::RecoverLease { path } = request else {
             return None;
         };
-        let resolved = self.checker(caller).resolve(path, Intent::Read).ok()?;
+        let resolved = self.checker(context).resolve(path, Intent::Read).ok()?;
         let entry = resolved.target()?;
         let last = entry.inode.file()?.blocks.last()?;
         self.blocks.looks_unwritten(last.id).then_some(last.id)

@@ -1,7 +1,6 @@
 //! Calls that inspect and end an import from HDFS.
 
 use super::refused;
-use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::tree::Entry;
@@ -33,14 +32,14 @@ impl Namesystem {
         self.blocks.is_import_finalized(self.committed())
     }
 
-    pub(super) fn import_status(&self, caller: &Caller) -> Result<Response, Fault> {
-        self.checker(caller).superuser()?;
+    pub(super) fn import_status(&self, context: Context<'_>) -> Result<Response, Fault> {
+        self.checker(context).superuser()?;
         let status = self.blocks.import_status();
         Ok(Response::ImportStatus { status })
     }
 
-    fn import_as_superuser(&self, caller: &Caller) -> Result<ImportInfo, Fault> {
-        self.checker(caller).superuser()?;
+    fn import_as_superuser(&self, context: Context<'_>) -> Result<ImportInfo, Fault> {
+        self.checker(context).superuser()?;
         let import = self.state.tree.import;
         import.ok_or_else(|| refused("This cluster was not imported from HDFS".into()))
     }
@@ -51,7 +50,7 @@ impl Namesystem {
         context: Context<'_>,
         phase: ImportPhase,
     ) -> Result<Response, Fault> {
-        let current = self.import_as_superuser(context.caller)?.phase;
+        let current = self.import_as_superuser(context)?.phase;
         if current == phase {
             return Ok(Response::Done);
         }
@@ -91,10 +90,10 @@ impl Namesystem {
 
     pub(super) fn list_rollback_losses(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         from: InodeId,
     ) -> Result<Response, Fault> {
-        let import = self.import_as_superuser(caller)?;
+        let import = self.import_as_superuser(context)?;
         let loss = |entry: Entry<'_>| {
             let length = entry.inode.file().map(|file| file.blocks.length());
             loss_of(&import, entry).map(|kind| (kind, length))
@@ -109,10 +108,10 @@ impl Namesystem {
 
     pub(super) fn list_imported_files(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         from: InodeId,
     ) -> Result<Response, Fault> {
-        let import = self.import_as_superuser(caller)?;
+        let import = self.import_as_superuser(context)?;
         let blocks = |entry: Entry<'_>| self.imported_blocks(&import, entry);
         let (files, next) =
             self.page_of_paths(from, blocks, |path, blocks| ImportedFile { path, blocks });

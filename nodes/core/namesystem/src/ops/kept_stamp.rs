@@ -119,7 +119,7 @@ impl Namesystem {
             // replicas would not match the closed block. Start lease recovery instead, because only
             // block recovery can finalize those replicas again.
             self.release_lease(context.now, context.wall_ms, inode)
-                .map_err(|fault| self.checker(context.caller).conceal_moved("", inode, fault))?;
+                .map_err(|fault| self.checker(context).conceal_moved("", inode, fault))?;
             return Err(Fault::new(
                 FaultClass::LeaseExpired,
                 format!(

@@ -2,10 +2,12 @@
 
 use super::invalid;
 use super::snapshots::require_snapshot_dir;
-use crate::caller::Caller;
+use crate::authorizer::{EXECUTE, READ};
+use crate::context::Context;
+use crate::inherited::Inherited;
 use crate::namesystem::Namesystem;
 use crate::path::{INODES, RAW, Resolved, has_reserved_prefix};
-use crate::permission::{Access, EXECUTE, Intent, READ};
+use crate::permission::{Access, Intent};
 use crate::status::{reserved_status, status_in};
 use crate::tree::Entry;
 use crate::walk::{Gap, Task};
@@ -51,14 +53,14 @@ impl PageBudget {
 impl Namesystem {
     pub(super) fn get_listing(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         start_after: &str,
         limit: u32,
         locations: bool,
     ) -> Result<Progress, Fault> {
         let mut budget = self.budget(limit, locations);
-        let listing = self.list(caller, path, start_after, &mut budget)?;
+        let listing = self.list(context, path, start_after, &mut budget)?;
         // Clients resume after the last entry, so only the final page may be empty.
         let is_empty = listing.as_ref().is_some_and(|it| it.entries.is_empty());
         Ok(match budget.gap {
@@ -69,7 +71,7 @@ impl Namesystem {
 
     pub(super) fn get_batched_listing(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         paths: &[String],
         from: &ListingCursor,
         locations: bool,
@@ -88,8 +90,8 @@ impl Namesystem {
                 let next = Some(cursor);
                 return Ok(Response::BatchedListing { listings, next });
             }
-            let mut listed = self.list(caller, path, &cursor.start_after, &mut budget);
-            if let Some(concealment) = self.checker(caller).concealment(path) {
+            let mut listed = self.list(context, path, &cursor.start_after, &mut budget);
+            if let Some(concealment) = self.checker(context).concealment(path) {
                 listed = listed.map_err(|fault| concealment.fault(fault));
                 if let Ok(Some(listing)) = &mut listed {
                     concealment.listing(listing);
@@ -142,15 +144,15 @@ impl Namesystem {
     /// Lists a path until `budget` is exhausted. Returns `None` if the path does not exist.
     fn list(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         start_after: &str,
         budget: &mut PageBudget,
     ) -> Result<Option<Listing>, Fault> {
         let tree = &self.state.tree;
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         let mut resolved = checker.resolve(path, Intent::Read)?;
-        let start_after = self.resolve_start_after(caller, start_after)?;
+        let start_after = self.resolve_start_after(context, start_after)?;
         let single_page = |entries, is_file| {
             Ok(Some(Listing {
                 entries,
@@ -172,10 +174,10 @@ impl Namesystem {
             // HDFS requires this permission only in `getSnapshotListing`.
             checker.check(&resolved, Access::target(READ))?;
             let mut snapshots = tree.snapshots.list(directory, start_after);
-            let ec_policy = resolved.inherited_ec_policy();
+            let above = Inherited::above(&resolved);
             let page = snapshots.by_ref().take(budget.entries);
             let entries: Vec<_> = page
-                .map(|it| status_in(tree, tree.top_of(it), Some(it), None, ec_policy))
+                .map(|it| status_in(tree, tree.top_of(it), Some(it), above))
                 .collect();
             budget.entries -= entries.len();
             return Ok(Some(Listing {
@@ -233,7 +235,7 @@ impl Namesystem {
     /// gateways identify the last entry of the previous page.
     fn resolve_start_after<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         start_after: &'a str,
     ) -> Result<&'a str, Fault> {
         if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
@@ -241,7 +243,7 @@ impl Namesystem {
         }
         // By listing a directory of their own, a caller could otherwise compare any inode's name
         // with names of their choice.
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve(start_after, Intent::Read).ok();
         let visible = resolved.filter(|it| !checker.is_name_hidden(it));
         visible.map(|resolved| resolved.name()).ok_or_else(|| {
@@ -263,10 +265,10 @@ impl Namesystem {
         available: usize,
         budget: &mut PageBudget,
     ) -> Vec<FileStatus> {
-        let (policy, ec_policy) = (path.storage_policy(), path.ec_policy());
+        let above = Inherited::at(path);
         let mut page = Vec::with_capacity(budget.entries.min(available));
         for entry in entries {
-            let mut status = status_in(path.tree, entry, path.snapshot(), policy, ec_policy);
+            let mut status = status_in(path.tree, entry, path.snapshot(), above);
             budget.entries -= 1;
             if let Some(file) = entry.inode.file() {
                 budget.blocks = budget.blocks.saturating_sub(file.blocks.len());

@@ -1,9 +1,10 @@
 //! Block location lookups.
 
-use crate::caller::Caller;
+use crate::authorizer::{Action, READ, Target};
+use crate::context::Context;
 use crate::inode::FileRef;
 use crate::namesystem::Namesystem;
-use crate::permission::{Access, Intent, READ};
+use crate::permission::{Access, Intent};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
@@ -18,20 +19,20 @@ use hadal_types::{Block, BlockState, HaState, InodeId};
 impl Namesystem {
     pub(super) fn get_block_locations(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         range: Range<u64>,
         limit: u32,
         opens: bool,
         reader_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         // HDFS reports a missing file before checking permissions, which tells any user whether a
         // name exists in a private directory.
         let resolved = checker.resolve(path, Intent::Read)?;
         let entry = resolved.require_file()?;
         checker.check(&resolved, Access::target(READ))?;
-        let is_readable = match self.check_superuser_may_read(caller, entry) {
+        let is_readable = match checker.authorize(&Target::last_of(&resolved), Action::ReadData) {
             Err(fault) if opens => return Err(fault),
             // Tools such as fsck still get the locations, but no block tokens.
             outcome => outcome.is_ok(),

@@ -1,7 +1,7 @@
 //! The `mkdirs` and `delete` operations.
 
 use crate::acl::inherit;
-use crate::caller::Caller;
+use crate::authorizer::SubtreeRules;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, check_not_reserved};
@@ -84,7 +84,7 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         check_length("mkdirs", path)?;
         let missing = {
-            let checker = self.checker(context.caller);
+            let checker = self.checker(context);
             let resolved = checker.resolve(path, Intent::Create)?;
             if let Some(target) = resolved.target() {
                 if !target.inode.is_dir() {
@@ -159,7 +159,7 @@ impl Namesystem {
     /// Deletes a file or directory. A large directory is unlinked immediately, which hides its
     /// contents, and is then reclaimed incrementally.
     ///
-    /// Every caller except the superuser needs permission on all subdirectories. If `checked` is
+    /// The caller needs permission on all subdirectories, which may take a walk. If `checked` is
     /// set, a walk has already verified those permissions, and only the parts that have changed
     /// since then are rechecked.
     pub(super) fn delete(
@@ -171,7 +171,7 @@ impl Namesystem {
     ) -> Result<Progress, Fault> {
         let not_deleted = Ok(Progress::Done(Response::Flag { value: false }));
         let (inode, op) = {
-            let checker = self.checker(context.caller);
+            let checker = self.checker(context);
             check_not_reserved(path)?;
             let resolved = checker.resolve_for(path, Intent::Write, Access::REMOVE)?;
             let Some(target) = resolved.target() else {
@@ -190,13 +190,13 @@ impl Namesystem {
                     format!("`{resolved} is non empty': Directory is not empty"),
                 ));
             }
-            self.check_unprotected(context.caller, &resolved)?;
+            self.check_unprotected(context, &resolved)?;
             if resolved.is_root() {
                 return not_deleted;
             }
             (inode, op)
         };
-        self.require_no_snapshots(context.caller, inode)?;
+        self.require_no_snapshots(context, inode)?;
         self.edit_and_reclaim(context, op);
         Ok(Progress::Done(Response::Flag { value: true }))
     }
@@ -221,7 +221,8 @@ impl Namesystem {
             None => Walker::new(target.id),
         };
         let is_complete = walker.run(checker, &mut { self.config.inodes_per_step })?;
-        Ok(match (is_complete, checker.is_exempt()) {
+        let is_unrestricted = checker.subtree(target) == SubtreeRules::Unrestricted;
+        Ok(match (is_complete, is_unrestricted) {
             (true, _) if !is_large => Subtree::Small,
             (false, false) => Subtree::Unchecked(Task::Delete(walker)),
             _ => Subtree::Large,
@@ -232,7 +233,7 @@ impl Namesystem {
     /// This also applies to superusers.
     pub(super) fn check_unprotected(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         resolved: &Resolved<'_>,
     ) -> Result<(), Fault> {
         let protected = &self.config.protected_directories;
@@ -256,7 +257,7 @@ impl Namesystem {
             let found = Resolved::unchecked(&self.state.tree, descendant)?;
             if has_entries(&found) {
                 let shown = self
-                    .checker(caller)
+                    .checker(context)
                     .path_under(resolved.last().id, found.last().id);
                 return reject("non-empty protected subdirectory", &shown);
             }

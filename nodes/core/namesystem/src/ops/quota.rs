@@ -58,7 +58,7 @@ impl Namesystem {
         path: &str,
         change: impl FnOnce(&mut Quota) -> Result<(), Fault>,
     ) -> Result<Response, Fault> {
-        let directory = self.resolve_as_superuser(context.caller, path)?;
+        let directory = self.resolve_as_superuser(context, path)?;
         let old = directory.inode.extras().quota_or_unlimited();
         let (inode, mut quota) = (directory.id, old.clone());
         change(&mut quota)?;

@@ -1,11 +1,11 @@
 //! Read operations on single inodes and on the cluster as a whole.
 
 use crate::ancestors::Ancestry;
-use crate::caller::Caller;
+use crate::authorizer::{ALL, Action, Privilege, READ, Target};
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::Resolved;
-use crate::permission::{ALL, Access, Intent, READ};
+use crate::permission::{Access, Intent};
 use crate::status::{reserved_status, target_status};
 use crate::summary::{SummaryKind, SummaryWalk};
 use crate::walk::Task;
@@ -35,8 +35,12 @@ pub(super) enum OpenFiles {
 }
 
 impl Namesystem {
-    pub(super) fn get_file_info(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let status = self.look_up(caller, path)?.and_then(|resolved| {
+    pub(super) fn get_file_info(
+        &self,
+        context: Context<'_>,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let status = self.look_up(context, path)?.and_then(|resolved| {
             if resolved.is_reserved() {
                 return Some(reserved_status(resolved.name(), 0o1770, ""));
             }
@@ -50,23 +54,23 @@ impl Namesystem {
 
     pub(super) fn get_located_file_info(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         for_reading: bool,
         reader_host: Option<IpAddr>,
     ) -> Result<Response, Fault> {
-        let found = self.look_up(caller, path)?.and_then(|resolved| {
+        let found = self.look_up(context, path)?.and_then(|resolved| {
             let entry = resolved.target()?;
             Some((target_status(&resolved)?, entry.inode.file()?, resolved))
         });
         let Some((mut status, file, resolved)) = found else {
-            return self.get_file_info(caller, path);
+            return self.get_file_info(context, path);
         };
         // HDFS skips this check and issues block tokens to any user who can see the file.
         if for_reading {
-            self.check_superuser_may_read(caller, resolved.last())?;
-            self.checker(caller)
-                .check(&resolved, Access::target(READ))?;
+            let checker = self.checker(context);
+            checker.authorize(&Target::last_of(&resolved), Action::ReadData)?;
+            checker.check(&resolved, Access::target(READ))?;
         }
         let mut locations = self.locate_file(status.inode, resolved.view_of(file), reader_host);
         locations.is_readable = for_reading;
@@ -80,11 +84,15 @@ impl Namesystem {
     /// found" (`None`) to the superuser and "access denied" to other users.
     fn look_up<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         path: &'a str,
     ) -> Result<Option<Resolved<'a>>, Fault> {
-        match self.checker(caller).resolve(path, Intent::Read) {
-            Err(fault) if caller.superuser && fault.class == FaultClass::ParentNotDirectory => {
+        let checker = self.checker(context);
+        match checker.resolve(path, Intent::Read) {
+            Err(fault)
+                if fault.class == FaultClass::ParentNotDirectory
+                    && checker.has_privilege(Privilege::LookBelowFiles) =>
+            {
                 Ok(None)
             }
             resolved => resolved.map(Some),
@@ -93,10 +101,10 @@ impl Namesystem {
 
     pub(super) fn get_preferred_block_size(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        let resolved = self.checker(caller).resolve(path, Intent::Read)?;
+        let resolved = self.checker(context).resolve(path, Intent::Read)?;
         resolved.require_file()?;
         let status = target_status(&resolved);
         Ok(Response::FileInfo { status })
@@ -104,13 +112,13 @@ impl Namesystem {
 
     pub(super) fn check_access(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         access: u8,
     ) -> Result<Response, Fault> {
         let access = Access::target(u16::from(access) & ALL);
         let resolved = self
-            .checker(caller)
+            .checker(context)
             .resolve_for(path, Intent::Read, access)?;
         resolved.require_or("Path not found: ")?;
         Ok(Response::Done)
@@ -120,12 +128,12 @@ impl Namesystem {
     /// directory in it.
     pub(super) fn summarize(
         &mut self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         kind: SummaryKind,
     ) -> Result<Progress, Fault> {
         self.state.tree.flush_usage();
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve(path, Intent::Read)?;
         resolved.require_or(match kind {
             SummaryKind::Content => "File does not exist: ",
@@ -138,8 +146,12 @@ impl Namesystem {
         })
     }
 
-    pub(super) fn is_file_closed(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
-        let resolved = self.checker(caller).resolve(path, Intent::Read)?;
+    pub(super) fn is_file_closed(
+        &self,
+        context: Context<'_>,
+        path: &str,
+    ) -> Result<Response, Fault> {
+        let resolved = self.checker(context).resolve(path, Intent::Read)?;
         let entry = resolved.require_file()?;
         Ok(Response::Flag {
             value: !entry
@@ -151,12 +163,12 @@ impl Namesystem {
 
     pub(super) fn list_open_files(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         after: InodeId,
         path: &str,
         which: OpenFiles,
     ) -> Result<Response, Fault> {
-        self.checker(caller).superuser()?;
+        self.checker(context).superuser()?;
         let Some(subtree_root) = self.filter(path)? else {
             let (files, next) = (Vec::new(), None);
             return Ok(Response::OpenFiles { files, next });
@@ -210,11 +222,11 @@ impl Namesystem {
 
     pub(super) fn list_corrupt_file_blocks(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         cookie: u64,
     ) -> Result<Response, Fault> {
-        self.checker(caller).superuser()?;
+        self.checker(context).superuser()?;
         let Some(subtree_root) = self.filter(path)? else {
             let paths = Vec::new();
             return Ok(Response::CorruptFiles { paths, cookie });
@@ -246,7 +258,7 @@ impl Namesystem {
         context: Context<'_>,
         mut blocks: Vec<BadReplica>,
     ) -> Response {
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let mut budget = SUSPECTS_MAX;
         blocks.retain(|bad| {
             if budget == 0 {

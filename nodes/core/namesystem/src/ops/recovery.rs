@@ -3,11 +3,12 @@
 //! If the last block is incomplete, a DataNode first brings its replicas to the same length (block
 //! recovery). `synchronization.rs` handles the result and closes the file.
 
+use crate::authorizer::WRITE;
 use crate::context::Context;
 use crate::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
 use crate::namesystem::Namesystem;
 use crate::output::Event;
-use crate::permission::{Access, Intent, WRITE};
+use crate::permission::{Access, Intent};
 use alloc::format;
 use alloc::string::String;
 use hadal_blocks::RecoveryError;
@@ -84,7 +85,7 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         let inode = {
-            let checker = self.checker(context.caller);
+            let checker = self.checker(context);
             let resolved = checker.resolve(path, Intent::Write)?;
             let inode = resolved.require_file()?.id;
             // A closed file needs no recovery, so no permission is required.

@@ -4,10 +4,11 @@
 use super::namespace::Subtree;
 use super::quota::is_under_quota;
 use super::refused;
+use crate::authorizer::READ;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, invalid_path};
-use crate::permission::{Access, Checker, Intent, READ};
+use crate::permission::{Access, Checker, Intent};
 use crate::tree::Entry;
 use crate::usage::Amount;
 use crate::walk::Task;
@@ -47,7 +48,7 @@ impl Namesystem {
         checked: Option<CheckedSubtree>,
     ) -> Result<Progress, Fault> {
         let (moved, plan) = {
-            let checker = self.checker(context.caller);
+            let checker = self.checker(context);
             let (source, target) = self.resolve_rename(context, from, to)?;
             checker.check(&source, Access::REMOVE)?;
             if options.to_trash
@@ -64,7 +65,7 @@ impl Namesystem {
             )
         };
         // HDFS reports the source's snapshots before any problem with the destination.
-        let moves_snapshottable = self.require_no_snapshots(context.caller, moved)?;
+        let moves_snapshottable = self.require_no_snapshots(context, moved)?;
         self.finish_rename(context, plan?, moves_snapshottable, Response::Done)
     }
 
@@ -77,7 +78,7 @@ impl Namesystem {
     ) -> Result<Progress, Fault> {
         let respond = |value| Ok(Progress::Done(Response::Flag { value }));
         let (moved, plan) = {
-            let checker = self.checker(context.caller);
+            let checker = self.checker(context);
             let (source, mut target) = self.resolve_rename(context, from, to)?;
             checker.check(&source, Access::REMOVE)?;
             if target.target().is_some_and(|entry| entry.inode.is_dir()) {
@@ -96,7 +97,7 @@ impl Namesystem {
             };
             (moved.id, plan_move(&source, &target))
         };
-        let moves_snapshottable = self.require_no_snapshots(context.caller, moved)?;
+        let moves_snapshottable = self.require_no_snapshots(context, moved)?;
         match plan? {
             ControlFlow::Continue(plan) => {
                 let response = Response::Flag { value: true };
@@ -120,13 +121,7 @@ impl Namesystem {
             to_name,
             replaced,
         } = plan;
-        self.check_snapshots_for_rename(
-            context.caller,
-            inode,
-            moves_snapshottable,
-            to_parent,
-            replaced,
-        )?;
+        self.check_snapshots_for_rename(context, inode, moves_snapshottable, to_parent, replaced)?;
         let (mut entry, mut left_behind) = (None, Amount::default());
         // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
         if context.raw_client_id != ClientId::default() {
@@ -166,10 +161,10 @@ impl Namesystem {
         to: &'a str,
     ) -> Result<(Resolved<'a>, Resolved<'a>), Fault> {
         check_length("rename", to)?;
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let source = checker.resolve(from, Intent::Write)?;
         let target = checker.resolve(to, Intent::Create)?;
-        self.check_unprotected(context.caller, &source)?;
+        self.check_unprotected(context, &source)?;
         Ok((source, target))
     }
 }

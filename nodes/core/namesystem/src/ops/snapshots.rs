@@ -1,13 +1,14 @@
 //! The snapshot operations, and the rules that snapshots impose on deletes and renames.
 
 use super::{illegal, invalid, refused};
-use crate::caller::Caller;
+use crate::authorizer::{Action, EXECUTE, READ, Target};
 use crate::children::name_order;
 use crate::conceal::hide_name;
 use crate::context::Context;
+use crate::inherited::Inherited;
 use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_component, check_length, invalid_path};
-use crate::permission::{Access, EXECUTE, Intent, READ};
+use crate::permission::{Access, Intent};
 use crate::snapshot::diff::Diff;
 use crate::snapshot::{Snapshot, SnapshotId};
 use crate::status::{inode_status, status_in};
@@ -38,7 +39,7 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         let inode = self
-            .resolve_as_superuser(context.caller, path)
+            .resolve_as_superuser(context, path)
             .map_err(expose_file_in_path)?
             .id;
         if self.state.tree.snapshots.is_allowed(inode) {
@@ -69,7 +70,7 @@ impl Namesystem {
         path: &str,
     ) -> Result<Response, Fault> {
         let inode = self
-            .resolve_as_superuser(context.caller, path)
+            .resolve_as_superuser(context, path)
             .map_err(expose_file_in_path)?
             .id;
         let snapshots = &self.state.tree.snapshots;
@@ -187,9 +188,9 @@ impl Namesystem {
         path: &str,
         name_check: Result<(), Fault>,
     ) -> Result<InodeId, Fault> {
-        let resolved =
-            self.checker(context.caller)
-                .resolve_for(path, Intent::Write, Access::OWNER)?;
+        let resolved = self
+            .checker(context)
+            .resolve_for(path, Intent::Write, Access::OWNER)?;
         resolved.require_or("Directory/File does not exist ")?;
         name_check?;
         require_snapshot_dir(&resolved)
@@ -206,7 +207,7 @@ impl Namesystem {
     /// directories allows snapshots.
     pub(super) fn require_no_snapshots(
         &mut self,
-        caller: &Caller,
+        context: Context<'_>,
         inode: InodeId,
     ) -> Result<bool, Fault> {
         let tree = &mut self.state.tree;
@@ -217,7 +218,7 @@ impl Namesystem {
         else {
             return Ok(!directories.is_empty());
         };
-        let path = self.checker(caller).path_under(inode, *directory);
+        let path = self.checker(context).path_under(inode, *directory);
         Err(snapshot_fault(format!(
             "The directory {path} cannot be deleted since {path} is snapshottable and already has \
              snapshots"
@@ -226,14 +227,14 @@ impl Namesystem {
 
     pub(super) fn check_snapshots_for_rename(
         &mut self,
-        caller: &Caller,
+        context: Context<'_>,
         moved: InodeId,
         moves_snapshottable: bool,
         to_parent: InodeId,
         replaced: Option<InodeId>,
     ) -> Result<(), Fault> {
         if let Some(replaced) = replaced {
-            self.require_no_snapshots(caller, replaced)?;
+            self.require_no_snapshots(context, replaced)?;
         }
         if moves_snapshottable && self.snapshottable_above(to_parent).is_some() {
             return Err(snapshot_fault(format!(
@@ -250,11 +251,14 @@ impl Namesystem {
 
 /// Listing and comparing snapshots.
 impl Namesystem {
-    pub(super) fn list_snapshottable(&self, caller: &Caller) -> Response {
+    pub(super) fn list_snapshottable(&self, context: Context<'_>) -> Response {
         let tree = &self.state.tree;
-        let is_visible =
-            |id: &InodeId| caller.superuser || tree.owner(tree.expect_inode(*id)).0 == caller.user;
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
+        let is_visible = |id: &InodeId| {
+            checker
+                .require(tree.expect(*id), Action::ListSnapshottable)
+                .is_ok()
+        };
         let describe = |id| {
             let mut status = inode_status(tree, id);
             if !checker.may_find(InodeId::ROOT, id) {
@@ -280,16 +284,20 @@ impl Namesystem {
         Response::SnapshottableDirectories { directories }
     }
 
-    pub(super) fn list_snapshots(&self, caller: &Caller, path: &str) -> Result<Response, Fault> {
+    pub(super) fn list_snapshots(
+        &self,
+        context: Context<'_>,
+        path: &str,
+    ) -> Result<Response, Fault> {
         let tree = &self.state.tree;
         let resolved = self
-            .checker(caller)
+            .checker(context)
             .resolve_for(path, Intent::Read, Access::target(READ))
             .map_err(expose_file_in_path)?;
         let snapshots = tree.snapshots.list(require_snapshot_dir(&resolved)?, "");
         let snapshots = snapshots.map(|it| SnapshotStatus {
             id: it.id,
-            status: status_in(tree, tree.top_of(it), Some(it), None, None),
+            status: status_in(tree, tree.top_of(it), Some(it), Inherited::default()),
         });
         Ok(Response::Snapshots {
             snapshots: snapshots.collect(),
@@ -298,28 +306,26 @@ impl Namesystem {
 
     pub(super) fn diff_snapshots(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         names: [&str; 2],
         start_after: &str,
     ) -> Result<Response, Fault> {
-        let (tree, checker) = (&self.state.tree, self.checker(caller));
+        let (tree, checker) = (&self.state.tree, self.checker(context));
         let resolved = checker.resolve(path, Intent::Read)?;
         // A caller who cannot enter the directory must not learn what changed in it, or even which
         // snapshots it has. The comparison checks each subdirectory that it visits.
         for name in names {
             let state = format!("{path}/{SNAPSHOT_DIR}/{name}");
-            self.checker(caller)
+            self.checker(context)
                 .resolve_for(&state, Intent::Read, Access::target(READ))?;
             // For the current state, HDFS's RPC applies the mode in the newest snapshot.
             if name.is_empty()
-                && !checker.is_exempt()
                 && let Ok(id) = require_snapshot_dir(&resolved)
                 && let Some(newest) = tree.newest_containing(id).filter(|it| it.directory == id)
             {
-                checker.require(tree.inode_in(id, Some(newest)), EXECUTE, || {
-                    resolved.to_string()
-                })?;
+                let target = Target::last_of(&resolved).with_attributes(tree.top_of(newest).inode);
+                checker.authorize(&target, Action::Access(EXECUTE))?;
             }
         }
         // HDFS looks for the snapshottable directory before it reports a missing target.
@@ -351,15 +357,13 @@ impl Namesystem {
                 return Err(Fault::new(FaultClass::NotFound, message));
             };
             // The directory may have been somewhere else, where the caller cannot reach it.
-            if !checker.is_exempt() {
-                let ancestors = [root].into_iter().chain(route.iter().map(|it| it.id));
-                for (id, child) in ancestors.zip(&route) {
-                    // Later errors spell out this route, but the caller knows only today's names.
-                    let mut known = resolved.entries.iter();
-                    let is_known = known.any(|it| it.id == child.id && it.name() == child.name());
-                    let access = if is_known { EXECUTE } else { READ | EXECUTE };
-                    checker.require_access_in(id, Some(snapshot), access)?;
-                }
+            let ancestors = [root].into_iter().chain(route.iter().map(|it| it.id));
+            for (id, child) in ancestors.zip(&route) {
+                // Later errors spell out this route, but the caller knows only today's names.
+                let mut known = resolved.entries.iter();
+                let is_known = known.any(|it| it.id == child.id && it.name() == child.name());
+                let access = if is_known { EXECUTE } else { READ | EXECUTE };
+                checker.require_access_in(id, Some(snapshot), access)?;
             }
             Ok(Some(snapshot))
         };

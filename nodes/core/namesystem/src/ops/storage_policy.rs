@@ -1,7 +1,6 @@
 //! The operations on storage policies.
 
 use super::{illegal, unsupported};
-use crate::caller::Caller;
 use crate::context::Context;
 use crate::namesystem::Namesystem;
 use crate::status::target_status;
@@ -33,10 +32,10 @@ impl Namesystem {
 
     pub(super) fn get_storage_policy(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        let resolved = self.resolve_readable(caller, path)?;
+        let resolved = self.resolve_readable(context, path)?;
         resolved.require_or(NOT_FOUND)?;
         Ok(Response::FileInfo {
             status: target_status(&resolved),
@@ -52,7 +51,7 @@ impl Namesystem {
     ) -> Result<Response, Fault> {
         let policy = self.parse_storage_policy(name)?;
         let inode = self
-            .resolve_writable(context.caller, path)?
+            .resolve_writable(context, path)?
             .require_or(NOT_FOUND)?
             .id;
         self.check_policy_quota(inode, policy)?;
@@ -63,10 +62,10 @@ impl Namesystem {
     /// There is nothing to schedule, because every block that violates its policy is already queued.
     pub(super) fn satisfy_storage_policy(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
     ) -> Result<Response, Fault> {
-        self.resolve_writable(caller, path)?
+        self.resolve_writable(context, path)?
             .require_or("cannot find ")?;
         Ok(Response::Done)
     }

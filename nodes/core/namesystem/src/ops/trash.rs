@@ -11,10 +11,9 @@ use crate::path::Resolved;
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
-use core::cell::OnceCell;
 use hadal_proto::Fault;
 use hadal_proto::trash::{self, CURRENT, CheckpointTime, HOMES};
-use hadal_types::{CallId, ClientId, HaState, Planted, Tick, TxId};
+use hadal_types::{HaState, Planted, Tick, TxId};
 
 /// The trash interval of a new cluster.
 const DEFAULT_INTERVAL_MS: u64 = 24 * 3_600_000;
@@ -159,17 +158,9 @@ impl Namesystem {
 
         let root = trash::root_of(&self.trash.cursor.user);
         let path = format!("{root}/{}", self.trash.cursor.entry);
-        // The superuser needs no permission walk, so these operations finish immediately.
+        // The NameNode needs no permission walk, so these operations finish immediately.
         let caller = Caller::superuser(self.config.superuser.clone());
-        let holder = OnceCell::new();
-        let context = Context::new(
-            now,
-            wall_ms,
-            &caller,
-            ClientId::default(),
-            CallId(0),
-            &holder,
-        );
+        let context = Context::internal(now, wall_ms, &caller);
         let outcome = match step {
             Step::Checkpoint => self.checkpoint_trash(context, &root, &path),
             Step::Delete => self.delete(context, &path, true, None).map(drop),

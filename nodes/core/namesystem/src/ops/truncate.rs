@@ -7,12 +7,13 @@
 
 use super::illegal;
 use super::recovery::RecoverLeaseOp;
+use crate::authorizer::WRITE;
 use crate::context::Context;
 use crate::inode::BlocksRef;
 use crate::lease::TRUNCATE_HOLDER;
 use crate::namesystem::Namesystem;
 use crate::output::Event;
-use crate::permission::{Access, Intent, WRITE};
+use crate::permission::{Access, Intent};
 use crate::walks::Progress;
 use alloc::format;
 use hadal_proto::client::Response;
@@ -127,7 +128,7 @@ fault
     }
 
     fn check_truncate(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
         let inode = resolved.require_file()?.id;
         if self.state.tree.striping(inode).is_some() {

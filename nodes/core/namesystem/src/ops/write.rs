@@ -81,7 +81,7 @@ impl Namesystem {
         if inode != InodeId::default() {
             return Ok(inode);
         }
-        let checker = self.checker(context.caller);
+        let checker = self.checker(context);
         Ok(checker.resolve(path, Intent::Write)?.require()?.id)
     }
 
@@ -364,9 +364,7 @@ impl Namesystem {
         if !targets.are_sufficient() {
             // Choosing a new pipeline writes an edit, which safe mode forbids. Check here, because
             // retried calls skip the usual safe mode check.
-            let path = self
-                .checker(context.caller)
-                .path_under(InodeId::ROOT, open.inode);
+            let path = self.checker(context).path_under(InodeId::ROOT, open.inode);
             if self.blocks.in_safe_mode() {
                 return Err(self.safe_mode_fault(&format!("Cannot add block to {path}")));
             }

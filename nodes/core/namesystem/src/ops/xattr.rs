@@ -1,11 +1,12 @@
 //! The operations that read and change extended attributes.
 
 use super::{illegal, invalid, refused};
-use crate::caller::Caller;
+use crate::authorizer::{Privilege, READ, WRITE};
 use crate::context::Context;
 use crate::inode::STICKY;
+use crate::modes::UNREADABLE;
 use crate::namesystem::Namesystem;
-use crate::permission::{Access, Intent, READ, WRITE, denied};
+use crate::permission::{Access, Checker, Intent, denied};
 use crate::tree::Entry;
 use alloc::format;
 use alloc::string::String;
@@ -15,16 +16,13 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::xattr::{XATTRS_MAX, canonical_name, is_raw_path, split_name};
 use hadal_proto::{Fault, FaultClass, JavaException};
 
-/// Prevents superusers from reading a file's data. It has no value and cannot be removed.
-const UNREADABLE: &str = "security.hdfs.unreadable.by.superuser";
-
 /// The prefix of the attributes that mark encryption zones and encrypted files in HDFS.
 const ENCRYPTION_PREFIX: &str = "raw.hdfs.crypto.";
 
 impl Namesystem {
     pub(super) fn get_xattrs(
         &self,
-        caller: &Caller,
+        context: Context<'_>,
         path: &str,
         names: &[String],
     ) -> Result<Response, Fault> {
@@ -39,9 +37,11 @@ impl Namesystem {
         for name in names {
             split_name(name)?;
         }
-        let names = names.iter().map(|name| accessible_name(caller, path, name));
+        let names = names
+            .iter()
+            .map(|name| accessible_name(&self.checker(context), path, name));
         let names = names.collect::<Result<Vec<_>, _>>()?;
-        let visible = self.visible_xattrs(caller, path)?;
+        let visible = self.visible_xattrs(context, path)?;
         let find = |name: &String| visible.iter().copied().find(|it| it.name == *name).cloned();
         let xattrs: Option<Vec<XAttr>> = if names.is_empty() {
             Some(visible.iter().copied().cloned().collect())
@@ -74,13 +74,13 @@ impl Namesystem {
                  but the total size is {size}"
             )));
         }
-        let name = accessible_name(context.caller, path, &xattr.name)?;
+        let name = accessible_name(&self.checker(context), path, &xattr.name)?;
         if name == UNREADABLE && !xattr.value.is_empty() {
             return Err(denied(format!(
                 "Attempt to set a value for '{UNREADABLE}'. Values are not allowed for this xattr."
             )));
         }
-        let target = self.resolve_for_xattr_change(context.caller, path, &name)?;
+        let target = self.resolve_for_xattr_change(context, path, &name)?;
         if name.starts_with(ENCRYPTION_PREFIX) {
             let message = format!(
                 "Cannot set {name} on {path}: encryption zones are not supported, so clients would \
@@ -89,7 +89,12 @@ impl Namesystem {
             );
             return Err(Fault::new(FaultClass::Unsupported, message));
         }
-        check_flags(short_name, has_xattr(target, &name), create, replace)?;
+        check_flags(
+            short_name,
+            target.inode.extras().has_xattr(&name),
+            create,
+            replace,
+        )?;
         self.check_xattr_count(target, &name)?;
         if name == UNREADABLE && target.inode.is_dir() {
             return Err(refused(format!("Can only set '{UNREADABLE}' on a file.")));
@@ -108,15 +113,15 @@ impl Namesystem {
         path: &str,
         name: &str,
     ) -> Result<Response, Fault> {
-        let name = accessible_name(context.caller, path, name)?;
-        let target = self.resolve_for_xattr_change(context.caller, path, &name)?;
+        let name = accessible_name(&self.checker(context), path, name)?;
+        let target = self.resolve_for_xattr_change(context, path, &name)?;
         // HDFS reports this error if the inode has any attribute, not just this one.
         if name == UNREADABLE && !target.inode.extras().xattrs.is_empty() {
             return Err(denied(format!(
                 "The xattr '{UNREADABLE}' can not be deleted."
             )));
         }
-        if !has_xattr(target, &name) {
+        if !target.inode.extras().has_xattr(&name) {
             return Err(refused(
                 "No matching attributes found for remove operation".into(),
             ));
@@ -126,43 +131,27 @@ impl Namesystem {
         Ok(Response::Done)
     }
 
-    /// Fails if the caller is a superuser and the file is marked as unreadable by superusers.
-    pub(super) fn check_superuser_may_read(
-        &self,
-        caller: &Caller,
-        file: Entry<'_>,
-    ) -> Result<(), Fault> {
-        if caller.superuser && self.config.permissions_enabled && has_xattr(file, UNREADABLE) {
-            return Err(denied(format!(
-                "Access is denied for {} since the superuser is not allowed to perform this \
-                 operation.",
-                caller.user
-            )));
-        }
-        Ok(())
-    }
-
     fn visible_xattrs<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         path: &'a str,
     ) -> Result<Vec<&'a XAttr>, Fault> {
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve_for(path, Intent::Read, Access::target(READ))?;
         let target = resolved.require_or("cannot find ")?;
         let all = target.inode.extras().xattrs.iter();
         Ok(all
-            .filter(|it| is_accessible(caller, path, &it.name))
+            .filter(|it| is_accessible(&checker, path, &it.name))
             .collect())
     }
 
     fn resolve_for_xattr_change<'a>(
         &'a self,
-        caller: &'a Caller,
+        context: Context<'a>,
         path: &'a str,
         name: &str,
     ) -> Result<Entry<'a>, Fault> {
-        let checker = self.checker(caller);
+        let checker = self.checker(context);
         let resolved = checker.resolve(path, Intent::Write)?;
         let target = resolved.require_or("cannot find ")?;
         if name.starts_with("user.") {
@@ -209,24 +198,20 @@ impl Namesystem {
     }
 }
 
-fn has_xattr(entry: Entry<'_>, name: &str) -> bool {
-    entry.inode.extras().xattrs.iter().any(|it| it.name == name)
-}
-
 /// Returns whether the caller may use an attribute's namespace through this path.
-fn is_accessible(caller: &Caller, path: &str, name: &str) -> bool {
+fn is_accessible(checker: &Checker<'_>, path: &str, name: &str) -> bool {
     match name.split_once('.') {
         Some(("user", _)) => true,
-        Some(("trusted", _)) => caller.superuser,
+        Some(("trusted", _)) => checker.has_privilege(Privilege::TrustedXattrs),
         Some(("raw", _)) => is_raw_path(path),
         _ => name == UNREADABLE,
     }
 }
 
 /// Returns the canonical form of a name, provided that the caller may use it.
-fn accessible_name(caller: &Caller, path: &str, name: &str) -> Result<String, Fault> {
+fn accessible_name(checker: &Checker<'_>, path: &str, name: &str) -> Result<String, Fault> {
     let name = canonical_name(name)?;
-    if !is_accessible(caller, path, &name) {
+    if !is_accessible(checker, path, &name) {
         return Err(denied(format!(
             "User doesn't have permission for xattr: {name}"
         )));

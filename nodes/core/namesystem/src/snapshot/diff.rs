@@ -5,10 +5,11 @@
 //! can continue a report.
 
 use super::Snapshot;
+use crate::authorizer::{EXECUTE, READ};
 use crate::inode::FileRef;
 use crate::inode_page::InodeRef;
 use crate::path::names;
-use crate::permission::{Checker, EXECUTE, READ};
+use crate::permission::Checker;
 use crate::tree::Entry;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -141,7 +142,7 @@ impl<'a> Diff<'a> {
 
     /// Checks access to a directory. Files need no permission.
     fn require(&self, id: InodeId, snapshot: Option<&Snapshot>, access: u16) -> Result<(), Fault> {
-        if self.checker.is_exempt() || !self.checker.tree.expect_inode(id).is_dir() {
+        if !self.checker.tree.expect_inode(id).is_dir() {
             return Ok(());
         }
         self.checker.require_access_in(id, snapshot, access)

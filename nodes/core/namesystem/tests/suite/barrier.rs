@@ -143,7 +143,7 @@ fn burst_of_edits_forms_one_batch() {
         };
         world
             .ns
-            .handle_client(world.now, 5, &root(), 1_000 + call, request);
+            .handle_client(world.now, 5, root().at(None), 1_000 + call, request);
     }
     let Some(hadal_namesystem::Output::Edits {
         first: batch_first,
@@ -205,7 +205,9 @@ fn driver_held_replies_carry_the_txid_to_wait_for() {
             trace: None,
         };
         let (now, wall_ms) = (world.now, world.wall_ms);
-        world.ns.handle_client(now, wall_ms, &root(), ticket, call);
+        world
+            .ns
+            .handle_client(now, wall_ms, root().at(None), ticket, call);
     }
     let mut waits = Vec::new();
     while let Some(output) = world.ns.poll_output() {

@@ -94,7 +94,7 @@ fn call_with(world: &mut World, login: Login, request: Request) -> Result<Respon
     let (ann, call) = (Caller::user("ann", &[]), proxied(login, request));
     world
         .ns
-        .handle_client(world.now, world.wall_ms, &ann, 0, call);
+        .handle_client(world.now, world.wall_ms, ann.at(None), 0, call);
     world.pump();
     world.answer(0).unwrap().map(|reply| reply.response)
 }
@@ -183,7 +183,7 @@ fn cancelling_a_token_ends_its_logins() {
         let (ann, read) = (Caller::user("ann", &[]), proxied(login, info("/")));
         let in_outage = world
             .ns
-            .read_committed(world.now, world.wall_ms, &ann, &read);
+            .read_committed(world.now, world.wall_ms, ann.at(None), &read);
         assert_invalid(in_outage.unwrap().map(|it| it.response), "cancelled");
     }
 }

@@ -43,7 +43,9 @@ fn create_returns_the_first_block_on_request() {
         trace: None,
     };
     let (now, wall_ms) = (world.now, world.wall_ms);
-    world.ns.handle_client(now, wall_ms, &root(), 1 << 30, call);
+    world
+        .ns
+        .handle_client(now, wall_ms, root().at(None), 1 << 30, call);
     let Some(Output::Edits { first, records }) = world.ns.poll_output() else {
         panic!("expected edits as the first output");
     };

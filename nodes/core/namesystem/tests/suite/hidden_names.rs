@@ -35,7 +35,7 @@ const UNRELATED: [&str; 18] = [
 
 /// Returns every other call, with the destructive ones last.
 #[rustfmt::skip]
-fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
+pub(crate) fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
     let (p, s) = (|| path.to_owned(), str::to_owned);
     let xattr = XAttr { name: s("user.a"), value: Vec::new() };
     let (names, space) = (QuotaChange::Clear, QuotaChange::Clear);
@@ -95,7 +95,7 @@ fn calls(path: &str, inode: InodeId, block: Block) -> Vec<Request> {
     ]
 }
 
-fn bob() -> Caller {
+pub(crate) fn bob() -> Caller {
     Caller::user("bob", &[])
 }
 
@@ -108,7 +108,7 @@ fn chmod(world: &mut World, path: &str, permission: u16) {
 
 /// Builds a tree in which `/top/dir` has `mode` and its entries belong to `owner`. Returns the IDs
 /// of the inodes under `/top`, and one of their blocks.
-fn scene(mode: u16, owner: &str) -> (World, Vec<InodeId>, Block) {
+pub(crate) fn scene(mode: u16, owner: &str) -> (World, Vec<InodeId>, Block) {
     let (mut world, mut nodes) = cluster();
     chmod(&mut world, "/", 0o777);
     for path in ["/own/f", "/own/open"] {

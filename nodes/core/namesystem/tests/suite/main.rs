@@ -3,6 +3,7 @@
 
 mod acls;
 mod append;
+mod authorizer;
 mod barrier;
 mod bounds;
 mod builder;

@@ -33,7 +33,7 @@ fn read_as(world: &mut World, caller: &Caller, request: Request) -> Option<Resul
     };
     world
         .ns
-        .read_committed(world.now, world.wall_ms, caller, &call)
+        .read_committed(world.now, world.wall_ms, caller.at(None), &call)
 }
 
 fn read(world: &mut World, request: Request) -> Reply {

@@ -55,9 +55,13 @@ impl Pair {
             trace: None,
         };
         let follower = &mut self.follower;
-        follower
-            .ns
-            .handle_client(follower.now, follower.wall_ms, caller, self.ticket, call);
+        follower.ns.handle_client(
+            follower.now,
+            follower.wall_ms,
+            caller.at(None),
+            self.ticket,
+            call,
+        );
         follower.pump();
         self.ticket
     }

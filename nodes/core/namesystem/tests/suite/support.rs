@@ -195,7 +195,7 @@ impl World {
             trace: None,
         };
         self.ns
-            .handle_client(self.now, self.wall_ms, caller, self.ticket, call);
+            .handle_client(self.now, self.wall_ms, caller.at(None), self.ticket, call);
         self.pump();
         self.ticket
     }

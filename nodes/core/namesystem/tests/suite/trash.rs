@@ -48,6 +48,15 @@ fn new_cluster_keeps_every_trash_for_a_day() {
 }
 
 #[test]
+fn access_rules_do_not_stop_the_emptier() {
+    let mut world = with_trashed_file(config());
+    crate::authorizer::deny(&mut world, "/");
+    pass_hours(&mut world, 26);
+    crate::authorizer::deny(&mut world, "/other");
+    assert!(world.names(TRASH).is_empty());
+}
+
+#[test]
 fn imported_cluster_keeps_its_trash_until_an_interval_is_set() {
     for (trash_interval_ms, remaining) in [(None, 1), (Some(HOUR_MS), 0)] {
         let config = NamesystemConfig {

@@ -263,7 +263,9 @@ fn standby_serves_a_content_summary_while_replaying() {
         trace: None,
     };
     let (now, wall_ms) = (other.now, other.wall_ms);
-    other.ns.handle_client(now, wall_ms, &bob(), 1, call);
+    other
+        .ns
+        .handle_client(now, wall_ms, bob().at(None), 1, call);
     other.pump();
     other.ns.replay(other.now, last.0, &last.1);
     other.finish_walks();

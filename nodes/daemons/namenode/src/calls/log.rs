@@ -18,6 +18,8 @@ pub struct ClientPeer {
     principal: Principal,
     /// `None` if the peer is a node.
     user: Option<AuditUser>,
+    /// `None` for a front end in this process.
+    address: Option<IpAddr>,
     /// Whether the peer is a front end in the NameNode's own process.
     is_local: bool,
 }
@@ -30,11 +32,16 @@ impl ClientPeer {
     }
 
     pub(crate) fn with_origin(principal: Principal, origin: Origin<'_>) -> Self {
+        let address = match origin {
+            Origin::Certificate(address) | Origin::Kerberos(address) => Some(address),
+            Origin::Proxied(_) | Origin::Node => None,
+        };
         let is_user = matches!(principal.role, Role::Client | Role::Admin);
         let user = is_user.then(|| AuditUser::new(&principal.name, origin));
         Self {
             principal,
             user,
+            address,
             is_local: false,
         }
     }
@@ -48,6 +55,7 @@ impl ClientPeer {
         Self {
             principal,
             user: None,
+            address: None,
             is_local: true,
         }
     }
@@ -101,6 +109,8 @@ pub struct CallNotes {
     event: AuditEvent,
     client: ClientId,
     number: CallId,
+    /// The address of the peer, which may be a node that relays the call.
+    pub(crate) address: Option<IpAddr>,
     /// The request's tag on the wire.
     tag: u8,
     pub(crate) arrived: Tick,
@@ -135,6 +145,7 @@ impl CallNotes {
             event: AuditEvent::new(&audit_user, &call.request),
             client: call.client,
             number: call.call,
+            address: peer.address,
             tag: call.request.tag(),
             arrived: clock.now(),
             evaluated: None,
@@ -212,6 +223,7 @@ impl CallLog {
         outcome: &Result<Reply, Fault>,
     ) {
         let CallNotes {
+            address: _,
             ref mut event,
             client,
             number,

@@ -95,7 +95,8 @@ impl<E: Env> Node<E> {
         // waiting for newer ones would hang. All other calls fail.
         if let Some(fault) = self.edit_log.unavailable() {
             let read = effective.and_then(|caller| {
-                let read = namesystem.read_committed(now, self.env.wall_ms(), &caller, &call);
+                let peer = caller.at(open.notes.address);
+                let read = namesystem.read_committed(now, self.env.wall_ms(), peer, &call);
                 read.unwrap_or(Err(fault))
             });
             return self.respond_immediately(shard, open, read);
@@ -115,7 +116,7 @@ impl<E: Env> Node<E> {
         if matches!(call.request, client::Request::GetDelegationToken { .. }) {
             namesystem.supply_token_secret(|| self.env.random_u64());
         }
-        namesystem.handle_client(now, wall_ms, &caller, ticket, call);
+        namesystem.handle_client(now, wall_ms, caller.at(open.notes.address), ticket, call);
         if let Some(trace) = trace.filter(|it| it.is_sampled && namesystem.applied() > before) {
             self.edit_log.writer.trace(namesystem.applied(), trace);
         }

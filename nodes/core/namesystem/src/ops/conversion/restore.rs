@@ -7,6 +7,7 @@
 use super::GROUPS_PER_PAGE;
 use crate::effect::Effect;
 use crate::groups::{ConvertedGroup, GroupEffect};
+use crate::inherited::Inherited;
 use crate::namesystem::Namesystem;
 use crate::ops::refused;
 use crate::output::Answer;
@@ -100,7 +101,7 @@ impl Namesystem {
         let tree = &self.state.tree;
         if tree.groups.has_converted(file)
             && !tree.is_detached(file)
-            && let Some((directory, rule)) = tree.conversion_rule(file)
+            && let Some((directory, rule)) = Inherited::of(tree, file).conversion
             && tree.is_cold(file, rule, wall_ms)
         {
             let (file, directory) = (tree.path_of(file), tree.path_of(directory));
@@ -207,7 +208,8 @@ impl Namesystem {
         for HeldCall { pending, group, .. } in due {
             if self.state.tree.groups.get(group).is_none() {
                 // Anything may have changed in the meantime, so the call repeats all its checks.
-                self.handle_client(now, wall_ms, &pending.caller, pending.ticket, pending.call);
+                let peer = pending.caller.at(pending.address);
+                self.handle_client(now, wall_ms, peer, pending.ticket, pending.call);
                 continue;
             }
             let path = requested_path(&pending);
