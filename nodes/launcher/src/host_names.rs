@@ -1,7 +1,7 @@
 //! Determines this host's names.
 
 use hadal_config::{Address, Config};
-use hadal_webhdfs::Hosts;
+use hadal_http::Hosts;
 use std::fs::read_to_string;
 
 const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";

@@ -10,9 +10,10 @@ use axum::Router;
 use hadal_client::NamenodeAddress;
 use hadal_config::config::{Config, Member};
 use hadal_hadoop::access::Access;
+use hadal_http::{Authenticator, Https, Kerberos};
 use hadal_quic::Identity;
 use hadal_shard::Cores;
-use hadal_webhdfs::{Authenticator, DataPath, Https, Kerberos};
+use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use tokio::net::TcpListener;
@@ -266,9 +267,9 @@ fn start(
                 Ok((listener, routes, authenticator)) => {
                     drop(tx.send(Ok(())));
                     if https.is_some() || authenticator.is_some() {
-                        hadal_webhdfs::serve_secure(listener, routes, https, authenticator).await;
+                        hadal_http::serve_secure(listener, routes, https, authenticator).await;
                     } else {
-                        hadal_webhdfs::serve(listener, routes).await;
+                        hadal_http::serve(listener, routes).await;
                     }
                 }
                 Err(error) => drop(tx.send(Err(error))),

@@ -3,8 +3,8 @@
 use crate::watch::Watch;
 use anyhow::{Context, Result, anyhow};
 use hadal_config::Config;
+use hadal_http::Https;
 use hadal_quic::Identity;
-use hadal_webhdfs::Https;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 

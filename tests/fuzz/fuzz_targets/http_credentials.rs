@@ -5,15 +5,15 @@
 use libfuzzer_sys::fuzz_target;
 use std::time::Duration;
 
-#[path = "../../../nodes/frontends/webhdfs/src/cookie.rs"]
+#[path = "../../../nodes/frontends/http/src/cookie.rs"]
 mod cookie;
 #[path = "stubs/exception.rs"]
 mod exception;
-#[path = "../../../nodes/frontends/webhdfs/src/grant.rs"]
+#[path = "../../../nodes/frontends/http/src/grant.rs"]
 mod grant;
-#[path = "../../../nodes/frontends/webhdfs/src/parameters.rs"]
+#[path = "../../../nodes/frontends/http/src/parameters.rs"]
 mod parameters;
-#[path = "../../../nodes/frontends/webhdfs/src/url_token.rs"]
+#[path = "../../../nodes/frontends/http/src/url_token.rs"]
 mod url_token;
 
 fuzz_target!(|bytes: &[u8]| {

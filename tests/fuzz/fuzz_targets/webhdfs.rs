@@ -5,7 +5,7 @@ use libfuzzer_sys::fuzz_target;
 use parameters::{PREFIX, Parameters, escape_path, file_path};
 
 #[allow(dead_code, unreachable_pub)]
-#[path = "../../../nodes/frontends/webhdfs/src/parameters.rs"]
+#[path = "../../../nodes/frontends/http/src/parameters.rs"]
 mod parameters;
 
 #[path = "stubs/exception.rs"]

@@ -11,9 +11,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use hadal_env::{Address, LookupPool, uptime};
 use hadal_hadoop::access::{Access, Origin, may_connect};
+use hadal_http::{Authenticated, Hosts, Peer};
 use hadal_quic::host;
 use hadal_types::LogLimit;
-use hadal_webhdfs::{Authenticated, Hosts, Peer};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use hadal_client::{Address, ClientOptions, Identity};
 use hadal_hadoop::access::Access;
-use hadal_webhdfs::Hosts;
+use hadal_http::Hosts;
 use serde_json::Value;
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use axum::routing::MethodRouter;
 use hadal_env::{LOOKUP_TIMEOUT_MS, LookupError, LookupPool};
-use hadal_webhdfs::Authenticated;
+use hadal_http::Authenticated;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 
 use crate::history::Change;
 use crate::options::Member;
+pub(crate) use hadal_http::wall_ms;
 use hadal_proto::admin::{
     DatanodeState, DatanodeStatus, Diagnosis, JournalStats, NamenodeStats, NodeStatus,
 };
 use hadal_proto::client::FsStats;
 use hadal_types::HaState;
-pub(crate) use hadal_webhdfs::wall_ms;
 use std::sync::Arc;
 
 /// The state that a NameNode reports about itself.

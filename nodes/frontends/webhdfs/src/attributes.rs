@@ -1,10 +1,10 @@
 //! Operations on ACLs and extended attributes.
 
-use crate::exception::RemoteException;
 use crate::json;
 use crate::namespace::{PathRequest, empty_response};
 use axum::response::{IntoResponse, Response};
 use hadal_client::{AclEntry, AclStatus, Fault, XAttr, XAttrEncoding, XAttrMode};
+use hadal_http::exception::RemoteException;
 use serde_json::{Value, json};
 
 /// An operation on a path's ACL or extended attributes.

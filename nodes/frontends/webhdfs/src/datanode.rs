@@ -1,17 +1,17 @@
 //! WebHDFS on a DataNode: handles the second step of reads and writes, which transfers the data.
 
-use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::operation::Operation;
 use crate::options::Options;
-use crate::parameters::{NAMESERVICE, PREFIX, Parameters, select_nameservice};
-use crate::request::{Nameservice, finish, split_request};
+use crate::request::Nameservice;
 use crate::transfer;
-use crate::upload::Upload;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::any;
+use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};
+use hadal_http::parameters::{NAMESERVICE, PREFIX, Parameters, select_nameservice};
+use hadal_http::upload::{Upload, finish, split_request};
 use std::sync::Arc;
 
 /// Builds the `/webhdfs/v1` routes for a DataNode's HTTP server. Takes one set of options for each

@@ -1,9 +1,9 @@
 //! Tracks DataNodes and their HTTP addresses, as reported by the NameNode.
 
-use crate::exception::{IO, RemoteException};
 use hadal_client::{Dfs, NamenodeAddress};
 use hadal_env::Expect;
 use hadal_hadoop::hdfs::host_of;
+use hadal_http::exception::{IO, RemoteException};
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, Request, Response, Space};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::Impairment;

@@ -1,14 +1,15 @@
 //! Operations that issue, renew and cancel delegation tokens.
 
-use crate::authentication::Credential;
-use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
+use crate::json;
 use crate::namespace::empty_response;
 use crate::operation::TokenOperation;
 use crate::request::{Admitted, Nameservice};
-use crate::{json, url_token};
 use axum::response::{IntoResponse, Response};
 use hadal_client::Dfs;
 use hadal_hadoop::exception::INVALID_TOKEN;
+use hadal_http::Credential;
+use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};
+use hadal_http::url_token;
 use serde_json::json;
 
 pub(crate) async fn reply(

@@ -1,10 +1,10 @@
 //! Operations on erasure coding policies, and their JSON formats.
 
-use crate::exception::RemoteException;
 use crate::json;
 use crate::namespace::{PathRequest, empty_response};
 use axum::response::{IntoResponse, Response};
 use hadal_hadoop::hdfs::coder_name;
+use hadal_http::exception::RemoteException;
 use hadal_proto::erasure::{Codec, EcPolicy, PolicyInfo, PolicyState};
 use serde_json::{Value, json};
 

@@ -3,7 +3,6 @@
 
 use crate::datanodes::Datanode;
 use crate::erasure::status_policy;
-use crate::exception::RemoteException;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use hadal_client::{
@@ -25,15 +24,6 @@ const EMPTY_TOKEN: &str = "AAAAAA";
 /// Builds a response with a JSON body and the matching content type.
 pub(crate) fn reply(value: &Value) -> impl IntoResponse + use<> {
     ([(CONTENT_TYPE, "application/json")], value.to_string())
-}
-
-pub(crate) fn exception(error: &RemoteException) -> Value {
-    let (_, name) = error.class.rsplit_once('.').unwrap_or(("", error.class));
-    json!({"RemoteException": {
-        "exception": name,
-        "javaClassName": error.class,
-        "message": error.message,
-    }})
 }
 
 pub(crate) fn boolean(value: bool) -> Value {
@@ -288,7 +278,6 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exception::FILE_NOT_FOUND;
     use hadal_proto::admin::{DatanodeState, DatanodeStatus};
     use hadal_proto::datanode::HttpAddress;
     use hadal_types::{
@@ -549,16 +538,5 @@ mod tests {
             (&node["xferPort"], &node["infoPort"]),
             (&json!(9866), &json!(9864))
         );
-    }
-
-    #[test]
-    fn exceptions_include_short_and_full_class_names() {
-        let error = RemoteException::new(FILE_NOT_FOUND, "File does not exist: /foo/a.patch");
-        let expected = json!({"RemoteException": {
-            "exception": "FileNotFoundException",
-            "javaClassName": "java.io.FileNotFoundException",
-            "message": "File does not exist: /foo/a.patch",
-        }});
-        assert_eq!(exception(&error), expected);
     }
 }

@@ -7,50 +7,30 @@
 //! ```no_run
 //! # async fn example(options: hadal_webhdfs::Options) -> std::io::Result<()> {
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:9864").await?;
-//! hadal_webhdfs::serve(listener, hadal_webhdfs::datanode(vec![options])).await;
+//! hadal_http::serve(listener, hadal_webhdfs::datanode(vec![options])).await;
 //! # Ok(())
 //! # }
 //! ```
 #![forbid(unsafe_code)]
 
-mod access;
 mod attributes;
-mod authentication;
 mod clients;
-mod cookie;
 mod datanode;
 mod datanodes;
 mod delegation;
 mod erasure;
-mod exception;
-mod grant;
-mod hosts;
 mod json;
 mod namenode;
 mod namespace;
 mod operation;
 mod options;
-mod parameters;
 mod quota;
 mod request;
-mod reverse_dns;
-mod secure;
-mod serve;
 mod snapshot;
 mod storage_policy;
-mod tls;
 mod transfer;
-mod upload;
-mod url_token;
 
-pub use access::Peer;
-pub use authentication::{Authenticated, Authenticator, Credential, wall_ms};
 pub use datanode::datanode;
 pub use hadal_hadoop::access::Access;
-pub use hosts::Hosts;
 pub use namenode::namenode;
-pub use options::{DataPath, Kerberos, Options};
-pub use reverse_dns::ReverseDns;
-pub use secure::serve_secure;
-pub use serve::serve;
-pub use tls::Https;
+pub use options::{DataPath, Options};

@@ -1,21 +1,13 @@
 //! WebHDFS on a NameNode: handles metadata operations and redirects clients for file data.
 
-use crate::access::STATIC_USER;
-use crate::authentication::Credential;
 use crate::datanodes::{Datanodes, Excluded, nearest_holder};
 use crate::delegation;
-use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, STANDBY};
-use crate::grant::GRANT;
 use crate::json;
 use crate::namespace::PathRequest;
 use crate::operation::Operation;
 use crate::options::{DataPath, Options};
-use crate::parameters::{NAMESERVICE, PREFIX, escape_path};
-use crate::request::{Admitted, Nameservice, finish, split_request};
-use crate::reverse_dns::ReverseDns;
+use crate::request::{Admitted, Nameservice};
 use crate::transfer;
-use crate::upload::Upload;
-use crate::url_token::DELEGATION;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -27,6 +19,11 @@ use hadal_client::{
     connect,
 };
 use hadal_hadoop::exception::AUTHORIZATION;
+use hadal_http::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException, STANDBY};
+use hadal_http::parameters::{NAMESERVICE, PREFIX, escape_path};
+use hadal_http::upload::{Upload, finish, split_request};
+use hadal_http::url_token::DELEGATION;
+use hadal_http::{Credential, GRANT, ReverseDns, STATIC_USER};
 use hadal_proto::{check_new_path, client};
 use hadal_types::HaState;
 use std::net::SocketAddr;

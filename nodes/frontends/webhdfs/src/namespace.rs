@@ -1,9 +1,7 @@
 //! Operations that the NameNode's HTTP server handles directly.
 
-use crate::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
 use crate::json;
 use crate::operation::{Operation, unsupported};
-use crate::parameters::Parameters;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -11,6 +9,8 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use hadal_client::{Dfs, FaultClass, FileStatus};
 use hadal_hadoop::exception::not_a_link;
+use hadal_http::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
+use hadal_http::parameters::Parameters;
 use hadal_proto::acl::access_bits;
 use hadal_proto::client::{self, Listing, Request};
 use hadal_proto::trash;

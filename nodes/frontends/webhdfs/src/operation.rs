@@ -2,9 +2,9 @@
 
 use crate::attributes::Attribute;
 use crate::erasure::EcOperation;
-use crate::exception::{RemoteException, UNSUPPORTED};
 use crate::snapshot::SnapshotOperation;
 use axum::http::Method;
+use hadal_http::exception::{RemoteException, UNSUPPORTED};
 use hadal_proto::erasure::PolicyState;
 
 /// The operations that Hadal supports.
@@ -170,7 +170,7 @@ pub(crate) fn unsupported(name: &str) -> RemoteException {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exception::ILLEGAL_ARGUMENT;
+    use hadal_http::exception::ILLEGAL_ARGUMENT;
 
     #[test]
     fn operation_requires_the_correct_http_method() {

@@ -1,11 +1,8 @@
 //! Server settings.
 
-use crate::authentication::Authenticator;
-use crate::hosts::Hosts;
-use hadal_auth::LoginLog;
-use hadal_auth::kerberos::Acceptor;
 use hadal_client::{ClientOptions, Identity};
 use hadal_hadoop::access::Access;
+use hadal_http::{Authenticator, Hosts};
 use std::sync::Arc;
 
 /// Settings common to NameNodes and DataNodes.
@@ -28,25 +25,6 @@ pub struct Options {
     pub encrypt_data_transfer: bool,
     /// With Kerberos on, the authenticator that is passed to [`serve_secure`](crate::serve_secure).
     pub authenticator: Option<Arc<Authenticator>>,
-}
-
-/// Settings for an [`Authenticator`].
-#[derive(Clone, Debug)]
-pub struct Kerberos {
-    /// Checks tickets. A node without one accepts only grants and delegation tokens.
-    pub acceptor: Option<Acceptor>,
-    /// Records refused requests.
-    pub log: LoginLog,
-    /// The node's certificate, which signs and checks grants.
-    pub identity: Identity,
-    /// Controls which clients may connect.
-    pub access: Access,
-    /// The [`Options::authority`] and [`Options::client`] of each nameservice that WebHDFS serves.
-    pub nameservices: Vec<(String, ClientOptions)>,
-    /// Whether cookies are restricted to HTTPS.
-    pub https: bool,
-    /// Whether `/metrics` is served without a login.
-    pub open_metrics: bool,
 }
 
 /// How file data flows to and from a client that contacts a NameNode.

@@ -1,22 +1,16 @@
 //! Request handling common to all servers: access checks, parsing and error responses.
 
-use crate::access::{Peer, admit};
-use crate::authentication::{Authenticated, Authenticator, Credential};
 use crate::clients::Clients;
-use crate::exception::{AUTHORIZATION, RemoteException};
-use crate::hosts::Hosts;
 use crate::operation::Operation;
 use crate::options::Options;
-use crate::parameters::{Parameters, file_path};
-use crate::upload::Upload;
-use axum::extract::Request;
-use axum::http::HeaderValue;
-use axum::http::header::{CONNECTION, CONTENT_TYPE, HOST};
+use axum::http::header::HOST;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
 use hadal_client::{Dfs, ProxiedUser};
 use hadal_env::uptime;
 use hadal_hadoop::access::{Access, Origin};
+use hadal_http::exception::{AUTHORIZATION, RemoteException};
+use hadal_http::parameters::{Parameters, file_path};
+use hadal_http::{Authenticated, Authenticator, Credential, Hosts, Peer, admit};
 use hadal_types::LogLimit;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -132,34 +126,4 @@ impl Nameservice {
     pub(crate) fn client(&self, user: &ProxiedUser) -> Result<Dfs, RemoteException> {
         Ok(self.clients.for_user(user)?)
     }
-}
-
-/// Splits a request into its head and body.
-pub(crate) fn split_request(request: Request) -> (Parts, Option<Upload>) {
-    let (parts, body) = request.into_parts();
-    let upload = Upload::new(&parts.headers, body);
-    (parts, Some(upload))
-}
-
-/// Completes a request by draining any unused body and returning the response.
-pub(crate) async fn finish(
-    reply: Result<Response, RemoteException>,
-    upload: Option<Upload>,
-) -> Response {
-    let mut response = reply.unwrap_or_else(IntoResponse::into_response);
-    // HDFS sets this content type even when there is no body, and Hadoop's contract tests check for
-    // it.
-    let binary = HeaderValue::from_static("application/octet-stream");
-    response.headers_mut().entry(CONTENT_TYPE).or_insert(binary);
-    let is_drained = match upload {
-        Some(upload) => upload.discard().await,
-        // The handler took the body to write it to a file. If the write succeeded, the whole body
-        // has been read.
-        None => response.status().is_success(),
-    };
-    if !is_drained {
-        let close = HeaderValue::from_static("close");
-        response.headers_mut().insert(CONNECTION, close);
-    }
-    response
 }

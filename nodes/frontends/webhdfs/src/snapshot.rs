@@ -1,6 +1,5 @@
 //! Operations that manage, list and compare snapshots.
 
-use crate::exception::RemoteException;
 use crate::json;
 use crate::namespace::{PathRequest, empty_response, unexpected};
 use axum::http::header::CONTENT_TYPE;
@@ -10,6 +9,7 @@ use hadal_hadoop::client::{
     DIFF_REPORTS_MAX, DiffCollector, SnapshotDiffReportListingEntryProto,
     SnapshotDiffReportListingProto, parent_full_path, snapshot_listing_status,
 };
+use hadal_http::exception::RemoteException;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::snapshot::{
     DiffChange, DiffEntry, SNAPSHOT_DIR, SNAPSHOTS_MAX, SnapshotStatus, SnapshottableDirectory,

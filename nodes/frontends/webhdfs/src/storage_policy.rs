@@ -1,10 +1,10 @@
 //! Operations on storage policies.
 
-use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use crate::json;
 use crate::namespace::{PathRequest, empty_response};
 use crate::operation::PolicyOperation;
 use axum::response::{IntoResponse, Response as HttpResponse};
+use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use hadal_proto::client::Request;
 use hadal_proto::storage::StoragePolicy;
 use serde_json::{Value, json};

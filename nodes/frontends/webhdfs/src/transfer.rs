@@ -1,9 +1,6 @@
 //! Handles OPEN, CREATE and APPEND, the operations that pass file data through this server.
 
-use crate::exception::{END_OF_FILE, IO, RemoteException};
 use crate::json;
-use crate::parameters::{Parameters, escape_path};
-use crate::upload::Upload;
 use axum::body::Body;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
@@ -14,6 +11,9 @@ use hadal_client::{
     AppendOptions, ClientError, CreateOptions, Dfs, DfsInputStream, DfsOutputStream, EcChoice,
     TokioRuntime,
 };
+use hadal_http::exception::{END_OF_FILE, IO, RemoteException};
+use hadal_http::parameters::{Parameters, escape_path};
+use hadal_http::upload::Upload;
 
 /// A file that is being sent to a client.
 struct Download {

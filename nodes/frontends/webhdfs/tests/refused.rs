@@ -1,9 +1,10 @@
 //! Tests that the NameNode and DataNode servers reject unauthorized requests.
 
 use hadal_client::{ClientOptions, Identity, NamenodeAddress};
+use hadal_http::{Hosts, serve};
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
-use hadal_webhdfs::{Access, DataPath, Hosts, Options, datanode, namenode, serve};
+use hadal_webhdfs::{Access, DataPath, Options, datanode, namenode};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::SystemTime;

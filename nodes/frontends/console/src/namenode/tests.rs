@@ -9,6 +9,7 @@ use axum::body::{Body, to_bytes};
 use expect_test::expect_file;
 use hadal_client::{Fault, FaultClass, ProxiedUser};
 use hadal_hadoop::access::{Access, Origin};
+use hadal_http::{Credential, Hosts, Peer};
 use hadal_proto::admin::{
     CALL_TIME_BUCKETS, CallTimes, DatanodeState, DatanodeStatus, Diagnosis, JournalLag,
     JournalStats, NamenodeStats, NodeStatus, Problem,
@@ -19,7 +20,6 @@ use hadal_proto::erasure::GroupStats;
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_trace::{LogMode, init_logging, recent_log};
 use hadal_types::{ClientId, DatanodeUuid, Epoch, HaState, NamespaceInfo, TxId};
-use hadal_webhdfs::{Credential, Hosts, Peer};
 use std::collections::BTreeMap;
 use tower_service::Service;
 

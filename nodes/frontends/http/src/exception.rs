@@ -1,30 +1,31 @@
 //! Errors in the form that Hadoop clients expect: a Java class name, an HTTP status and a message.
 
-use crate::json;
 use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use hadal_client::ClientError;
 use hadal_hadoop::exception::{HADOOP_ILLEGAL_ARGUMENT, INVALID_PATH, RETRIABLE, class_of};
+use serde_json::{Value, json};
 
-pub(crate) use hadal_hadoop::exception::{
+pub use hadal_hadoop::exception::{
     AUTHORIZATION, FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, STANDBY, UNSUPPORTED,
 };
 
-pub(crate) const END_OF_FILE: &str = "java.io.EOFException";
+pub const END_OF_FILE: &str = "java.io.EOFException";
 const SECURITY: &str = "java.lang.SecurityException";
 
 /// An error response. Java clients throw an exception of the given class, while other clients look
 /// at the last component of the class name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct RemoteException {
+pub struct RemoteException {
     /// The fully qualified Java class name.
-    pub(crate) class: &'static str,
+    pub class: &'static str,
     /// A human-readable description.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl RemoteException {
-    pub(crate) fn new(class: &'static str, message: impl Into<String>) -> Self {
+    pub fn new(class: &'static str, message: impl Into<String>) -> Self {
         Self {
             class,
             message: message.into(),
@@ -32,20 +33,20 @@ impl RemoteException {
     }
 
     /// Creates the error for an invalid parameter, using HDFS's wording.
-    pub(crate) fn parameter(name: &str, reason: impl std::fmt::Display) -> Self {
+    pub fn parameter(name: &str, reason: impl std::fmt::Display) -> Self {
         let message = format!("Invalid value for webhdfs parameter \"{name}\": {reason}");
         Self::new(ILLEGAL_ARGUMENT, message)
     }
 
     /// Creates the error for a failed login. Java clients parse `class` out of the message.
-    pub(crate) fn login(class: &str, reason: impl std::fmt::Display) -> Self {
+    pub fn login(class: &str, reason: impl std::fmt::Display) -> Self {
         let message = format!("Failed to obtain user group information: {class}: {reason}");
         Self::new(SECURITY, message)
     }
 
     /// Returns the HTTP status, following HDFS's `ExceptionHandler`. Every class not listed here is
     /// a subclass of `IOException` or `SecurityException`.
-    pub(crate) fn status(&self) -> StatusCode {
+    pub fn status(&self) -> StatusCode {
         match self.class {
             FILE_NOT_FOUND => StatusCode::NOT_FOUND,
             ILLEGAL_ARGUMENT | HADOOP_ILLEGAL_ARGUMENT | INVALID_PATH | UNSUPPORTED => {
@@ -56,9 +57,19 @@ impl RemoteException {
     }
 }
 
+fn to_json(error: &RemoteException) -> Value {
+    let (_, name) = error.class.rsplit_once('.').unwrap_or(("", error.class));
+    json!({"RemoteException": {
+        "exception": name,
+        "javaClassName": error.class,
+        "message": error.message,
+    }})
+}
+
 impl IntoResponse for RemoteException {
     fn into_response(self) -> Response {
-        (self.status(), json::reply(&json::exception(&self))).into_response()
+        let headers = [(CONTENT_TYPE, "application/json")];
+        (self.status(), headers, to_json(&self).to_string()).into_response()
     }
 }
 
@@ -101,5 +112,16 @@ mod tests {
         assert_eq!(status(FaultClass::AlreadyExists), 403);
         assert_eq!(status(FaultClass::Standby), 403);
         assert_eq!(status(FaultClass::Internal), 403);
+    }
+
+    #[test]
+    fn exceptions_include_short_and_full_class_names() {
+        let error = RemoteException::new(FILE_NOT_FOUND, "File does not exist: /foo/a.patch");
+        let expected = json!({"RemoteException": {
+            "exception": "FileNotFoundException",
+            "javaClassName": "java.io.FileNotFoundException",
+            "message": "File does not exist: /foo/a.patch",
+        }});
+        assert_eq!(to_json(&error), expected);
     }
 }

@@ -1,9 +1,8 @@
 //! Tests a server with HTTPS and Kerberos on. Cookies and grants stand in for tickets.
 
 use super::*;
-use crate::authentication::{Authenticated, wall_ms};
+use crate::authentication::{Authenticated, Kerberos, wall_ms};
 use crate::cookie::Session;
-use crate::options::Kerberos;
 use axum::Extension;
 use axum::routing::get;
 use hadal_auth::LoginLog;

@@ -11,7 +11,6 @@ use crate::access::{STATIC_USER, effective_user};
 use crate::cookie::{Cookies, Session};
 use crate::exception::{AUTHORIZATION, IO, RemoteException, STANDBY};
 use crate::grant::{self, GRANT, Grant};
-use crate::options::Kerberos;
 use crate::parameters::{NAMESERVICE, PREFIX, Parameters, file_path, select_nameservice};
 use crate::url_token::{self, DELEGATION};
 use axum::http::header::{self, COOKIE, SET_COOKIE, WWW_AUTHENTICATE};
@@ -19,10 +18,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use data_encoding::BASE64;
-use hadal_auth::{AuthError, RefusedLogin};
-use hadal_client::{ClientError, Dfs, ProxiedUser, connect};
+use hadal_auth::kerberos::Acceptor;
+use hadal_auth::{AuthError, LoginLog, RefusedLogin};
+use hadal_client::{ClientError, ClientOptions, Dfs, Identity, ProxiedUser, connect};
 use hadal_env::uptime;
-use hadal_hadoop::access::{self, HadoopProtocol, Origin, may_connect};
+use hadal_hadoop::access::{self, Access, HadoopProtocol, Origin, may_connect};
 use hadal_hadoop::exception::{ACCESS_CONTROL, INVALID_TOKEN, RETRIABLE};
 use hadal_proto::client::Login;
 use std::fmt;
@@ -34,6 +34,25 @@ use std::time::{SystemTime, UNIX_EPOCH};
 const TOKEN_CHECK_TIMEOUT_MS: u64 = 5_000;
 const NO_KEYTAB: &str =
     "this node has no key for security.http_principal; see security.http_keytab";
+
+/// Settings for an [`Authenticator`].
+#[derive(Clone, Debug)]
+pub struct Kerberos {
+    /// Checks tickets. A node without one accepts only grants and delegation tokens.
+    pub acceptor: Option<Acceptor>,
+    /// Records refused requests.
+    pub log: LoginLog,
+    /// The node's certificate, which signs and checks grants.
+    pub identity: Identity,
+    /// Controls which clients may connect.
+    pub access: Access,
+    /// The name and the client settings of each nameservice that WebHDFS serves.
+    pub nameservices: Vec<(String, ClientOptions)>,
+    /// Whether cookies are restricted to HTTPS.
+    pub https: bool,
+    /// Whether `/metrics` is served without a login.
+    pub open_metrics: bool,
+}
 
 /// A request's verified user. With Kerberos on, the server adds this to the request's extensions.
 #[derive(Clone, Debug)]
@@ -315,7 +334,7 @@ impl Authenticator {
     }
 
     /// Appends a grant for `user` to the query string of a redirect.
-    pub(crate) fn add_grant(
+    pub fn add_grant(
         &self,
         user: &ProxiedUser,
         path: &str,
@@ -338,14 +357,14 @@ impl Authenticator {
     }
 
     /// Maps a principal to a user name.
-    pub(crate) fn user_name(&self, principal: &str) -> Result<String, String> {
+    pub fn user_name(&self, principal: &str) -> Result<String, String> {
         let rules = self.options.acceptor.as_ref().ok_or(NO_KEYTAB)?.rules();
         rules
             .user_name(principal)
             .map_err(|error| error.to_string())
     }
 
-    pub(crate) fn log_refusal(&self, address: IpAddr, user: Option<&str>, cause: &str) {
+    pub fn log_refusal(&self, address: IpAddr, user: Option<&str>, cause: &str) {
         let login = RefusedLogin {
             address,
             protocol: "webhdfs",

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The query parameter that carries a grant.
-pub(crate) const GRANT: &str = "grant";
+pub const GRANT: &str = "grant";
 
 const PURPOSE: &str = "webhdfs grant";
 const FORMAT: FormatVersion = FormatVersion::V6;

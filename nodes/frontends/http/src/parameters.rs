@@ -4,9 +4,9 @@ use crate::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// The path prefix of the API.
-pub(crate) const PREFIX: &str = "/webhdfs/v1";
+pub const PREFIX: &str = "/webhdfs/v1";
 /// The redirect parameter that tells the DataNode which nameservice a request is for.
-pub(crate) const NAMESERVICE: &str = "namenoderpcaddress";
+pub const NAMESERVICE: &str = "namenoderpcaddress";
 
 /// Characters that must be escaped in a URL.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
@@ -18,7 +18,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 const ESCAPED_IN_PATHS: &AsciiSet = &ESCAPED.remove(b'/');
 
 /// Extracts the file path from a URL path.
-pub(crate) fn file_path(url_path: &str) -> Result<String, RemoteException> {
+pub fn file_path(url_path: &str) -> Result<String, RemoteException> {
     let path = url_path.strip_prefix(PREFIX).unwrap_or(url_path);
     let path = percent_decode_str(path).decode_utf8().map_err(|_| {
         RemoteException::new(
@@ -30,14 +30,14 @@ pub(crate) fn file_path(url_path: &str) -> Result<String, RemoteException> {
 }
 
 /// Escapes a file path for use in a URL.
-pub(crate) fn escape_path(path: &str) -> String {
+pub fn escape_path(path: &str) -> String {
     utf8_percent_encode(path, ESCAPED_IN_PATHS).to_string()
 }
 
 /// A URL's query parameters. Names are stored in lowercase because HDFS treats them as
 /// case-insensitive.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub(crate) struct Parameters(Vec<(String, String)>);
+pub struct Parameters(Vec<(String, String)>);
 
 /// Shows only the names, because a value can be a token or a grant.
 impl std::fmt::Debug for Parameters {
@@ -49,7 +49,7 @@ impl std::fmt::Debug for Parameters {
 }
 
 impl Parameters {
-    pub(crate) fn parse(query: &str) -> Result<Self, RemoteException> {
+    pub fn parse(query: &str) -> Result<Self, RemoteException> {
         let decode = |text: &str| {
             let spaced = text.replace('+', " ");
             let decoded = percent_decode_str(&spaced).decode_utf8();
@@ -67,7 +67,7 @@ impl Parameters {
     }
 
     /// Returns a parameter's value, or `None` if it is missing or empty.
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+    pub fn text(&self, name: &str) -> Option<&str> {
         let mut found = self.0.iter().filter(|(key, _)| key == name);
         found
             .next()
@@ -76,12 +76,12 @@ impl Parameters {
     }
 
     /// Returns all values of a repeatable parameter.
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         let found = self.0.iter().filter(move |(key, _)| key == name);
         found.map(|(_, value)| value.as_str())
     }
 
-    pub(crate) fn required(&self, name: &str) -> Result<&str, RemoteException> {
+    pub fn required(&self, name: &str) -> Result<&str, RemoteException> {
         self.text(name).ok_or_else(|| {
             let message = format!(
                 "Required param {name} for op: {} is null or empty",
@@ -92,11 +92,11 @@ impl Parameters {
     }
 
     /// Returns the operation name, or `NULL` if it is missing, as HDFS does.
-    pub(crate) fn op(&self) -> String {
+    pub fn op(&self) -> String {
         self.text("op").unwrap_or("NULL").to_ascii_uppercase()
     }
 
-    pub(crate) fn flag(&self, name: &str, default: bool) -> Result<bool, RemoteException> {
+    pub fn flag(&self, name: &str, default: bool) -> Result<bool, RemoteException> {
         match self.text(name) {
             None => Ok(default),
             Some(value) if value.eq_ignore_ascii_case("true") => Ok(true),
@@ -114,7 +114,7 @@ impl Parameters {
     }
 
     /// Parses a number between 0 and `max`, inclusive.
-    pub(crate) fn number(&self, name: &str, max: u64) -> Result<Option<u64>, RemoteException> {
+    pub fn number(&self, name: &str, max: u64) -> Result<Option<u64>, RemoteException> {
         let Some(value) = self.digits(name) else {
             return Ok(None);
         };
@@ -137,19 +137,19 @@ impl Parameters {
 
     /// Parses a time in milliseconds since the Unix epoch. Returns `None` for -1, which leaves the
     /// time unchanged.
-    pub(crate) fn time(&self, name: &str) -> Result<Option<u64>, RemoteException> {
+    pub fn time(&self, name: &str) -> Result<Option<u64>, RemoteException> {
         match self.digits(name) {
             Some("-1") => Ok(None),
             _ => self.number(name, i64::MAX as u64),
         }
     }
 
-    pub(crate) fn replication(&self) -> Result<Option<u16>, RemoteException> {
+    pub fn replication(&self) -> Result<Option<u16>, RemoteException> {
         let factor = self.number("replication", i16::MAX as u64)?;
         Ok(factor.map(|factor| u16::try_from(factor).expect("the range was checked above")))
     }
 
-    pub(crate) fn permission(&self, name: &str) -> Result<Option<u16>, RemoteException> {
+    pub fn permission(&self, name: &str) -> Result<Option<u16>, RemoteException> {
         let Some(value) = self.digits(name) else {
             return Ok(None);
         };
@@ -165,19 +165,19 @@ impl Parameters {
     }
 
     /// Parses a required absolute path.
-    pub(crate) fn path(&self, name: &str) -> Result<String, RemoteException> {
+    pub fn path(&self, name: &str) -> Result<String, RemoteException> {
         absolute(name, self.required(name)?)
     }
 
     /// Parses a comma-separated list of absolute paths.
-    pub(crate) fn paths(&self, name: &str) -> Result<Vec<String>, RemoteException> {
+    pub fn paths(&self, name: &str) -> Result<Vec<String>, RemoteException> {
         let paths = self.required(name)?.split(',');
         paths.map(|path| absolute(name, path)).collect()
     }
 
     /// Builds a query string from these parameters, omitting those in `omitted` and prepending
     /// those in `extra`.
-    pub(crate) fn query(&self, omitted: &[&str], extra: &[(&str, &str)]) -> String {
+    pub fn query(&self, omitted: &[&str], extra: &[(&str, &str)]) -> String {
         let escape = |text: &str| utf8_percent_encode(text, ESCAPED).to_string();
         let kept = self.0.iter().map(|(name, value)| (&**name, &**value));
         let kept = kept.filter(|(name, _)| {
@@ -192,7 +192,7 @@ impl Parameters {
 }
 
 /// Returns the nameservice that a request names or, if there is only one, that one.
-pub(crate) fn select_nameservice<'a, T>(
+pub fn select_nameservice<'a, T>(
     all: &'a [T],
     name_of: impl Fn(&T) -> &str,
     parameters: &Parameters,

@@ -5,11 +5,11 @@ use data_encoding::BASE64URL_NOPAD;
 use hadal_proto::delegation::{DelegationToken, KeySecret, TokenIdentifier, put_text, take_text};
 
 /// The query parameter that logs in with a token.
-pub(crate) const DELEGATION: &str = "delegation";
+pub const DELEGATION: &str = "delegation";
 /// The message for a token that [`decode`] refuses.
-pub(crate) const MALFORMED: &str = "the delegation token is malformed";
+pub const MALFORMED: &str = "the delegation token is malformed";
 
-pub(crate) fn encode(token: &DelegationToken, kind: &str, service: &str) -> String {
+pub fn encode(token: &DelegationToken, kind: &str, service: &str) -> String {
     let mut bytes = Vec::new();
     put_text(&mut bytes, &token.identifier);
     put_text(&mut bytes, &token.password.0);
@@ -20,7 +20,7 @@ pub(crate) fn encode(token: &DelegationToken, kind: &str, service: &str) -> Stri
 
 /// Decodes a token. Its kind and service are ignored, because they are not signed and only help a
 /// client choose among its tokens.
-pub(crate) fn decode(text: &str) -> Option<DelegationToken> {
+pub fn decode(text: &str) -> Option<DelegationToken> {
     let bytes = BASE64URL_NOPAD
         .decode(text.trim_end_matches('=').as_bytes())
         .ok()?;

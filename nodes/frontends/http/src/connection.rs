@@ -1,10 +1,9 @@
 //! The HTTP server for nodes that use HTTPS, Kerberos or both.
 
 use crate::authentication::{Authenticator, Refusal};
-use crate::request::finish;
-use crate::serve::{accept_connections, serve_requests};
+use crate::server::{accept_connections, serve_requests};
 use crate::tls::Https;
-use crate::upload::Upload;
+use crate::upload::{Upload, finish};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;

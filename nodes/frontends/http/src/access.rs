@@ -7,7 +7,7 @@ use hadal_client::ProxiedUser;
 use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 
 /// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).
-pub(crate) const STATIC_USER: &str = "dr.who";
+pub const STATIC_USER: &str = "dr.who";
 
 /// The origin of a request. [`serve`](crate::serve) adds it to each request's extensions, and any
 /// other server that uses these routes must do the same. If it is missing, the client is treated as
@@ -16,7 +16,7 @@ pub(crate) const STATIC_USER: &str = "dr.who";
 pub struct Peer(pub Origin);
 
 /// Returns the request's effective user, or an error if access is denied.
-pub(crate) fn admit(
+pub fn admit(
     access: &Access,
     client: Origin,
     parameters: &Parameters,

@@ -1,8 +1,12 @@
 //! Reads request bodies.
 
+use crate::exception::RemoteException;
 use axum::body::{Body, BodyDataStream};
-use axum::http::HeaderMap;
-use axum::http::header::EXPECT;
+use axum::extract::Request;
+use axum::http::header::{CONNECTION, CONTENT_TYPE, EXPECT};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use std::time::Duration;
@@ -19,7 +23,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request body.
-pub(crate) struct Upload {
+pub struct Upload {
     data: BodyDataStream,
     /// Whether the client is waiting for permission to send (`Expect: 100-continue`). Reading the
     /// body grants that permission.
@@ -27,7 +31,7 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
-    pub(crate) fn new(headers: &HeaderMap, body: Body) -> Self {
+    pub fn new(headers: &HeaderMap, body: Body) -> Self {
         Self {
             data: body.into_data_stream(),
             expects_continue: headers.contains_key(EXPECT),
@@ -38,7 +42,7 @@ impl Upload {
     ///
     /// # Errors
     /// Returns a message describing the cause if the body ends prematurely.
-    pub(crate) async fn next(&mut self) -> Option<Result<Bytes, String>> {
+    pub async fn next(&mut self) -> Option<Result<Bytes, String>> {
         self.expects_continue = false;
         match timeout(IDLE_TIMEOUT, self.data.next()).await {
             Ok(bytes) => Some(bytes?.map_err(|error| error.to_string())),
@@ -48,7 +52,7 @@ impl Upload {
 
     /// Drains the rest of the body unless it is too long. Returns `false` if the connection cannot
     /// be reused.
-    pub(crate) async fn discard(mut self) -> bool {
+    pub async fn discard(mut self) -> bool {
         if self.expects_continue {
             return false;
         }
@@ -64,6 +68,33 @@ impl Upload {
         };
         timeout(DISCARD_TIMEOUT, reading).await.unwrap_or(false)
     }
+}
+
+/// Splits a request into its head and body.
+pub fn split_request(request: Request) -> (Parts, Option<Upload>) {
+    let (parts, body) = request.into_parts();
+    let upload = Upload::new(&parts.headers, body);
+    (parts, Some(upload))
+}
+
+/// Completes a request by draining any unused body and returning the response.
+pub async fn finish(reply: Result<Response, RemoteException>, upload: Option<Upload>) -> Response {
+    let mut response = reply.unwrap_or_else(IntoResponse::into_response);
+    // HDFS sets this content type even when there is no body, and Hadoop's contract tests check for
+    // it.
+    let binary = HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().entry(CONTENT_TYPE).or_insert(binary);
+    let is_drained = match upload {
+        Some(upload) => upload.discard().await,
+        // The handler took the body to write it to a file. If the write succeeded, the whole body
+        // has been read.
+        None => response.status().is_success(),
+    };
+    if !is_drained {
+        let close = HeaderValue::from_static("close");
+        response.headers_mut().insert(CONNECTION, close);
+    }
+    response
 }
 
 #[cfg(test)]
