@@ -1,22 +1,19 @@
-//! The thread that serves a node's HTTP endpoints: WebHDFS, the web UI and metrics. It uses an
-//! in-process connection to its own node ([`Identity::in_process`]) and ordinary client connections
-//! to other nodes.
+//! Configures a node's HTTP server for WebHDFS, the web UI and metrics. They use in-process
+//! connections to their own node ([`Identity::in_process`]) and ordinary ones to other nodes.
 
 use crate::hadoop::{access, cannot_listen, superuser_check};
 use crate::security::NodeSecurity;
 use crate::{client_options, host_names, https};
-use anyhow::{Context, Result, bail};
-use axum::Router;
+use anyhow::{Context, Result};
 use hadal_client::NamenodeAddress;
 use hadal_config::config::{Config, Member};
 use hadal_hadoop::access::Access;
-use hadal_http::{Authenticator, Https, Kerberos};
+use hadal_http::{Kerberos, Server};
 use hadal_quic::Identity;
-use hadal_shard::Cores;
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
-use std::sync::{Arc, mpsc};
-use tokio::net::TcpListener;
+
+const CANNOT_SERVE: &str = "cannot serve WebHDFS and the web UI (set hadoop.enabled = false and console.enabled = false to run without them)";
 
 /// Serves WebHDFS and the web UI for a NameNode.
 pub(crate) fn start_for_namenode(
@@ -37,7 +34,8 @@ pub(crate) fn start_for_namenode(
     };
     let local_member = console_member(config, member);
     let mut web = web(config, identity, access)?;
-    let security = ServerSecurity::new(config, identity, security, std::slice::from_ref(&web))?;
+    let nameservices = std::slice::from_ref(&web);
+    let mut server = bind(config, http.port(), identity, security, nameservices)?;
     let namenode = NamenodeAddress {
         name: member.id.clone(),
         address: member.address.clone(),
@@ -47,21 +45,16 @@ pub(crate) fn start_for_namenode(
     } else {
         DataPath::Datanodes
     };
-    start(
-        &member.id,
-        (config.hadoop.listen, http.port()).into(),
-        security,
-        move |authenticator| {
+    if hadoop {
+        server.data_routes(move |authenticator| {
             web.authenticator = authenticator;
-            let files = hadoop
-                .then(|| hadal_webhdfs::namenode(web, namenode, data))
-                .transpose()?;
-            let ui = console
-                .then(|| hadal_console::namenode(ui, local_member, cluster))
-                .transpose()?;
-            Ok(files.unwrap_or_default().merge(ui.unwrap_or_default()))
-        },
-    )
+            hadal_webhdfs::namenode(web, namenode, data)
+        });
+    }
+    if console {
+        server.control_routes(|| hadal_console::namenode(ui, local_member, cluster));
+    }
+    server.start(&member.id).map(drop).context(CANNOT_SERVE)
 }
 
 /// Serves WebHDFS and the web UI for a DataNode.
@@ -96,22 +89,20 @@ pub(crate) fn start_for_datanode(
         .map(|view| web(view, identity, access.clone()))
         .collect();
     let mut web = web?;
-    let security = ServerSecurity::new(config, identity, security, &web)?;
-    start(
-        id,
-        (config.hadoop.listen, section.http.port()).into(),
-        security,
-        move |authenticator| {
+    let mut server = bind(config, section.http.port(), identity, security, &web)?;
+    if hadoop {
+        server.data_routes(move |authenticator| {
             for options in &mut web {
                 options.authenticator.clone_from(&authenticator);
             }
-            let files = hadoop.then(|| hadal_webhdfs::datanode(web));
-            let ui = console
-                .then(|| hadal_console::datanode(ui, local_member, namenodes, report_times))
-                .transpose()?;
-            Ok(files.unwrap_or_default().merge(ui.unwrap_or_default()))
-        },
-    )
+            Ok(hadal_webhdfs::datanode(web))
+        });
+    }
+    if console {
+        server
+            .control_routes(|| hadal_console::datanode(ui, local_member, namenodes, report_times));
+    }
+    server.start(id).map(drop).context(CANNOT_SERVE)
 }
 
 /// Serves the web UI and metrics for a JournalNode.
@@ -131,17 +122,11 @@ pub(crate) fn start_for_journalnode(
         members(config, &config.cluster.namenodes),
     );
     let nameservice = config.cluster.nameservice.clone();
-    let address = SocketAddr::new(config.hadoop.listen, http.port());
-    let security = ServerSecurity::new(config, identity, security, &[])?;
-    start(&member.id, address, security, move |_| {
-        Ok(hadal_console::journalnode(
-            ui,
-            local_member,
-            namenodes,
-            nameservice,
-            disk_problem,
-        )?)
-    })
+    let mut server = bind(config, http.port(), identity, security, &[])?;
+    server.control_routes(|| {
+        hadal_console::journalnode(ui, local_member, namenodes, nameservice, disk_problem)
+    });
+    server.start(&member.id).map(drop).context(CANNOT_SERVE)
 }
 
 fn console_member(config: &Config, member: &Member) -> hadal_console::Member {
@@ -206,80 +191,29 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
     })
 }
 
-/// The HTTPS and Kerberos settings of one server.
-struct ServerSecurity {
-    https: Option<Https>,
-    kerberos: Option<Kerberos>,
-}
-
-impl ServerSecurity {
-    fn new(
-        config: &Config,
-        identity: &Identity,
-        security: &NodeSecurity,
-        nameservices: &[hadal_webhdfs::Options],
-    ) -> Result<Self> {
-        let kerberos = config.security.kerberos.then(|| Kerberos {
-            acceptor: security.http.clone(),
-            log: security.log.clone(),
-            identity: identity.in_process(),
-            access: access(&config.hadoop),
-            nameservices: nameservices
-                .iter()
-                .map(|it| (it.authority.clone(), it.client.clone()))
-                .collect(),
-            https: config.security.https,
-            open_metrics: config.security.open_metrics,
-        });
-        Ok(Self {
-            https: https::for_node(config, identity)?,
-            kerberos,
-        })
-    }
-}
-
-/// Serves `routes` for the lifetime of the process, and returns once the server is listening.
 /// Callers start the node only after this returns, so a port conflict aborts startup instead of
 /// stopping a running node.
-fn start(
-    node: &str,
-    address: SocketAddr,
-    security: ServerSecurity,
-    routes: impl FnOnce(Option<Arc<Authenticator>>) -> Result<Router> + Send + 'static,
-) -> Result<()> {
-    let ServerSecurity { https, kerberos } = security;
-    let (tx, rx) = mpsc::sync_channel(1);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let thread = std::thread::Builder::new().name(format!("{node} http"));
-    thread.spawn(move || {
-        Cores.unpin_thread();
-        runtime.block_on(async move {
-            let listener = TcpListener::bind(address)
-                .await
-                .with_context(|| cannot_listen(address));
-            let prepared = listener.and_then(|listener| {
-                let authenticator = kerberos.map(Authenticator::new).transpose()?;
-                Ok((listener, routes(authenticator.clone())?, authenticator))
-            });
-            match prepared {
-                Ok((listener, routes, authenticator)) => {
-                    drop(tx.send(Ok(())));
-                    if https.is_some() || authenticator.is_some() {
-                        hadal_http::serve_secure(listener, routes, https, authenticator).await;
-                    } else {
-                        hadal_http::serve(listener, routes).await;
-                    }
-                }
-                Err(error) => drop(tx.send(Err(error))),
-            }
-        });
-    })?;
-    match rx.recv() {
-        Ok(outcome) => outcome.context(
-            "cannot serve WebHDFS and the web UI (set hadoop.enabled = false and console.enabled = false to run without them)",
-        ),
-        Err(_) => bail!("the HTTP thread exited; see the log for details"),
-    }
+fn bind(
+    config: &Config,
+    port: u16,
+    identity: &Identity,
+    security: &NodeSecurity,
+    nameservices: &[hadal_webhdfs::Options],
+) -> Result<Server> {
+    let kerberos = config.security.kerberos.then(|| Kerberos {
+        acceptor: security.http.clone(),
+        log: security.log.clone(),
+        identity: identity.in_process(),
+        access: access(&config.hadoop),
+        nameservices: nameservices
+            .iter()
+            .map(|it| (it.authority.clone(), it.client.clone()))
+            .collect(),
+        https: config.security.https,
+        open_metrics: config.security.open_metrics,
+    });
+    let address = SocketAddr::new(config.hadoop.listen, port);
+    Server::bind(address, https::for_node(config, identity)?, kerberos)
+        .with_context(|| cannot_listen(address))
+        .context(CANNOT_SERVE)
 }

@@ -9,9 +9,8 @@ use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 /// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).
 pub const STATIC_USER: &str = "dr.who";
 
-/// The origin of a request. [`serve`](crate::serve) adds it to each request's extensions, and any
-/// other server that uses these routes must do the same. If it is missing, the client is treated as
-/// external.
+/// The origin of a request. The server adds it to each request's extensions. If it is missing, the
+/// client is treated as external.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer(pub Origin);
 

@@ -149,7 +149,7 @@ impl Authenticator {
     ///
     /// # Errors
     /// Returns [`ClientError::Setup`] if a socket cannot be opened.
-    pub fn new(options: Kerberos) -> Result<Arc<Self>, ClientError> {
+    pub(crate) fn new(options: Kerberos) -> Result<Arc<Self>, ClientError> {
         let mut nameservices = Vec::new();
         for (name, client) in &options.nameservices {
             let mut client = client.clone();
@@ -364,6 +364,7 @@ impl Authenticator {
             .map_err(|error| error.to_string())
     }
 
+    /// Records a refused request. `cause` must not contain a credential.
     pub fn log_refusal(&self, address: IpAddr, user: Option<&str>, cause: &str) {
         let login = RefusedLogin {
             address,

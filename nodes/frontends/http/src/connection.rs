@@ -1,7 +1,8 @@
-//! The HTTP server for nodes that use HTTPS, Kerberos or both.
+//! Serves one connection: the TLS handshake, and a login for each request.
 
+use crate::access::Peer;
 use crate::authentication::{Authenticator, Refusal};
-use crate::server::{accept_connections, serve_requests};
+use crate::data_threads::{Placement, Socket};
 use crate::tls::Https;
 use crate::upload::{Upload, finish};
 use axum::Router;
@@ -10,57 +11,45 @@ use axum::extract::Request;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use hadal_auth::{PendingConnection, PendingConnections};
+use hadal_auth::PendingConnection;
 use hadal_hadoop::access::Origin;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tower_service::Service;
 
-/// Maximum number of connections that have not had a request accepted yet. This is well below the
-/// limit for all connections, so anonymous clients cannot fill the server.
-const PENDING_MAX: usize = if cfg!(test) { 8 } else { 1024 };
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client has to send the headers of its next request.
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Like [`serve`](crate::serve), but optionally over TLS and with a login for every route.
-pub async fn serve_secure(
-    listener: TcpListener,
-    routes: Router,
-    https: Option<Https>,
-    authenticator: Option<Arc<Authenticator>>,
-) {
-    let pending = PendingConnections::new(PENDING_MAX);
-    accept_connections(listener, move |stream, origin| {
-        let login = pending.enter(origin.address);
-        let connection = Arc::new(Connection {
-            origin,
-            routes: routes.clone(),
-            authenticator: authenticator.clone(),
-            accepted: Notify::new(),
-            unanswered: Mutex::default(),
-        });
-        let https = https.clone();
-        async move {
-            tokio::select! {
-                biased;
-                () = connection.evicted(login) => Ok(()),
-                outcome = Arc::clone(&connection).serve(stream, https) => outcome,
-            }
-        }
-    })
-    .await;
+/// What a server offers on each of its connections.
+#[derive(Clone)]
+pub(crate) struct Site {
+    pub(crate) routes: Router,
+    pub(crate) https: Option<Https>,
+    pub(crate) authenticator: Option<Arc<Authenticator>>,
 }
 
+/// A plain or encrypted socket. As a trait object, it lets hyper be compiled once for both.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
 /// One client connection. It holds no login, because a proxy may share it among users.
-struct Connection {
+pub(crate) struct Connection {
+    site: Site,
     origin: Origin,
-    routes: Router,
-    authenticator: Option<Arc<Authenticator>>,
+    placement: Arc<Placement>,
     /// Notified when a request is accepted, which protects the connection from eviction.
     accepted: Notify,
     /// Why the last request was challenged. Most logins start with a challenge, so it is logged
@@ -69,28 +58,64 @@ struct Connection {
 }
 
 impl Connection {
-    /// Completes if the connection must close to make room for another one.
-    async fn evicted(&self, mut login: PendingConnection) {
-        tokio::select! {
-            biased;
-            () = self.accepted.notified() => {}
-            () = login.evicted() => {
-                self.log_refusal("too many connections have not logged in");
-                return;
-            }
-        }
-        drop(login);
-        std::future::pending::<()>().await;
+    pub(crate) fn new(site: Site, origin: Origin, placement: Arc<Placement>) -> Arc<Self> {
+        Arc::new(Self {
+            site,
+            origin,
+            placement,
+            accepted: Notify::new(),
+            unanswered: Mutex::default(),
+        })
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream, https: Option<Https>) -> io::Result<()> {
-        let connection = Arc::clone(&self);
-        let respond = move |request: Request| {
-            let connection = Arc::clone(&connection);
-            async move { Ok::<_, Infallible>(connection.respond(request).await) }
+    /// Answers requests until the connection is closed or evicted.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        stream: TcpStream,
+        login: Option<PendingConnection>,
+    ) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            true = self.is_evicted(login) => Ok(()),
+            outcome = Arc::clone(&self).serve(stream) => outcome,
+        }
+    }
+
+    /// Waits until a request is accepted, or the connection must make room for another one.
+    async fn is_evicted(&self, login: Option<PendingConnection>) -> bool {
+        let Some(mut login) = login else {
+            return false;
         };
-        let Some(Https(config)) = https else {
-            return serve_requests(stream, self.origin, respond).await;
+        tokio::select! {
+            biased;
+            () = self.accepted.notified() => false,
+            () = login.evicted() => {
+                self.log_refusal("too many connections have not logged in");
+                true
+            }
+        }
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
+        let stream = self.handshake(stream).await?;
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(Peer(self.origin));
+            request.extensions_mut().insert(Arc::clone(&self.placement));
+            let connection = Arc::clone(&self);
+            async move { Ok::<_, Infallible>(connection.respond(request.map(Body::new)).await) }
+        });
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEAD_TIMEOUT)
+            .serve_connection(TokioIo::new(stream), service)
+            .await
+            .map_err(io::Error::other)
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<Box<dyn Stream>> {
+        let stream = Socket::new(stream, Arc::clone(&self.placement));
+        let Some(Https(config)) = self.site.https.clone() else {
+            return Ok(Box::new(stream));
         };
         let handshake = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
         let handshake = handshake.unwrap_or_else(|elapsed| Err(io::Error::from(elapsed)));
@@ -100,11 +125,11 @@ impl Connection {
                 self.log_refusal(&format!("the TLS handshake failed: {error}"));
             }
         })?;
-        serve_requests(stream, self.origin, respond).await
+        Ok(Box::new(stream))
     }
 
     async fn respond(&self, request: Request) -> Response {
-        let Some(authenticator) = &self.authenticator else {
+        let Some(authenticator) = &self.site.authenticator else {
             self.accepted.notify_one();
             return self.route(request).await;
         };
@@ -147,7 +172,7 @@ impl Connection {
     }
 
     async fn route(&self, request: Request) -> Response {
-        let Ok(response) = self.routes.clone().call(request).await;
+        let Ok(response) = self.site.routes.clone().call(request).await;
         response
     }
 
@@ -170,7 +195,7 @@ impl Connection {
     }
 
     fn log_refusal(&self, cause: &str) {
-        if let Some(authenticator) = &self.authenticator {
+        if let Some(authenticator) = &self.site.authenticator {
             authenticator.log_refusal(self.origin.address, None, cause);
         }
     }

@@ -11,6 +11,7 @@ pub use hadal_hadoop::exception::{
     AUTHORIZATION, FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, STANDBY, UNSUPPORTED,
 };
 
+/// The class for a read that starts beyond the end of a file.
 pub const END_OF_FILE: &str = "java.io.EOFException";
 const SECURITY: &str = "java.lang.SecurityException";
 
@@ -25,6 +26,7 @@ pub struct RemoteException {
 }
 
 impl RemoteException {
+    /// `class` is a fully qualified Java class name.
     pub fn new(class: &'static str, message: impl Into<String>) -> Self {
         Self {
             class,

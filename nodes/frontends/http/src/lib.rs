@@ -1,10 +1,32 @@
-//! The HTTP server that WebHDFS and the web UI share.
+//! A node's HTTP server: the listener, TLS, logins, host checks and threads. Front ends supply
+//! routes to a [`Server`].
+//!
+//! One control thread accepts connections and serves health checks, metrics and the web UI. Data
+//! routes have their own threads and their own connection limit, so they cannot delay those.
+//!
+//! The modules, from the top layer to the bottom:
+//!
+//! * `server`: starts the threads and accepts connections
+//! * `connection`: the TLS handshake, and a login for each request
+//! * `data_threads`: moves a connection off the control thread
+//! * `authentication`: chooses and checks a request's credential
+//! * `cookie`: stands in for a Kerberos ticket
+//! * `grant`: authenticates a redirected client
+//! * `url_token`: delegation tokens in URLs
+//! * `access`: user names without Kerberos
+//! * `hosts`: the defense against other websites
+//! * `tls`: certificates
+//! * `reverse_dns`: host names for HTTPS URLs
+//! * `upload`: request bodies
+//! * `parameters`: Hadoop's URL syntax, which carries credentials too
+//! * `exception`: Hadoop's error format
 #![forbid(unsafe_code)]
 
 mod access;
 mod authentication;
 mod connection;
 mod cookie;
+mod data_threads;
 pub mod exception;
 mod grant;
 mod hosts;
@@ -17,9 +39,8 @@ pub mod url_token;
 
 pub use access::{Peer, STATIC_USER, admit};
 pub use authentication::{Authenticated, Authenticator, Credential, Kerberos, wall_ms};
-pub use connection::serve_secure;
 pub use grant::GRANT;
 pub use hosts::Hosts;
 pub use reverse_dns::ReverseDns;
-pub use server::serve;
+pub use server::Server;
 pub use tls::Https;

@@ -49,6 +49,7 @@ impl std::fmt::Debug for Parameters {
 }
 
 impl Parameters {
+    /// Decodes a query string, which fails if it is not valid UTF-8.
     pub fn parse(query: &str) -> Result<Self, RemoteException> {
         let decode = |text: &str| {
             let spaced = text.replace('+', " ");
@@ -81,6 +82,7 @@ impl Parameters {
         found.map(|(_, value)| value.as_str())
     }
 
+    /// Returns a parameter's value, or an error if it is missing or empty.
     pub fn required(&self, name: &str) -> Result<&str, RemoteException> {
         self.text(name).ok_or_else(|| {
             let message = format!(
@@ -96,6 +98,7 @@ impl Parameters {
         self.text("op").unwrap_or("NULL").to_ascii_uppercase()
     }
 
+    /// Parses `true` or `false`, in any case.
     pub fn flag(&self, name: &str, default: bool) -> Result<bool, RemoteException> {
         match self.text(name) {
             None => Ok(default),
@@ -144,11 +147,13 @@ impl Parameters {
         }
     }
 
+    /// Parses a replication factor up to 32,767.
     pub fn replication(&self) -> Result<Option<u16>, RemoteException> {
         let factor = self.number("replication", i16::MAX as u64)?;
         Ok(factor.map(|factor| u16::try_from(factor).expect("the range was checked above")))
     }
 
+    /// Parses an octal mode up to 1777.
     pub fn permission(&self, name: &str) -> Result<Option<u16>, RemoteException> {
         let Some(value) = self.digits(name) else {
             return Ok(None);

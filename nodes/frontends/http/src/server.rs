@@ -1,61 +1,163 @@
-//! The HTTP server.
+//! Starts the server's threads, and accepts connections.
 
-use crate::access::Peer;
-use axum::Router;
-use axum::body::Body;
-use axum::extract::Request;
-use axum::response::Response;
+use crate::authentication::{Authenticator, Kerberos};
+use crate::connection::{Connection, HEAD_TIMEOUT, Site};
+use crate::data_threads::{DataThreads, Placement, on_data_threads};
+use crate::tls::Https;
+use axum::{Router, middleware};
+use hadal_auth::PendingConnections;
+use hadal_client::ClientError;
+use hadal_env::Compute;
 use hadal_hadoop::access::Origin;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hadal_shard::Cores;
 use rustix::net::sockopt;
-use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
-use tower_service::Service;
 
-/// Maximum number of connections. Additional connections wait to be accepted.
-const CONNECTIONS_MAX: usize = 4096;
-/// Length of the kernel's queue of connections that wait to be accepted. Tokio's default of 128
+/// Maximum number of connections on the control thread. Additional connections wait to be accepted.
+const CONNECTIONS_MAX: usize = if cfg!(test) { 12 } else { 4096 };
+/// With HTTPS or Kerberos, the maximum number of connections that have not had a request accepted
+/// yet. This is well below [`CONNECTIONS_MAX`], so anonymous clients cannot fill the server.
+pub(crate) const PENDING_MAX: usize = if cfg!(test) { 8 } else { 1024 };
+/// Length of the kernel's queue of connections that wait to be accepted. The default of 128
 /// overflows when a job's tasks connect at once, and each dropped attempt costs a second or more.
 const BACKLOG: i32 = 4096;
-/// How long a client has to send the headers of its next request.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// A client that reads nothing for this long is disconnected.
 const STALL_TIMEOUT_MS: u32 = 300_000;
 /// How long to back off after an error that is not specific to one client, such as too many open
 /// files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves `routes` until the future is dropped. Connections that are still open at that point are
-/// closed when the runtime shuts down.
-pub async fn serve(listener: TcpListener, routes: Router) {
-    accept_connections(listener, move |stream, origin| {
-        let routes = routes.clone();
-        serve_requests(stream, origin, move |request: Request| {
-            routes.clone().call(request)
+type Routes = Result<Router, ClientError>;
+type DataRoutes = dyn FnOnce(Option<Arc<Authenticator>>) -> Routes + Send;
+
+/// A node's HTTP server, before it starts.
+///
+/// Routes are given as functions. Each is called inside the runtime that will serve its routes, so
+/// that the tasks of its clients run on the same threads.
+#[must_use]
+pub struct Server {
+    listener: std::net::TcpListener,
+    https: Option<Https>,
+    kerberos: Option<Kerberos>,
+    control: Box<dyn FnOnce() -> Routes + Send>,
+    data: Option<Box<DataRoutes>>,
+}
+
+impl Server {
+    /// Listens on `address`. With `kerberos`, all routes but `/healthz` require a login by default.
+    ///
+    /// # Errors
+    /// Fails if the address is in use or does not belong to this host.
+    pub fn bind(
+        address: SocketAddr,
+        https: Option<Https>,
+        kerberos: Option<Kerberos>,
+    ) -> io::Result<Self> {
+        let listener = std::net::TcpListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        if let Err(error) = rustix::net::listen(&listener, BACKLOG) {
+            tracing::warn!("cannot raise the HTTP listener's backlog: {error}");
+        }
+        Ok(Self {
+            listener,
+            https,
+            kerberos,
+            control: Box::new(|| Ok(Router::new())),
+            data: None,
         })
-    })
-    .await;
+    }
+
+    /// Sets the routes that data must not delay: health checks, metrics and the web UI.
+    pub fn control_routes(&mut self, build: impl FnOnce() -> Routes + Send + 'static) {
+        self.control = Box::new(build);
+    }
+
+    /// Sets the routes for the data threads. `build` gets the authenticator if Kerberos is on.
+    pub fn data_routes(
+        &mut self,
+        build: impl FnOnce(Option<Arc<Authenticator>>) -> Routes + Send + 'static,
+    ) {
+        self.data = Some(Box::new(build));
+    }
+
+    /// Serves for the lifetime of the process, on threads that are named after `node`. Blocks until
+    /// the routes are built, and returns the server's address.
+    ///
+    /// # Errors
+    /// Fails if a thread cannot be started or the routes cannot be built.
+    pub fn start(self, node: &str) -> io::Result<SocketAddr> {
+        let address = self.listener.local_addr()?;
+        let (tx, rx) = mpsc::sync_channel(1);
+        let thread = std::thread::Builder::new().name(format!("{node} http"));
+        let data_name = format!("{node} http data");
+        thread.spawn(move || {
+            // The data threads inherit this thread's affinity.
+            Cores.unpin_thread();
+            let outcome = self.run(&data_name, || drop(tx.send(Ok(()))));
+            drop(tx.send(outcome));
+        })?;
+        let exited = |_| io::Error::other("the HTTP thread exited; see the log for details");
+        rx.recv().map_err(exited)?.map(|()| address)
+    }
+
+    /// Runs the control thread. Returns only if the server cannot start.
+    fn run(self, data_name: &str, started: impl FnOnce()) -> io::Result<()> {
+        let control = Builder::new_current_thread().enable_all().build()?;
+        let data = self
+            .data
+            .is_some()
+            .then(|| data_runtime(data_name))
+            .transpose()?;
+        let data = data.as_ref().unwrap_or(&control);
+
+        let entered = data.enter();
+        let authenticator = self.kerberos.map(Authenticator::new).transpose();
+        let authenticator = authenticator.map_err(io::Error::other)?;
+        let data_routes = match self.data {
+            Some(build) => build(authenticator.clone())
+                .map_err(io::Error::other)?
+                .route_layer(middleware::from_fn(on_data_threads)),
+            None => Router::new(),
+        };
+        drop(entered);
+
+        control.block_on(async {
+            let site = Site {
+                routes: data_routes.merge((self.control)().map_err(io::Error::other)?),
+                https: self.https,
+                authenticator,
+            };
+            let listener = TcpListener::from_std(self.listener)?;
+            started();
+            accept_connections(listener, site, DataThreads::new(data.handle().clone())).await
+        })
+    }
+}
+
+/// One per CPU, up to a limit that leaves most of a large host to the node's shards.
+pub(crate) fn data_thread_count() -> usize {
+    Cores.parallelism().clamp(2, 8)
+}
+
+fn data_runtime(name: &str) -> io::Result<Runtime> {
+    Builder::new_multi_thread()
+        .worker_threads(data_thread_count())
+        .thread_name(name)
+        .enable_all()
+        .build()
 }
 
 /// Spawns a task for each connection.
-pub(crate) async fn accept_connections<F>(
-    listener: TcpListener,
-    serve_client: impl Fn(TcpStream, Origin) -> F,
-) where
-    F: Future<Output = io::Result<()>> + Send + 'static,
-{
-    if let Err(error) = rustix::net::listen(&listener, BACKLOG) {
-        tracing::warn!("cannot raise the HTTP listener's backlog: {error}");
-    }
+async fn accept_connections(listener: TcpListener, site: Site, threads: DataThreads) -> ! {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let is_secure = site.https.is_some() || site.authenticator.is_some();
+    let pending = is_secure.then(|| PendingConnections::new(PENDING_MAX));
     loop {
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
@@ -67,43 +169,21 @@ pub(crate) async fn accept_connections<F>(
                 continue;
             }
         };
-        let local = prepare(&stream).and_then(|()| stream.local_addr());
-        let client =
-            local.map(|local| serve_client(stream, Origin::from_addresses(peer.ip(), local.ip())));
-        tokio::spawn(async move {
-            let outcome = match client {
-                Ok(client) => client.await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = outcome {
-                tracing::debug!("HTTP connection from {peer} closed: {error}");
-            }
-            drop(permit);
-        });
+        let log =
+            move |error: io::Error| tracing::debug!("HTTP connection from {peer} closed: {error}");
+        let Ok(local) = prepare(&stream)
+            .and_then(|()| stream.local_addr())
+            .map_err(log)
+        else {
+            continue;
+        };
+        let origin = Origin::from_addresses(peer.ip(), local.ip());
+        let login = pending.as_ref().map(|it| it.enter(origin.address));
+        let placement = Placement::new(threads.clone(), permit);
+        let connection = Connection::new(site.clone(), origin, Arc::clone(&placement));
+        let serving = async move { connection.run(stream, login).await.unwrap_or_else(log) };
+        tokio::spawn(placement.run(Box::pin(serving)));
     }
-}
-
-/// Answers the requests on one connection.
-pub(crate) async fn serve_requests<F>(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    client: Origin,
-    respond: impl Fn(Request) -> F,
-) -> io::Result<()>
-where
-    F: Future<Output = Result<Response, Infallible>>,
-{
-    let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(Peer(client));
-        respond(request.map(Body::new))
-    });
-    let mut server = http1::Builder::new();
-    server
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT);
-    server
-        .serve_connection(TokioIo::new(stream), service)
-        .await
-        .map_err(io::Error::other)
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {

@@ -31,7 +31,7 @@ pub struct Upload {
 }
 
 impl Upload {
-    pub fn new(headers: &HeaderMap, body: Body) -> Self {
+    pub(crate) fn new(headers: &HeaderMap, body: Body) -> Self {
         Self {
             data: body.into_data_stream(),
             expects_continue: headers.contains_key(EXPECT),

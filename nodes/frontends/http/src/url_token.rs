@@ -9,6 +9,7 @@ pub const DELEGATION: &str = "delegation";
 /// The message for a token that [`decode`] refuses.
 pub const MALFORMED: &str = "the delegation token is malformed";
 
+/// Encodes a token as text that needs no escaping in a URL.
 pub fn encode(token: &DelegationToken, kind: &str, service: &str) -> String {
     let mut bytes = Vec::new();
     put_text(&mut bytes, &token.identifier);

@@ -23,7 +23,7 @@ pub struct Options {
     pub https: bool,
     /// Whether Hadoop clients must encrypt their block transfers. WebHDFS only reports this.
     pub encrypt_data_transfer: bool,
-    /// With Kerberos on, the authenticator that is passed to [`serve_secure`](crate::serve_secure).
+    /// With Kerberos on, the server's authenticator.
     pub authenticator: Option<Arc<Authenticator>>,
 }
 

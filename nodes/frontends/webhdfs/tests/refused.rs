@@ -1,7 +1,7 @@
 //! Tests that the NameNode and DataNode servers reject unauthorized requests.
 
 use hadal_client::{ClientOptions, Identity, NamenodeAddress};
-use hadal_http::{Hosts, serve};
+use hadal_http::{Hosts, Server};
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
 use hadal_webhdfs::{Access, DataPath, Options, datanode, namenode};
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::SystemTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 const OPERATIONS: [(&str, &[&str]); 4] = [
     (
@@ -102,10 +102,9 @@ async fn rejected_requests_never_reach_a_namenode() {
         };
         let namenode_routes = namenode(options.clone(), local_namenode, DataPath::default());
         for routes in [namenode_routes.unwrap(), datanode(vec![options])] {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
-            let listener = listener.unwrap();
-            let server = listener.local_addr().unwrap();
-            tokio::spawn(serve(listener, routes));
+            let mut server = Server::bind((Ipv4Addr::LOCALHOST, 0).into(), None, None).unwrap();
+            server.data_routes(|_| Ok(routes));
+            let server = server.start("nn1").unwrap();
             let all = OPERATIONS.into_iter();
             // Skip cross-origin reads, because browsers already hide those responses from the page.
             for (method, names) in all.filter(|(method, _)| header.is_empty() || *method != "GET") {

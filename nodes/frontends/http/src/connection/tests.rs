@@ -3,8 +3,12 @@
 use super::*;
 use crate::authentication::{Authenticated, Kerberos, wall_ms};
 use crate::cookie::Session;
+use crate::data_threads::DATA_CONNECTIONS_MAX;
+use crate::server::{self, PENDING_MAX, data_thread_count};
 use axum::Extension;
-use axum::routing::get;
+use axum::routing::{MethodRouter, get};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use hadal_auth::LoginLog;
 use hadal_client::{ClientOptions, Identity};
 use hadal_hadoop::access::{Access, HadoopProtocol, Login};
@@ -15,6 +19,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 use std::net::SocketAddr;
+use std::sync::Barrier;
 use std::time::SystemTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -46,23 +51,32 @@ async fn user_name(Extension(login): Extension<Authenticated>) -> String {
     login.user.name
 }
 
+async fn read_response(mut stream: TlsStream<TcpStream>) -> (u16, String) {
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head[9..12].parse().unwrap(), body.into())
+}
+
 impl Server {
-    async fn start(role: Role, open_metrics: bool) -> Self {
+    fn start(role: Role, open_metrics: bool) -> Self {
+        Self::with_data(role, open_metrics, get(user_name))
+    }
+
+    fn with_data(role: Role, open_metrics: bool, data: MethodRouter) -> Self {
         let (ca, _) = ClusterCa::generate("test", Validity::days(1)).unwrap();
         let identity = issue(&ca, role, "127.0.0.1");
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
         let (tx, refusals) = mpsc::channel(100);
-        let authenticator = Authenticator::new(Kerberos {
+        let kerberos = Kerberos {
             acceptor: None,
             log: LoginLog::with_audit(move |login| drop(tx.try_send(login.cause.to_string()))),
             identity: identity.clone(),
             access: Access::default(),
-            nameservices: vec![("test".into(), ClientOptions::new([("nn1", address)]))],
+            nameservices: vec![("test".into(), ClientOptions::new([("nn1", any_port)]))],
             https: true,
             open_metrics,
-        })
-        .unwrap();
+        };
         let routes = Router::new()
             .route(
                 "/healthz",
@@ -72,17 +86,18 @@ impl Server {
             .fallback(user_name);
         let current = identity.clone();
         let https = Https::new(move || current.certified_key());
-        tokio::spawn(serve_secure(
-            listener,
-            routes,
-            Some(https),
-            Some(Arc::clone(&authenticator)),
-        ));
+        let mut server = server::Server::bind(any_port, Some(https), Some(kerberos)).unwrap();
+        let (tx, mut rx) = mpsc::channel(1);
+        server.control_routes(|| Ok(routes));
+        server.data_routes(move |authenticator| {
+            tx.try_send(authenticator.unwrap()).unwrap();
+            Ok(Router::new().route("/webhdfs/v1/f", data))
+        });
         Self {
             ca,
             identity,
-            address,
-            authenticator,
+            address: server.start("nn1").unwrap(),
+            authenticator: rx.try_recv().unwrap(),
             refusals,
         }
     }
@@ -109,13 +124,15 @@ impl Server {
 
     /// Returns the status and body of the response.
     async fn send(&self, request: &str, headers: &str) -> (u16, String) {
+        read_response(self.begin(request, headers).await).await
+    }
+
+    async fn begin(&self, request: &str, headers: &str) -> TlsStream<TcpStream> {
         let mut stream = self.connect("127.0.0.1", &TLS13).await.unwrap();
         let request = format!("{request} HTTP/1.1\r\n{headers}Connection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).await.unwrap();
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        (head[9..12].parse().unwrap(), body.into())
+        stream.flush().await.unwrap();
+        stream
     }
 
     fn cookie(&self) -> String {
@@ -133,7 +150,7 @@ impl Server {
 
 #[tokio::test]
 async fn only_health_checks_and_open_metrics_need_no_login() {
-    let mut server = Server::start(Role::Namenode, false).await;
+    let mut server = Server::start(Role::Namenode, false);
     for request in [
         "GET /",
         "GET /metrics",
@@ -159,13 +176,13 @@ async fn only_health_checks_and_open_metrics_need_no_login() {
         "/data is hung"
     );
 
-    let server = Server::start(Role::Namenode, true).await;
+    let server = Server::start(Role::Namenode, true);
     assert_eq!(server.send("GET /metrics", "").await.1, "metrics");
 }
 
 #[tokio::test]
 async fn user_name_is_ignored_and_only_webhdfs_has_proxy_users() {
-    let server = Server::start(Role::Namenode, false).await;
+    let server = Server::start(Role::Namenode, false);
     for (request, user) in [
         ("GET /webhdfs/v1/?user.name=hdfs", "ann"),
         ("GET /webhdfs/v1/?doas=bob", "bob"),
@@ -195,7 +212,7 @@ async fn bad_credentials_are_refused_without_being_quoted() {
         ("grant=SECRETAA", ""),
         ("", "Authorization: Negotiate SECRET\r\n"),
     ] {
-        let mut server = Server::start(Role::Namenode, false).await;
+        let mut server = Server::start(Role::Namenode, false);
         let (status, text) = server
             .send(&format!("GET /webhdfs/v1/?{query}"), header)
             .await;
@@ -210,7 +227,7 @@ async fn bad_credentials_are_refused_without_being_quoted() {
 
 #[tokio::test]
 async fn grant_is_bound_to_its_user_file_nameservice_and_cluster() {
-    let server = Server::start(Role::Namenode, false).await;
+    let server = Server::start(Role::Namenode, false);
     let ann = Access::default()
         .admit_authenticated(
             Origin::unknown(),
@@ -227,7 +244,7 @@ async fn grant_is_bound_to_its_user_file_nameservice_and_cluster() {
     };
     let valid = granted(&server, "test");
     assert_eq!(server.send(&valid, "").await, (200, "ann".into()));
-    let foreign = Server::start(Role::Namenode, false).await;
+    let foreign = Server::start(Role::Namenode, false);
     for request in [
         format!("{valid}&doas=hdfs"),
         valid.replace("/f?", "/g?"),
@@ -240,7 +257,7 @@ async fn grant_is_bound_to_its_user_file_nameservice_and_cluster() {
 
 #[tokio::test]
 async fn renewed_certificate_is_served_over_both_tls_versions() {
-    let server = Server::start(Role::Datanode, false).await;
+    let server = Server::start(Role::Datanode, false);
     assert!(server.connect("new.example.org", &TLS13).await.is_err());
     server
         .identity
@@ -253,13 +270,13 @@ async fn renewed_certificate_is_served_over_both_tls_versions() {
 
 #[tokio::test]
 async fn user_certificate_cannot_impersonate_a_server() {
-    let server = Server::start(Role::Admin, false).await;
+    let server = Server::start(Role::Admin, false);
     assert!(server.connect("127.0.0.1", &TLS13).await.is_err());
 }
 
 #[tokio::test]
 async fn silent_connections_make_room_for_users() {
-    let mut server = Server::start(Role::Namenode, false).await;
+    let mut server = Server::start(Role::Namenode, false);
     let mut silent = Vec::new();
     for _ in 0..4 * PENDING_MAX {
         silent.push(TcpStream::connect(server.address).await.unwrap());
@@ -267,4 +284,53 @@ async fn silent_connections_make_room_for_users() {
     assert_eq!(server.send("GET /", &server.cookie()).await.0, 200);
     assert_eq!(silent[0].read(&mut [0]).await.unwrap(), 0);
     assert!(server.refusals.recv().await.unwrap().contains("too many"));
+}
+
+#[tokio::test]
+async fn health_check_is_answered_while_data_threads_are_blocked_and_full() {
+    let threads = data_thread_count();
+    let release = Arc::new(Barrier::new(threads + 1));
+    let barrier = Arc::clone(&release);
+    let (tx, mut blocked) = mpsc::channel(1);
+    let block_thread = move || async move {
+        if tx.try_send(()).is_ok() {
+            barrier.wait();
+        }
+    };
+    let server = Server::with_data(Role::Datanode, false, get(block_thread));
+    let cookie = server.cookie();
+    let mut responses = FuturesUnordered::new();
+    // Fill the threads, then the remaining connections and the queue, and then send one more.
+    for sent in 0..=2 * DATA_CONNECTIONS_MAX {
+        responses.push(read_response(
+            server.begin("GET /webhdfs/v1/f", &cookie).await,
+        ));
+        if sent < threads {
+            blocked.recv().await.unwrap();
+        }
+    }
+    let (_, refusal) = responses.next().await.unwrap();
+    assert!(refusal.contains("RetriableException"), "{refusal}");
+
+    assert_eq!(
+        server.send("GET /healthz", &cookie).await.1,
+        "/data is hung"
+    );
+
+    drop(blocked);
+    release.wait();
+    assert!(responses.all(async |(status, _)| status == 200).await);
+}
+
+#[tokio::test]
+async fn connection_carries_large_bodies_and_further_requests_after_it_moves() {
+    let echo = get(async |body: String| body.repeat(8));
+    let server = Server::with_data(Role::Datanode, false, echo);
+    let (cookie, length) = (server.cookie(), 1 << 20);
+    let body = "#".repeat(length);
+    let both = format!(
+        "GET /webhdfs/v1/f HTTP/1.1\r\n{cookie}Content-Length: {length}\r\n\r\n{body}GET /metrics"
+    );
+    let (_, text) = server.send(&both, &cookie).await;
+    assert!(text.starts_with(&body.repeat(8)) && text.ends_with("metrics"));
 }
