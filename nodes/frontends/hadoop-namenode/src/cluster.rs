@@ -1,4 +1,4 @@
-//! Cluster-wide queries and administrative commands.
+//! Cluster-wide queries, including those of `DFSInotifyEventInputStream`, and administration.
 
 use crate::answer::{CallResult, Failure, parts, response};
 use crate::rpc_call::RpcCall;
@@ -6,14 +6,14 @@ use hadal_env::Sockets;
 use hadal_hadoop::client::{
     CorruptFileBlocksProto, DatanodeReportType, DatanodeStorageReportProto, FlagProto,
     GetDatanodeReportRequestProto, GetDatanodeReportResponseProto,
-    GetDatanodeStorageReportResponseProto, GetFsEcBlockGroupStatsResponseProto,
-    GetFsReplicatedBlockStatsResponseProto, GetFsStatsResponseProto,
-    GetServerDefaultsResponseProto, HaServiceState, HaServiceStateResponseProto,
-    ListCorruptFileBlocksRequestProto, ListCorruptFileBlocksResponseProto,
-    ListOpenFilesRequestProto, ListOpenFilesResponseProto, NumberProto, OpenFileProto,
-    OpenFilesType, RollingUpgradeAction, RollingUpgradeInfoProto, RollingUpgradeRequestProto,
-    RollingUpgradeResponseProto, RollingUpgradeStatusProto, SafeModeAction,
-    SetBalancerBandwidthRequestProto, SetSafeModeRequestProto, TextProto,
+    GetDatanodeStorageReportResponseProto, GetEditsFromTxidResponseProto,
+    GetFsEcBlockGroupStatsResponseProto, GetFsReplicatedBlockStatsResponseProto,
+    GetFsStatsResponseProto, GetServerDefaultsResponseProto, HaServiceState,
+    HaServiceStateResponseProto, ListCorruptFileBlocksRequestProto,
+    ListCorruptFileBlocksResponseProto, ListOpenFilesRequestProto, ListOpenFilesResponseProto,
+    NumberProto, OpenFileProto, OpenFilesType, RollingUpgradeAction, RollingUpgradeInfoProto,
+    RollingUpgradeRequestProto, RollingUpgradeResponseProto, RollingUpgradeStatusProto,
+    SafeModeAction, SetBalancerBandwidthRequestProto, SetSafeModeRequestProto, TextProto,
 };
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::{
@@ -24,7 +24,7 @@ use hadal_proto::admin::{self, DatanodeState, DatanodeStatus};
 use hadal_proto::client::{FsStats, ReplicaTarget, Request, Response};
 use hadal_proto::datanode::StorageReport;
 use hadal_proto::upgrade::UpgradeAction;
-use hadal_types::{HaState, InodeId, StorageUuid};
+use hadal_types::{HaState, InodeId, StorageUuid, TxId};
 
 pub(crate) fn ha_state(state: HaState) -> HaServiceState {
     match state {
@@ -303,6 +303,21 @@ impl<E: Sockets> RpcCall<'_, E> {
         };
         self.admin_command(admin::Request::SetBalancerBandwidth { bytes_per_s })
             .await
+    }
+
+    pub(crate) async fn get_current_edit_log_txid(&self) -> CallResult {
+        let answer = self.forward(Request::GetCurrentTxid).await?;
+        let value = parts!(answer, Response::CurrentTxid { txid } => txid.0);
+        response(&NumberProto { value })
+    }
+
+    pub(crate) async fn get_edits_from_txid(&self) -> CallResult {
+        let NumberProto { value } = self.request()?;
+        // The txid is signed, and a negative one lies before the start of the journal.
+        let from = TxId((value as i64).max(0).unsigned_abs());
+        let answer = self.forward(Request::GetEvents { from }).await?;
+        let page = parts!(answer, Response::Events { page } => page);
+        response(&GetEditsFromTxidResponseProto::new(from, page)?)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::buffers::Buffers;
 use crate::connection::{ClientError, HANDSHAKE_MS, read_more};
-use crate::delegation::ValidToken;
+use crate::credentials::ValidToken;
 use crate::front_end::{Admission, FrontEnd, Slot};
 use crate::options::Kerberos;
 use crate::rpc_call::{Session, unnumbered_call};

@@ -88,7 +88,7 @@ protocols! {
             "getEnclosingRoot" => call.get_enclosing_root().await,
             "setQuota" => call.set_quota().await,
             "getStoragePolicy" => call.get_storage_policy().await,
-            "getStoragePolicies" => crate::storage_policy::list(),
+            "getStoragePolicies" => crate::attributes::storage_policies(),
             "setStoragePolicy" => call.set_storage_policy().await,
             "unsetStoragePolicy" => call.on_path(|path| Request::UnsetStoragePolicy { path }).await,
             "satisfyStoragePolicy" => call.on_path(|path| Request::SatisfyStoragePolicy { path }).await,

@@ -1,7 +1,7 @@
 //! Forwards a Hadoop client's call to the NameNode as a native request.
 
 use crate::answer::{CallResult, Failure, parts, response};
-use crate::delegation::ValidToken;
+use crate::credentials::ValidToken;
 use crate::front_end::FrontEnd;
 use crate::methods;
 use hadal_env::Sockets;
