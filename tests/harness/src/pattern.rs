@@ -1,5 +1,7 @@
 //! File content that can be verified without keeping a copy.
 
+use test_support::Rng;
+
 /// Deterministic file content, computed from a seed and the offset. A writer and a reader in
 /// different processes only need to share the seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,11 +18,8 @@ impl Pattern {
         let mut bytes = Vec::with_capacity(skip + length + 8);
         let mut word = position / 8;
         while bytes.len() < skip + length {
-            // Hash the word index with splitmix64.
-            let mut mixed = (word ^ self.0.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            bytes.extend((mixed ^ (mixed >> 31)).to_le_bytes());
+            let mut rng = Rng::new(word ^ self.0.rotate_left(32));
+            bytes.extend(rng.next_u64().to_le_bytes());
             word += 1;
         }
         bytes.truncate(skip + length);

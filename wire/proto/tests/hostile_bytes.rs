@@ -8,34 +8,23 @@ use hadal_proto::{
     qjournal, transfer,
 };
 use hadal_types::FormatVersion;
+use test_support::Rng;
 
 /// The version under test. The newest version is a superset of all older ones.
 const VERSION: FormatVersion = FormatVersion::NEWEST;
 
-/// A small seeded generator, so that every run uses the same inputs.
-struct Rng(u64);
-
-impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    /// Generates bytes that are more likely than uniform noise to be a valid message: mostly zeros
-    /// and small numbers, with the occasional arbitrary byte.
-    fn bytes(&mut self) -> Vec<u8> {
-        let length = self.next() % 200;
-        (0..length)
-            .map(|_| match self.next() % 8 {
-                0..=3 => 0,
-                4 | 5 => (self.next() % 4) as u8,
-                6 => (self.next() % 40) as u8,
-                _ => self.next() as u8,
-            })
-            .collect()
-    }
+/// Generates bytes that are more likely than uniform noise to be a valid message: mostly zeros
+/// and small numbers, with the occasional arbitrary byte.
+fn plausible_bytes(rng: &mut Rng) -> Vec<u8> {
+    let length = rng.below(200);
+    (0..length)
+        .map(|_| match rng.below(8) {
+            0..=3 => 0,
+            4 | 5 => rng.below(4) as u8,
+            6 => rng.below(40) as u8,
+            _ => rng.next_u64() as u8,
+        })
+        .collect()
 }
 
 /// Tries to decode a value from the start of `bytes`, and checks that it re-encodes to the same
@@ -55,8 +44,8 @@ fn try_decode<T: Wire + PartialEq + std::fmt::Debug>(bytes: &Bytes) -> Option<T>
 
 /// Decodes `count` random inputs and returns how many were valid.
 fn fuzz<T: Wire + PartialEq + std::fmt::Debug>(seed: u64, count: u32) -> u32 {
-    let mut rng = Rng(seed);
-    let inputs = (0..count).map(|_| Bytes::from(rng.bytes()));
+    let mut rng = Rng::new(seed);
+    let inputs = (0..count).map(|_| Bytes::from(plausible_bytes(&mut rng)));
     let decoded = inputs.filter_map(|bytes| try_decode::<T>(&bytes));
     decoded.count() as u32
 }
@@ -67,15 +56,15 @@ const WITH_ADDRESSES: [&str; 3] = ["Register", "ReplaceBlock", "TriggerBlockRepo
 /// Decodes random values of every variant. Then corrupts each value's encoding by flipping every
 /// bit in turn, and by truncating it at every length.
 fn fuzz_variants<T: Wire + PartialEq + std::fmt::Debug>(variants: &[(u8, &str)]) {
-    let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Rng::new(1);
     for (tag, name) in variants {
         let mut decoded = 0;
         for _ in 0..200_000 {
             let mut bytes = vec![*tag];
-            bytes.extend(rng.bytes());
+            bytes.extend(plausible_bytes(&mut rng));
             // Pad with mostly zeros. Long messages need many valid bytes, and zero is the byte most
             // likely to be valid.
-            bytes.extend((0..rng.next() % 300).map(|_| match rng.next() % 32 {
+            bytes.extend((0..rng.below(300)).map(|_| match rng.below(32) {
                 0 => 1,
                 _ => 0,
             }));
@@ -150,7 +139,7 @@ macro_rules! hostile {
     ($($name:ident: $ty:ty),* $(,)?) => {$(
         #[test]
         fn $name() {
-            let decoded = fuzz::<$ty>(0x9e37_79b9_7f4a_7c15, 400_000);
+            let decoded = fuzz::<$ty>(1, 400_000);
             assert!(decoded > 20, "only {decoded} inputs decoded; the generator does not cover this type");
         }
     )*};
@@ -191,10 +180,10 @@ hostile! {
 /// batch.
 #[test]
 fn records_stay_within_their_batch() {
-    let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
+    let mut rng = Rng::new(1);
     let mut decoded_count = 0;
     for _ in 0..60_000 {
-        let bytes = Bytes::from(rng.bytes());
+        let bytes = Bytes::from(plausible_bytes(&mut rng));
         let mut remaining = bytes.len();
         let mut records = qjournal::Records::new(bytes);
         while let Some(Ok(_)) = records.next() {

@@ -499,13 +499,8 @@ mod tests {
 
     impl TestCluster {
         fn new(seed: u64, nodes: u64, filled: u64, blocks: u64) -> Self {
-            let mut state = seed;
-            let mut random = |bound: u64| {
-                state = state
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1);
-                (state >> 33) % bound
-            };
+            let mut rng = test_support::Rng::new(seed);
+            let mut random = |bound| rng.below(bound);
             let mut cluster = Self {
                 nodes: (0..nodes)
                     .map(|node| NodeUsage {

@@ -492,14 +492,12 @@ mod tests {
     /// Random bytes are either rejected or decode to a cursor that encodes back to the same bytes.
     #[test]
     fn cursor_encoding_is_canonical() {
-        let mut random = 88_172_645_463_325_252u64;
+        let mut rng = test_support::Rng::new(1);
         let mut read = 0;
         for round in 0..20_000 {
             let mut bytes = alloc::vec::Vec::new();
             while bytes.len() < round % 24 {
-                random ^= random << 13;
-                random ^= random >> 7;
-                random ^= random << 17;
+                let random = rng.next_u64();
                 bytes.push(if random.is_multiple_of(3) {
                     random as u8
                 } else {

@@ -281,16 +281,16 @@ mod tests {
     fn matches_btree_map_and_clones_are_snapshots() {
         let mut model = BTreeMap::new();
         let mut radix: Radix<Sparse<u64>> = Radix::default();
-        let mut seed = 7u64;
+        let mut rng = hadal_types::Random::new(7);
         let mut views = Vec::new();
         for round in 0..20_000u64 {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let id = match seed >> 60 {
-                0..8 => (seed >> 20) % 5_000,
-                8..15 => (seed >> 20) % (1 << 30),
-                _ => (seed >> 20) % (1 << 40),
+            let bits = rng.next_u64();
+            let id = match bits >> 60 {
+                0..8 => (bits >> 20) % 5_000,
+                8..15 => (bits >> 20) % (1 << 30),
+                _ => (bits >> 20) % (1 << 40),
             };
-            if seed >> 33 & 3 == 0 {
+            if bits >> 33 & 3 == 0 {
                 assert_eq!(radix.remove(id), model.remove(&id));
             } else {
                 assert_eq!(radix.insert(id, round), model.insert(id, round));

@@ -32,7 +32,7 @@ const MARKS_MAX: u64 = 3_000;
 #[derive(Clone)]
 struct Machine {
     start: Instant,
-    random: Rc<RefCell<harness::Random>>,
+    random: Rc<RefCell<harness::Rng>>,
 }
 
 impl Clock for Machine {
@@ -53,7 +53,7 @@ impl Clock for Machine {
 
 impl Random for Machine {
     fn random_u64(&self) -> u64 {
-        self.random.borrow_mut().number()
+        self.random.borrow_mut().next_u64()
     }
 }
 
@@ -154,7 +154,7 @@ fn contending_clients_never_lose_or_mix_up_data() {
     let client = TestClient::new(&cluster);
     let machine = Machine {
         start: Instant::now(),
-        random: Rc::default(),
+        random: Rc::new(harness::Rng::fresh().into()),
     };
     let soft_limit_ms =
         u64::try_from(SOFT_LIMIT.as_millis()).expect("the soft limit fits in a u64");

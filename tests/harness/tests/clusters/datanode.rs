@@ -1,6 +1,6 @@
 //! Tests for DataNode crashes and replica corruption.
 
-use harness::{Random, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ fn find(cluster: &TestCluster, id: &str, block: u64, pattern: &[u8]) -> Option<(
 fn blocks_survive_datanode_crashes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
-    let mut random = Random::default();
+    let mut random = Rng::fresh();
     let contents = [100, 70_000, 3_000_000].map(|length| random.bytes(length));
     for (n, content) in contents.iter().enumerate() {
         cluster.write_local(&format!("f{n}"), content);
@@ -64,7 +64,7 @@ fn corrupt_replicas_are_found_by_readers_and_replaced() {
 pub(crate) fn assert_reads_repair_corruption(read: impl Fn(&TestCluster, &str) -> Vec<u8>) {
     let _turn = take_turn();
     let cluster = TestCluster::start(4);
-    let mut random = Random::default();
+    let mut random = Rng::fresh();
     // Each entry has a name, a size and the number of replicas to corrupt. Some sizes are large
     // enough for a replica to get its own file, and some are not.
     let plan = [

@@ -1,7 +1,7 @@
 //! Tests how nodes handle a full disk, by putting their directories on small in-memory file
 //! systems. Mounting these requires root, so for other users the tests are skipped.
 
-use harness::{Random, SmallDisk, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, SmallDisk, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::collections::HashSet;
 
 /// Enough edits to overflow the space that the journal has already preallocated.
@@ -16,7 +16,7 @@ fn get_onto_a_full_disk_is_an_error() {
     }
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let content = Random::default().bytes(3_000_000);
+    let content = Rng::fresh().bytes(3_000_000);
     cluster.write_local("three", &content);
     cluster.dfs(&["-put", "three", "/three"]).ok();
     let disk = SmallDisk::at(&cluster.local("small"), 1);
@@ -42,7 +42,7 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     }
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let mut random = Random::default();
+    let mut random = Rng::fresh();
     let (existing, additional) = (random.bytes(1_000_000), random.bytes(4_000_000));
     cluster.write_local("kept", &existing);
     cluster.write_local("more", &additional);

@@ -1,7 +1,7 @@
 //! Tests that a long write survives node failures.
 
 use hadal_client::{CreateOptions, Dfs};
-use harness::{Random, Roles, TestClient, TestCluster, take_turn};
+use harness::{Rng, Roles, TestClient, TestCluster, take_turn};
 use nix::sys::signal::Signal;
 
 const MIB: usize = 1 << 20;
@@ -58,7 +58,7 @@ fn write_through_failure(with_datanode: bool) {
     let client = TestClient::new(&cluster);
     let roles = Roles::new(&cluster, &client);
     let (active, _) = roles.settled();
-    let random = Random::default().bytes(MIB);
+    let random = Rng::fresh().bytes(MIB);
     let dfs = client.dfs();
     let kill_nodes = || {
         cluster.signal(&active, Signal::SIGKILL);

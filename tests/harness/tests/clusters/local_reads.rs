@@ -1,6 +1,6 @@
 //! Tests short-circuit reads, in which a client on a DataNode's host reads replica files directly.
 
-use harness::{Random, TestClient, TestCluster, take_turn};
+use harness::{Rng, TestClient, TestCluster, take_turn};
 
 /// Sequential and positional short-circuit reads return the correct bytes, including the final
 /// partial chunk. Small files are read over the network, as are all files if the client disables
@@ -11,7 +11,7 @@ fn local_readers_read_replica_files_directly() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     // This size covers several chunk groups and ends with a partial chunk.
-    let content = Random::default().bytes(5_000_321);
+    let content = Rng::fresh().bytes(5_000_321);
     cluster.write_local("large", &content);
     cluster.write_local("small", &content[..50_000]);
     for name in ["large", "small"] {

@@ -1,13 +1,13 @@
 //! Tests a client that has many files open at once. The streams share one connection per DataNode.
 
-use harness::{Random, TestCluster, take_turn};
+use harness::{Rng, TestCluster, take_turn};
 
 /// With three DataNodes, the pipelines also share the connections between DataNodes, in every
 /// direction.
 #[test]
 fn many_concurrent_uploads_and_downloads_succeed() {
     let _turn = take_turn();
-    let content = Random::default().bytes(2 << 20);
+    let content = Rng::fresh().bytes(2 << 20);
     for datanodes in [1, 3] {
         let cluster = TestCluster::start(datanodes);
         std::fs::create_dir(cluster.local("up")).unwrap();

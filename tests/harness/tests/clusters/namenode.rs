@@ -1,6 +1,6 @@
 //! Repeatedly kills the NameNode with SIGKILL while clients are writing.
 
-use harness::{Random, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -101,7 +101,7 @@ fn acknowledged_operations_survive_sigkill() {
         text.parse().expect("HADAL_KILLS must be a number")
     });
     let cluster = TestCluster::start(3);
-    let mut random = Random::default();
+    let mut random = Rng::fresh();
     let acknowledged = Acknowledged::default();
     let stop = AtomicBool::new(false);
     for home in ["/a", "/b"] {

@@ -1,7 +1,7 @@
 //! Tests operator commands against a single cluster, including salvaging a file whose middle block
 //! is corrupt.
 
-use harness::{Random, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -17,7 +17,7 @@ fn try_run(cluster: &TestCluster, args: &[&str]) -> (i32, String) {
 fn corrupt_file_is_detected_and_salvaged() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 1);
-    let content = Random::default().bytes(2 * MIB + 300_000);
+    let content = Rng::fresh().bytes(2 * MIB + 300_000);
     cluster.write_local("f", &content);
     let size = ["-D", "dfs.blocksize=1048576"];
     cluster

@@ -1,7 +1,7 @@
 //! Emulates containers and old kernels with seccomp filters.
 
 use crate::console::expect;
-use harness::{Random, TestCluster, run, take_turn, without_settings};
+use harness::{Rng, TestCluster, run, take_turn, without_settings};
 use nix::libc::{self, EINVAL, ENOMEM, ENOPROTOOPT, ENOSYS, EOPNOTSUPP, EPERM};
 use seccompiler::SeccompCmpOp::{self, Eq, Ge, Gt, MaskedEq};
 use seccompiler::{
@@ -105,7 +105,7 @@ pub(crate) fn on_linux_4_18(commands: impl FnOnce() + Send) {
 #[test]
 fn demo_passes_on_linux_4_18() {
     let _turn = take_turn();
-    let (tree, mut random) = (tempfile::tempdir().unwrap(), Random::default());
+    let (tree, mut random) = (tempfile::tempdir().unwrap(), Rng::fresh());
     for number in 0..100 {
         std::fs::write(
             tree.path().join(number.to_string()),

@@ -3,7 +3,7 @@
 use hadal_env::{Conn, Expect, Net};
 use hadal_types::Role;
 use harness::{
-    FrozenThread, Load, Random, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES,
+    FrozenThread, Load, Rng, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES,
     eventually, take_turn,
 };
 use nix::sys::signal::{Signal, kill};
@@ -34,7 +34,7 @@ fn datanode_can_restart_with_a_different_shard_count() {
     let client = TestClient::new(&cluster);
     let short_circuit_dfs = client.dfs();
     let network_dfs = client.dfs_with(|_| true, |options| options.local_reads = false);
-    let mut random = Random::default();
+    let mut random = Rng::fresh();
     let mut files: Vec<(String, Vec<u8>)> = Vec::new();
     for (round, shards) in [3, 1, 4, 2].into_iter().enumerate() {
         let before = files.len();

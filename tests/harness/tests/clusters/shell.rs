@@ -1,7 +1,7 @@
 //! Tests that `hadal dfs` matches the messages and exit codes of Hadoop's FsShell on a real
 //! cluster.
 
-use harness::{Output, Random, TestCluster, hadal, run, take_turn};
+use harness::{Output, Rng, TestCluster, hadal, run, take_turn};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
@@ -31,7 +31,7 @@ fn listing(output: Output) -> Vec<String> {
 fn basic_file_commands_work() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
-    let content = Random::default().bytes(3_000_000);
+    let content = Rng::fresh().bytes(3_000_000);
     cluster.write_local("three", &content);
     cluster.write_local("hello", "hello\n");
     assert_eq!(cluster.dfs(&["-ls", "/"]).ok().stdout, "");

@@ -1,7 +1,7 @@
 //! Tests `hadal dfs` commands that race on the same paths or are interrupted by signals. Files must
 //! never be mixed up, lost or left behind.
 
-use harness::{Random, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::{Read, Write};
@@ -127,7 +127,7 @@ fn run_concurrently(cluster: &TestCluster, one: &[&str], other: &[&str]) -> [i32
 }
 
 fn concurrent_copies_do_not_interleave(cluster: &TestCluster) {
-    let mut random = Random::default();
+    let mut random = Rng::fresh();
     let contents = [(); 2].map(|()| random.bytes(1_500_000));
     cluster.dfs(&["-mkdir", "/copies"]).ok();
     for (name, content) in ["a", "b"].iter().zip(&contents) {

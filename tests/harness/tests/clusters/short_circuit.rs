@@ -11,7 +11,7 @@ use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockOpResponseProto, DataChecksum, Operation, Status, put_operation,
     take_message,
 };
-use harness::{Random, TestClient, TestCluster, eventually, take_turn};
+use harness::{Rng, TestClient, TestCluster, eventually, take_turn};
 use prost::Message;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use std::fs::File;
@@ -130,7 +130,7 @@ fn content_of(file: &File) -> Vec<u8> {
 fn token_grants_read_only_access_to_one_block() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let (mut socket, mut random) = (Socket::to(&cluster), Random::default());
+    let (mut socket, mut random) = (Socket::to(&cluster), Rng::fresh());
     let mut segment_socket = Socket::to(&cluster);
     let slot = Some((segment_socket.segment().0, 0));
     let mut open_files = Vec::new();
@@ -175,11 +175,8 @@ fn token_grants_read_only_access_to_one_block() {
 fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let (mut socket, mut segment_socket, mut random) = (
-        Socket::to(&cluster),
-        Socket::to(&cluster),
-        Random::default(),
-    );
+    let (mut socket, mut segment_socket, mut random) =
+        (Socket::to(&cluster), Socket::to(&cluster), Rng::fresh());
     let (segment, slots) = segment_socket.segment();
     cluster.write_local("more", "more");
     let mut slot = 0;
@@ -218,7 +215,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
 fn reader_without_shared_memory_never_sees_stale_data() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
-    let (mut socket, content) = (Socket::to(&cluster), Random::default().bytes(50_001));
+    let (mut socket, content) = (Socket::to(&cluster), Rng::fresh().bytes(50_001));
     let block = put(&cluster, "f", &content);
     let [data, checksums] = socket.open(&block, None).unwrap();
     let [closed_data, closed_checksums] = socket.open(&block, None).unwrap();

@@ -13,6 +13,7 @@ use hadal_types::{
     ReplicaState, digest_leaf, mix,
 };
 use std::collections::BTreeMap;
+use test_support::Rng;
 
 const RACK: &str = "/default-rack";
 const DNS: usize = 3;
@@ -131,21 +132,6 @@ pub(crate) fn digest(w: &mut World, dn: usize, disk: &Disk) -> Cost {
     }
 }
 
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn below(&mut self, n: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) as usize % n
-    }
-
-    pub(crate) fn one_in(&mut self, n: usize) -> bool {
-        self.below(n) == 0
-    }
-}
-
 /// Dumps all observable state of the block map, except the order in which replicas arrived.
 pub(crate) fn map(w: &mut World, blocks: u64) -> Vec<String> {
     let mut all = Vec::new();
@@ -178,7 +164,7 @@ struct NamenodePair {
     /// The first world receives digest reports, and the second receives full reports.
     worlds: [World; 2],
     disks: Vec<Disk>,
-    random: Random,
+    random: Rng,
     blocks: Vec<Block>,
     epoch: u64,
     /// Edits that the NameNodes have not applied yet.
@@ -208,7 +194,7 @@ impl NamenodePair {
         Self {
             worlds: [world(), world()],
             disks: vec![Disk::new(); DNS],
-            random: Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
+            random: Rng::new(seed),
             blocks: Vec::new(),
             epoch: EPOCH.0,
             pending_edits: Vec::new(),
@@ -221,7 +207,7 @@ impl NamenodePair {
 
     fn edit(&mut self, edit: Edit) {
         self.pending_edits.push(edit);
-        if self.random.one_in(4) {
+        if self.random.chance(1, 4) {
             return;
         }
         for edit in std::mem::take(&mut self.pending_edits) {
@@ -252,31 +238,31 @@ impl NamenodePair {
 
     fn maybe_report(&mut self, dn: usize, kind: ChangeKind, block: Block) {
         // Drop some changes, which the digest report must then detect.
-        if !self.random.one_in(4) {
+        if !self.random.chance(1, 4) {
             self.both(|w| w.change_now(dn, kind, block));
         }
     }
 
     fn stamp(&mut self) -> u64 {
-        self.worlds[0].stamp + self.random.below(3) as u64
+        self.worlds[0].stamp + self.random.index(3) as u64
     }
 
     fn step(&mut self) {
-        let dn = self.random.below(DNS);
-        let any = self.random.below(self.blocks.len().max(1));
+        let dn = self.random.index(DNS);
+        let any = self.random.index(self.blocks.len().max(1));
         let known = self.blocks.get(any).copied();
-        match (self.random.below(16), known) {
+        match (self.random.index(16), known) {
             (0..=2, _) | (_, None) => {
                 let stamp = self.stamp();
                 let new = block(self.blocks.len() as u64 + 1, stamp, 0);
                 self.blocks.push(new);
-                let replication = 1 + self.random.below(3) as u16;
+                let replication = 1 + self.random.index(3) as u16;
                 self.edit(Edit::Allocate(new, replication));
             }
             (3..=5, Some(it)) => {
-                let length = it.length + self.random.below(2) as u64;
+                let length = it.length + self.random.index(2) as u64;
                 let it = Block { length, ..it };
-                let state = match self.random.below(5) {
+                let state = match self.random.index(5) {
                     0 => ReplicaState::Rbw,
                     1 => ReplicaState::Rwr,
                     _ => ReplicaState::Finalized,
@@ -292,7 +278,7 @@ impl NamenodePair {
                 let it = &mut self.blocks[any];
                 it.length = 5;
                 let it = *it;
-                if self.random.one_in(2) {
+                if self.random.chance(1, 2) {
                     self.edit(Edit::Commit(it));
                 }
                 self.edit(Edit::Complete(it));
@@ -311,14 +297,14 @@ impl NamenodePair {
             (10, Some(it)) => self.edit(Edit::Remove(it.id)),
             (11, Some(it)) => {
                 self.edit(Edit::Reopen(it));
-                if self.random.one_in(2) {
+                if self.random.chance(1, 2) {
                     let stamp = self.stamp();
                     self.blocks[any].generation_stamp.0 = stamp;
                     self.edit(Edit::Update(self.blocks[any]));
                 }
             }
             (12, Some(it)) => {
-                let wanted = 1 + self.random.below(3) as u16;
+                let wanted = 1 + self.random.index(3) as u16;
                 self.edit(Edit::Replication(it.id, wanted));
             }
             (13, Some(it)) => {
@@ -333,9 +319,9 @@ impl NamenodePair {
                 });
             }
             (14, _) => {
-                if self.random.one_in(3) {
+                if self.random.chance(1, 3) {
                     self.epoch += 1;
-                    let (active, epoch) = (self.random.one_in(2), Epoch(self.epoch));
+                    let (active, epoch) = (self.random.chance(1, 2), Epoch(self.epoch));
                     self.both(|w| {
                         if active {
                             w.m.become_active(w.now, epoch);
@@ -403,7 +389,7 @@ fn digest_and_full_reports_agree_after_random_events() {
             for _ in 0..20 {
                 pair.step();
             }
-            let dn = pair.random.below(DNS);
+            let dn = pair.random.index(DNS);
             let cost = pair.report(dn);
             if cost.rounds == ["Root"] {
                 matched += 1;

@@ -487,11 +487,8 @@ fn removing_a_block_during_transfer_frees_its_source() {
 
 #[test]
 fn counters_agree_with_a_recount_after_random_events() {
-    let mut seed = 7u64;
-    let mut random = |bound: u64| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (seed >> 33) % bound
-    };
+    let mut rng = test_support::Rng::new(7);
+    let mut random = |bound| rng.below(bound);
     for run in 0..15 {
         let mut w = World::active(config(), &["/a", "/a", "/b", "/b", "/c"]);
         let mut epoch = 3;

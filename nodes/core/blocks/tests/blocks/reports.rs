@@ -470,11 +470,8 @@ fn queued_deletion_is_replayed_in_order() {
 #[test]
 fn random_reports_match_a_model() {
     // For any mix of full and incremental reports, the map matches what the DataNodes have.
-    let mut seed = 1u64;
-    let mut random = |bound: u64| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (seed >> 33) % bound
-    };
+    let mut rng = test_support::Rng::new(1);
+    let mut random = |bound| rng.below(bound);
     for _ in 0..20 {
         let mut w = World::active(config(), &[RACK; 5]);
         let blocks: Vec<Block> = (0..300).map(|n| w.create(200, n)).collect();

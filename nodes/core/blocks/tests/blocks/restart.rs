@@ -1,11 +1,12 @@
 //! Tests for NameNode restarts. Locations loaded from an image are not used until the storage's
 //! digest confirms them. Confirmation takes one small call per storage.
 
-use crate::digest::{Disk, Random, digest, map};
+use crate::digest::{Disk, digest, map};
 use crate::world::{EPOCH, World, block, config};
 use hadal_blocks::{BlockConfig, BlockManager};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{Block, BlockId, DatanodeUuid, HaState, InodeId, ReplicaState, StorageUuid};
+use test_support::Rng;
 
 const RACK: &str = "/default-rack";
 
@@ -289,15 +290,15 @@ fn state_before_first_report() -> (bool, u64) {
 fn remembered_locations_and_full_reports_produce_the_same_map() {
     let mut root_only_reports = 0;
     for seed in 1..60 {
-        let mut random = Random(seed * 7_919);
-        let (old, blocks, mut disks) = stored(4, 120, 2 + random.below(3));
+        let mut random = Rng::new(seed);
+        let (old, blocks, mut disks) = stored(4, 120, 2 + random.index(3));
         let image = save_image(&old, &blocks);
         for disk in &mut disks {
-            if random.one_in(3) {
+            if random.chance(1, 3) {
                 continue;
             }
             for (found, _) in &blocks {
-                match random.below(40) {
+                match random.index(40) {
                     0 => drop(disk.remove(&found.id.0)),
                     1 => {
                         let truncated_replica = block(found.id.0, found.generation_stamp.0, 3);
@@ -316,7 +317,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
                 }
             }
         }
-        let active = random.one_in(2);
+        let active = random.chance(1, 2);
         let mut worlds = [true, false].map(|remember| {
             let mut w = load_image(&old, &image, config(), remember, active);
             // Stay in safe mode so that no replication or deletion is scheduled. Scheduling depends
@@ -325,10 +326,10 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
             w.m.enter_safe_mode(w.now);
             w
         });
-        let edits = if random.one_in(2) { 8 } else { 0 };
+        let edits = if random.chance(1, 2) { 8 } else { 0 };
         for n in 0..edits {
-            let (found, _) = blocks[random.below(blocks.len())];
-            let choice = random.below(4);
+            let (found, _) = blocks[random.index(blocks.len())];
+            let choice = random.index(4);
             for w in &mut worlds {
                 match choice {
                     0 => w.remove(&[found.id]),
@@ -350,8 +351,8 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
             for w in &mut worlds {
                 w.register(dn);
             }
-            for _ in 0..random.below(4) {
-                let (found, _) = blocks[random.below(blocks.len())];
+            for _ in 0..random.index(4) {
+                let (found, _) = blocks[random.index(blocks.len())];
                 let kind = match disk.get(&found.id.0) {
                     Some((_, ReplicaState::Finalized)) => ChangeKind::Deleted,
                     Some(_) => continue,

@@ -32,7 +32,7 @@ fn storm(world: &mut World, storms: u64) {
             4 => {
                 let peer = crate::world::names()[1 - nn].to_string();
                 if world.is_up(nn) {
-                    let force_active = world.rng.percent(50);
+                    let force_active = world.rng.chance(50, 100);
                     world.command(nn, Command::FailoverTo { peer, force_active });
                 }
             }
@@ -40,12 +40,12 @@ fn storm(world: &mut World, storms: u64) {
                 // One NameNode loses contact with a random set of JournalNodes, while the other can
                 // reach all of them.
                 for jn in 0..3 {
-                    let reachable = world.rng.percent(50);
+                    let reachable = world.rng.chance(50, 100);
                     world.set_reachable(nn, jn, reachable);
                     world.set_reachable(1 - nn, jn, true);
                 }
             }
-            6 => world.healthy[nn] = world.rng.percent(70),
+            6 => world.healthy[nn] = world.rng.chance(70, 100),
             7 if world.is_up(nn) => world.fence(nn),
             8 => {
                 let slow = [0, 0, 100, 400, 800];
@@ -64,7 +64,7 @@ fn storm(world: &mut World, storms: u64) {
             return;
         }
         for nn in 0..2 {
-            if world.rng.percent(50) {
+            if world.rng.chance(50, 100) {
                 world.start(nn);
             }
         }

@@ -107,13 +107,8 @@ fn check(page: &InodePage, model: &BTreeMap<u32, Model>) {
 fn page_matches_model_under_random_operations() {
     let mut page = InodePage::default();
     let mut model: BTreeMap<u32, Model> = BTreeMap::new();
-    let mut seed = 3u64;
-    let mut random_below = |bound: u64| {
-        seed = seed
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33) % bound
-    };
+    let mut rng = hadal_types::Random::new(3);
+    let mut random_below = |bound: u64| rng.next_u64() % bound;
     let mut views: Vec<(InodePage, BTreeMap<u32, Model>)> = Vec::new();
     for round in 0..20_000u64 {
         let slot = random_below(64) as u32;

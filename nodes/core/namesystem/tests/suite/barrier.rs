@@ -1,11 +1,12 @@
 //! Tests for the commit barrier, which holds a reply until every edit it could have observed is on
 //! a majority of JournalNodes.
 
-use crate::support::{Rng, World, create, delete, info, mkdirs, random_call, root};
+use crate::support::{World, create, delete, info, mkdirs, random_call, root};
 use hadal_namesystem::{Answer, Event, Output};
 use hadal_proto::client::{ClientCall, Request, Response};
 use hadal_proto::{FaultClass, admin};
 use hadal_types::{CallId, ClientId, HaState, TxId};
+use test_support::Rng;
 
 /// The reply to a mutation is held until its edit commits. So are the replies to later reads and
 /// failed calls. The reply to an earlier read is not held.
@@ -61,14 +62,14 @@ fn replies_never_overtake_the_journal_under_random_load() {
         let mut sent = 0;
         let mut answered = 0;
         for call in 1..600 {
-            let request = if rng.chance(40) {
+            let request = if rng.chance(40, 100) {
                 info("/a/b")
             } else {
                 random_call(&mut rng)
             };
             world.send(&root(), 1 + u128::from(rng.below(3)), call, request);
             sent += 1;
-            if rng.chance(20) {
+            if rng.chance(20, 100) {
                 let (committed, applied) = (world.ns.committed().0, world.ns.applied().0);
                 let to = committed + rng.below(applied - committed + 1);
                 world.ns.handle_committed(TxId(to));

@@ -4,9 +4,7 @@ use crate::datanode::{
     Node, add, append, cluster, complete, expect_block, report_received, truncate, with_length,
     written,
 };
-use crate::support::{
-    Rng, World, create, create_with_block, delete, mkdirs, random_call, rename, root,
-};
+use crate::support::{World, create, create_with_block, delete, mkdirs, random_call, rename, root};
 use hadal_namesystem::{Answer, ImageLoader, ImageSource, Namesystem};
 use hadal_proto::admin;
 use hadal_proto::client::{Request, Response};
@@ -14,6 +12,7 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, CallId, GenerationStamp, Tick, TxId};
 use std::collections::{BTreeMap, BTreeSet};
+use test_support::Rng;
 
 /// A NameNode creates files, deletes them recursively, steps down, and becomes active again. While
 /// it is standby, it applies the other NameNode's edits to the tree it already has in memory.
@@ -108,7 +107,7 @@ fn no_write_takes_effect_while_standby() {
                 _ => {
                     let client = 1 + u128::from(rng.below(50));
                     let path = format!("/{client}/{}", rng.below(3));
-                    let request = if rng.chance(60) {
+                    let request = if rng.chance(60, 100) {
                         mkdirs(&path)
                     } else {
                         delete(&path, true)

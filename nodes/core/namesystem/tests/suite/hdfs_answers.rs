@@ -4,7 +4,7 @@ use crate::datanode::{
     BLOCK, NO, YES, add, cluster, expect_block, locate, open_replicated, written,
 };
 use crate::support::{
-    Rng, World, config, create, delete, info, list, locations, mkdirs, reload, rename, root,
+    World, config, create, delete, info, list, locations, mkdirs, reload, rename, root,
 };
 use hadal_namesystem::{Allowed, Caller, NamesystemConfig, ProxyUser};
 use hadal_proto::client::{
@@ -12,6 +12,7 @@ use hadal_proto::client::{
     ProxiedUser, QuotaChange, Request, Response,
 };
 use hadal_proto::{FaultClass, JavaException, admin, inode_path};
+use test_support::Rng;
 
 fn bob() -> Caller {
     Caller::user("bob", &["users"])
@@ -85,11 +86,11 @@ fn extra_slashes_never_change_the_response() {
     for _ in 0..3_000 {
         let (mut path, mut with_slashes) = (String::new(), String::new());
         for _ in 0..=rng.below(4) {
-            let name = *rng.pick(&NAMES);
+            let name = *rng.one_of(&NAMES);
             path.extend(["/", name]);
-            with_slashes.extend([*rng.pick(&["/", "/", "//"]), name]);
+            with_slashes.extend([*rng.one_of(&["/", "/", "//"]), name]);
         }
-        with_slashes += *rng.pick(&["", "/", "//"]);
+        with_slashes += *rng.one_of(&["", "/", "//"]);
         // Some of these names are invalid, so ignore errors.
         world.call(mkdirs(&path)).ok();
         for request in [info, locations, |path: &str| list(path, "", 10)] {

@@ -3,14 +3,15 @@
 
 use crate::datanode::{Node, complete, expect_block, with_length};
 use crate::support::{
-    Rng, World, config, create, delete, info, list, locations, mkdirs, random_call, random_path,
-    renew, root,
+    World, config, create, delete, info, list, locations, mkdirs, random_call, random_path, renew,
+    root,
 };
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{ClientCall, LocatedBlocks, Reply, Request, Response};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{CallId, ClientId, HaState, InodeId, TxId};
+use test_support::Rng;
 
 fn alone() -> NamesystemConfig {
     NamesystemConfig {
@@ -73,7 +74,7 @@ fn reads_see_only_committed_edits() {
                 call,
                 random_call(&mut rng),
             );
-            if rng.chance(30) {
+            if rng.chance(30, 100) {
                 let (committed, applied) = (world.ns.committed().0, world.ns.applied().0);
                 let to = committed + rng.below(applied - committed + 1);
                 world.ns.handle_committed(TxId(to));
@@ -88,6 +89,8 @@ fn reads_see_only_committed_edits() {
             let digest = world.ns.view().digest();
             let mut expected = crate::support::fresh(NamesystemConfig {
                 alone: false,
+                // Otherwise, the reads below would change the reference.
+                access_time_precision_ms: 0,
                 ..alone()
             });
             for (txid, edit) in &world.journal {

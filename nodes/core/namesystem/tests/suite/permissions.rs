@@ -2,13 +2,14 @@
 //! and modes.
 
 use crate::datanode::{cluster, written};
-use crate::support::{Rng, World, delete, list, root};
+use crate::support::{World, delete, list, root};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass;
 use hadal_proto::client::{BadReplica, Request, Response};
 use hadal_proto::datanode::Action;
 use hadal_types::{DatanodeUuid, StorageUuid};
 use std::collections::BTreeMap;
+use test_support::Rng;
 
 /// An inode in the reference model.
 #[derive(Clone, Debug)]
@@ -105,7 +106,7 @@ fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
     let root_node = Node {
         owner: "hdfs".into(),
         group: "supergroup".into(),
-        mode: *rng.pick(&[0o755, 0o777, 0o1777, 0o775]),
+        mode: *rng.one_of(&[0o755, 0o777, 0o1777, 0o775]),
         dir: true,
     };
     world.ok(Request::SetPermission {
@@ -115,9 +116,9 @@ fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
     model.0.insert("/".into(), root_node);
     let mut dirs = vec!["/".to_string()];
     for at in 0..14 {
-        let parent_path = rng.pick(&dirs).clone();
+        let parent_path = rng.one_of(&dirs).clone();
         let path = format!("{}/n{at}", parent_path.trim_end_matches('/'));
-        let dir = rng.chance(60);
+        let dir = rng.chance(60, 100);
         if dir {
             world.mkdirs(&path);
             dirs.push(path.clone());
@@ -127,9 +128,9 @@ fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
         model.0.insert(
             path,
             Node {
-                owner: rng.pick(&["alice", "bob", "carol"]).to_string(),
-                group: rng.pick(&["staff", "users", "empty"]).to_string(),
-                mode: *rng.pick(&[0o755, 0o700, 0o770, 0o1777, 0o777, 0o640, 0o711, 0o007, 0]),
+                owner: rng.one_of(&["alice", "bob", "carol"]).to_string(),
+                group: rng.one_of(&["staff", "users", "empty"]).to_string(),
+                mode: *rng.one_of(&[0o755, 0o700, 0o770, 0o1777, 0o777, 0o640, 0o711, 0o007, 0]),
                 dir,
             },
         );
@@ -170,7 +171,7 @@ fn permissions_agree_with_the_reference() {
         let model = random_tree(&mut rng, &mut world);
         let paths: Vec<_> = model.0.keys().skip(1).cloned().collect();
         for _ in 0..60 {
-            let path = rng.pick(&paths).clone();
+            let path = rng.one_of(&paths).clone();
             for requester in &callers {
                 let node = &model.0[&path];
                 let search = model.search(requester, &path);
@@ -279,7 +280,7 @@ fn permissions_agree_with_the_reference() {
             }
         }
         // Deleting changes the tree, so do it last and only once per tree.
-        let (path, requester) = (rng.pick(&paths).clone(), rng.pick(&callers));
+        let (path, requester) = (rng.one_of(&paths).clone(), rng.one_of(&callers));
         let allowed = model.may_remove(requester, &path);
         let outcome = world.call_as(requester, 3, delete(&path, true));
         check(
@@ -335,18 +336,18 @@ fn removal_agrees_with_the_reference() {
         let mut world = World::new();
         let model = random_tree(&mut rng, &mut world);
         let paths: Vec<_> = model.0.keys().skip(1).cloned().collect();
-        let path = rng.pick(&paths).clone();
-        let user = *rng.pick(&["alice", "bob", "carol"]);
+        let path = rng.one_of(&paths).clone();
+        let user = *rng.one_of(&["alice", "bob", "carol"]);
         let requester = Caller::user(user, &["staff"]);
         let parent_path = parent(&path);
         let to = format!("{}/moved", parent_path.trim_end_matches('/'));
-        let (request, allowed, operation) = if rng.chance(33) {
+        let (request, allowed, operation) = if rng.chance(33, 100) {
             (
                 delete(&path, true),
                 model.may_remove(&requester, &path),
                 "delete",
             )
-        } else if rng.chance(50) {
+        } else if rng.chance(50, 100) {
             let request = Request::Rename {
                 from: path.clone(),
                 to,

@@ -2,11 +2,12 @@
 //! replay, and after loading an image.
 
 use crate::support::{
-    Rng, World, create, delete, inode_varint as id, mkdirs, random_call, reload, root,
+    World, create, delete, inode_varint as id, mkdirs, random_call, reload, root,
 };
 use hadal_namesystem::{ImageError, ImageLoader, ImageSource, NamesystemConfig, Section};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
+use test_support::Rng;
 
 /// Makes random calls from a few clients, many of which fail. Returns the number that succeeded.
 fn run_random_calls(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
@@ -15,7 +16,7 @@ fn run_random_calls(world: &mut World, rng: &mut Rng, calls: u64) -> u64 {
         let client = 1 + u128::from(rng.below(3));
         let request = random_call(rng);
         succeeded += u64::from(world.call_as(&root(), client, request).is_ok());
-        if rng.chance(2) {
+        if rng.chance(2, 100) {
             world.advance(rng.below(200_000));
         }
     }

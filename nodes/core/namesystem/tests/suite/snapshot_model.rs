@@ -7,7 +7,7 @@ use crate::datanode::{
     Node, YES, add, append, complete, expect_block, recoveries, recovery_result, truncate,
     update_pipeline, with_length,
 };
-use crate::support::{Rng, World, config, reload};
+use crate::support::{World, config, reload};
 use hadal_namesystem::{Namesystem, NamesystemConfig};
 use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Request as FromNode};
@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
+use test_support::Rng;
 
 const SEEDS: Range<u64> = 0..200;
 const STEPS: u32 = 250;
@@ -60,8 +61,7 @@ impl Driver for Cluster {
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        // The generator's low bits are correlated from one number to the next.
-        (self.rng.below(u64::MAX) >> 32) % bound
+        self.rng.below(bound)
     }
 
     fn count(&mut self, event: &'static str) {

@@ -10,30 +10,7 @@ use hadal_proto::edit::Edit;
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{CallId, ClientId, Epoch, FormatRange, InodeId, Tick, TxId};
 use std::collections::BTreeMap;
-
-/// A small, deterministic random number generator.
-pub(crate) struct Rng(u64);
-
-impl Rng {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) % bound
-    }
-
-    pub(crate) fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-
-    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        &from[self.below(from.len() as u64) as usize]
-    }
-}
+use test_support::Rng;
 
 pub(crate) fn config() -> NamesystemConfig {
     NamesystemConfig {
@@ -432,7 +409,7 @@ pub(crate) fn list(path: &str, start_after: &str, limit: u32) -> Request {
 pub(crate) fn random_path(rng: &mut Rng) -> String {
     let depth = 1 + rng.below(4);
     (0..depth)
-        .map(|_| format!("/{}", rng.pick(&["a", "b", "c", "longer-name.txt", "d"])))
+        .map(|_| format!("/{}", rng.one_of(&["a", "b", "c", "longer-name.txt", "d"])))
         .collect()
 }
 
@@ -447,21 +424,21 @@ pub(crate) fn random_call(rng: &mut Rng) -> Request {
             from: path,
             to: random_path(rng),
         },
-        8 => rename(&path, &random_path(rng), rng.chance(50)),
-        9 => delete(&path, rng.chance(60)),
+        8 => rename(&path, &random_path(rng), rng.chance(50, 100)),
+        9 => delete(&path, rng.chance(60, 100)),
         10 => Request::SetPermission {
             path,
             permission: rng.below(0o2000) as u16,
         },
         11 => Request::SetOwner {
             path,
-            owner: rng.pick(&["", "alice", "bob"]).to_string(),
-            group: rng.pick(&["", "staff", "users"]).to_string(),
+            owner: rng.one_of(&["", "alice", "bob"]).to_string(),
+            group: rng.one_of(&["", "staff", "users"]).to_string(),
         },
         12 => Request::SetTimes {
             path,
             modified_ms: Some(rng.below(1 << 40)),
-            accessed_ms: *rng.pick(&[None, Some(7)]),
+            accessed_ms: *rng.one_of(&[None, Some(7)]),
         },
         13 => Request::SetReplication {
             path,

@@ -5,7 +5,7 @@ use crate::datanode::{
     BLOCK, NO, Node, YES, append, assert_replays, cluster, complete, locate, open_replicated,
     recoveries, recovery_result, report_received, truncate, update_pipeline, written,
 };
-use crate::support::{Rng, World, delete, reload, rename, root};
+use crate::support::{World, delete, reload, rename, root};
 use hadal_namesystem::{Caller, TRUNCATE_HOLDER};
 use hadal_proto::FaultClass::{
     AccessDenied, AlreadyBeingCreated, InvalidArgument, IsDirectory, NotFound, RecoveryInProgress,
@@ -15,6 +15,7 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request as FromNode};
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, BlockId, GenerationStamp, InodeId};
+use test_support::Rng;
 
 fn is_closed(world: &mut World, path: &str) -> bool {
     world.ok(Request::IsFileClosed { path: path.into() }) == YES
@@ -368,7 +369,7 @@ fn random_appends_and_truncates_agree_with_a_model() {
         written(&mut world, &mut nodes, "/f", &[BLOCK]);
         let mut length = BLOCK;
         for _ in 0..60 {
-            if rng.chance(50) {
+            if rng.chance(50, 100) {
                 let new_length = rng.below(length + 1);
                 if world.ok(truncate("/f", new_length)) == NO {
                     assert!(!new_length.is_multiple_of(BLOCK));

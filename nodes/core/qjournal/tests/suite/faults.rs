@@ -173,23 +173,12 @@ fn nothing_is_lost_with_any_pair_of_crashes() {
     }
 }
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, n: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % n
-    }
-}
-
 /// Runs a series of writers, mixed with purges, broken connections, node restarts and power
 /// failures. Returns a hash of the run's history, for comparing runs.
 pub fn randomized(seed: u64, writers: u64, mut world: World) -> u64 {
-    let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let mut random = test_support::Rng::new(seed);
     world.catch_up = random.below(2) == 0;
-    let mut fault_rng = Random(seed.wrapping_mul(0xbf58_476d_1ce4_e5b9) | 1);
+    let mut fault_rng = random.fork();
     world.delivery = Some(Box::new(move |_: &Message, _| match fault_rng.below(60) {
         0..=2 => Delivery::Break,
         3 => Delivery::Refuse,

@@ -515,12 +515,9 @@ fn each_claim_gets_a_higher_epoch() {
         world.claim(w).unwrap();
         assert_eq!(world.writers[w].epoch(), Epoch(expected));
     }
-    let mut random = 42u64;
+    let mut rng = test_support::Rng::new(42);
     world.delivery = Some(Box::new(move |message: &Message, _| {
-        random = random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        let roll = (random >> 33) % 100;
+        let roll = rng.below(100);
         match &message.wire {
             Wire::Call(_, request) => match request.call {
                 Call::GetState if roll < 10 => Delivery::Refuse,

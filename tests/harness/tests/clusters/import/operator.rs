@@ -5,13 +5,13 @@
 //! The seed determines the operator's choices, but not the timing or the placement of replicas.
 
 use super::hosts::{DATANODES, Hosts};
-use harness::{Random, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, WAIT_LIMIT, eventually, take_turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 struct Operator {
     hosts: Hosts,
-    random: Random,
+    random: Rng,
     /// The DataNodes that have not been decommissioned.
     datanodes: Vec<&'static str>,
     /// The current contents of every file.
@@ -25,7 +25,7 @@ struct Operator {
 impl Operator {
     fn new(seed: u64) -> Self {
         println!("repeat with OPERATOR_SEEDS={seed}..{}", seed + 1);
-        let mut random = Random::with_seed(seed);
+        let mut random = Rng::new(seed);
         // Few replicas, so that every disk matters.
         let hosts = Hosts::new(|_| {
             let (first, count) = (random.below(3), 1 + random.below(4) / 3);
@@ -58,7 +58,7 @@ impl Operator {
     }
 
     fn shuffled<T>(&mut self, mut items: Vec<T>) -> Vec<T> {
-        items.sort_by_cached_key(|_| self.random.number());
+        items.sort_by_cached_key(|_| self.random.next_u64());
         items
     }
 
@@ -152,7 +152,7 @@ impl Operator {
     }
 
     fn write(&mut self) {
-        let path = format!("/file-{}", self.random.number());
+        let path = format!("/file-{}", self.random.next_u64());
         println!("write {path}");
         // Equal lengths, so that one file's replica could pass as another's.
         let bytes = self.random.bytes(1_000);

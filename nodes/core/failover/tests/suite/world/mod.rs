@@ -15,6 +15,7 @@ use hadal_failover::{
 use hadal_proto::ha;
 use hadal_types::{Epoch, HaState, Principal, Role, Tick};
 use std::collections::{BTreeMap, VecDeque};
+use test_support::Rng;
 
 pub const MS: u64 = 1_000_000;
 /// The lease duration in milliseconds. It is longer than the default because the simulated network
@@ -41,31 +42,6 @@ pub fn principal(nn: usize) -> Principal {
     Principal {
         role: Role::Namenode,
         name: names()[nn].into(),
-    }
-}
-
-/// A seeded xorshift64* generator.
-#[derive(Clone)]
-pub struct Rng(u64);
-
-impl Rng {
-    pub fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    pub fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11
-    }
-
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    pub fn percent(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
     }
 }
 
@@ -298,7 +274,7 @@ impl World {
         let mut config = controller_config(nn);
         config.starts = it.starts;
         config.automatic = self.automatic;
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         let now = it.clock.local(self.now);
         it.controller = Some(Controller::new(config, seed, now));
         self.pump(nn);
@@ -408,9 +384,9 @@ impl World {
             _ => 0,
         };
         let network = self.network;
-        let copies = 1 + u64::from(self.rng.percent(network.repeat));
+        let copies = 1 + u64::from(self.rng.chance(network.repeat, 100));
         for _ in 0..copies {
-            if self.rng.percent(network.loss) {
+            if self.rng.chance(network.loss, 100) {
                 continue;
             }
             let max_delay_ms = match self.rng.below(8) {
@@ -451,7 +427,7 @@ impl World {
                             id,
                             request,
                         });
-                    } else if self.rng.percent(50) {
+                    } else if self.rng.chance(50, 100) {
                         self.at(
                             MS,
                             Event::CallFailed {

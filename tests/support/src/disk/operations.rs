@@ -1,0 +1,317 @@
+//! The disk as the code under test sees it.
+
+use super::file_system::{Change, Inode, NameChange};
+use super::{DiskState, Fault, MemDisk, name_in};
+use crate::Rng;
+use hadal_env::{
+    ALIGN, Create, DirEntry, Disk, DiskBuf, DiskError, DiskOp, File, OpenOptions, Space,
+};
+use std::future::{pending, poll_fn};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::task::Poll;
+
+type Result<T> = std::result::Result<T, DiskError>;
+
+const EIO: i32 = 5;
+
+/// A buffer that initially contains garbage.
+pub struct MemBuf(Vec<u8>);
+
+impl AsRef<[u8]> for MemBuf {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl AsMut<[u8]> for MemBuf {
+    fn as_mut(&mut self) -> &mut [u8] {
+        &mut self.0
+    }
+}
+
+impl DiskBuf for MemBuf {}
+
+pub struct MemLock(MemDisk, PathBuf);
+
+impl Drop for MemLock {
+    fn drop(&mut self) {
+        self.0.state().locks.remove(&self.1);
+    }
+}
+
+impl DiskState {
+    /// Counts an operation, and applies the fault that hits it, if any.
+    fn begin(&mut self, op: DiskOp, path: &Path) -> io::Result<()> {
+        let now = self.operations;
+        self.operations += 1;
+        let is_due = |&(at, fault): &(u64, Fault)| at == now || (at < now && fault == Fault::Crash);
+        let fault = self.fault.filter(is_due).map(|(_, fault)| fault);
+        self.is_halted = fault == Some(Fault::Halt);
+        let kind = match (fault, op) {
+            _ if self.bad_paths.iter().any(|bad| path.starts_with(bad)) => ErrorKind::Other,
+            (Some(Fault::Error(kind)), _) => kind,
+            (Some(Fault::Full), DiskOp::Write | DiskOp::Allocate | DiskOp::Open)
+            | (Some(Fault::FullFlush), DiskOp::Sync) => ErrorKind::StorageFull,
+            (Some(Fault::Crash), _) => ErrorKind::Other,
+            // An interrupted sync guarantees nothing. Any other operation may have taken effect.
+            (Some(Fault::Halt), DiskOp::Sync) => ErrorKind::Interrupted,
+            _ => return Ok(()),
+        };
+        self.failed = Some(op);
+        Err(kind.into())
+    }
+
+    fn space(&self) -> Space {
+        let capacity = self.capacity.unwrap_or(1 << 40);
+        Space {
+            capacity,
+            available: capacity.saturating_sub(self.fs.used()),
+        }
+    }
+}
+
+impl MemDisk {
+    /// Yields to other tasks, and then runs `action` unless a fault prevents it.
+    async fn operate<T>(
+        &self,
+        op: DiskOp,
+        path: &Path,
+        action: impl FnOnce(&mut DiskState) -> io::Result<T>,
+    ) -> Result<T> {
+        let mut yields = self.state().jitter.as_mut().map_or(1, |rng| rng.below(4));
+        poll_fn(|cx| {
+            if yields == 0 {
+                return Poll::Ready(());
+            }
+            yields -= 1;
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+        if !self.state().is_halted {
+            let state = &mut *self.state();
+            let result = state.begin(op, path).and_then(|()| action(state));
+            if !state.is_halted {
+                return result.map_err(|error| DiskError::new(op, path, error));
+            }
+        }
+        pending().await
+    }
+
+    /// Like [`Self::operate`], for an action that only a fault can make fail.
+    async fn apply<T>(
+        &self,
+        op: DiskOp,
+        path: &Path,
+        action: impl FnOnce(&mut DiskState) -> T,
+    ) -> Result<T> {
+        self.operate(op, path, |state| Ok(action(state))).await
+    }
+}
+
+impl Disk for MemDisk {
+    type File = MemFile;
+    type Buf = MemBuf;
+    type Lock = MemLock;
+
+    async fn buf(&self, capacity: usize) -> MemBuf {
+        MemBuf(vec![0xa5; capacity.next_multiple_of(ALIGN)])
+    }
+
+    async fn open(&self, path: &Path, options: OpenOptions) -> Result<MemFile> {
+        let open = |DiskState { fs, .. }: &mut _| match (fs.names.get(path), options.create) {
+            (Some(_), Create::New) => Err(ErrorKind::AlreadyExists.into()),
+            (Some(inode), _) => Ok(*inode),
+            (None, Create::No) => Err(ErrorKind::NotFound.into()),
+            (None, _) => {
+                fs.change_name(path, NameChange::Link(fs.inodes.len()))?;
+                fs.inodes.push(Inode::default());
+                Ok(fs.inodes.len() - 1)
+            }
+        };
+        Ok(MemFile {
+            inode: self.operate(DiskOp::Open, path, open).await?,
+            disk: self.clone(),
+            path: path.to_owned(),
+            options,
+        })
+    }
+
+    async fn create_dir_all(&self, path: &Path) -> Result<()> {
+        let create = |it: &mut DiskState| it.fs.dirs.extend(path.ancestors().map(Into::into));
+        self.apply(DiskOp::Directory, path, create).await
+    }
+
+    async fn read_dir(&self, dir: &Path) -> Result<Vec<DirEntry>> {
+        self.operate(DiskOp::Directory, dir, |DiskState { fs, .. }| {
+            fs.dirs.get(dir).ok_or(ErrorKind::NotFound)?;
+            let files = fs.names.iter().map(|(path, inode)| (path, Some(*inode)));
+            let all = files.chain(fs.dirs.iter().map(|path| (path, None)));
+            let mut entries = Vec::from_iter(all.filter_map(|(path, inode)| {
+                Some(DirEntry {
+                    name: name_in(dir, path)?,
+                    is_dir: inode.is_none(),
+                    length: inode.map_or(0, |inode| fs.inodes[inode].visible.len() as u64),
+                })
+            }));
+            entries.sort();
+            Ok(entries)
+        })
+        .await
+    }
+
+    async fn rename(&self, from: &Path, to: &Path) -> Result<()> {
+        assert_eq!(from.parent(), to.parent(), "rename across directories");
+        let rename = |it: &mut DiskState| it.fs.change_name(from, NameChange::Rename(to.into()));
+        self.operate(DiskOp::Rename, from, rename).await
+    }
+
+    async fn remove_file(&self, path: &Path) -> Result<()> {
+        let unlink = |it: &mut DiskState| it.fs.change_name(path, NameChange::Unlink);
+        self.operate(DiskOp::Remove, path, unlink).await
+    }
+
+    async fn remove_dir_all(&self, path: &Path) -> Result<()> {
+        self.apply(DiskOp::Remove, path, |it| it.fs.remove_all(path))
+            .await
+    }
+
+    async fn sync_dir(&self, path: &Path) -> Result<()> {
+        self.apply(DiskOp::Sync, path, |it| it.fs.sync_dir(path))
+            .await
+    }
+
+    async fn exists(&self, path: &Path) -> Result<bool> {
+        let find = |it: &mut DiskState| it.fs.names.contains_key(path) || it.fs.dirs.contains(path);
+        self.apply(DiskOp::Directory, path, find).await
+    }
+
+    async fn space(&self, path: &Path) -> Result<Space> {
+        self.apply(DiskOp::Directory, path, |it| it.space()).await
+    }
+
+    async fn lock(&self, path: &Path) -> Result<MemLock> {
+        let lock = |state: &mut DiskState| match state.locks.insert(path.to_owned()) {
+            true => Ok(()),
+            false => Err(ErrorKind::WouldBlock.into()),
+        };
+        self.operate(DiskOp::Lock, path, lock).await?;
+        Ok(MemLock(self.clone(), path.to_owned()))
+    }
+}
+
+pub struct MemFile {
+    disk: MemDisk,
+    path: PathBuf,
+    inode: usize,
+    options: OpenOptions,
+}
+
+impl MemFile {
+    /// Asserts that a read or write follows the rules of [`File`], and counts it.
+    fn check(&self, op: DiskOp, range: &Range<usize>, offset: usize) {
+        let Self { path, options, .. } = self;
+        let (state, is_write) = (&mut *self.disk.state(), op == DiskOp::Write);
+        assert!(options.write || !is_write, "{path:?} is open read-only");
+        if options.direct {
+            let is_aligned = (range.start | range.end | offset).is_multiple_of(ALIGN);
+            assert!(is_aligned, "unaligned: {range:?} at {offset} of {path:?}");
+            state.direct_writes += u64::from(is_write);
+            state.direct_reads += u64::from(!is_write);
+        }
+        let written = &mut state.fs.inodes[self.inode].written;
+        for page in offset / ALIGN..(offset + range.len()).div_ceil(ALIGN) {
+            assert!(
+                written.get(&page) != Some(&!options.direct),
+                "{op:?} mixes direct and cached I/O on page {page} of {path:?}"
+            );
+            if is_write && !options.dsync {
+                written.insert(page, options.direct);
+            }
+        }
+    }
+
+    async fn apply<T>(&self, op: DiskOp, action: impl FnOnce(&mut Inode) -> T) -> Result<T> {
+        let action = |state: &mut DiskState| action(&mut state.fs.inodes[self.inode]);
+        self.disk.apply(op, &self.path, action).await
+    }
+
+    /// Applies what reached the disk before a write failed: its first half, or random sectors.
+    fn write_partly(&self, write: Change) {
+        let (mut rng, mut sectors) = (Rng::new(self.disk.operations()), write.split());
+        if rng.chance(1, 2) {
+            sectors.truncate(sectors.len().div_ceil(2));
+        } else {
+            sectors.retain(|_| rng.chance(1, 2));
+        }
+        for sector in sectors {
+            self.disk.state().fs.inodes[self.inode].change(sector, false);
+        }
+    }
+}
+
+impl File for MemFile {
+    type Buf = MemBuf;
+
+    async fn read_at(
+        &self,
+        mut buf: MemBuf,
+        range: Range<usize>,
+        offset: u64,
+    ) -> (Result<usize>, MemBuf) {
+        self.check(DiskOp::Read, &range, offset as usize);
+        let end = offset + range.len() as u64;
+        let read = self.disk.operate(DiskOp::Read, &self.path, |state| {
+            let mut bad = state.unreadable.iter().filter(|it| it.0 == self.path);
+            if bad.any(|(_, bytes)| bytes.start < end && offset < bytes.end) {
+                return Err(io::Error::from_raw_os_error(EIO));
+            }
+            let content = &state.fs.inodes[self.inode].visible;
+            let rest = content.get(offset as usize..).unwrap_or_default();
+            let count = range.len().min(rest.len());
+            buf.0[range.start..][..count].copy_from_slice(&rest[..count]);
+            state.bytes_read += count as u64;
+            Ok(count)
+        });
+        (read.await, buf)
+    }
+
+    async fn write_at(&self, buf: MemBuf, range: Range<usize>, at: u64) -> (Result<()>, MemBuf) {
+        self.check(DiskOp::Write, &range, at as usize);
+        let change = || Change::Write(at as usize, buf.0[range.clone()].to_vec());
+        let write = self.disk.apply(DiskOp::Write, &self.path, |state| {
+            state.fs.inodes[self.inode].change(change(), self.options.dsync && !state.is_halted);
+        });
+        let result = write.await.inspect_err(|_| self.write_partly(change()));
+        (result, buf)
+    }
+
+    async fn sync_data(&self) -> Result<()> {
+        self.apply(DiskOp::Sync, Inode::sync).await
+    }
+
+    async fn reserve(&self, offset: u64, length: u64) -> Result<()> {
+        let extend = |state: &mut DiskState| {
+            if length > state.space().available {
+                return Err(ErrorKind::StorageFull.into());
+            }
+            state.fs.inodes[self.inode].change(Change::Extend((offset + length) as usize), false);
+            Ok(())
+        };
+        self.disk
+            .operate(DiskOp::Allocate, &self.path, extend)
+            .await
+    }
+
+    async fn truncate(&self, length: u64) -> Result<()> {
+        let truncate = |inode: &mut Inode| inode.change(Change::Truncate(length as usize), false);
+        self.apply(DiskOp::Truncate, truncate).await
+    }
+
+    async fn length(&self) -> Result<u64> {
+        self.apply(DiskOp::Directory, |it| it.visible.len() as u64)
+            .await
+    }
+}
