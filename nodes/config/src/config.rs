@@ -94,8 +94,9 @@ pub struct ProxyUser {
 section! {
     /// Cluster membership and cluster-wide settings. This section must be the same on every host.
     pub struct Cluster {
-        /// The cluster's name in URIs, as in `hdfs://NAME/path` (`dfs.nameservices`). If empty,
-        /// URIs use the address of a NameNode instead.
+        /// The cluster's name in URIs, as in `hdfs://NAME/path`. If empty, URIs use the address of
+        /// a NameNode instead.
+        #[hadoop("dfs.nameservices")]
         pub nameservice: String = String::new(),
         /// The cluster's NameNodes, each with an `id`, an `address` and an optional `http` address.
         pub namenodes: Vec<Member> = Vec::new(),
@@ -113,6 +114,7 @@ section! {
         /// The superuser, who bypasses permission checks.
         pub superuser: String = "hdfs".into(),
         /// Members of this group are also superusers.
+        #[hadoop("dfs.permissions.superusergroup", Text)]
         pub supergroup: String = "supergroup".into(),
         /// A file that maps groups to users, with lines of the form `group: user, user`. The file
         /// is reloaded when it changes. If no file is set, the operating system's groups are used.
@@ -139,6 +141,7 @@ section! {
     /// NameNode settings.
     pub struct Namenode {
         /// Directory for the node's identity and fsimages.
+        #[hadoop("dfs.namenode.name.dir")]
         pub dir: PathBuf = "/var/lib/hadal/namenode".into(),
         /// The IP address to listen on for QUIC (`dfs.namenode.rpc-bind-host`). By default, the
         /// NameNode binds its address from `cluster.namenodes`. If that address is a host name or
@@ -154,45 +157,56 @@ section! {
         /// `ha.lease_ttl`).
         pub shards: u16 = 0,
         /// Whether permissions are checked.
+        #[hadoop("dfs.permissions.enabled", Flag)]
         pub permissions_enabled: bool = true,
         /// Directories that cannot be deleted or renamed unless they are empty, even by the
-        /// superuser (`fs.protected.directories`).
+        /// superuser.
+        #[hadoop("fs.protected.directories", List)]
         pub protected_directories: Vec<String> = Vec::new(),
-        /// Also protect every subdirectory of the protected directories
-        /// (`dfs.protected.subdirectories.enable`).
+        /// Also protect every subdirectory of the protected directories.
+        #[hadoop("dfs.protected.subdirectories.enable", Flag)]
         pub protect_subdirectories: bool = false,
         /// Maximum number of entries per page of a directory listing. Other calls wait while a page
-        /// is being built (`dfs.ls.limit`).
+        /// is being built.
+        #[hadoop("dfs.ls.limit", Number)]
         pub listing_limit: u32 = 1_000,
-        /// Ignore the client's umask in directories that have a default ACL, as POSIX requires
-        /// (`dfs.namenode.posix.acl.inheritance.enabled`).
+        /// Ignore the client's umask in directories that have a default ACL, as POSIX requires.
+        #[hadoop("dfs.namenode.posix.acl.inheritance.enabled", Flag)]
         pub posix_acl_inheritance: bool = true,
         /// Maximum number of `user` and `trusted` extended attributes per file or directory, up to
-        /// 128 (`dfs.namenode.fs-limits.max-xattrs-per-inode`).
+        /// 128.
+        #[hadoop("dfs.namenode.fs-limits.max-xattrs-per-inode", UpTo(128))]
         pub max_xattrs_per_inode: u32 = 32,
-        /// Maximum combined size of an extended attribute's name and value, up to 32 KiB
-        /// (`dfs.namenode.fs-limits.max-xattr-size`).
+        /// Maximum combined size of an extended attribute's name and value, up to 32 KiB.
+        #[hadoop("dfs.namenode.fs-limits.max-xattr-size", BytesUpTo(32_768))]
         pub max_xattr_size: Size = Size(16 * KIB),
         /// Opening a file updates its access time if the stored time is older than this. 0 disables
-        /// the updates (`dfs.namenode.accesstime.precision`).
+        /// the updates.
+        #[hadoop("dfs.namenode.accesstime.precision", Milliseconds)]
         pub access_time_precision: Duration = Duration(3_600_000),
-        /// How long `dfs -rm` keeps files in the trash (`fs.trash.interval`). 0 turns the trash
-        /// off. `auto` means 24 hours, or 0 in a cluster that was imported from HDFS.
+        /// How long `dfs -rm` keeps files in the trash. 0 turns the trash off. `auto` means 24
+        /// hours, or 0 in a cluster that was imported from HDFS.
+        #[hadoop("fs.trash.interval", Minutes)]
         pub trash_interval: AutoDuration = AutoDuration(None),
-        /// How often the active NameNode makes trash checkpoints and deletes expired ones
-        /// (`fs.trash.checkpoint.interval`). `trash_interval` is used instead if it is shorter or
-        /// if this is 0.
+        /// How often the active NameNode makes trash checkpoints and deletes expired ones.
+        /// `trash_interval` is used instead if it is shorter or if this is 0.
+        #[hadoop("fs.trash.checkpoint.interval", Minutes)]
         pub trash_checkpoint_interval: Duration = Duration(3_600_000),
         /// Default replication factor for new files.
+        #[hadoop("dfs.replication", Number)]
         pub replication: u16 = 3,
         /// Minimum replication factor for a file. This is also the number of replicas that a block
         /// needs before its file can be closed.
+        #[hadoop("dfs.namenode.replication.min", Number)]
         pub min_replication: u16 = 1,
         /// Maximum replication factor for a file.
+        #[hadoop("dfs.replication.max", Number)]
         pub max_replication: u16 = 512,
         /// Default block size.
+        #[hadoop("dfs.blocksize", Bytes)]
         pub block_size: Size = Size(128 * MIB),
         /// Minimum block size.
+        #[hadoop("dfs.namenode.fs-limits.min-block-size", Bytes)]
         pub min_block_size: Size = Size(MIB),
         /// Number of data bytes covered by each checksum. The HDFS default is 512 bytes.
         pub bytes_per_checksum: Size = Size(4 * KIB),
@@ -204,12 +218,14 @@ section! {
         pub lease_soft_limit: Duration = Duration(60_000),
         /// Hard limit for file leases. If a lease is not renewed for this long, the NameNode closes
         /// the file.
+        #[hadoop("dfs.namenode.lease-hard-limit-sec", Seconds)]
         pub lease_hard_limit: Duration = Duration(3_600_000),
         /// How long the NameNode remembers the result of a call, so that a retried call is not
         /// executed twice. Clients retry a call for at most 5 minutes, and the default is twice
         /// that.
         pub retry_cache: Duration = Duration(600_000),
         /// A DataNode is marked stale after this long without a heartbeat.
+        #[hadoop("dfs.namenode.stale.datanode.interval", Milliseconds)]
         pub stale_interval: Duration = Duration(30_000),
         /// A DataNode is marked dead after this long without a heartbeat.
         pub dead_interval: Duration = Duration(630_000),
@@ -239,10 +255,13 @@ section! {
         /// restore or `namenode -recover`.
         pub salvage_open_files: bool = false,
         /// Fraction of blocks that must be reported before the NameNode leaves safe mode.
+        #[hadoop("dfs.namenode.safemode.threshold-pct", Fraction)]
         pub safe_mode_threshold: f64 = 0.999,
         /// Number of live DataNodes required before the NameNode leaves safe mode.
+        #[hadoop("dfs.namenode.safemode.min.datanodes", Number)]
         pub safe_mode_min_datanodes: u64 = 0,
         /// How long the NameNode stays in safe mode after the threshold is reached.
+        #[hadoop("dfs.namenode.safemode.extension", Milliseconds)]
         pub safe_mode_extension: Duration = Duration(30_000),
         /// Maximum number of concurrent full block reports.
         pub report_slots: usize = 6,
@@ -250,9 +269,11 @@ section! {
         /// JournalNodes.
         pub batches_in_flight: usize = 4,
         /// Number of fsimages to retain.
+        #[hadoop("dfs.namenode.num.checkpoints.retained", Number)]
         pub images_retained: usize = 2,
         /// Number of edits to keep in the journal in addition to those needed to restart from the
         /// oldest retained fsimage.
+        #[hadoop("dfs.namenode.num.extra.edits.retained", Number)]
         pub extra_edits_retained: u64 = 1_000_000,
         /// File that lists the DataNodes allowed to register, one per line. If no file is set, any
         /// DataNode can register (`dfs.hosts`).
@@ -266,21 +287,25 @@ section! {
         /// `maintenanceExpireTimeInMS` in the HDFS hosts file).
         pub hosts_maintenance: PathBuf = PathBuf::new(),
         /// Minimum number of replicas that a block must have on other DataNodes while a DataNode
-        /// that stores it is in maintenance (`dfs.namenode.maintenance.replication.min`).
+        /// that stores it is in maintenance.
+        #[hadoop("dfs.namenode.maintenance.replication.min", Number)]
         pub maintenance_min_replication: u16 = 1,
         /// Whether this NameNode writes checkpoints while it is a standby. If no standby does, the
         /// journal grows without limit. Observers never write checkpoints
         /// (`dfs.ha.standby.checkpoints`).
         pub standby_checkpoints: bool = true,
         /// A standby writes a checkpoint after this many edits.
+        #[hadoop("dfs.namenode.checkpoint.txns", Number)]
         pub checkpoint_txns: u64 = 1_000_000,
         /// A standby writes a checkpoint after this long, if there have been any edits.
+        #[hadoop("dfs.namenode.checkpoint.period", Seconds)]
         pub checkpoint_period: Duration = Duration(3_600_000),
         /// How often a standby checks whether it needs to write a checkpoint.
+        #[hadoop("dfs.namenode.checkpoint.check.period", Seconds)]
         pub checkpoint_check_period: Duration = Duration(60_000),
         /// Bandwidth limit for fsimages, in bytes per second. It applies when a standby writes a
-        /// checkpoint and when an fsimage is sent to another node. 0 means no limit
-        /// (`dfs.image.transfer.bandwidthPerSec`).
+        /// checkpoint and when an fsimage is sent to another node. 0 means no limit.
+        #[hadoop("dfs.image.transfer.bandwidthPerSec", Bytes)]
         pub image_transfer_rate: Size = Size(64 << 20),
         /// Client calls that take longer than this are logged with a timing breakdown. 0 disables
         /// this logging.
@@ -292,6 +317,7 @@ section! {
     /// JournalNode settings.
     pub struct Journalnode {
         /// Directory for the journal.
+        #[hadoop("dfs.journalnode.edits.dir")]
         pub dir: PathBuf = "/var/lib/hadal/journalnode".into(),
         /// The IP address to listen on for QUIC (`dfs.journalnode.rpc-bind-host`). By default, the
         /// JournalNode binds its address from `cluster.journalnodes`. If that address is a host
@@ -305,6 +331,7 @@ section! {
     pub struct Datanode {
         /// Data directories. Each one is a separate volume. A prefix sets the storage type, as in
         /// `[SSD]/data/1` or `[ARCHIVE]/data/2`. The default type is DISK.
+        #[hadoop("dfs.datanode.data.dir")]
         pub dirs: Vec<PathBuf> = vec!["/var/lib/hadal/datanode".into()],
         /// Directory where a DataNode records its list of volumes, so that it can detect an
         /// unmounted disk. Several DataNodes can share this directory. It must not be on any of the
@@ -340,8 +367,10 @@ section! {
         /// at startup. Overrides `rack` and `rack_table` (`net.topology.script.file.name`).
         pub rack_script: PathBuf = PathBuf::new(),
         /// Interval between heartbeats.
+        #[hadoop("dfs.heartbeat.interval", Seconds)]
         pub heartbeat_interval: Duration = Duration(3_000),
         /// Interval between block reports.
+        #[hadoop("dfs.blockreport.intervalMsec", Milliseconds)]
         pub report_interval: Duration = Duration(6 * 3_600_000),
         /// The first block report is delayed by a random time up to this value.
         pub report_initial_delay: Duration = Duration(0),
@@ -358,6 +387,7 @@ section! {
         /// How long to wait before retrying a failed handshake with a NameNode.
         pub handshake_retry: Duration = Duration(5_000),
         /// Number of volumes that can fail before the DataNode shuts down.
+        #[hadoop("dfs.datanode.failed.volumes.tolerated", Number)]
         pub failed_volumes_tolerated: u32 = 0,
         /// A volume is considered hung if its reads, writes or syncs stop making progress for this
         /// long, or if a single operation takes six times as long. A hung volume gets no new
@@ -370,6 +400,7 @@ section! {
         /// A block stream fails if it makes no progress for this long.
         pub stream_timeout: Duration = Duration(60_000),
         /// Maximum number of block streams (block reads and writes) that can be open at once.
+        #[hadoop("dfs.datanode.max.transfer.threads", Number)]
         pub streams_max: u32 = 4096,
         /// Maximum memory for block stream buffers, which are allocated on demand. If 0, the limit
         /// is `streams_max` times 1 MiB, with a minimum of 256 MiB. The result is then capped at a
@@ -385,16 +416,17 @@ section! {
         /// their pipelines. 0 disables the check.
         pub slow_write: Duration = Duration(0),
         /// Bandwidth limit for balancing, in bytes per second. Sent and received data both count
-        /// toward the limit. Use `dfsadmin -setBalancerBandwidth` to change it at runtime
-        /// (`dfs.datanode.balance.bandwidthPerSec`).
+        /// toward the limit. Use `dfsadmin -setBalancerBandwidth` to change it at runtime.
+        #[hadoop("dfs.datanode.balance.bandwidthPerSec", Bytes)]
         pub balance_bandwidth: Size = Size(100 * MIB),
-        /// Maximum number of concurrent block moves for the balancer
-        /// (`dfs.datanode.balance.max.concurrent.moves`).
+        /// Maximum number of concurrent block moves for the balancer.
+        #[hadoop("dfs.datanode.balance.max.concurrent.moves", Number)]
         pub balance_moves_max: u32 = 100,
         /// Percentage of each volume's disk time that background work (re-replication, balancing
         /// and scanning) can use while clients are active on this DataNode. 100 means no limit.
         pub background_share: u16 = 25,
         /// Space to leave free on each volume for other uses.
+        #[hadoop("dfs.datanode.du.reserved", Bytes)]
         pub reserved: Size = Size(0),
         /// Maximum space to use on each volume, which is useful when several DataNodes share a
         /// disk. 0 means no limit.
@@ -406,13 +438,15 @@ section! {
         /// (`dfs.datanode.scan.period.hours`).
         pub scan_period: Duration = Duration(21 * 24 * 3_600_000),
         /// Block scanner read rate, in bytes per second per volume. If 0, only suspect replicas are
-        /// scanned (`dfs.block.scanner.volume.bytes.per.second`).
+        /// scanned.
+        #[hadoop("dfs.block.scanner.volume.bytes.per.second", Bytes)]
         pub scan_rate: Size = Size(MIB),
         /// How often the block scanner saves its position
         /// (`dfs.block.scanner.cursor.save.interval.ms`).
         pub scan_cursor_interval: Duration = Duration(600_000),
         /// How often the data directories are compared with the in-memory list of replicas. 0
-        /// disables the scan (`dfs.datanode.directoryscan.interval`).
+        /// disables the scan.
+        #[hadoop("dfs.datanode.directoryscan.interval", Seconds)]
         pub directory_scan_interval: Duration = Duration(6 * 3_600_000),
     }
 }
@@ -450,8 +484,9 @@ section! {
         /// clients that cannot reach the DataNodes.
         pub proxy: bool = false,
         /// The Unix socket that a DataNode uses for short-circuit reads by Hadoop clients on the
-        /// same host (HDFS `dfs.domain.socket.path`). `_PORT` is replaced with the DataNode's port.
-        /// If empty, those clients read over TCP.
+        /// same host. `_PORT` is replaced with the DataNode's port. If empty, those clients read
+        /// over TCP.
+        #[hadoop("dfs.domain.socket.path", Text)]
         pub domain_socket: String = "/run/hadal/dn._PORT".into(),
     }
 }
@@ -522,10 +557,13 @@ section! {
         /// (`datanode.local_reads`).
         pub local_reads: bool = true,
         /// Replication factor for new files. 0 uses the cluster default.
+        #[hadoop("dfs.replication")]
         pub replication: u16 = 0,
         /// Block size for new files. 0 uses the cluster default.
+        #[hadoop("dfs.blocksize")]
         pub block_size: Size = Size(0),
         /// Permission bits to clear on new files and directories, in octal.
+        #[hadoop("fs.permissions.umask-mode", Umask)]
         pub umask: Umask = Umask(0o022),
     }
 }
@@ -557,10 +595,11 @@ choice! {
 section! {
     /// Settings for `hadal balancer`.
     pub struct Balancer {
-        /// Blocks smaller than this are not moved (`dfs.balancer.getBlocks.min-block-size`).
+        /// Blocks smaller than this are not moved.
+        #[hadoop("dfs.balancer.getBlocks.min-block-size", Bytes)]
         pub min_block_size: Size = Size(10 * MIB),
-        /// Maximum number of bytes moved to or from one DataNode per iteration
-        /// (`dfs.balancer.max-size-to-move`).
+        /// Maximum number of bytes moved to or from one DataNode per iteration.
+        #[hadoop("dfs.balancer.max-size-to-move", Bytes)]
         pub max_size_to_move: Size = Size(10 << 30),
         /// Maximum number of concurrent moves to or from one DataNode
         /// (`dfs.datanode.balance.max.concurrent.moves`).
@@ -654,8 +693,8 @@ section! {
         /// How often the active NameNode renews its lease.
         pub renew_interval: Duration = Duration(50),
         /// Prevent a NameNode in safe mode from becoming active. While in safe mode, the NameNode
-        /// does not request the active lease and rejects commands to become active
-        /// (`dfs.ha.nn.not-become-active-in-safemode`).
+        /// does not request the active lease and rejects commands to become active.
+        #[hadoop("dfs.ha.nn.not-become-active-in-safemode", Flag)]
         pub not_become_active_in_safe_mode: bool = false,
     }
 }

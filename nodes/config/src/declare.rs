@@ -1,6 +1,9 @@
 //! Macros for declaring the configuration. Each setting is declared once, with its type, default
 //! and description. The parser, `getconf`, the handbook's settings reference and the example file
 //! are all derived from that declaration.
+//!
+//! `#[hadoop("name")]` gives a setting's name in Hadoop. With a [`Notation`] after the name, an
+//! import copies the property's value to the setting.
 
 use hadal_env::Address;
 use std::net::IpAddr;
@@ -33,6 +36,26 @@ impl<T> Form for Vec<T> {
     const FORM: &'static str = "a list";
 }
 
+/// How Hadoop writes the value of a property.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "most names say everything")]
+pub enum Notation {
+    Text,
+    List,
+    Flag,
+    Number,
+    /// A number that is capped at Hadal's maximum.
+    UpTo(u32),
+    Fraction,
+    Bytes,
+    BytesUpTo(u32),
+    /// A duration. This variant and the next two give the unit of a bare number.
+    Milliseconds,
+    Seconds,
+    Minutes,
+    Umask,
+}
+
 /// The documentation for a section. The text keeps the line breaks of the source comments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SectionText {
@@ -46,6 +69,8 @@ pub(crate) struct SettingText {
     pub(crate) name: &'static str,
     pub(crate) form: &'static str,
     pub(crate) about: &'static str,
+    pub(crate) hadoop_name: Option<&'static str>,
+    pub(crate) notation: Option<Notation>,
 }
 
 /// Declares a configuration section.
@@ -53,7 +78,11 @@ macro_rules! section {
     (
         $(#[doc = $about:literal])+
         pub struct $Section:ident {
-            $($(#[doc = $doc:literal])+ pub $name:ident: $Type:ty = $default:expr,)+
+            $(
+                $(#[doc = $doc:literal])+
+                $(#[hadoop($hadoop:literal $(, $($notation:tt)+)?)])?
+                pub $name:ident: $Type:ty = $default:expr,
+            )+
         }
     ) => {
         $(#[doc = $about])+
@@ -75,7 +104,9 @@ macro_rules! section {
                 settings: &[$(SettingText {
                     name: stringify!($name),
                     form: <$Type as Form>::FORM,
-                    about: concat!($($doc, "\n"),+),
+                    about: concat!($($doc, "\n",)+ $("In Hadoop: `", $hadoop, "`.\n")?),
+                    hadoop_name: [$($hadoop)?].first().copied(),
+                    notation: [$($($crate::declare::Notation::$($notation)+)?)?].first().copied(),
                 }),+],
             };
         }

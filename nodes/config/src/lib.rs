@@ -12,6 +12,7 @@ mod settings;
 mod units;
 
 pub use config::Config;
+pub use declare::Notation;
 pub use hadal_env::Address;
 pub use load::{ConfigError, Loaded, Origin, load, nearest};
 pub use settings::{SectionInfo, Setting, SettingInfo};

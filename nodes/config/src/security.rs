@@ -10,47 +10,54 @@ const DAY_MS: u64 = 24 * 3_600_000;
 section! {
     /// Kerberos authentication, delegation tokens and encryption for Hadoop clients.
     pub struct Security {
-        /// Require a Kerberos ticket or a token from every user who has no certificate
-        /// (`hadoop.security.authentication`). Must be the same on all hosts.
+        /// Require a Kerberos ticket or a token from every user who has no certificate. Must be the
+        /// same on all hosts.
+        #[hadoop("hadoop.security.authentication")]
         pub kerberos: bool = false,
         /// The Kerberos configuration file. If empty, `KRB5_CONFIG` or `/etc/krb5.conf` is used.
         pub krb5_conf: PathBuf = PathBuf::new(),
         /// The NameNodes' principal. `_HOST` stands for each NameNode's full host name, and the
-        /// realm can be omitted if it is the default realm (`dfs.namenode.kerberos.principal`).
+        /// realm can be omitted if it is the default realm.
+        #[hadoop("dfs.namenode.kerberos.principal")]
         pub namenode_principal: String = "nn/_HOST".into(),
-        /// The keytab for `namenode_principal` (`dfs.namenode.keytab.file`). It is read at every
-        /// login, so keys can be replaced without a restart.
+        /// The keytab for `namenode_principal`. It is read at every login, so keys can be replaced
+        /// without a restart.
+        #[hadoop("dfs.namenode.keytab.file")]
         pub keytab: PathBuf = "/etc/hadal/hadal.keytab".into(),
-        /// The DataNodes' principal (`dfs.datanode.kerberos.principal`). It is needed only for the
-        /// commands that Hadoop's `hdfs dfsadmin` sends directly to a DataNode.
+        /// The DataNodes' principal. It is needed only for the commands that Hadoop's
+        /// `hdfs dfsadmin` sends directly to a DataNode.
+        #[hadoop("dfs.datanode.kerberos.principal")]
         pub datanode_principal: String = "dn/_HOST".into(),
-        /// The keytab for `datanode_principal`. If empty, `keytab` is used
-        /// (`dfs.datanode.keytab.file`).
+        /// The keytab for `datanode_principal`. If empty, `keytab` is used.
+        #[hadoop("dfs.datanode.keytab.file")]
         pub datanode_keytab: PathBuf = PathBuf::new(),
         /// The principal for WebHDFS and the web UI. `*` accepts every `HTTP` principal in the
-        /// keytab (`dfs.web.authentication.kerberos.principal`).
+        /// keytab.
+        #[hadoop("dfs.web.authentication.kerberos.principal")]
         pub http_principal: String = "HTTP/_HOST".into(),
-        /// The keytab for `http_principal`. If empty, `keytab` is used
-        /// (`dfs.web.authentication.kerberos.keytab`).
+        /// The keytab for `http_principal`. If empty, `keytab` is used.
+        #[hadoop("dfs.web.authentication.kerberos.keytab")]
         pub http_keytab: PathBuf = PathBuf::new(),
         /// Rules that map principals to user names. The first rule that matches wins, and a
-        /// principal that matches none is rejected (`hadoop.security.auth_to_local`).
+        /// principal that matches none is rejected.
+        #[hadoop("hadoop.security.auth_to_local")]
         pub auth_to_local: Vec<String> = vec!["DEFAULT".into()],
         /// The protection levels that Hadoop RPC clients can choose from: `authentication`,
-        /// `integrity` and `privacy` (`hadoop.rpc.protection`).
+        /// `integrity` and `privacy`.
+        #[hadoop("hadoop.rpc.protection")]
         pub rpc_protection: Vec<Protection> = vec![Protection::Authentication],
         /// Accept unprotected RPC requests on a connection that negotiated `integrity` or
         /// `privacy`, as HDFS does. The Go client needs this, but it lets an attacker on the
         /// network inject calls. It does not apply to token logins, or once a client has sent a
         /// protected request.
         pub allow_unwrapped_rpc: bool = false,
-        /// The protection levels for Hadoop clients' block transfers when `kerberos` is on
-        /// (`dfs.data.transfer.protection`). If empty, clients skip SASL and present only their
-        /// block tokens.
+        /// The protection levels for Hadoop clients' block transfers when `kerberos` is on. If
+        /// empty, clients skip SASL and present only their block tokens.
+        #[hadoop("dfs.data.transfer.protection")]
         pub data_transfer_protection: Vec<Protection> = vec![Protection::Authentication],
         /// Make Hadoop clients encrypt block transfers, whatever their own settings are. Overrides
-        /// `data_transfer_protection`, and must be the same on all hosts
-        /// (`dfs.encrypt.data.transfer`).
+        /// `data_transfer_protection`, and must be the same on all hosts.
+        #[hadoop("dfs.encrypt.data.transfer")]
         pub encrypt_data_transfer: bool = false,
         /// The ciphers offered for `privacy` when a client logs in with a token. DIGEST-MD5, the
         /// mechanism that Hadoop uses for tokens, has only weak ones. Java and hdfs-native use
@@ -59,22 +66,22 @@ section! {
         /// Reject clients that would encrypt block data with a weak cipher instead of AES
         /// (`dfs.encrypt.data.transfer.cipher.suites`).
         pub require_aes: bool = false,
-        /// A delegation token expires unless it is renewed this often
-        /// (`dfs.namenode.delegation.token.renew-interval`).
+        /// A delegation token expires unless it is renewed this often.
+        #[hadoop("dfs.namenode.delegation.token.renew-interval", Milliseconds)]
         pub token_renew_interval: Duration = Duration(DAY_MS),
-        /// A delegation token cannot be renewed beyond this age
-        /// (`dfs.namenode.delegation.token.max-lifetime`).
+        /// A delegation token cannot be renewed beyond this age.
+        #[hadoop("dfs.namenode.delegation.token.max-lifetime", Milliseconds)]
         pub token_max_lifetime: Duration = Duration(7 * DAY_MS),
-        /// How often the key that signs delegation tokens is replaced
-        /// (`dfs.namenode.delegation.key.update-interval`).
+        /// How often the key that signs delegation tokens is replaced.
+        #[hadoop("dfs.namenode.delegation.key.update-interval", Milliseconds)]
         pub token_key_interval: Duration = Duration(DAY_MS),
         /// The maximum number of delegation tokens that one user can own. An expired token counts
         /// for another hour.
         pub max_tokens_per_user: u32 = 100_000,
         /// The maximum number of delegation tokens in a namespace.
         pub max_tokens: u32 = 1_000_000,
-        /// Serve HTTPS instead of HTTP on every node's HTTP port (`dfs.http.policy`). Must be the
-        /// same on all hosts.
+        /// Serve HTTPS instead of HTTP on every node's HTTP port. Must be the same on all hosts.
+        #[hadoop("dfs.http.policy")]
         pub https: bool = false,
         /// A PEM file with the certificate chain for HTTPS. If empty, the node's own certificate is
         /// used.

@@ -1,7 +1,7 @@
 //! Human-readable listings of the configuration.
 
 use crate::config::Config;
-use crate::declare::SectionText;
+use crate::declare::{Notation, SectionText, SettingText};
 use toml::Table;
 
 /// A configuration key and its value.
@@ -63,6 +63,31 @@ impl Config {
                 .collect(),
         };
         Self::SECTIONS.iter().map(section).collect()
+    }
+
+    /// Returns Hadoop's name for the setting `key`, which is given as `section.key`.
+    ///
+    /// # Panics
+    /// Panics if the setting declares no such name.
+    #[must_use]
+    pub fn hadoop_name(key: &str) -> &'static str {
+        let mut settings = Self::declarations();
+        let found = settings.find(|(section, it)| key.split_once('.') == Some((section, it.name)));
+        let name = found.and_then(|(_, it)| it.hadoop_name);
+        name.unwrap_or_else(|| panic!("{key} has no Hadoop name"))
+    }
+
+    /// Returns the Hadoop name, key and notation of each setting that an import copies.
+    pub fn imported_properties() -> impl Iterator<Item = (&'static str, String, Notation)> {
+        Self::declarations().filter_map(|(section, it)| {
+            let key = format!("{section}.{}", it.name);
+            Some((it.hadoop_name?, key, it.notation?))
+        })
+    }
+
+    fn declarations() -> impl Iterator<Item = (&'static str, &'static SettingText)> {
+        let sections = Self::SECTIONS.iter();
+        sections.flat_map(|(name, text)| text.settings.iter().map(|setting| (*name, setting)))
     }
 
     /// Returns a configuration file that lists every setting with its description. Each setting is

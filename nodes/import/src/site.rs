@@ -201,16 +201,16 @@ fn is_hadoop_2(
 #[derive(Default)]
 struct Output {
     /// Values by `section.key`.
-    settings: BTreeMap<&'static str, Value>,
+    settings: BTreeMap<String, Value>,
     files: Vec<(PathBuf, String)>,
     warnings: Vec<Warning>,
     restrictions: Vec<Restriction>,
 }
 
 impl Output {
-    fn set(&mut self, key: &'static str, value: impl serde::Serialize) {
+    fn set(&mut self, key: &str, value: impl serde::Serialize) {
         let value = Value::try_from(value).expect("settings consist of text and small numbers");
-        self.settings.insert(key, value);
+        self.settings.insert(key.into(), value);
     }
 
     fn warn(&mut self, subject: &str, message: impl Into<String>) {

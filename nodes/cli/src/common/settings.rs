@@ -6,19 +6,18 @@ use super::uri;
 use anyhow::{Result, anyhow, bail};
 use hadal_config::config::{Cluster, Config};
 
-/// Maps Hadoop setting names to their Hadal equivalents.
-const HADOOP_KEYS: [(&str, &str); 11] = [
-    ("dfs.replication", "client.replication"),
-    ("dfs.blocksize", "client.block_size"),
-    ("dfs.block.size", "client.block_size"),
-    ("fs.permissions.umask-mode", "client.umask"),
-    ("dfs.permissions.enabled", "namenode.permissions_enabled"),
-    ("dfs.permissions.superusergroup", "cluster.supergroup"),
-    ("dfs.nameservices", "cluster.nameservice"),
-    ("dfs.namenode.name.dir", "namenode.dir"),
-    ("dfs.datanode.data.dir", "datanode.dirs"),
-    ("dfs.journalnode.edits.dir", "journalnode.dir"),
-    ("dfs.heartbeat.interval", "datanode.heartbeat_interval"),
+/// The settings that `-D` also accepts by their Hadoop names.
+const TRANSLATED: [&str; 10] = [
+    "client.replication",
+    "client.block_size",
+    "client.umask",
+    "namenode.permissions_enabled",
+    "cluster.supergroup",
+    "cluster.nameservice",
+    "namenode.dir",
+    "datanode.dirs",
+    "journalnode.dir",
+    "datanode.heartbeat_interval",
 ];
 /// Hadoop's keys for the default file system, which in Hadal is the configured cluster.
 const DEFAULT_FS: [&str; 2] = ["fs.defaultFS", "fs.default.name"];
@@ -53,9 +52,16 @@ const HADOOP_PREFIXES: [&str; 24] = [
 /// Minimum similarity (0 to 1) at which an unknown key is treated as a misspelling of a known one.
 const MISSPELLING_THRESHOLD: f64 = 0.9;
 
+/// Returns the Hadoop names that `-D` accepts, each with its Hadal key.
+fn hadoop_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let current = TRANSLATED.map(|key| (Config::hadoop_name(key), key));
+    let deprecated = [("dfs.block.size", "client.block_size")];
+    current.into_iter().chain(deprecated)
+}
+
 /// Translates a Hadoop key to its Hadal name. Other keys are returned unchanged.
 pub(crate) fn hadal_key(key: &str) -> &str {
-    let found = HADOOP_KEYS.iter().find(|(hadoop, _)| *hadoop == key);
+    let found = hadoop_keys().find(|(hadoop, _)| *hadoop == key);
     found.map_or(key, |(_, overrides)| overrides)
 }
 
@@ -121,7 +127,7 @@ impl Settings {
 
     fn remark(&self) -> Option<String> {
         let with_suggestion = |key: &String| {
-            let known = HADOOP_KEYS.iter().map(|(hadoop, _)| *hadoop);
+            let known = hadoop_keys().map(|(hadoop, _)| hadoop);
             match hadal_config::nearest(key, known, MISSPELLING_THRESHOLD) {
                 Some(nearest) => format!("{key} (did you mean {nearest}?)"),
                 None => key.clone(),

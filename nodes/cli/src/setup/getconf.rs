@@ -28,14 +28,6 @@ pub(crate) struct GetconfArgs {
     defaults: bool,
 }
 
-/// Hadoop keys that `getconf` maps to the NameNode's cluster-wide default. When the same keys are
-/// passed with `-D`, they map to the client setting instead.
-const NAMENODE_DEFAULT_KEYS: [(&str, &str); 3] = [
-    ("dfs.replication", "namenode.replication"),
-    ("dfs.blocksize", "namenode.block_size"),
-    ("dfs.block.size", "namenode.block_size"),
-];
-
 /// Runs the command.
 pub(crate) fn run(global: &Global, console: &Console, args: &GetconfArgs) -> Result<i32> {
     let loaded = global.load(console)?;
@@ -65,10 +57,13 @@ fn print_setting(console: &Console, loaded: &Loaded, requested_key: &str) -> Res
         print_value(console, &key, &property.value, &origin);
         return Ok(());
     }
-    let hadoop = NAMENODE_DEFAULT_KEYS
-        .iter()
-        .find(|(name, _)| *name == requested_key);
-    let key = hadoop.map_or_else(|| settings::hadal_key(requested_key), |(_, mapped)| mapped);
+    let key = match settings::hadal_key(requested_key) {
+        key if key == requested_key => key,
+        // With `-D`, Hadoop's names set the client's value. Here they mean the cluster's default.
+        "client.replication" => "namenode.replication",
+        "client.block_size" => "namenode.block_size",
+        key => key,
+    };
     let Some((value, origin)) = loaded.value(key) else {
         // Try to set the unknown key. This fails with an error that suggests the closest valid key.
         let nearest = hadal_config::load(None, [], &[(key.to_owned(), String::new())]);

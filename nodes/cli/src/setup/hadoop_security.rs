@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use hadal_auth::Principal;
 use hadal_config::Address;
-use hadal_config::config::Cluster;
+use hadal_config::config::{Cluster, Config};
 use hadal_config::security::{Protection, Security};
 use hadal_launcher::{default_realm, host_name};
 use std::net::{IpAddr, SocketAddr};
@@ -23,84 +23,39 @@ pub(super) fn properties(security: &Security) -> Vec<Property> {
     let http_keytab = security.keytab_or_default(&security.http_keytab).display();
     let datanode_keytab = security.keytab_or_default(&security.datanode_keytab);
     let rows = [
+        ("datanode_keytab", datanode_keytab.display().to_string()),
+        ("kerberos", either(security.kerberos, "kerberos", "simple")),
+        ("auth_to_local", security.auth_to_local.join(" ")),
+        ("rpc_protection", levels(&security.rpc_protection)),
         (
-            "dfs.datanode.keytab.file",
-            "datanode_keytab",
-            datanode_keytab.display().to_string(),
-        ),
-        (
-            "hadoop.security.authentication",
-            "kerberos",
-            either(security.kerberos, "kerberos", "simple"),
-        ),
-        (
-            "hadoop.security.auth_to_local",
-            "auth_to_local",
-            security.auth_to_local.join(" "),
-        ),
-        (
-            "hadoop.rpc.protection",
-            "rpc_protection",
-            levels(&security.rpc_protection),
-        ),
-        (
-            "dfs.data.transfer.protection",
             "data_transfer_protection",
             levels(&security.data_transfer_protection),
         ),
         (
-            "dfs.encrypt.data.transfer",
             "encrypt_data_transfer",
             security.encrypt_data_transfer.to_string(),
         ),
+        ("https", either(security.https, "HTTPS_ONLY", "HTTP_ONLY")),
+        ("namenode_principal", security.namenode_principal.clone()),
+        ("datanode_principal", security.datanode_principal.clone()),
+        ("http_principal", security.http_principal.clone()),
+        ("keytab", security.keytab.display().to_string()),
+        ("http_keytab", http_keytab.to_string()),
         (
-            "dfs.http.policy",
-            "https",
-            either(security.https, "HTTPS_ONLY", "HTTP_ONLY"),
-        ),
-        (
-            "dfs.namenode.kerberos.principal",
-            "namenode_principal",
-            security.namenode_principal.clone(),
-        ),
-        (
-            "dfs.datanode.kerberos.principal",
-            "datanode_principal",
-            security.datanode_principal.clone(),
-        ),
-        (
-            "dfs.web.authentication.kerberos.principal",
-            "http_principal",
-            security.http_principal.clone(),
-        ),
-        (
-            "dfs.namenode.keytab.file",
-            "keytab",
-            security.keytab.display().to_string(),
-        ),
-        (
-            "dfs.web.authentication.kerberos.keytab",
-            "http_keytab",
-            http_keytab.to_string(),
-        ),
-        (
-            "dfs.namenode.delegation.token.renew-interval",
             "token_renew_interval",
             security.token_renew_interval.0.to_string(),
         ),
         (
-            "dfs.namenode.delegation.token.max-lifetime",
             "token_max_lifetime",
             security.token_max_lifetime.0.to_string(),
         ),
         (
-            "dfs.namenode.delegation.key.update-interval",
             "token_key_interval",
             security.token_key_interval.0.to_string(),
         ),
     ];
-    rows.map(|(name, setting, value)| Property {
-        name,
+    rows.map(|(setting, value)| Property {
+        name: Config::hadoop_name(&format!("security.{setting}")),
         setting,
         value,
     })

@@ -3,21 +3,18 @@
 
 use super::{Output, Properties, Result, SiteError};
 use hadal_auth::{NameRules, Principal};
-use hadal_config::config::ProxyUser;
+use hadal_config::config::{Config, ProxyUser};
 use std::collections::BTreeSet;
 
-const PRINCIPAL: &str = "dfs.namenode.kerberos.principal";
-const RULES: &str = "hadoop.security.auth_to_local";
-
-/// Each setting's properties, in order of preference.
+/// The settings for principals and keytabs, each with the property to use if its own is not set.
 #[rustfmt::skip]
-const CREDENTIALS: &[(&str, &[&str])] = &[
-    ("security.namenode_principal", &[PRINCIPAL]),
-    ("security.keytab", &["dfs.namenode.keytab.file"]),
-    ("security.datanode_principal", &["dfs.datanode.kerberos.principal"]),
-    ("security.datanode_keytab", &["dfs.datanode.keytab.file"]),
-    ("security.http_principal", &["dfs.web.authentication.kerberos.principal", "hadoop.http.authentication.kerberos.principal"]),
-    ("security.http_keytab", &["dfs.web.authentication.kerberos.keytab", "hadoop.http.authentication.kerberos.keytab"]),
+const CREDENTIALS: &[(&str, Option<&str>)] = &[
+    ("security.namenode_principal", None),
+    ("security.keytab", None),
+    ("security.datanode_principal", None),
+    ("security.datanode_keytab", None),
+    ("security.http_principal", Some("hadoop.http.authentication.kerberos.principal")),
+    ("security.http_keytab", Some("hadoop.http.authentication.kerberos.keytab")),
 ];
 
 /// Features that Hadal lacks: the property, the endings of its harmless values, and the warning.
@@ -98,8 +95,8 @@ pub(super) fn translate(
 /// Returns the user that the NameNode's principal maps to, who is HDFS's superuser.
 fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
     output.set("security.kerberos", true);
-    for (setting, keys) in CREDENTIALS {
-        for key in keys.iter().rev() {
+    for &(setting, fallback) in CREDENTIALS {
+        for key in fallback.into_iter().chain([Config::hadoop_name(setting)]) {
             if let Some(value) = site.get(key)? {
                 output.set(setting, value);
             }
@@ -124,11 +121,13 @@ fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
     );
     output.warn("hadoop.security.authentication", "Hadal's account must be able to read the keytabs. Delegation tokens are not imported, so restart the jobs that hold one");
 
-    let rules = split_rules(site.get(RULES)?.as_deref().unwrap_or("DEFAULT"));
+    let rules_key = Config::hadoop_name("security.auth_to_local");
+    let principal_key = Config::hadoop_name("security.namenode_principal");
+    let rules = split_rules(site.get(rules_key)?.as_deref().unwrap_or("DEFAULT"));
     output.set("security.auth_to_local", &rules);
-    let Some(pattern) = site.get(PRINCIPAL)? else {
+    let Some(pattern) = site.get(principal_key)? else {
         return Err(SiteError::Missing {
-            key: PRINCIPAL.into(),
+            key: principal_key.into(),
         });
     };
     let name = pattern.replace("_HOST", "localhost");
@@ -140,7 +139,10 @@ fn kerberos(site: &Properties, output: &mut Output) -> Result<Option<String>> {
             .transpose()
     });
     Ok(mapped.unwrap_or_else(|error| {
-        output.warn(RULES, format!("cannot map {pattern} to a user: {error}"));
+        output.warn(
+            rules_key,
+            format!("cannot map {pattern} to a user: {error}"),
+        );
         None
     }))
 }

@@ -2,73 +2,8 @@
 
 use super::properties::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::{Output, Properties, Result};
-use hadal_config::{Duration, Size, Umask};
+use hadal_config::{Config, Duration, Notation, Size, Umask};
 use toml::Value;
-
-#[derive(Clone, Copy)]
-enum Kind {
-    Text,
-    List,
-    Flag,
-    Number,
-    /// A number that is capped at Hadal's maximum.
-    UpTo(u32),
-    Fraction,
-    Bytes,
-    BytesUpTo(u32),
-    /// A duration, with the unit of a bare number in milliseconds.
-    Time(u64),
-    Umask,
-}
-
-#[rustfmt::skip]
-const SETTINGS: &[(&str, &str, Kind)] = &[
-    ("dfs.permissions.superusergroup", "cluster.supergroup", Kind::Text),
-    ("dfs.permissions.enabled", "namenode.permissions_enabled", Kind::Flag),
-    ("fs.permissions.umask-mode", "client.umask", Kind::Umask),
-    ("fs.protected.directories", "namenode.protected_directories", Kind::List),
-    ("dfs.protected.subdirectories.enable", "namenode.protect_subdirectories", Kind::Flag),
-    ("dfs.ls.limit", "namenode.listing_limit", Kind::Number),
-    ("dfs.namenode.posix.acl.inheritance.enabled", "namenode.posix_acl_inheritance", Kind::Flag),
-    ("dfs.namenode.fs-limits.max-xattrs-per-inode", "namenode.max_xattrs_per_inode", Kind::UpTo(128)),
-    ("dfs.namenode.fs-limits.max-xattr-size", "namenode.max_xattr_size", Kind::BytesUpTo(32_768)),
-    ("dfs.namenode.fs-limits.min-block-size", "namenode.min_block_size", Kind::Bytes),
-    ("dfs.namenode.accesstime.precision", "namenode.access_time_precision", Kind::Time(1)),
-    ("fs.trash.interval", "namenode.trash_interval", Kind::Time(MINUTE_MS)),
-    ("fs.trash.checkpoint.interval", "namenode.trash_checkpoint_interval", Kind::Time(MINUTE_MS)),
-    ("dfs.replication", "namenode.replication", Kind::Number),
-    ("dfs.namenode.replication.min", "namenode.min_replication", Kind::Number),
-    ("dfs.replication.max", "namenode.max_replication", Kind::Number),
-    ("dfs.namenode.maintenance.replication.min", "namenode.maintenance_min_replication", Kind::Number),
-    ("dfs.blocksize", "namenode.block_size", Kind::Bytes),
-    ("dfs.namenode.lease-hard-limit-sec", "namenode.lease_hard_limit", Kind::Time(SECOND_MS)),
-    ("dfs.namenode.stale.datanode.interval", "namenode.stale_interval", Kind::Time(1)),
-    ("dfs.namenode.safemode.threshold-pct", "namenode.safe_mode_threshold", Kind::Fraction),
-    ("dfs.namenode.safemode.min.datanodes", "namenode.safe_mode_min_datanodes", Kind::Number),
-    ("dfs.namenode.safemode.extension", "namenode.safe_mode_extension", Kind::Time(1)),
-    ("dfs.namenode.num.checkpoints.retained", "namenode.images_retained", Kind::Number),
-    ("dfs.namenode.num.extra.edits.retained", "namenode.extra_edits_retained", Kind::Number),
-    ("dfs.namenode.checkpoint.txns", "namenode.checkpoint_txns", Kind::Number),
-    ("dfs.namenode.checkpoint.period", "namenode.checkpoint_period", Kind::Time(SECOND_MS)),
-    ("dfs.namenode.checkpoint.check.period", "namenode.checkpoint_check_period", Kind::Time(SECOND_MS)),
-    ("dfs.image.transfer.bandwidthPerSec", "namenode.image_transfer_rate", Kind::Bytes),
-    ("dfs.ha.nn.not-become-active-in-safemode", "ha.not_become_active_in_safe_mode", Kind::Flag),
-    ("dfs.heartbeat.interval", "datanode.heartbeat_interval", Kind::Time(SECOND_MS)),
-    ("dfs.blockreport.intervalMsec", "datanode.report_interval", Kind::Time(1)),
-    ("dfs.datanode.failed.volumes.tolerated", "datanode.failed_volumes_tolerated", Kind::Number),
-    ("dfs.datanode.max.transfer.threads", "datanode.streams_max", Kind::Number),
-    ("dfs.datanode.du.reserved", "datanode.reserved", Kind::Bytes),
-    ("dfs.datanode.balance.bandwidthPerSec", "datanode.balance_bandwidth", Kind::Bytes),
-    ("dfs.datanode.balance.max.concurrent.moves", "datanode.balance_moves_max", Kind::Number),
-    ("dfs.block.scanner.volume.bytes.per.second", "datanode.scan_rate", Kind::Bytes),
-    ("dfs.datanode.directoryscan.interval", "datanode.directory_scan_interval", Kind::Time(SECOND_MS)),
-    ("dfs.domain.socket.path", "hadoop.domain_socket", Kind::Text),
-    ("dfs.balancer.getBlocks.min-block-size", "balancer.min_block_size", Kind::Bytes),
-    ("dfs.balancer.max-size-to-move", "balancer.max_size_to_move", Kind::Bytes),
-    ("dfs.namenode.delegation.token.renew-interval", "security.token_renew_interval", Kind::Time(1)),
-    ("dfs.namenode.delegation.token.max-lifetime", "security.token_max_lifetime", Kind::Time(1)),
-    ("dfs.namenode.delegation.key.update-interval", "security.token_key_interval", Kind::Time(1)),
-];
 
 /// Prefixes of properties that only clients read, or that configure something Hadal does not need.
 const IRRELEVANT: &[&str] = &[
@@ -86,9 +21,9 @@ const IRRELEVANT: &[&str] = &[
 pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
     // The trash is off by default in HDFS, and clients obey the NameNode if it is on there.
     output.set("namenode.trash_interval", Duration(0));
-    for &(key, setting, kind) in SETTINGS {
-        match convert(site, key, kind, output) {
-            Ok(Some(value)) => output.set(setting, value),
+    for (key, setting, notation) in Config::imported_properties() {
+        match convert(site, key, notation, output) {
+            Ok(Some(value)) => output.set(&setting, value),
             Ok(None) => {}
             Err(error) => output.warn(key, format!("{error}. Set {setting} by hand")),
         }
@@ -125,11 +60,20 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
     Ok(())
 }
 
-fn convert(site: &Properties, key: &str, kind: Kind, output: &mut Output) -> Result<Option<Value>> {
+fn convert(
+    site: &Properties,
+    key: &str,
+    notation: Notation,
+    output: &mut Output,
+) -> Result<Option<Value>> {
     let number = || {
         site.parse(key, "a number of 0 or more", |text| {
             text.parse::<u32>().ok()
         })
+    };
+    let duration = |unit_ms| -> Result<Option<Value>> {
+        let ms = site.duration(key, unit_ms)?;
+        Ok(ms.map(|ms| Duration(ms).to_string().into()))
     };
     let mut capped = |number: u32, max: u32| {
         if number > max {
@@ -140,29 +84,31 @@ fn convert(site: &Properties, key: &str, kind: Kind, output: &mut Output) -> Res
         }
         number.min(max)
     };
-    Ok(match kind {
-        Kind::Text => site.get(key)?.map(Value::from),
-        Kind::List => Some(site.list(key)?)
+    Ok(match notation {
+        Notation::Text => site.get(key)?.map(Value::from),
+        Notation::List => Some(site.list(key)?)
             .filter(|items| !items.is_empty())
             .map(Value::from),
-        Kind::Flag => site.flag(key)?.map(Value::from),
-        Kind::Number => number()?.map(Value::from),
-        Kind::UpTo(max) => number()?.map(|it| capped(it, max).into()),
-        Kind::BytesUpTo(max) => number()?.map(|it| Size(capped(it, max).into()).to_string().into()),
+        Notation::Flag => site.flag(key)?.map(Value::from),
+        Notation::Number => number()?.map(Value::from),
+        Notation::UpTo(max) => number()?.map(|it| capped(it, max).into()),
+        Notation::BytesUpTo(max) => {
+            number()?.map(|it| Size(capped(it, max).into()).to_string().into())
+        }
         // Java allows a type suffix, as in `0.999f`.
-        Kind::Fraction => site.parse(key, "a fraction", |text| {
+        Notation::Fraction => site.parse(key, "a fraction", |text| {
             text.trim_end_matches(['f', 'd'])
                 .parse()
                 .ok()
                 .map(Value::Float)
         })?,
-        Kind::Bytes => site.parse(key, "a size", |text| {
+        Notation::Bytes => site.parse(key, "a size", |text| {
             Value::try_from(text.parse::<Size>().ok()?).ok()
         })?,
-        Kind::Time(unit_ms) => site
-            .duration(key, unit_ms)?
-            .map(|ms| Duration(ms).to_string().into()),
-        Kind::Umask => site.parse(key, "an octal number", |text| {
+        Notation::Milliseconds => duration(1)?,
+        Notation::Seconds => duration(SECOND_MS)?,
+        Notation::Minutes => duration(MINUTE_MS)?,
+        Notation::Umask => site.parse(key, "an octal number", |text| {
             Value::try_from(text.parse::<Umask>().ok()?).ok()
         })?,
     })
