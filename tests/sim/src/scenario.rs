@@ -177,7 +177,6 @@ pub fn registry() -> &'static [&'static dyn Scenario] {
         &crate::scenarios::cluster::Tiers,
         &crate::scenarios::duel::Duel,
         &crate::scenarios::contention::SharedNames,
-        &crate::scenarios::ledger::Ledger,
         &crate::scenarios::records::Records,
         &crate::scenarios::quic::QuicInTheLoop,
     ]

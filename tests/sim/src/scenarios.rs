@@ -3,6 +3,5 @@
 pub(crate) mod cluster;
 pub(crate) mod contention;
 pub(crate) mod duel;
-pub(crate) mod ledger;
 pub(crate) mod quic;
 pub(crate) mod records;

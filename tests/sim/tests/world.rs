@@ -288,6 +288,12 @@ fn cluster_upholds_invariants() {
             "the counter `{name}` should be nonzero"
         );
     }
+    for fault in sim::nemesis::Fault::ALL {
+        assert!(
+            summary.counters.get(fault.counter()) > 0,
+            "{fault:?} was never injected"
+        );
+    }
     // Erasure coding and tokens need different clusters, so they have their own scenarios.
     let others = ["erasure", "tokens"].map(|name| find(Some(name)).expect("the scenario exists"));
     let mut sent_elsewhere = others.map(|scenario| scenario.floors()).concat();
@@ -432,35 +438,8 @@ fn a_flush_is_not_acknowledged_once_the_block_is_dropped() {
 }
 
 #[test]
-fn ledger_upholds_invariants_under_every_fault() {
-    let ledger = find(Some("ledger")).expect("the ledger scenario exists");
-    let summary = sweep(ledger, 1000..1060, 2, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(summary.failures.is_empty());
-    let records = find(Some("records")).expect("the records scenario exists");
-    let records_summary = sweep(records, 1000..1030, 2, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(records_summary.failures.is_empty());
-    for name in records.floors() {
-        assert!(
-            records_summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
-    for name in ledger.floors() {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
-    for fault in sim::nemesis::Fault::ALL {
-        assert!(
-            summary.counters.get(fault.counter()) > 0,
-            "{fault:?} was never injected"
-        );
-    }
+fn records_survive_disk_faults() {
+    assert_short_sweep_passes("records", 60);
 }
 
 /// A counter below its floor is reported only if the sweep has enough seeds for a low count to be
@@ -506,22 +485,22 @@ fn command_line_output_and_exit_codes_are_stable() {
     assert!(passed.status.success());
     let planted = run(&[
         "--scenario",
-        "ledger",
+        "records",
         "--seeds",
         "0..300",
         "--minutes",
         "2",
         "--planted",
-        "skip-fsync",
+        "skip-dsync",
     ]);
     let text = String::from_utf8_lossy(&planted.stdout).into_owned();
     assert!(planted.status.success(), "{text}");
     assert!(
-        text.contains("planted bug skip-fsync found, first by seed"),
+        text.contains("planted bug skip-dsync found, first by seed"),
         "{text}"
     );
     assert!(
-        text.contains(" -p sim -- --scenario ledger --seeds"),
+        text.contains(" -p sim -- --scenario records --seeds"),
         "{text}"
     );
     let missed = run(&[
