@@ -84,10 +84,15 @@ impl Handle {
 
     /// Adds a client machine for user `name`. The machine is idle until a task is spawned on it.
     pub fn add_client(&self, name: &str) -> NodeId {
+        self.add_caller(name, Role::Client)
+    }
+
+    /// Like [`Self::add_client`], but with a certificate for any role.
+    pub fn add_caller(&self, name: &str, role: Role) -> NodeId {
         let number = self.shared.nodes.borrow().len() as u16;
         let [high, low] = number.to_be_bytes();
         let addr = SocketAddr::from(([10, 200, high, low], 40_000));
-        self.register(&NodeSpec::new(name, Role::Client, addr), None)
+        self.register(&NodeSpec::new(name, role, addr), None)
     }
 
     fn launch(&self, id: NodeId) {

@@ -1,17 +1,21 @@
-//! Names, addresses and default settings for simulated daemons, plus a minimal cluster of one
-//! JournalNode, one NameNode and some DataNodes. Scenarios start from these settings and override
-//! the ones they are testing.
+//! The names, addresses, default settings and processes of simulated daemons.
+//!
+//! The processes are plain functions that return boxed futures. An `async fn` or a generic function
+//! would be compiled again in every crate that calls it.
 
+use crate::env::SimEnv;
+use crate::executor::TaskFuture;
+use crate::hadoop;
 use futures_util::future::{Either, select};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::BlockConfig;
-use hadal_client::{CreateOptions, DistributedFileSystem};
+use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
 use hadal_datanode::{DatanodeConfig, NamenodePeer};
-use hadal_env::Env;
+use hadal_env::{Env, pause};
 use hadal_journalnode::JournalnodeConfig;
 use hadal_namenode::{
-    FormatError, FormatOptions, HaSettings, JournalnodePeer, NamenodeConfig, RunError,
-    StartFrontEnd, Threads,
+    BootstrapError, FormatError, FormatOptions, HaSettings, JournalnodePeer, NamenodeConfig,
+    RunError, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
 use hadal_proto::storage::StorageType;
@@ -27,6 +31,9 @@ use store_replica::StoreOptions;
 pub const SUPERUSER: &str = "hdfs";
 /// The directory where a NameNode stores its identity and images.
 pub const NAMENODE_DIR: &str = "/name";
+
+/// A file system client that runs in the simulated world.
+pub type Dfs = DistributedFileSystem<SimEnv>;
 
 fn host(net: u8, index: usize, port: u16) -> SocketAddr {
     let host = u8::try_from(index + 1).expect("the node index fits in a u8");
@@ -201,24 +208,69 @@ pub fn use_all_storage_types(config: &mut DatanodeConfig) {
     config.storage_types = vec![StorageType::Disk, StorageType::Ssd, StorageType::Archive];
 }
 
-/// Runs the cluster's only JournalNode.
-pub async fn run_single_journalnode<E: Env>(env: E) {
-    let result = hadal_journalnode::run(env.clone(), journalnode_config(0, 1)).await;
-    env.stop(1, &format!("{result:?}"));
+/// Returns the default options for a client that knows the NameNodes with the given indices.
+pub fn client_options(namenodes: impl IntoIterator<Item = usize>) -> ClientOptions {
+    let peer = |index| (namenode_name(index), namenode_address(index));
+    ClientOptions::new(namenodes.into_iter().map(peer))
+}
+
+/// Starts a client in the process that `env` belongs to.
+#[must_use]
+pub fn connect(env: &SimEnv, options: ClientOptions) -> Dfs {
+    let (dfs, background) = Dfs::new(env.clone(), options);
+    env.spawn("client background", background.run());
+    dfs
+}
+
+/// Ends a process with its daemon's result.
+pub fn exit(env: &impl Env, result: Result<(), impl ToString>) {
+    match result {
+        Ok(()) => env.stop(0, "ended"),
+        Err(error) => env.stop(1, &error.to_string()),
+    }
+}
+
+/// Returns a JournalNode's process.
+pub fn journalnode(env: SimEnv, config: JournalnodeConfig) -> TaskFuture {
+    env.world().count("journalnode starts", 1);
+    Box::pin(async move { exit(&env, hadal_journalnode::run(env.clone(), config).await) })
+}
+
+/// Returns the process of NameNode `index`, which also serves Hadoop's clients.
+pub fn namenode(
+    env: SimEnv,
+    index: usize,
+    config: NamenodeConfig,
+    options: hadal_hadoop_namenode::Options,
+) -> TaskFuture {
+    Box::pin(async move {
+        let run = async || hadoop::run_namenode(env.clone(), config.clone(), options.clone()).await;
+        exit(&env, run_or_format(&env, index, &config, run).await);
+    })
+}
+
+/// Returns the process of a DataNode, which also serves Hadoop's clients.
+///
+/// # Panics
+/// The process panics if the DataNode returns an error, which its peers might otherwise mask.
+pub fn datanode(
+    env: SimEnv,
+    config: DatanodeConfig,
+    options: hadal_hadoop_datanode::Options,
+) -> TaskFuture {
+    Box::pin(async move {
+        let result = hadoop::run_datanode(env.clone(), config, options).await;
+        result.expect("the DataNode should not fail");
+        env.stop(0, "ended");
+    })
 }
 
 /// Runs a NameNode with one, two or three shards, chosen at random on each start. In the simulator,
-/// network shards run as tasks.
+/// network shards run as tasks. `front_ends` is called with the number of shards that serve clients.
 ///
 /// # Errors
 /// Returns the same errors as [`hadal_namenode::run`].
-pub async fn run_namenode<E: Env>(env: E, config: NamenodeConfig) -> Result<(), RunError> {
-    run_namenode_with(env, config, |_| Vec::new()).await
-}
-
-/// Like [`run_namenode`], but with front ends. `front_ends` is called with the number of shards
-/// that serve clients.
-pub(crate) async fn run_namenode_with<E: Env>(
+pub async fn run_namenode<E: Env>(
     env: E,
     config: NamenodeConfig,
     front_ends: impl FnOnce(u16) -> Vec<StartFrontEnd>,
@@ -258,55 +310,42 @@ pub(crate) async fn run_namenode_with<E: Env>(
     }
 }
 
-/// Runs the cluster's only NameNode with the given block size.
-pub async fn only_namenode<E: Env>(env: E, block_size: u64) {
-    let mut config = namenode_config(0, 1, 1);
-    config.namesystem.block_size = block_size;
-    // This soft limit is shorter than the default lease renewal interval. Clients that do not fetch
-    // the limit from the NameNode would renew too slowly and lose their leases.
-    config.namesystem.lease_soft_limit_ms = 20_000;
-    only_namenode_with(env, config).await;
-}
-
-/// Runs the cluster's only NameNode, formatting the namespace first if necessary.
-pub async fn only_namenode_with<E: Env>(env: E, config: NamenodeConfig) {
-    run_or_format(&env, &config, async || {
-        run_namenode(env.clone(), config.clone()).await
-    })
-    .await;
-}
-
-/// Calls `run` to start the cluster's only NameNode. If the namespace is not formatted, formats it
-/// and tries again.
+/// Calls `run` to start NameNode `index`. If it has no namespace yet, the first NameNode formats
+/// one and the others copy it.
+///
+/// # Errors
+/// Returns the error that ended the NameNode. An unreachable peer only causes another attempt.
 pub async fn run_or_format<E: Env>(
     env: &E,
+    index: usize,
     config: &NamenodeConfig,
     run: impl AsyncFn() -> Result<(), RunError>,
-) {
+) -> Result<(), Box<dyn std::error::Error>> {
     loop {
         match run().await {
             Err(RunError::NotFormatted { .. }) => {}
-            result => return env.stop(1, &format!("{result:?}")),
+            result => return Ok(result?),
         }
+        if index > 0 {
+            match hadal_namenode::bootstrap_standby(env.clone(), config, false).await {
+                Ok(_) => env.count_event("bootstraps"),
+                Err(BootstrapError::Run(error)) => return Err(error.into()),
+                Err(_) => pause(env, 200).await,
+            }
+            continue;
+        }
+        // An earlier attempt may have formatted some of the JournalNodes.
         let options = FormatOptions {
             cluster_id: "CID-sim".into(),
             force: true,
         };
         match hadal_namenode::format(env.clone(), config, &options).await {
-            Ok(_) | Err(FormatError::Exists { .. }) => {}
-            Err(_) => env.sleep_until(env.now().after_ms(100)).await,
+            Ok(_) => env.count_event("formats"),
+            Err(FormatError::Exists { .. }) => {}
+            Err(FormatError::Journalnode { .. }) => pause(env, 200).await,
+            Err(error) => return Err(error.into()),
         }
     }
-}
-
-/// Runs a DataNode for a cluster with one NameNode. The DataNode reports itself as slow when its
-/// disk is slow.
-pub async fn run_datanode_with_single_namenode<E: Env>(env: E, index: usize) {
-    let mut config = datanode_config(index, 1);
-    config.store.small_bytes = 16 << 10;
-    config.slow_write_ms = 20;
-    let result = hadal_datanode::run(env.clone(), config).await;
-    env.stop(1, &format!("{result:?}"));
 }
 
 /// Waits until `count` DataNodes are available, by trying to create a file with that many replicas.
@@ -331,15 +370,4 @@ pub async fn await_datanodes<E: Env>(env: &E, dfs: &DistributedFileSystem<E>, co
         // The file may not exist if the create failed.
         drop(dfs.delete(path, false).await);
     }
-}
-
-/// Runs a DataNode with all of its shards. The node needs one endpoint per shard.
-pub async fn run_sharded_datanode(env: crate::SimEnv, config: DatanodeConfig) {
-    let (first, others) = hadal_datanode::shards(config);
-    for other in others {
-        let env = env.shard(other.index().into());
-        env.clone().spawn("datanode shard", other.run(env));
-    }
-    let result = first.run(env.clone(), None, None).await;
-    env.stop(1, &format!("{result:?}"));
 }

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Wake, Waker};
 
-/// The future for one of a node's tasks.
-pub(crate) type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
+/// A boxed task, such as the first task of a process.
+pub type TaskFuture = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Identifies a task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -16,10 +16,7 @@ use hadal_env::Env;
 use hadal_namenode::{NamenodeConfig, StartFrontEnd};
 
 /// Like [`daemons::run_namenode`], but with the Hadoop RPC front end.
-///
-/// # Errors
-/// Returns the same errors as [`hadal_namenode::run`].
-pub async fn run_namenode(
+pub(crate) async fn run_namenode(
     env: SimEnv,
     config: NamenodeConfig,
     options: hadal_hadoop_namenode::Options,
@@ -38,15 +35,12 @@ pub async fn run_namenode(
             };
         servers.into_iter().enumerate().map(starter).collect()
     };
-    daemons::run_namenode_with(env.clone(), config, front_ends).await
+    daemons::run_namenode(env.clone(), config, front_ends).await
 }
 
 /// Runs a DataNode with the front end for Hadoop clients. The node must have an endpoint for each
 /// shard.
-///
-/// # Errors
-/// Returns the same errors as [`hadal_datanode::run`].
-pub async fn run_datanode(
+pub(crate) async fn run_datanode(
     env: SimEnv,
     config: DatanodeConfig,
     mut options: hadal_hadoop_datanode::Options,

@@ -33,6 +33,7 @@
 //! * Never wait by yielding in a loop, because virtual time only advances when no task is ready.
 #![forbid(unsafe_code)]
 
+mod builder;
 mod control;
 pub mod daemons;
 mod disk;
@@ -55,11 +56,13 @@ mod timers;
 mod trace;
 mod world;
 
+pub use builder::{ClusterBuilder, Nodes};
 pub use disk::{
     DiskConfig, DiskCounters, DiskFault, DiskImage, FaultRates, Hang, Omissions, SimBuf, SimDisk,
     SimFile, SimLock,
 };
 pub use env::SimEnv;
+pub use executor::TaskFuture;
 pub use logged::logged;
 pub use network::{NetConfig, SimConn, SimListener, SimNet, SimRecv, SimSend, SimStream};
 pub use node::{Crash, NodeId, NodeSpec, Status};

@@ -1,25 +1,17 @@
 //! Tests a cluster that is configured with host names and wildcards, under load from both kinds of
 //! clients.
 
-use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
-use hadal_env::{Address, Env, Expect, pause};
-use hadal_namenode::{FormatOptions, RunError};
+use hadal_client::{ClientOptions, CreateOptions};
+use hadal_env::{Address, Expect, Net, Runtime, pause};
 use hadal_proto::admin::{DatanodeState, Request, Response};
 use hadal_types::Role;
-use sim::daemons::{
-    self, SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
-    journalnode_name, namenode_address, namenode_name,
-};
-use sim::{Crash, NodeId, NodeSpec, SimEnv, World, hadoop};
+use sim::daemons::{self, Dfs, await_datanodes, datanode_address, namenode_address, namenode_name};
+use sim::{ClusterBuilder, Crash, NodeId, SimEnv, World, hadoop};
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
-
-type Dfs = DistributedFileSystem<SimEnv>;
-type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 const JOURNALNODES: usize = 3;
 const NAMENODES: usize = 2;
@@ -37,55 +29,34 @@ fn namenode_by_name(index: usize) -> Address {
     named(&namenode_name(index), &namenode_address(index).into())
 }
 
-async fn journalnode(env: SimEnv, index: usize) {
-    let mut config = daemons::journalnode_config(index, JOURNALNODES);
-    for (name, address) in &mut config.peers {
-        *address = named(name, address);
-    }
-    let result = hadal_journalnode::run(env.clone(), config).await;
-    env.stop(1, &format!("{result:?}"));
-}
-
-/// Runs a NameNode. The first one formats the namespace, and the second one copies it.
-async fn namenode(env: SimEnv, index: usize) {
-    let mut config = daemons::namenode_config(index, NAMENODES, JOURNALNODES);
-    for peer in &mut config.journalnodes {
-        peer.address = named(&peer.name, &peer.address);
-    }
-    for peer in &mut config.peers {
-        peer.address = named(&peer.name, &peer.address);
-    }
-    loop {
-        match hadoop::run_namenode(env.clone(), config.clone(), Default::default()).await {
-            Err(RunError::NotFormatted { .. }) => {}
-            result => return env.stop(1, &format!("{result:?}")),
-        }
-        // After a failure, the NameNode is still not formatted and the loop tries again.
-        if index == 0 {
-            let options = FormatOptions {
-                cluster_id: "CID-sim".into(),
-                force: true,
+/// Half of the DataNodes listen on a wildcard. Every other address is a host name.
+fn builder() -> ClusterBuilder {
+    ClusterBuilder::default()
+        .journalnodes(JOURNALNODES)
+        .tune_journalnode(|config| {
+            for (name, address) in &mut config.peers {
+                *address = named(name, address);
+            }
+        })
+        .namenodes(NAMENODES)
+        .tune_namenode(|config| {
+            for peer in &mut config.journalnodes {
+                peer.address = named(&peer.name, &peer.address);
+            }
+            for peer in &mut config.peers {
+                peer.address = named(&peer.name, &peer.address);
+            }
+        })
+        .datanodes(DATANODES)
+        .tune_datanode(|index, config| {
+            config.address = match index % 2 {
+                0 => ([0, 0, 0, 0], config.address.port()).into(),
+                _ => named(&config.name, &config.address),
             };
-            drop(hadal_namenode::format(env.clone(), &config, &options).await);
-        } else {
-            drop(hadal_namenode::bootstrap_standby(env.clone(), &config, false).await);
-        }
-        pause(&env, 200).await;
-    }
-}
-
-/// Runs a DataNode. Half of the DataNodes use a wildcard, and the other half a host name.
-async fn datanode(env: SimEnv, index: usize) {
-    let mut config = daemons::datanode_config(index, NAMENODES);
-    config.address = match index % 2 {
-        0 => ([0, 0, 0, 0], config.address.port()).into(),
-        _ => named(&config.name, &config.address),
-    };
-    for peer in &mut config.namenodes {
-        peer.address = named(&peer.name, &peer.address);
-    }
-    let result = hadoop::run_datanode(env.clone(), config, Default::default()).await;
-    env.stop(1, &format!("{result:?}"));
+            for peer in &mut config.namenodes {
+                peer.address = named(&peer.name, &peer.address);
+            }
+        })
 }
 
 /// The progress of a client that runs until its first error.
@@ -148,37 +119,19 @@ impl Cluster {
     /// Starts all daemons and a client before any name resolves, and then starts the load.
     fn start(seed: u64) -> Self {
         let world = World::new(seed);
-        let mut nodes = Vec::new();
-        let mut add = |name: String, role, address, run: fn(SimEnv, usize) -> Task, index| {
-            let node = world.add_node(&name, role, address, move |env| run(env, index));
-            nodes.push((node, address));
-        };
-        for index in 0..JOURNALNODES {
-            let (name, address) = (journalnode_name(index), journalnode_address(index));
-            let run = |env, index| -> Task { Box::pin(journalnode(env, index)) };
-            add(name, Role::Journalnode, address, run, index);
-        }
-        for index in 0..NAMENODES {
-            let (name, address) = (namenode_name(index), namenode_address(index));
-            let run = |env, index| -> Task { Box::pin(namenode(env, index)) };
-            add(name, Role::Namenode, address, run, index);
-        }
-        for index in 0..DATANODES {
-            let (name, address) = (datanode_name(index), datanode_address(index));
-            let run = |env, index| -> Task { Box::pin(datanode(env, index)) };
-            add(name, Role::Datanode, address, run, index);
-        }
+        let started = builder().start(&world);
+        let nodes = [started.journalnodes, started.namenodes, started.datanodes].concat();
+        let with_address = |node| (node, world.env_of(node).net().local_addr());
+        let nodes: Vec<_> = nodes.into_iter().map(with_address).collect();
         for (node, address) in nodes.clone() {
             world.at(DNS_LAG, move |world| {
                 world.set_dns_record(&world.name(node), &[address.ip()]);
             });
         }
-        let spec = NodeSpec::new(SUPERUSER, Role::Admin, ([10, 0, 3, 1], 40_000).into());
-        let client = world.add_node_with(&spec, |_| -> Task { Box::pin(std::future::pending()) });
+        let client = started.admin;
         let env = world.env_of(client);
         let namenodes = (0..NAMENODES).map(|nn| (namenode_name(nn), namenode_by_name(nn)));
-        let (dfs, background) = Dfs::new(env.clone(), ClientOptions::new(namenodes));
-        world.spawn_on(client, "client background", background.run());
+        let dfs = daemons::connect(&env, ClientOptions::new(namenodes));
         world.block_on(client, {
             let (env, dfs) = (env.clone(), dfs.clone());
             async move {

@@ -2,20 +2,20 @@
 //! calls, when it fails over, and what it reports when no NameNode responds.
 
 use futures_util::future::select;
-use hadal_client::{ClientError, ClientOptions, DistributedFileSystem, FaultClass};
+use hadal_client::{ClientError, ClientOptions, FaultClass};
 use hadal_env::{Clock, Net, Runtime};
 use hadal_proto::Fault;
 use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request, Response};
 use hadal_quic::{Incoming, Responder, accept};
 use hadal_types::{CallId, HaState, Role, TxId};
+use sim::ClusterBuilder;
+use sim::daemons::{self, Dfs};
 use sim::{Crash, NodeId, SimEnv, World};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
-
-type Dfs = DistributedFileSystem<SimEnv>;
 
 /// How a scripted NameNode responds to calls.
 #[derive(Clone)]
@@ -127,7 +127,7 @@ impl FakeNamenode {
     }
 }
 
-struct Scene {
+struct FakeCluster {
     world: World,
     nodes: Vec<NodeId>,
     fakes: Vec<FakeNamenode>,
@@ -135,27 +135,19 @@ struct Scene {
     dfs: Dfs,
 }
 
-fn scene(behaviors: &[Behavior]) -> Scene {
+fn scene(behaviors: &[Behavior]) -> FakeCluster {
     let world = World::new(7);
     let fakes: Vec<FakeNamenode> = behaviors.iter().cloned().map(FakeNamenode::new).collect();
-    let address = |index: usize| SocketAddr::from(([10, 0, 1, index as u8 + 1], 8020));
-    let name = |index: usize| format!("nn{}", index + 1);
-    let nodes = fakes
-        .iter()
-        .enumerate()
-        .map(|(index, fake)| {
-            let fake = fake.clone();
-            world.add_node(&name(index), Role::Namenode, address(index), move |env| {
-                Box::pin(fake.clone().serve(env))
-            })
-        })
-        .collect();
+    let scripts = fakes.clone();
+    let builder = ClusterBuilder::default()
+        .journalnodes(0)
+        .namenodes(fakes.len())
+        .namenode_process(move |env, index, _| Box::pin(scripts[index].clone().serve(env)));
+    let nodes = builder.start(&world).namenodes;
     let client = world.add_client("alice");
-    let options =
-        ClientOptions::new((0..behaviors.len()).map(|index| (name(index), address(index))));
-    let (dfs, background) = Dfs::new(world.env_of(client), options);
-    world.spawn_on(client, "background", background.run());
-    Scene {
+    let options = daemons::client_options(0..fakes.len());
+    let dfs = daemons::connect(&world.env_of(client), options);
+    FakeCluster {
         world,
         nodes,
         fakes,
@@ -164,7 +156,7 @@ fn scene(behaviors: &[Behavior]) -> Scene {
     }
 }
 
-impl Scene {
+impl FakeCluster {
     /// Creates a directory. Returns the result and the elapsed virtual time in milliseconds.
     fn mkdirs(&self) -> (Result<bool, ClientError>, u64) {
         let (dfs, env) = (self.dfs.clone(), self.world.env_of(self.client));
@@ -224,8 +216,7 @@ fn call_is_retried_after_namenode_startup_fails() {
     });
     let client = world.add_client("alice");
     let options = ClientOptions::new([("nn1", address)]);
-    let (dfs, background) = Dfs::new(world.env_of(client), options);
-    world.spawn_on(client, "background", background.run());
+    let dfs = daemons::connect(&world.env_of(client), options);
     let created = world.block_on(client, async move { dfs.mkdirs("/a", 0o755, true).await });
     assert!(created.expect("the call should succeed after the second startup"));
 }
@@ -466,7 +457,7 @@ fn disconnect_closes_all_connections() {
 
 #[test]
 fn dropping_client_closes_all_connections() {
-    let Scene {
+    let FakeCluster {
         world,
         fakes,
         dfs,

@@ -9,3 +9,7 @@ mod hadoop;
 mod quic;
 mod streams;
 mod world;
+
+/// Replaces the system allocator, which would take about 10% of the run time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -16,30 +16,39 @@ mod syncs;
 mod tokens;
 
 use hadal_client::{
-    AppendOptions, ClientError, ClientOptions, CreateOptions, DfsOutputStream,
-    DistributedFileSystem, FaultClass, ReplacePolicy, SyncOptions,
+    AppendOptions, ClientError, ClientOptions, CreateOptions, DfsOutputStream, FaultClass,
+    ReplacePolicy, SyncOptions,
 };
 use hadal_env::Clock;
 use hadal_types::{GenerationStamp, Role};
 use sim::daemons::{
-    SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
-    journalnode_name, namenode_address, namenode_name, only_namenode,
-    run_datanode_with_single_namenode, run_single_journalnode,
+    self, Dfs, SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
+    journalnode_name, namenode_address, namenode_name,
 };
-use sim::{Crash, NodeId, NodeSpec, Rng, SimEnv, Stream, World};
+use sim::{ClusterBuilder, Crash, NodeId, Rng, SimEnv, Stream, World};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-type Dfs = DistributedFileSystem<SimEnv>;
-type Task = Pin<Box<dyn Future<Output = ()>>>;
-
 /// Bytes per checksum.
 const CHUNK: u64 = 4096;
 /// Bytes per block.
 const BLOCK: u64 = 32 << 10;
+
+/// Describes a cluster with small blocks.
+fn builder(datanodes: usize) -> ClusterBuilder {
+    ClusterBuilder::default()
+        .tune_namenode(|config| {
+            config.namesystem.block_size = BLOCK;
+            // This soft limit is shorter than the default lease renewal interval. Clients that do
+            // not fetch the limit from the NameNode would renew too slowly and lose their leases.
+            config.namesystem.lease_soft_limit_ms = 20_000;
+        })
+        .datanodes(datanodes)
+        .tune_datanode(|_, config| config.store.small_bytes = 16 << 10)
+}
 
 struct Cluster {
     world: World,
@@ -49,41 +58,17 @@ struct Cluster {
 
 impl Cluster {
     fn start(seed: u64, datanodes: usize) -> Self {
-        Self::start_with(seed, datanodes, |world, index| {
-            let start = move |env: SimEnv| -> Task {
-                Box::pin(run_datanode_with_single_namenode(env, index))
-            };
-            let name = datanode_name(index);
-            world.add_node(&name, Role::Datanode, datanode_address(index), start)
-        })
+        let builder = builder(datanodes).tune_datanode(|_, config| config.slow_write_ms = 20);
+        Self::start_with(seed, &builder)
     }
 
-    /// Starts a cluster, calling `add` to create the DataNode for each index.
-    fn start_with(seed: u64, datanodes: usize, add: impl Fn(&World, usize) -> NodeId) -> Self {
-        let namenode = |env: SimEnv| -> Task { Box::pin(only_namenode(env, BLOCK)) };
-        Self::start_with_namenode(seed, datanodes, namenode, add)
-    }
-
-    fn start_with_namenode(
-        seed: u64,
-        datanodes: usize,
-        namenode: fn(SimEnv) -> Task,
-        add: impl Fn(&World, usize) -> NodeId,
-    ) -> Self {
+    fn start_with(seed: u64, builder: &ClusterBuilder) -> Self {
         let world = World::new(seed);
-        let start = |env: SimEnv| -> Task { Box::pin(run_single_journalnode(env)) };
-        let (name, address) = (journalnode_name(0), journalnode_address(0));
-        world.add_node(&name, Role::Journalnode, address, start);
-        let (name, address) = (namenode_name(0), namenode_address(0));
-        world.add_node(&name, Role::Namenode, address, namenode);
-        let datanodes = (0..datanodes).map(|index| add(&world, index)).collect();
-        let address = SocketAddr::from(([10, 0, 3, 1], 40_000));
-        let idle = |_: SimEnv| -> Task { Box::pin(std::future::pending()) };
-        let client = world.add_node_with(&NodeSpec::new(SUPERUSER, Role::Admin, address), idle);
+        let nodes = builder.start(&world);
         let cluster = Self {
             world,
-            datanodes: Rc::new(datanodes),
-            client,
+            datanodes: Rc::new(nodes.datanodes),
+            client: nodes.admin,
         };
         let datanode_count = cluster.datanodes.len();
         // Wait for all DataNodes, because the tests rely on every one being available.
@@ -113,17 +98,14 @@ impl Cluster {
     }
 
     fn dfs(&self, configure: impl FnOnce(&mut ClientOptions)) -> Dfs {
-        let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
+        let mut options = daemons::client_options([0]);
         options.packet_bytes = 8 << 10;
         options.write_window_bytes = 32 << 10;
         // This must be longer than the time a connection needs to detect a dead peer. Otherwise,
         // the client would time out first and mark a live node as bad.
         options.stream_timeout_ms = 20_000;
         configure(&mut options);
-        let (dfs, background) = Dfs::new(self.world.env_of(self.client), options);
-        self.world
-            .spawn_on(self.client, "background", background.run());
-        dfs
+        daemons::connect(&self.world.env_of(self.client), options)
     }
 }
 

@@ -13,10 +13,6 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Replaces the system allocator, which would take about 10% of the run time.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn addr(host: u8) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, host], 9866))
 }

@@ -4,12 +4,10 @@
 //!
 //! The clients and the checks are in the `contention` crate.
 
-use crate::daemons::{
-    SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
-    journalnode_name, namenode_address, namenode_config, namenode_name, only_namenode_with,
-    run_datanode_with_single_namenode, run_single_journalnode,
-};
+use crate::builder::{ClusterBuilder, Nodes};
+use crate::daemons::{self, Dfs, await_datanodes};
 use crate::env::SimEnv;
+use crate::executor::TaskFuture;
 use crate::node::{Crash, NodeId, NodeSpec};
 use crate::planted::built_in;
 use crate::report::{Counters, Invariant, Violation};
@@ -17,14 +15,11 @@ use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::{Handle, World};
 use contention::{Client, ClientNumber, DIR, Ledger, OperationMix, SharedLedger, ViolationKind};
-use hadal_client::{ClientOptions, DistributedFileSystem};
 use hadal_env::{Clock, Env};
 use hadal_types::Role;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::future::{Future, pending};
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -47,9 +42,6 @@ const STOP_LIMIT: Duration = Duration::from_secs(300);
 /// The timeout for reading everything back at the end.
 const SETTLE_LIMIT: Duration = Duration::from_secs(1_800);
 
-type Task = Pin<Box<dyn Future<Output = ()>>>;
-type Dfs = DistributedFileSystem<SimEnv>;
-
 /// A guard that counts running tasks. Killing a task drops its guard, which decrements the count.
 struct Running(Rc<Cell<usize>>);
 
@@ -68,7 +60,7 @@ impl Drop for Running {
 
 /// State shared by the clients and the fault injector.
 #[derive(Clone)]
-struct Scene {
+struct Contenders {
     ledger: SharedLedger,
     stop: Rc<Cell<bool>>,
     running: Rc<Cell<usize>>,
@@ -76,16 +68,14 @@ struct Scene {
     client_numbers: Rc<RefCell<BTreeMap<NodeId, ClientNumber>>>,
 }
 
-impl Scene {
+impl Contenders {
     fn dfs(&self, env: &SimEnv) -> Dfs {
-        let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
+        let mut options = daemons::client_options([0]);
         options.packet_bytes = 4 << 10;
         options.write_window_bytes = 16 << 10;
         options.stream_timeout_ms = 20_000;
         options.locations_span = BLOCK_BYTES;
-        let (dfs, background) = Dfs::new(env.clone(), options);
-        env.spawn("client background", background.run());
-        dfs
+        daemons::connect(env, options)
     }
 
     /// Runs the client on one machine.
@@ -105,32 +95,24 @@ impl Scene {
     }
 }
 
-/// Starts the daemons and returns the NameNode.
-fn start_cluster(world: &World) -> NodeId {
-    let start = |env: SimEnv| -> Task { Box::pin(run_single_journalnode(env)) };
-    let (name, address) = (journalnode_name(0), journalnode_address(0));
-    world.add_node(&name, Role::Journalnode, address, start);
-    let start = |env: SimEnv| -> Task {
-        let mut config = namenode_config(0, 1, 1);
-        config.namesystem.block_size = BLOCK_BYTES;
-        config.namesystem.lease_soft_limit_ms = SOFT_LIMIT_MS;
-        Box::pin(only_namenode_with(env, config))
-    };
-    let (name, address) = (namenode_name(0), namenode_address(0));
-    let namenode = world.add_node(&name, Role::Namenode, address, start);
-    for index in 0..DATANODES {
-        let start =
-            move |env: SimEnv| -> Task { Box::pin(run_datanode_with_single_namenode(env, index)) };
-        let name = datanode_name(index);
-        world.add_node(&name, Role::Datanode, datanode_address(index), start);
-    }
-    namenode
+fn start_cluster(world: &World) -> Nodes {
+    ClusterBuilder::default()
+        .tune_namenode(|config| {
+            config.namesystem.block_size = BLOCK_BYTES;
+            config.namesystem.lease_soft_limit_ms = SOFT_LIMIT_MS;
+        })
+        .datanodes(DATANODES)
+        .tune_datanode(|_, config| {
+            config.store.small_bytes = 16 << 10;
+            config.slow_write_ms = 20;
+        })
+        .start(world)
 }
 
 /// Kills, pauses and partitions clients until `end`, and occasionally kills the NameNode.
 async fn inject_faults(
     world: Handle,
-    scene: Scene,
+    contenders: Contenders,
     clients: Vec<NodeId>,
     namenode: NodeId,
     mut rng: Rng,
@@ -143,7 +125,7 @@ async fn inject_faults(
         let Some(node) = rng.pick(&clients).copied() else {
             return;
         };
-        let number = scene.client_numbers.borrow().get(&node).copied();
+        let number = contenders.client_numbers.borrow().get(&node).copied();
         let Some(number) = number.filter(|_| world.is_up(node)) else {
             continue;
         };
@@ -153,9 +135,9 @@ async fn inject_faults(
         match rng.below(10) {
             0..4 => {
                 world.count("clients stopped", 1);
-                scene.ledger.borrow_mut().client_stopped(number);
+                contenders.ledger.borrow_mut().client_stopped(number);
                 world.pause(node);
-                let ledger = Rc::clone(&scene.ledger);
+                let ledger = Rc::clone(&contenders.ledger);
                 world.at(fault_duration, move |world| {
                     ledger.borrow_mut().client_stopped(number);
                     world.resume(node);
@@ -164,19 +146,19 @@ async fn inject_faults(
             4..7 => {
                 world.count("clients killed", 1);
                 world.crash(node, Crash::Process);
-                scene.ledger.borrow_mut().client_ended(number, wall_ms);
+                contenders.ledger.borrow_mut().client_ended(number, wall_ms);
                 world.at(fault_duration / 4, move |world| world.restart(node));
             }
             7..9 => {
                 world.count("clients cut off", 1);
-                scene.ledger.borrow_mut().client_stopped(number);
+                contenders.ledger.borrow_mut().client_stopped(number);
                 world.cut(node, namenode);
-                let scene = scene.clone();
+                let contenders = contenders.clone();
                 world.at(fault_duration, move |world| {
                     // The client may have restarted in the meantime.
-                    let number = scene.client_numbers.borrow().get(&node).copied();
+                    let number = contenders.client_numbers.borrow().get(&node).copied();
                     if let Some(number) = number {
-                        scene.ledger.borrow_mut().client_stopped(number);
+                        contenders.ledger.borrow_mut().client_stopped(number);
                     }
                     world.heal_between(node, namenode);
                 });
@@ -184,7 +166,7 @@ async fn inject_faults(
             _ => {
                 world.count("NameNode killed", 1);
                 world.crash(namenode, Crash::Process);
-                let ledger = Rc::clone(&scene.ledger);
+                let ledger = Rc::clone(&contenders.ledger);
                 world.at(fault_duration / 8, move |world| {
                     world.restart(namenode);
                     let wall_ms = world.env_of(namenode).wall_ms();
@@ -235,23 +217,21 @@ impl Scenario for SharedNames {
             config.net.handshake_timeout_ms = 3_000;
         });
         let mut rng = world.rng(Stream::Workload, 0);
-        let namenode = start_cluster(&world);
+        let nodes = start_cluster(&world);
+        let (namenode, admin) = (nodes.namenodes[0], nodes.admin);
         let operation_mix = OperationMix::of(rng.next_u64(), BLOCK_BYTES, SOFT_LIMIT_MS);
         let reporter = world.handle();
         let ledger = Ledger::shared(operation_mix, move |kind, message| {
             reporter.violate(invariant(kind), message);
         });
-        let scene = Scene {
+        let contenders = Contenders {
             ledger,
             stop: Rc::default(),
             running: Rc::default(),
             client_numbers: Rc::default(),
         };
-        let address = SocketAddr::from(([10, 0, 3, 1], 40_000));
-        let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
-        let admin = world.add_node_with(&NodeSpec::new(SUPERUSER, Role::Admin, address), idle);
         let env = world.env_of(admin);
-        let dfs = scene.dfs(&env);
+        let dfs = contenders.dfs(&env);
         let ready = Rc::new(Cell::new(false));
         let (is_ready, setup_dfs) = (Rc::clone(&ready), dfs.clone());
         world.spawn_on(admin, "set up", async move {
@@ -269,9 +249,10 @@ impl Scenario for SharedNames {
 
         let clients: Vec<NodeId> = (1..=rng.range(2, 4))
             .map(|index| {
-                let (scene, workers) = (scene.clone(), rng.range(1, MAX_WORKERS));
-                let start =
-                    move |env: SimEnv| -> Task { Box::pin(scene.clone().client(env, workers)) };
+                let (contenders, workers) = (contenders.clone(), rng.range(1, MAX_WORKERS));
+                let start = move |env: SimEnv| -> TaskFuture {
+                    Box::pin(contenders.clone().client(env, workers))
+                };
                 let host = u8::try_from(index).expect("client index fits in a u8");
                 let address = SocketAddr::from(([10, 0, 4, host], 40_000));
                 let spec = NodeSpec::new(format!("user{index}"), Role::Client, address);
@@ -282,7 +263,7 @@ impl Scenario for SharedNames {
         let faults = world.rng(Stream::Faults, 0);
         let injector = inject_faults(
             world.handle(),
-            scene.clone(),
+            contenders.clone(),
             clients.clone(),
             namenode,
             faults,
@@ -290,16 +271,17 @@ impl Scenario for SharedNames {
         );
         world.spawn("disturb", injector);
         world.run_for(run.duration + Duration::from_secs(1));
-        scene.stop.set(true);
+        contenders.stop.set(true);
         // Wait for the last faults to end.
         world.run_for(Duration::from_millis(3 * SOFT_LIMIT_MS));
-        if world.violation().is_none() && !world.run_until(STOP_LIMIT, || scene.running.get() == 0)
+        if world.violation().is_none()
+            && !world.run_until(STOP_LIMIT, || contenders.running.get() == 0)
         {
-            let detail = format!("{} operations did not finish", scene.running.get());
+            let detail = format!("{} operations did not finish", contenders.running.get());
             world.violate(Invariant::P7, detail);
         }
-        settle(&world, &scene, dfs, admin);
-        for (name, count) in scene.ledger.borrow().counts() {
+        settle(&world, &contenders, dfs, admin);
+        for (name, count) in contenders.ledger.borrow().counts() {
             world.count(name, *count);
         }
         run.finish(&world)
@@ -307,10 +289,15 @@ impl Scenario for SharedNames {
 }
 
 /// Checks every file after all clients have stopped.
-fn settle(world: &Handle, scene: &Scene, dfs: Dfs, admin: NodeId) {
+fn settle(world: &Handle, contenders: &Contenders, dfs: Dfs, admin: NodeId) {
     let settled = Rc::new(Cell::new(false));
     let done = Rc::clone(&settled);
-    let client = Client::new(dfs, world.env_of(admin), &scene.ledger, &scene.stop);
+    let client = Client::new(
+        dfs,
+        world.env_of(admin),
+        &contenders.ledger,
+        &contenders.stop,
+    );
     let reporter = world.clone();
     world.spawn_on(admin, "settle", async move {
         if let Err(message) = client.settle().await {

@@ -19,14 +19,11 @@ mod roles;
 
 use super::cluster::audit::Audit;
 use super::cluster::images::Images;
-use super::cluster::nodes::{
-    JOURNALNODES, SUPERUSER, Settings, Task, journalnode, journalnode_address, journalnode_config,
-    journalnode_name, namenode, namenode_address, namenode_name,
-};
+use super::cluster::nodes::Settings;
 use super::cluster::tempo::QUICK;
-use crate::env::SimEnv;
+use crate::builder::Nodes;
 use crate::nemesis::repair_all;
-use crate::node::{Crash, NodeId, NodeSpec};
+use crate::node::{Crash, NodeId};
 use crate::planted::built_in;
 use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
@@ -34,10 +31,9 @@ use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
 use callers::Caller;
 use futures_util::future::select;
-use hadal_types::Role;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -229,30 +225,18 @@ fn has_leases(run: &Run<'_>) -> bool {
     }
 }
 
-/// Starts all nodes.
-fn start_nodes(world: &Handle, run: &Run<'_>) -> (Vec<NodeId>, Vec<NodeId>) {
-    let journalnodes = (0..JOURNALNODES)
-        .map(|index| {
-            let mut config = journalnode_config(index, QUICK);
-            config.segment_bytes = 4 << 10;
-            let start = move |env: SimEnv| -> Task { Box::pin(journalnode(env, config.clone())) };
-            let (name, address) = (journalnode_name(index), journalnode_address(index));
-            world.add_node(&name, Role::Journalnode, address, start)
-        })
-        .collect();
-    let leases = has_leases(run);
-    let count = if leases { HA_NAMENODES } else { CLAIMANTS };
-    let namenodes = (0..count)
-        .map(|index| {
-            let start = move |env: SimEnv| -> Task {
-                let settings = Settings::new(Images::no_checkpoints(), QUICK);
-                Box::pin(namenode(env, index, count, !leases, settings))
-            };
-            let (name, address) = (namenode_name(index), namenode_address(index));
-            world.add_node(&name, Role::Namenode, address, start)
-        })
-        .collect();
-    (journalnodes, namenodes)
+fn start_nodes(world: &Handle, run: &Run<'_>) -> Nodes {
+    let mut settings = Settings::new(Images::no_checkpoints(), QUICK);
+    settings.alone = !has_leases(run);
+    let namenodes = if settings.alone {
+        CLAIMANTS
+    } else {
+        HA_NAMENODES
+    };
+    settings
+        .builder(namenodes)
+        .tune_journalnode(|config| config.segment_bytes = 4 << 10)
+        .start(world)
 }
 
 impl Scenario for Duel {
@@ -293,8 +277,8 @@ impl Scenario for Duel {
             config.net.idle_timeout_ms = 10_000;
             config.net.handshake_timeout_ms = 3_000;
         });
-        let handle = world.handle();
-        let (journalnodes, namenodes) = start_nodes(&handle, run);
+        let nodes = start_nodes(&world, run);
+        let (journalnodes, namenodes, admin) = (nodes.journalnodes, nodes.namenodes, nodes.admin);
         let frontier = Rc::new(Cell::new(0));
         let audit = Audit::new(world.handle(), Rc::clone(&frontier), &journalnodes);
         let scene = Scene {
@@ -309,9 +293,6 @@ impl Scenario for Duel {
             journalnodes: journalnodes.into(),
             namenodes: namenodes.into(),
         };
-        let address = std::net::SocketAddr::from(([10, 0, 3, 1], 40_000));
-        let spec = NodeSpec::new(SUPERUSER, Role::Admin, address);
-        let admin = world.add_node_with(&spec, |_: SimEnv| -> Task { Box::pin(pending()) });
         let mut rng = world.rng(Stream::Workload, 0);
         for namenode in 0..scene.namenodes.len() {
             for number in 0..WRITERS + READERS {

@@ -24,16 +24,13 @@ use hadal_types::{
     Block, BlockId, BlockPoolId, ClientId, ClusterId, DatanodeUuid, Epoch, FormatVersion,
     GenerationStamp, HaState, NamespaceInfo, Role, StorageUuid, TxId, WriterCrc,
 };
-use sim::daemons::{
-    datanode_address, datanode_config, datanode_name, namenode_address, namenode_name,
-};
-use sim::{NodeId, SimConn, SimEnv, Status, World, WorldConfig};
+use sim::daemons::{datanode_address, datanode_config, datanode_name};
+use sim::{ClusterBuilder, NodeId, SimConn, SimEnv, Status, TaskFuture, World, WorldConfig};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 use store_record::checksum::crc32c;
@@ -45,8 +42,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The frames that a reader receives.
 pub(crate) type Frames = FrameReceiver<SimConn>;
-
-pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 pub(crate) fn info(cluster: &str) -> NamespaceInfo {
     NamespaceInfo {
@@ -383,12 +378,13 @@ impl Scene {
             if plan.federated {
                 namenode.info.borrow_mut().block_pool_id = pool_of(index);
             }
-            let namenode = namenode.clone();
-            let name = namenode_name(index);
-            world.add_node(&name, Role::Namenode, namenode_address(index), move |env| {
-                Box::pin(namenode.clone().serve(env))
-            });
         }
+        let scripts = namenodes.clone();
+        let builder = ClusterBuilder::default()
+            .journalnodes(0)
+            .namenodes(scripts.len())
+            .namenode_process(move |env, index, _| Box::pin(scripts[index].clone().serve(env)));
+        let admin = builder.start(&world).admin;
         let listed = Rc::new(RefCell::new(config(plan, 0).namenodes));
         let list = Rc::clone(&listed);
         let report_times: Rc<RefCell<Option<ReportTimesSource>>> = Rc::default();
@@ -398,7 +394,7 @@ impl Scene {
                 let role = plan.role;
                 let listed = Rc::clone(&listed);
                 let report_times = Rc::clone(&report_times);
-                let start = move |env: SimEnv| -> Task {
+                let start = move |env: SimEnv| -> TaskFuture {
                     let configs = configs(&plan, index, &listed.borrow());
                     let listed = Rc::clone(&listed);
                     let list: NamenodeList = Rc::new(move |_: &str| Ok(listed.borrow().clone()));
@@ -415,12 +411,6 @@ impl Scene {
             })
             .collect();
         let client = world.add_client("alice");
-        let admin = world.add_node(
-            "hdfs",
-            Role::Admin,
-            SocketAddr::from(([10, 0, 3, 1], 40_000)),
-            |_| Box::pin(std::future::pending()),
-        );
         Self {
             world,
             namenodes,
@@ -887,13 +877,6 @@ pub(crate) fn block(id: u64, stamp: u64, length: u64) -> Block {
 
 /// Returns pseudorandom bytes that depend on the position and the seed.
 pub(crate) fn content(seed: u64, length: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    (0..length)
-        .map(|_| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            (state >> 32) as u8
-        })
-        .collect()
+    let mut random = hadal_types::Random::new(seed);
+    (0..length).map(|_| random.next_u64() as u8).collect()
 }

@@ -1,7 +1,7 @@
 //! Tests for access control on a DataNode. Clients need a block token signed by a NameNode, and
 //! internal operations are authorized by role alone.
 
-use super::scene::{Plan, Scene, Task, block, content};
+use super::scene::{Plan, Scene, block, content};
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::{Action, BlockKey};
 use hadal_proto::frame::FrameKind;
@@ -10,7 +10,6 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_token::{Access, Signer};
 use hadal_types::{BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, Role, Tick};
 use sim::{Crash, logged};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 const NOW: Tick = Tick(0);
@@ -156,12 +155,7 @@ fn denied(scene: &Scene, operation: &str, attempt: Operation) -> Fault {
 
 /// Switches the client to a certificate with `role` for all subsequent requests.
 fn switch_role(scene: &mut Scene, role: Role) {
-    let number = (1..).zip(Role::ALL).find(|(_, known)| *known == role);
-    let number = number.expect("every role is listed").0;
-    let address = SocketAddr::from(([10, 0, 9, number], 40_000));
-    let idle = |_| -> Task { Box::pin(std::future::pending()) };
-    let name = format!("a-{role}");
-    scene.client = scene.world.add_node(&name, role, address, idle);
+    scene.client = scene.world.add_caller(&format!("a-{role}"), role);
 }
 
 /// Returns a token that lets Alice create block 1 on the given DataNodes and write it with

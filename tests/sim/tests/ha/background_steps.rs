@@ -1,31 +1,17 @@
 //! Long background work leaves room for a NameNode's other tasks. The simulator fails any task that
 //! runs many steps without yielding, so these tests only have to provide the work.
 
-use super::cluster::{Cluster, Task, automatic};
+use super::cluster::{Cluster, automatic};
 use hadal_client::CreateOptions;
-use hadal_env::Env;
-use hadal_types::Role;
-use sim::daemons::{self, datanode_address, datanode_name};
-use sim::{Crash, SimEnv};
-
-async fn datanode(env: SimEnv, index: usize) {
-    let mut config = daemons::datanode_config(index, 2);
-    config.rack = format!("/rack{index}");
-    let result = hadal_datanode::run(env.clone(), config).await;
-    env.stop(1, &format!("{result:?}"));
-}
+use sim::Crash;
 
 /// With two racks, a new active checks the placement of every block.
 #[test]
 fn new_active_yields_while_it_scans_the_blocks() {
-    let cluster = Cluster::start(1, &automatic());
-    for index in 0..2 {
-        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
-        let (name, address) = (datanode_name(index), datanode_address(index));
-        cluster
-            .world
-            .add_node(&name, Role::Datanode, address, start);
-    }
+    let setup = automatic()
+        .datanodes(2)
+        .tune_datanode(|index, config| config.rack = format!("/rack{index}"));
+    let cluster = Cluster::start(1, &setup);
     cluster.until("the DataNodes have registered", |it| {
         (0..2).all(|nn| it.stats(nn).live_datanodes == 2)
     });

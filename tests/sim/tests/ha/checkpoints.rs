@@ -1,7 +1,9 @@
 //! Tests for checkpoints that run while the standby or the active NameNode is handling other
 //! requests.
 
-use super::cluster::{Cluster, PERIOD_MS, Setup, automatic, manual, namenode_name};
+use super::cluster::{
+    Cluster, PERIOD_MS, automatic, checkpoint_periodically, manual, namenode_name,
+};
 use hadal_client::FaultClass;
 use hadal_namesystem::CheckpointConfig;
 use hadal_proto::admin::{Request, Response, SafeModeAction};
@@ -27,15 +29,7 @@ fn checkpoint_every(txns: u64) -> CheckpointConfig {
 /// images, without causing extra checkpoints.
 #[test]
 fn one_image_per_period_while_one_of_three_namenodes_is_down() {
-    let setup = Setup {
-        namenodes: 3,
-        checkpoint: CheckpointConfig {
-            period_ms: PERIOD_MS,
-            check_ms: 1_000,
-            ..CheckpointConfig::default()
-        },
-        ..manual()
-    };
+    let setup = manual().namenodes(3).tune_namenode(checkpoint_periodically);
     let cluster = Cluster::start(24, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let (mut created, mut received) = (BTreeSet::new(), BTreeSet::new());
@@ -70,14 +64,7 @@ fn one_image_per_period_while_one_of_three_namenodes_is_down() {
 /// before saving, even though its last image is much older than that.
 #[test]
 fn observer_saves_no_images_and_a_new_standby_waits_one_period() {
-    let setup = Setup {
-        checkpoint: CheckpointConfig {
-            period_ms: PERIOD_MS,
-            check_ms: 1_000,
-            ..CheckpointConfig::default()
-        },
-        ..manual()
-    };
+    let setup = manual().tune_namenode(checkpoint_periodically);
     let cluster = Cluster::start(27, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let transition = |to| {
@@ -102,10 +89,7 @@ fn observer_saves_no_images_and_a_new_standby_waits_one_period() {
 /// health probes immediately. The save eventually completes.
 #[test]
 fn standby_rejects_reads_immediately_while_saving() {
-    let setup = Setup {
-        checkpoint: checkpoint_every(40),
-        ..manual()
-    };
+    let setup = manual().tune_namenode(|config| config.checkpoint = checkpoint_every(40));
     let cluster = Cluster::start(25, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let standby = cluster.namenodes[1];
@@ -306,11 +290,10 @@ fn assert_segments_are_contiguous(cluster: &Cluster, image: TxId) {
 /// upload does not delay any call. The same rate limit applies when the standby writes the image.
 #[test]
 fn image_upload_does_not_delay_calls() {
-    let setup = Setup {
-        checkpoint: checkpoint_every(300),
-        image_bytes_per_second: 1_500,
-        ..manual()
-    };
+    let setup = manual().tune_namenode(|config| {
+        config.checkpoint = checkpoint_every(300);
+        config.image_bytes_per_second = 1_500;
+    });
     let cluster = Cluster::start(27, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let active = cluster.namenodes[0];

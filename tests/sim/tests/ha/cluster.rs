@@ -1,29 +1,24 @@
 //! A test cluster of real NameNodes, JournalNodes and clients that runs in virtual time.
 
-use hadal_client::{ClientError, ClientOptions, DistributedFileSystem};
+use hadal_client::ClientError;
 use hadal_env::{Clock, Disk, Env, Expect};
-use hadal_namenode::{FormatError, FormatOptions, NamenodeConfig, RunError};
-use hadal_namesystem::CheckpointConfig;
+use hadal_namenode::NamenodeConfig;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
 use hadal_types::{HaState, Role};
-use sim::daemons::{self, journalnode_config};
+use sim::daemons::{self};
 pub(crate) use sim::daemons::{
-    journalnode_address, journalnode_name, namenode_address, namenode_name,
+    Dfs, journalnode_address, journalnode_name, namenode_address, namenode_name,
 };
-use sim::{Crash, NodeId, NodeSpec, SimEnv, World};
-use std::cell::{Cell, RefCell};
+use sim::{ClusterBuilder, Crash, NodeId, World};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::future::{Future, pending};
-use std::net::SocketAddr;
+use std::future::Future;
 use std::path::Path;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub(crate) type Dfs = DistributedFileSystem<SimEnv>;
 /// A slot that holds a task's result once the task has finished.
 pub(crate) type Started<T> = Rc<RefCell<Option<T>>>;
-pub(crate) type Task = Pin<Box<dyn Future<Output = ()>>>;
 
 pub(crate) const JOURNALNODES: usize = 3;
 /// The directory where a JournalNode stores its segments.
@@ -32,96 +27,6 @@ pub(crate) const EDITS: &str = "/journal/edits";
 pub(crate) const HIDDEN_DIR: &str = "/away";
 /// The checkpoint period for tests that need images, in milliseconds.
 pub(crate) const PERIOD_MS: u64 = 20_000;
-
-pub(crate) async fn journalnode(env: SimEnv, index: usize, lease_ttl_ms: u32) {
-    let mut config = journalnode_config(index, JOURNALNODES);
-    config.lease_ttl_ms = lease_ttl_ms;
-    let result = hadal_journalnode::run(env.clone(), config).await;
-    env.stop(1, &format!("{result:?}"));
-}
-
-/// The settings that vary between tests.
-#[derive(Clone)]
-pub(crate) struct Setup {
-    pub(crate) namenodes: usize,
-    pub(crate) automatic: bool,
-    pub(crate) trash_interval_ms: Option<u64>,
-    pub(crate) checkpoint: CheckpointConfig,
-    /// The rate limit for image uploads, or 0 for no limit.
-    pub(crate) image_bytes_per_second: u64,
-    /// Prevents a NameNode in safe mode from becoming active.
-    pub(crate) not_become_active_in_safe_mode: bool,
-    /// The duration of the active lease.
-    pub(crate) lease_ttl_ms: u32,
-    /// Whether edits are purged as soon as a single image covers them.
-    pub(crate) purges_eagerly: bool,
-    /// If a rollback is requested here, the next NameNode to start rolls back the current upgrade
-    /// instead of serving.
-    pub(crate) rollback: Rc<Rollback>,
-    /// Whether the first NameNode imports a namespace from HDFS instead of formatting one.
-    pub(crate) is_imported: bool,
-}
-
-/// A request to run `namenode -rollingUpgrade rollback`, and its outcome.
-#[derive(Default)]
-pub(crate) struct Rollback {
-    pub(crate) is_requested: Cell<bool>,
-    pub(crate) outcome: RefCell<Option<Result<(), String>>>,
-}
-
-pub(crate) fn namenode_config(index: usize, setup: &Setup) -> NamenodeConfig {
-    let mut config = daemons::namenode_config(index, setup.namenodes, JOURNALNODES);
-    config.ha.automatic = setup.automatic;
-    config.ha.not_become_active_in_safe_mode = setup.not_become_active_in_safe_mode;
-    config.ha.lease_ttl_ms = setup.lease_ttl_ms;
-    if setup.purges_eagerly {
-        (config.images_retained, config.extra_edits_retained) = (1, 0);
-    }
-    config.namesystem.alone = false;
-    config.namesystem.trash_interval_ms = setup.trash_interval_ms;
-    config.blocks = Default::default();
-    // Even a small block map then takes many steps to scan.
-    config.blocks.scan_batch = 1;
-    config.checkpoint = setup.checkpoint.clone();
-    config.image_bytes_per_second = setup.image_bytes_per_second;
-    config
-}
-
-/// Runs a NameNode. The first NameNode formats the namespace, and the others copy it
-/// (`-bootstrapStandby`).
-pub(crate) async fn namenode(env: SimEnv, index: usize, setup: Setup) {
-    let config = namenode_config(index, &setup);
-    if setup.rollback.is_requested.take() {
-        let result = hadal_namenode::roll_back(env.clone(), config).await;
-        let result = result.map(drop).map_err(|error| error.to_string());
-        *setup.rollback.outcome.borrow_mut() = Some(result);
-        return env.stop(0, "the rollback has finished");
-    }
-    loop {
-        match daemons::run_namenode(env.clone(), config.clone()).await {
-            Err(RunError::NotFormatted { .. }) => {}
-            Err(error) => return env.stop(1, &error.to_string()),
-            Ok(()) => return env.stop(0, "ended"),
-        }
-        let done = match index {
-            0 if setup.is_imported => super::import::import_namespace(&env, &config).await,
-            0 => {
-                let options = FormatOptions {
-                    cluster_id: "CID-sim".into(),
-                    force: true,
-                };
-                let formatted = hadal_namenode::format(env.clone(), &config, &options).await;
-                matches!(formatted, Ok(_) | Err(FormatError::Exists { .. }))
-            }
-            _ => hadal_namenode::bootstrap_standby(env.clone(), &config, false)
-                .await
-                .is_ok(),
-        };
-        if !done {
-            env.sleep_until(env.now().after_ms(200)).await;
-        }
-    }
-}
 
 pub(crate) struct Cluster {
     pub(crate) world: World,
@@ -132,40 +37,18 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn start(seed: u64, setup: &Setup) -> Self {
+    pub(crate) fn start(seed: u64, setup: &ClusterBuilder) -> Self {
         let world = World::new(seed);
-        let journalnodes = (0..JOURNALNODES).map(|index| {
-            let ttl_ms = setup.lease_ttl_ms;
-            let start = move |env: SimEnv| -> Task { Box::pin(journalnode(env, index, ttl_ms)) };
-            let (name, address) = (journalnode_name(index), journalnode_address(index));
-            world.add_node(&name, Role::Journalnode, address, start)
-        });
-        let journalnodes = journalnodes.collect();
-        let namenodes = (0..setup.namenodes).map(|index| {
-            let setup = setup.clone();
-            let start =
-                move |env: SimEnv| -> Task { Box::pin(namenode(env, index, setup.clone())) };
-            let (name, address) = (namenode_name(index), namenode_address(index));
-            world.add_node(&name, Role::Namenode, address, start)
-        });
-        let namenodes = namenodes.collect();
-        let spec = NodeSpec::new(
-            "hdfs",
-            Role::Admin,
-            SocketAddr::from(([10, 0, 3, 1], 40_000)),
-        );
-        let admin = world.add_node_with(&spec, |_| -> Task { Box::pin(pending()) });
-        let configured = (0..setup.namenodes).map(|nn| (namenode_name(nn), namenode_address(nn)));
-        let (dfs, background) = Dfs::new(world.env_of(admin), ClientOptions::new(configured));
-        world.spawn_on(admin, "client background", background.run());
+        let nodes = setup.start(&world);
+        let all: Vec<usize> = (0..nodes.namenodes.len()).collect();
+        let options = daemons::client_options(all.clone());
         let cluster = Self {
+            dfs: daemons::connect(&world.env_of(nodes.admin), options),
             world,
-            journalnodes,
-            namenodes,
-            admin,
-            dfs,
+            journalnodes: nodes.journalnodes,
+            namenodes: nodes.namenodes,
+            admin: nodes.admin,
         };
-        let all: Vec<usize> = (0..setup.namenodes).collect();
         let up = |cluster: &Self| all.iter().all(|nn| cluster.state(*nn).is_some());
         cluster.until("all NameNodes have loaded their namespace", up);
         cluster
@@ -233,14 +116,9 @@ impl Cluster {
     /// Creates a client on its own machine, configured with only the NameNodes in `configured`.
     pub(crate) fn client(&self, name: &str, configured: &[usize], window_ms: u64) -> (NodeId, Dfs) {
         let node = self.world.add_client(name);
-        let configured = configured
-            .iter()
-            .map(|nn| (namenode_name(*nn), namenode_address(*nn)));
-        let mut options = ClientOptions::new(configured);
+        let mut options = daemons::client_options(configured.to_vec());
         options.failover.window_ms = window_ms;
-        let (dfs, background) = Dfs::new(self.world.env_of(node), options);
-        self.world
-            .spawn_on(node, "client background", background.run());
+        let dfs = daemons::connect(&self.world.env_of(node), options);
         (node, dfs)
     }
 
@@ -363,26 +241,40 @@ impl Cluster {
     }
 }
 
-/// Returns a setup with two NameNodes that change roles only on command.
-pub(crate) fn manual() -> Setup {
-    Setup {
-        namenodes: 2,
-        automatic: false,
-        trash_interval_ms: None,
-        checkpoint: CheckpointConfig::default(),
-        image_bytes_per_second: 0,
-        not_become_active_in_safe_mode: false,
-        lease_ttl_ms: hadal_failover::LEASE_TTL_MS,
-        purges_eagerly: false,
-        rollback: Rc::default(),
-        is_imported: false,
-    }
+/// Returns a setup with two NameNodes that elect the active one automatically.
+pub(crate) fn automatic() -> ClusterBuilder {
+    let setup = ClusterBuilder::default()
+        .journalnodes(JOURNALNODES)
+        .namenodes(2)
+        .tune_namenode(|config| {
+            config.ha.automatic = true;
+            config.namesystem.alone = false;
+            config.namesystem.trash_interval_ms = None;
+            config.blocks = Default::default();
+            // Even a small block map then takes many steps to scan.
+            config.blocks.scan_batch = 1;
+        });
+    with_lease_ttl(setup, hadal_failover::LEASE_TTL_MS)
 }
 
-/// Returns a setup with two NameNodes that elect the active one automatically.
-pub(crate) fn automatic() -> Setup {
-    Setup {
-        automatic: true,
-        ..manual()
-    }
+/// Returns a setup with two NameNodes that change roles only on command.
+pub(crate) fn manual() -> ClusterBuilder {
+    automatic().tune_namenode(|config| config.ha.automatic = false)
+}
+
+/// Sets the duration of the active lease.
+pub(crate) fn with_lease_ttl(setup: ClusterBuilder, ms: u32) -> ClusterBuilder {
+    setup
+        .tune_journalnode(move |config| config.lease_ttl_ms = ms)
+        .tune_namenode(move |config| config.ha.lease_ttl_ms = ms)
+}
+
+/// Purges edits as soon as a single image covers them.
+pub(crate) fn purge_eagerly(config: &mut NamenodeConfig) {
+    (config.images_retained, config.extra_edits_retained) = (1, 0);
+}
+
+/// Makes a standby save an image every [`PERIOD_MS`].
+pub(crate) fn checkpoint_periodically(config: &mut NamenodeConfig) {
+    (config.checkpoint.period_ms, config.checkpoint.check_ms) = (PERIOD_MS, 1_000);
 }

@@ -2,17 +2,14 @@
 //! result.
 
 use super::cluster::{
-    Cluster, Task, automatic, journalnode_address, journalnode_name, namenode_address,
-    namenode_config, namenode_name,
+    Cluster, automatic, journalnode_address, journalnode_name, namenode_address, namenode_name,
 };
 use hadal_env::{Clock, Env, Expect, Net, Runtime, until};
 use hadal_proto::datanode::{self, DatanodeProtocol, Heartbeat};
 use hadal_proto::election::{Call, ElectionProtocol, Request, Response};
 use hadal_quic::CallClient;
 use hadal_types::{DatanodeUuid, HaState, Role};
-use sim::{Crash, NodeId, NodeSpec, SimEnv};
-use std::future::pending;
-use std::net::SocketAddr;
+use sim::{Crash, NodeId, SimEnv};
 use std::time::Duration;
 
 /// The maximum virtual time from the death of the active NameNode until its successor responds to a
@@ -182,11 +179,7 @@ fn namenode_sends_no_commands_after_lease_expires() {
     let cluster = Cluster::start(58, &automatic());
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let active = cluster.active().expect("a NameNode should be active");
-    let address = SocketAddr::from(([10, 0, 2, 1], 9866));
-    let spec = NodeSpec::new("dn1", Role::Datanode, address);
-    let datanode = cluster
-        .world
-        .add_node_with(&spec, |_| -> Task { Box::pin(pending()) });
+    let datanode = cluster.world.add_caller("dn1", Role::Datanode);
     for jn in &cluster.journalnodes {
         cluster.world.cut(cluster.namenodes[active], *jn);
     }
@@ -194,7 +187,7 @@ fn namenode_sends_no_commands_after_lease_expires() {
     let last_ms = cluster
         .world
         .block_on(datanode, last_command_ms(env, active));
-    let lease_ms = u64::from(namenode_config(active, &automatic()).ha.lease_ttl_ms);
+    let lease_ms = u64::from(hadal_failover::LEASE_TTL_MS);
     let last_ms = last_ms.expect("the lease should remain valid for a while");
     assert!(
         last_ms < lease_ms,

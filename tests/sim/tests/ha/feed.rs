@@ -1,6 +1,6 @@
 //! Tests the change feed across failovers, purges and journal outages.
 
-use super::cluster::{Cluster, Setup, automatic, manual};
+use super::cluster::{Cluster, automatic, manual, purge_eagerly};
 use futures_util::StreamExt;
 use hadal_client::{ClientError, EventBatch, FaultClass, TxId};
 use hadal_proto::admin::{Request, SafeModeAction};
@@ -45,10 +45,7 @@ fn consumer_misses_nothing_across_a_failover() {
 
 #[test]
 fn purge_is_reported_once_and_the_feed_continues() {
-    let setup = Setup {
-        purges_eagerly: true,
-        ..manual()
-    };
+    let setup = manual().tune_namenode(purge_eagerly);
     let cluster = Cluster::start(82, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     cluster.until("the first edits are purged", |cluster| {

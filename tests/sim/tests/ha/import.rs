@@ -1,9 +1,10 @@
 //! Tests that an imported cluster keeps HDFS's files intact until finalization is committed.
 
-use super::cluster::{Cluster, Setup, Task, automatic};
+use super::cluster::{Cluster, automatic, with_lease_ttl};
 use super::snapshot_data::{assert_content, content, power_cycle, run};
 use hadal_client::{AppendOptions, ClientError, Originals};
-use hadal_env::{Clock, Disk, Env, File, OpenOptions, until};
+use hadal_datanode::DatanodeConfig;
+use hadal_env::{Clock, Disk, Env, File, OpenOptions, pause, until};
 use hadal_namenode::{CheckedImport, NamenodeConfig};
 use hadal_namesystem::import::{Attributes, Builder, FileAttributes};
 use hadal_namesystem::{Extras, LastIds};
@@ -12,10 +13,10 @@ use hadal_proto::import::{ImportPhase, ImportSummary, LossKind};
 use hadal_proto::upgrade::UpgradeAction;
 use hadal_types::{
     BlockId, BlockPoolId, ClusterId, DatanodeUuid, FormatVersion, GenerationStamp, InodeId,
-    NamespaceInfo, Role, StorageUuid, TxId,
+    NamespaceInfo, StorageUuid, TxId,
 };
-use sim::daemons::{datanode_address, datanode_config, datanode_name, run_sharded_datanode};
-use sim::{Crash, NodeId, NodeSpec, SimEnv};
+use sim::daemons::{self};
+use sim::{Crash, NodeId, SimEnv};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use store_record::checksum::crc32c;
@@ -51,7 +52,7 @@ fn replica(hdfs_id: i64) -> IndexEntry {
 }
 
 /// Does what `hadal import namenode` does, and returns whether it succeeded.
-pub(crate) async fn import_namespace(env: &SimEnv, config: &NamenodeConfig) -> bool {
+async fn import_namespace(env: &SimEnv, config: &NamenodeConfig) -> bool {
     let inodes = [1, 2, 3, 4].map(|number| InodeId(InodeId::ROOT.0 + number));
     let last = LastIds {
         inode: inodes[3],
@@ -137,31 +138,30 @@ async fn import_volume(disk: &impl Disk, uuid: u128) {
     }
 }
 
-async fn datanode(env: SimEnv, index: usize) {
+async fn namenode(env: SimEnv, index: usize, config: NamenodeConfig) {
+    if index == 0 && !env.disk().exists(&config.dir).await.unwrap() {
+        while !import_namespace(&env, &config).await {
+            pause(&env, 200).await;
+        }
+    }
+    daemons::namenode(env, index, config, Default::default()).await;
+}
+
+async fn datanode(env: SimEnv, index: usize, mut config: DatanodeConfig) {
     if !env.disk().exists(Path::new(STORE_DIR)).await.unwrap() {
         import_volume(env.disk(), index as u128 + 1).await;
     }
-    let mut config = datanode_config(index, 2);
     (config.dirs, config.shards) = (vec!["/data/hadal".into()], 2);
-    run_sharded_datanode(env, config).await;
+    daemons::datanode(env, config, Default::default()).await;
 }
 
 fn start(seed: u64) -> (Cluster, [NodeId; 3]) {
-    let setup = Setup {
-        is_imported: true,
-        // An active NameNode that loses the journal must still answer a few heartbeats.
-        lease_ttl_ms: 5_000,
-        ..automatic()
-    };
+    // An active NameNode that loses the journal must still answer a few heartbeats.
+    let setup = with_lease_ttl(automatic(), 5_000)
+        .namenode_process(|env, index, config| Box::pin(namenode(env, index, config)))
+        .datanode_process(|env, index, config| Box::pin(datanode(env, index, config)));
     let cluster = Cluster::start(seed, &setup);
-    let datanodes = [0, 1, 2].map(|index| {
-        let mut address = datanode_address(index);
-        let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
-        address.set_port(address.port() + 1);
-        spec.endpoints.push(address);
-        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
-        cluster.world.add_node_with(&spec, start)
-    });
+    let datanodes = [0, 1, 2].map(|index| setup.add_datanode(&cluster.world, index));
     await_writable(&cluster);
     cluster.until("all replicas are adopted", |it| {
         summary(it).adopted_replicas == 12

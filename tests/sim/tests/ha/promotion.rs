@@ -2,10 +2,10 @@
 //! mode. The promotion must not wait for the save or upload to finish. These tests take about 1 s
 //! of CPU time in total.
 
-use super::cluster::{Cluster, Setup, manual, namenode_name};
-use hadal_namesystem::CheckpointConfig;
+use super::cluster::{Cluster, manual, namenode_name};
 use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_types::HaState;
+use sim::ClusterBuilder;
 use sim::Crash;
 use std::time::Duration;
 
@@ -14,15 +14,11 @@ const TXNS: u64 = 40;
 
 /// Returns a setup with two NameNodes, where the standby checks every `check_ms` whether a
 /// checkpoint is needed.
-fn setup_with_check_interval(check_ms: u64) -> Setup {
-    Setup {
-        checkpoint: CheckpointConfig {
-            txns: TXNS,
-            check_ms,
-            ..CheckpointConfig::default()
-        },
-        ..manual()
-    }
+fn setup_with_check_interval(check_ms: u64) -> ClusterBuilder {
+    manual().tune_namenode(move |config| {
+        config.checkpoint.txns = TXNS;
+        config.checkpoint.check_ms = check_ms;
+    })
 }
 
 /// Writes enough edits to trigger a checkpoint.
@@ -123,10 +119,8 @@ fn promotion_cancels_save_and_leaves_directory_usable() {
 /// active NameNode, now a standby, saves the next image.
 #[test]
 fn handover_cancels_upload() {
-    let setup = Setup {
-        image_bytes_per_second: 100,
-        ..setup_with_check_interval(1_000)
-    };
+    let setup =
+        setup_with_check_interval(1_000).tune_namenode(|it| it.image_bytes_per_second = 100);
     let cluster = Cluster::start(30, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     let first = cluster.namenodes[0];
@@ -164,10 +158,7 @@ fn handover_cancels_upload() {
 /// active once it leaves safe mode.
 #[test]
 fn promotion_in_safe_mode_is_rejected_when_configured() {
-    let setup = Setup {
-        not_become_active_in_safe_mode: true,
-        ..manual()
-    };
+    let setup = manual().tune_namenode(|config| config.ha.not_become_active_in_safe_mode = true);
     let cluster = Cluster::start(31, &setup);
     assert_eq!(cluster.make_active(0), Ok(()));
     cluster.mkdirs("/a");

@@ -1,6 +1,6 @@
 //! Tests for role changes requested by an operator.
 
-use super::cluster::{Cluster, EDITS, HIDDEN_DIR, Setup, automatic, manual, namenode_name};
+use super::cluster::{Cluster, EDITS, HIDDEN_DIR, automatic, manual, namenode_name};
 use hadal_proto::admin::Request;
 use hadal_types::HaState;
 use sim::{Crash, Status};
@@ -158,10 +158,7 @@ fn handover_finishes_when_old_active_loses_journal_access() {
 /// A JournalNode that is connected but unresponsive does not delay a promotion.
 #[test]
 fn silent_journalnode_does_not_delay_promotion() {
-    let single_namenode = Setup {
-        namenodes: 1,
-        ..automatic()
-    };
+    let single_namenode = automatic().namenodes(1);
     let cluster = Cluster::start(25, &single_namenode);
     cluster.until("the NameNode is active", |cluster| {
         cluster.active().is_some()

@@ -1,12 +1,13 @@
 //! Tests nodes that are alive but cannot do their job. In each case, service is restored without
 //! operator intervention, and the node's diagnosis and log name the cause.
 
-use super::cluster::{Cluster, Setup, Task, automatic, journalnode_address, journalnode_name};
+use super::cluster::{
+    Cluster, automatic, journalnode_address, journalnode_name, purge_eagerly, with_lease_ttl,
+};
 use hadal_env::Expect;
 use hadal_proto::admin::{Diagnosis, Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};
-use sim::daemons::{datanode_address, datanode_config, datanode_name};
-use sim::{Crash, Hang, NodeId, SimEnv, logged};
+use sim::{ClusterBuilder, Crash, Hang, NodeId, logged};
 use std::time::Duration;
 
 fn diagnosis(cluster: &Cluster, nn: usize) -> Diagnosis {
@@ -24,7 +25,7 @@ fn reports(cluster: &Cluster, nn: usize, cause: &str) -> bool {
 }
 
 /// Starts a cluster and returns it along with its active NameNode.
-fn start(seed: u64, setup: &Setup) -> (Cluster, usize) {
+fn start(seed: u64, setup: &ClusterBuilder) -> (Cluster, usize) {
     let cluster = Cluster::start(seed, setup);
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     let active = cluster.active().expect("a NameNode is active");
@@ -33,10 +34,7 @@ fn start(seed: u64, setup: &Setup) -> (Cluster, usize) {
 
 #[test]
 fn standby_behind_purged_edits_says_so_and_fetches_an_image() {
-    let setup = Setup {
-        purges_eagerly: true,
-        ..automatic()
-    };
+    let setup = automatic().tune_namenode(purge_eagerly);
     let ((), log) = logged(|| {
         let (cluster, active) = start(71, &setup);
         let nodes = &cluster.namenodes;
@@ -175,16 +173,7 @@ fn new_client_gets_past_a_namenode_that_cannot_serve() {
 }
 
 fn add_datanodes(cluster: &Cluster) -> [NodeId; 3] {
-    [0, 1, 2].map(|index| {
-        let run = move |env: SimEnv| -> Task {
-            Box::pin(async move {
-                let result = hadal_datanode::run(env, datanode_config(index, 2)).await;
-                panic!("the DataNode exited: {result:?}");
-            })
-        };
-        let (name, address) = (datanode_name(index), datanode_address(index));
-        cluster.world.add_node(&name, Role::Datanode, address, run)
-    })
+    [0, 1, 2].map(|index| automatic().add_datanode(&cluster.world, index))
 }
 
 #[test]
@@ -239,10 +228,7 @@ fn set_round_trip(cluster: &Cluster, round_trip_ms: u64) {
 #[test]
 fn failover_works_over_a_long_round_trip() {
     for (lease_ttl_ms, round_trip_ms) in [(250, 130), (250, 160), (3_000, 260), (3_000, 700)] {
-        let setup = Setup {
-            lease_ttl_ms,
-            ..automatic()
-        };
+        let setup = with_lease_ttl(automatic(), lease_ttl_ms);
         let (cluster, _) = start(74, &setup);
         set_round_trip(&cluster, round_trip_ms);
         cluster.world.run_for(Duration::from_secs(10));

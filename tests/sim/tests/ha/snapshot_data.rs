@@ -1,13 +1,10 @@
 //! Tests that a snapshot keeps its data while the live file is appended to and truncated.
 
-use super::cluster::{Cluster, Dfs, Task, automatic};
+use super::cluster::{Cluster, Dfs, automatic};
 use hadal_client::{AppendOptions, CreateOptions};
 use hadal_proto::client::Request;
-use hadal_types::Role;
-use sim::daemons::{
-    await_datanodes, datanode_address, datanode_config, datanode_name, run_sharded_datanode,
-};
-use sim::{Crash, NodeId, NodeSpec, SimEnv};
+use sim::daemons::await_datanodes;
+use sim::{Crash, NodeId};
 use std::time::Duration;
 
 /// With several shards, a block and its copy usually belong to different threads.
@@ -29,22 +26,9 @@ pub(crate) fn run<T: 'static, F: Future<Output = T> + 'static>(
 
 /// Starts a cluster with three DataNodes and a one-block file in a snapshottable directory.
 fn start(seed: u64, length: u64) -> (Cluster, [NodeId; 3]) {
-    let cluster = Cluster::start(seed, &automatic());
-    let datanodes = [0, 1, 2].map(|index| {
-        let mut address = datanode_address(index);
-        let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
-        for _ in 1..SHARDS {
-            address.set_port(address.port() + 1);
-            spec.endpoints.push(address);
-        }
-        cluster
-            .world
-            .add_node_with(&spec, move |env: SimEnv| -> Task {
-                let mut config = datanode_config(index, 2);
-                config.shards = SHARDS;
-                Box::pin(run_sharded_datanode(env, config))
-            })
-    });
+    let setup = automatic().tune_datanode(|_, config| config.shards = SHARDS);
+    let cluster = Cluster::start(seed, &setup);
+    let datanodes = [0, 1, 2].map(|index| setup.add_datanode(&cluster.world, index));
     cluster.mkdirs("/d");
     let env = cluster.world.env_of(cluster.admin);
     run(&cluster, |dfs| async move {

@@ -1,41 +1,29 @@
 //! Replicas follow their storage policies through renames, crashes and failovers. Each of the three
 //! DataNodes has every storage type, so all moves are between the volumes of one DataNode.
 
-use super::cluster::{Cluster, PERIOD_MS, Setup, Task, automatic};
+use super::cluster::{Cluster, automatic, checkpoint_periodically};
 use hadal_client::StoragePolicy::{self, AllSsd, Cold, OneSsd, Warm};
 use hadal_client::StorageType::{self, Archive, Disk, Ssd};
 use hadal_client::{AppendOptions, CreateOptions};
-use hadal_env::Env;
-use hadal_types::Role;
-use sim::daemons::{self, datanode_address, datanode_name};
-use sim::{Crash, NodeId, SimEnv};
+use sim::daemons::{self};
+use sim::{ClusterBuilder, Crash, NodeId};
 use std::time::Duration;
 
 /// Three blocks have their own files, and the last one is small enough for a slot.
 const LENGTH: usize = 200_000;
 const FILE: &str = "/d/sub/f";
 
-async fn datanode(env: SimEnv, index: usize) {
-    let mut config = daemons::datanode_config(index, 2);
-    daemons::use_all_storage_types(&mut config);
-    let result = hadal_datanode::run(env.clone(), config).await;
-    env.stop(1, &format!("{result:?}"));
-}
-
 fn content(length: usize) -> Vec<u8> {
     (0..length).map(|at| (at % 251) as u8).collect()
 }
 
 /// Starts a cluster and writes [`FILE`] under the policy ALL_SSD.
-fn start(seed: u64, setup: &Setup, replication: u16) -> (Cluster, Vec<NodeId>) {
+fn start(seed: u64, setup: &ClusterBuilder, replication: u16) -> (Cluster, Vec<NodeId>) {
     let cluster = Cluster::start(seed, setup);
-    let add = |index| {
-        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
-        let (name, address) = (datanode_name(index), datanode_address(index));
-        cluster
-            .world
-            .add_node(&name, Role::Datanode, address, start)
-    };
+    let setup = setup
+        .clone()
+        .tune_datanode(|_, config| daemons::use_all_storage_types(config));
+    let add = |index| setup.add_datanode(&cluster.world, index);
     let datanodes = (0..3).map(add).collect();
     cluster.until("the DataNodes have registered", |it| {
         it.active()
@@ -175,9 +163,7 @@ fn appends_and_reads_succeed_during_moves() {
 
 #[test]
 fn moves_resume_after_a_failover_and_are_not_undone_by_a_restart() {
-    let mut setup = automatic();
-    setup.checkpoint.period_ms = PERIOD_MS;
-    setup.checkpoint.check_ms = 1_000;
+    let setup = automatic().tune_namenode(checkpoint_periodically);
     let (cluster, datanodes) = start(2, &setup, 3);
     set_policy(&cluster, "/d", Cold);
     await_disk_writes(&cluster, &datanodes);
@@ -209,9 +195,7 @@ fn assert_stays_on_ssd(cluster: &Cluster, path: &'static str) {
 #[test]
 fn trash_stays_on_its_tier_after_a_restart_without_policies() {
     const TRASHED: &str = "/user/ann/.Trash/Current/f";
-    let mut setup = automatic();
-    setup.checkpoint.period_ms = PERIOD_MS;
-    setup.checkpoint.check_ms = 1_000;
+    let setup = automatic().tune_namenode(checkpoint_periodically);
     let (cluster, _) = start(3, &setup, 1);
     cluster.mkdirs("/user/ann/.Trash");
     let dfs = cluster.dfs.clone();

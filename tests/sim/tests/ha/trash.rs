@@ -1,6 +1,6 @@
 //! Tests of the trash with the real client and NameNodes.
 
-use super::cluster::{Cluster, Dfs, Setup, automatic};
+use super::cluster::{Cluster, Dfs, automatic};
 use hadal_client::FaultClass;
 use hadal_types::{HaState, InodeId};
 use sim::Crash;
@@ -9,10 +9,7 @@ use std::time::Duration;
 fn start(trash_interval_ms: Option<u64>) -> Cluster {
     let cluster = Cluster::start(
         71,
-        &Setup {
-            trash_interval_ms,
-            ..automatic()
-        },
+        &automatic().tune_namenode(move |it| it.namesystem.trash_interval_ms = trash_interval_ms),
     );
     cluster.until("a NameNode is active", |cluster| cluster.active().is_some());
     cluster

@@ -5,7 +5,9 @@ use hadal_client::{ClientError, Fault, FaultClass};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};
 use hadal_types::{FormatRange, FormatVersion};
-use sim::{Crash, NodeId, Status};
+use sim::{Crash, NodeId, Status, daemons};
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The format versions that the next release supports.
@@ -146,20 +148,31 @@ fn downgrade_keeps_all_data() {
 /// the rollback is rerun to completion.
 #[test]
 fn interrupted_rollback_completes_and_runs_only_once() {
-    let setup = automatic();
+    let must_roll_back = Rc::new(Cell::new(false));
+    let is_requested = Rc::clone(&must_roll_back);
+    let setup = automatic().namenode_process(move |env, index, config| {
+        if !is_requested.take() {
+            return daemons::namenode(env, index, config, Default::default());
+        }
+        Box::pin(async move {
+            let result = hadal_namenode::roll_back(env.clone(), config).await;
+            daemons::exit(&env, result.map(drop));
+        })
+    });
     let cluster = Cluster::start(43, &setup);
     let (first, second) = (cluster.namenodes[0], cluster.namenodes[1]);
-    let finished = || setup.rollback.outcome.borrow().is_some();
     let begin = || {
         cluster.world.crash(first, Crash::Process);
-        setup.rollback.is_requested.set(true);
+        must_roll_back.set(true);
         cluster.world.restart(first);
     };
     let roll_back = || {
         begin();
-        cluster.until("the rollback finishes", |_| finished());
-        let outcome = setup.rollback.outcome.take();
-        outcome.expect("the rollback has finished")
+        cluster.until("the rollback finishes", |it| !it.world.is_up(first));
+        match cluster.world.status(first) {
+            Status::Exited { code: 0, .. } => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     };
     cluster.mkdirs("/before");
     upgrade(&cluster, UpgradeAction::Prepare);

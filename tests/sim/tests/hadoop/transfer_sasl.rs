@@ -1,7 +1,7 @@
 //! Tests for SASL on DataTransferProtocol.
 
 use super::transfer::{block_checksum, bytes, rejection};
-use super::{Scene, run_cluster};
+use super::{Scene, cluster, run_on};
 use bytes::{Bytes, BytesMut};
 use data_encoding::BASE64;
 use hadal_auth::Protection::{Authentication, Integrity, Privacy};
@@ -50,7 +50,7 @@ fn run(options: Options, test: impl AsyncFn(Scene) + Clone + 'static) {
         encrypt_data_transfer: options.transfer_sasl == Some(SaslPolicy::EncryptionKey),
         ..Default::default()
     };
-    run_cluster(1, namenode, &options, |_| {}, test);
+    run_on(&cluster(namenode, options).datanodes(1), test);
 }
 
 /// A client's side of the handshake.

@@ -1,17 +1,18 @@
 //! Tests for how real nodes respond to invalid certificates.
 
-use super::cluster::add;
+use super::cluster::over_quic;
 use hadal_env::{Expect, Net, NetErrorKind, Runtime};
 use hadal_quic::{ClusterCa, Identity, IssuedCertificate, TransportOptions, Validity};
 use hadal_types::Role;
 use sim::daemons::{
     datanode_address, datanode_name, journalnode_address, journalnode_name, namenode_address,
-    namenode_name, only_namenode, run_datanode_with_single_namenode, run_single_journalnode,
+    namenode_name,
 };
 use sim::quic::Datagrams;
 use sim::{World, logged};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -39,7 +40,7 @@ fn revocations(ca: &ClusterCa, revoked: &IssuedCertificate) -> String {
 fn every_node_rejects_invalid_certificates() {
     let now = SystemTime::now();
     let ca = |name| ClusterCa::generate(name, Validity::days(30));
-    let (cluster_ca, _) = ca("ours").expect("a CA");
+    let cluster_ca = Rc::new(ca("ours").expect("a CA").0);
     let (foreign_ca, _) = ca("theirs").expect("a CA");
     let issue = |ca: &ClusterCa, not_before| {
         let validity = Validity {
@@ -64,8 +65,9 @@ fn every_node_rejects_invalid_certificates() {
 
     let world = World::new(31);
     let net = Datagrams::new(&world);
-    let node = |role, name: &str| {
-        let issued = cluster_ca.issue(role, name, &[], Validity::days(1));
+    let issuer = Rc::clone(&cluster_ca);
+    let node = move |role, name: &str| {
+        let issued = issuer.issue(role, name, &[], Validity::days(1));
         identity(
             &trusted,
             &issued.expect("failed to issue a certificate"),
@@ -81,18 +83,7 @@ fn every_node_rejects_invalid_certificates() {
         (Role::Namenode, namenode_name(0), namenode_address(0)),
         (Role::Datanode, datanode_name(0), datanode_address(0)),
     ];
-    for (role, name, address) in &nodes {
-        let (node_identity, address) = (node(*role, name), *address);
-        match role {
-            Role::Journalnode => add(&world, &net, node_identity, address, run_single_journalnode),
-            Role::Namenode => add(&world, &net, node_identity, address, |env| {
-                only_namenode(env, 64 << 10)
-            }),
-            _ => add(&world, &net, node_identity, address, |env| {
-                run_datanode_with_single_namenode(env, 0)
-            }),
-        };
-    }
+    over_quic(&net, node).datanodes(1).start(&world);
     world.run_for(Duration::from_secs(10));
 
     // The caller must trust the nodes, or it would never present its own certificate.

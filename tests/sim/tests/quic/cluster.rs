@@ -2,39 +2,49 @@
 //! network.
 
 use super::paths::{identity, unreliable_network};
-use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
-use hadal_env::Clock;
+use hadal_client::{CreateOptions, DistributedFileSystem};
+use hadal_env::{Clock, Net, Runtime};
 use hadal_quic::{ClusterCa, Identity, TransportOptions, Validity};
 use hadal_types::Role;
-use sim::daemons::{
-    SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
-    journalnode_name, namenode_address, namenode_name, only_namenode,
-    run_datanode_with_single_namenode, run_single_journalnode,
-};
-use sim::quic::{Datagrams, QuicEnv};
-use sim::{Crash, NodeId, SimEnv, World};
-use std::future::Future;
+use sim::daemons::{self, SUPERUSER, await_datanodes};
+use sim::quic::Datagrams;
+use sim::{ClusterBuilder, Crash, SimEnv, World};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 const DATANODES: usize = 4;
 
-/// Adds a daemon that listens for QUIC connections with the given identity.
-pub(crate) fn add<F: Future<Output = ()> + 'static>(
-    world: &World,
+/// Describes a cluster whose daemons listen on `net`, with certificates from `issue`.
+pub(super) fn over_quic(
     net: &Datagrams,
-    node_identity: Identity,
-    addr: SocketAddr,
-    run: impl Fn(QuicEnv) -> F + 'static,
-) -> NodeId {
-    let (net, holder) = (net.clone(), node_identity.principal().clone());
-    world.add_node(&holder.name, holder.role, addr, move |env: SimEnv| {
-        let options = TransportOptions::default();
-        let env = net
-            .env(&env, addr, &node_identity, &options, true)
-            .expect("failed to bind the endpoint");
-        Box::pin(run(env))
-    })
+    issue: impl Fn(Role, &str) -> Identity + 'static,
+) -> ClusterBuilder {
+    let net = net.clone();
+    let bind = Rc::new(move |env: SimEnv, role, name: &str| {
+        let (address, options) = (env.net().local_addr(), TransportOptions::default());
+        let bound = net.env(&env, address, &issue(role, name), &options, true);
+        bound.expect("failed to bind the endpoint")
+    });
+    let (bind_namenode, bind_datanode) = (Rc::clone(&bind), Rc::clone(&bind));
+    ClusterBuilder::default()
+        .journalnode_process(move |env, _, config| {
+            let env = bind(env, Role::Journalnode, &config.name);
+            Box::pin(async { hadal_journalnode::run(env, config).await.unwrap() })
+        })
+        .namenode_process(move |env, index, config| {
+            let env = bind_namenode(env, Role::Namenode, &config.name);
+            Box::pin(async move {
+                let run = async || {
+                    daemons::run_namenode(env.clone(), config.clone(), |_| Vec::new()).await
+                };
+                let result = daemons::run_or_format(&env, index, &config, run).await;
+                daemons::exit(&env, result);
+            })
+        })
+        .datanode_process(move |env, _, config| {
+            let env = bind_datanode(env, Role::Datanode, &config.name);
+            Box::pin(async { hadal_datanode::run(env, config).await.unwrap() })
+        })
 }
 
 /// Writes a file while a DataNode and the NameNode are killed and restarted, one after the other.
@@ -44,38 +54,16 @@ fn file_survives_daemon_restarts_over_quic() {
     let world = World::new(23);
     let net = Datagrams::new(&world);
     let (ca, _) = ClusterCa::generate("simulated", Validity::days(30)).expect("a CA");
-    let node_identity = identity(&ca, Role::Journalnode, &journalnode_name(0));
-    add(
-        &world,
-        &net,
-        node_identity,
-        journalnode_address(0),
-        run_single_journalnode,
-    );
-    let node_identity = identity(&ca, Role::Namenode, &namenode_name(0));
-    let nn = add(&world, &net, node_identity, namenode_address(0), |env| {
-        only_namenode(env, 64 << 10)
-    });
-    let datanodes: Vec<NodeId> = (0..DATANODES)
-        .map(|index| {
-            let node_identity = identity(&ca, Role::Datanode, &datanode_name(index));
-            add(
-                &world,
-                &net,
-                node_identity,
-                datanode_address(index),
-                move |env| run_datanode_with_single_namenode(env, index),
-            )
-        })
-        .collect();
-    let client = world.add_client(SUPERUSER);
     let node_identity = identity(&ca, Role::Client, SUPERUSER);
+    let cluster = over_quic(&net, move |role, name| identity(&ca, role, name));
+    let nodes = cluster.datanodes(DATANODES).start(&world);
+    let (nn, datanodes, client) = (nodes.namenodes[0], nodes.datanodes, nodes.admin);
     let addr = SocketAddr::from(([10, 0, 3, 1], 40_000));
     let options = TransportOptions::default();
     let env = net
         .env(&world.env_of(client), addr, &node_identity, &options, false)
         .expect("failed to bind the endpoint");
-    let mut options = ClientOptions::new([(namenode_name(0), namenode_address(0))]);
+    let mut options = daemons::client_options([0]);
     options.packet_bytes = 8 << 10;
     let (dfs, background) = DistributedFileSystem::new(env.clone(), options);
     world.spawn_on(client, "background", background.run());

@@ -39,7 +39,7 @@ fn options() -> TransportOptions {
     TransportOptions::default()
 }
 
-struct Scene {
+struct Endpoints {
     world: World,
     net: Datagrams,
     server: NodeId,
@@ -94,7 +94,7 @@ async fn serve(env: QuicEnv, read: Rc<Cell<u64>>) {
     }
 }
 
-impl Scene {
+impl Endpoints {
     fn new(seed: u64) -> Self {
         let world = World::new(seed);
         let net = Datagrams::new(&world);
@@ -163,7 +163,7 @@ fn stateless_reset_is_detected_immediately() {
         (true, 700),
         (false, u64::from(options().keep_alive_ms) + 700),
     ] {
-        let scene = Scene::new(7);
+        let scene = Endpoints::new(7);
         let env = scene.alice();
         let conn = scene.connect(&env);
         let call_conn = conn.clone();
@@ -198,7 +198,12 @@ fn stateless_reset_is_detected_immediately() {
 
 /// Sends `total` bytes on an append stream, and calls `callback` once the server has read a
 /// quarter of them. Returns the elapsed virtual time in milliseconds.
-fn send_stream(scene: &Scene, conn: &QuicConn, total: u64, callback: impl Fn() + 'static) -> u64 {
+fn send_stream(
+    scene: &Endpoints,
+    conn: &QuicConn,
+    total: u64,
+    callback: impl Fn() + 'static,
+) -> u64 {
     const FRAME: usize = 64 << 10;
     let started = scene.world.now();
     let (conn, read) = (conn.clone(), Rc::clone(&scene.read));
@@ -241,7 +246,7 @@ fn send_stream(scene: &Scene, conn: &QuicConn, total: u64, callback: impl Fn() +
 /// data is retransmitted in smaller datagrams and the stream continues.
 #[test]
 fn stream_survives_mtu_reduction() {
-    let scene = Scene::new(11);
+    let scene = Endpoints::new(11);
     let env = scene.alice();
     let conn = scene.connect(&env);
     let total = 16 << 20;
@@ -267,7 +272,7 @@ fn stream_survives_mtu_reduction() {
 /// MB/s. The stream must be faster than that.
 #[test]
 fn stream_saturates_high_latency_path() {
-    let scene = Scene::new(17);
+    let scene = Endpoints::new(17);
     scene.net.set_faults(DatagramFaults {
         delay_min_us: 10_000,
         delay_max_us: 10_000,
@@ -283,7 +288,7 @@ fn stream_saturates_high_latency_path() {
 
 #[test]
 fn reordering_is_not_mistaken_for_loss() {
-    let scene = Scene::new(19);
+    let scene = Endpoints::new(19);
     scene.net.set_faults(DatagramFaults {
         delay_min_us: 100,
         delay_max_us: 300,
@@ -306,7 +311,7 @@ fn reordering_is_not_mistaken_for_loss() {
 /// A client keeps its connection, stream and calls when its address changes.
 #[test]
 fn stream_survives_address_change() {
-    let scene = Scene::new(13);
+    let scene = Endpoints::new(13);
     scene.net.set_faults(DatagramFaults {
         delay_min_us: 200,
         delay_max_us: 1_000,
@@ -330,7 +335,7 @@ fn stream_survives_address_change() {
 /// error includes the reason. Legitimate peers are accepted.
 #[test]
 fn identities_are_verified_on_unreliable_network() {
-    let scene = Scene::new(17);
+    let scene = Endpoints::new(17);
     scene.net.set_faults(unreliable_network());
     let (other, _) = ClusterCa::generate("another", Validity::days(30)).unwrap();
     let foreign = identity(&other, Role::Client, "alice");
@@ -376,7 +381,7 @@ fn identities_are_verified_on_unreliable_network() {
 #[test]
 fn same_seed_reproduces_outcome() {
     let run = |seed: u64| {
-        let scene = Scene::new(seed);
+        let scene = Endpoints::new(seed);
         scene.net.set_faults(DatagramFaults {
             loss_ppm: 0,
             ..unreliable_network()

@@ -89,16 +89,7 @@ fn nodes() -> [(Role, String, SocketAddr); 3] {
 
 /// Adds one machine per role, each with a certificate for that role.
 fn add_caller_nodes(world: &World) -> [(Role, NodeId); 5] {
-    let mut number = 0;
-    Role::ALL.map(|role| {
-        number += 1;
-        let address = SocketAddr::from(([10, 0, 9, number], 40_000));
-        let idle = |_: SimEnv| -> Task { Box::pin(std::future::pending()) };
-        (
-            role,
-            world.add_node(&format!("a-{role}"), role, address, idle),
-        )
-    })
+    Role::ALL.map(|role| (role, world.add_caller(&format!("a-{role}"), role)))
 }
 
 /// Every role tries every protocol and stream kind on every node.

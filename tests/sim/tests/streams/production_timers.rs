@@ -4,32 +4,17 @@
 use super::*;
 use hadal_blockpool::ActorConfig;
 use hadal_blocks::BlockConfig;
-use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
 
 /// A wait that is long enough for DataNodes to notice a restart, but far shorter than the dead node
 /// interval.
 const SETTLE_MS: u64 = 30_000;
 
-async fn namenode(env: SimEnv) {
-    let mut config = namenode_config(0, 1, 1);
-    config.blocks = BlockConfig::default();
-    only_namenode_with(env, config).await;
-}
-
-async fn datanode(env: SimEnv, index: usize) {
-    let mut config = datanode_config(index, 1);
-    config.actor = ActorConfig::default();
-    let result = hadal_datanode::run(env, config).await;
-    panic!("the DataNode exited: {result:?}");
-}
-
 fn start(seed: u64, datanodes: usize) -> Cluster {
-    let add = |world: &World, index| {
-        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index)) };
-        let name = datanode_name(index);
-        world.add_node(&name, Role::Datanode, datanode_address(index), start)
-    };
-    Cluster::start_with_namenode(seed, datanodes, |env| Box::pin(namenode(env)), add)
+    let builder = ClusterBuilder::default()
+        .tune_namenode(|config| config.blocks = BlockConfig::default())
+        .datanodes(datanodes)
+        .tune_datanode(|_, config| config.actor = ActorConfig::default());
+    Cluster::start_with(seed, &builder)
 }
 
 /// Restarts the NameNode and the given DataNodes, and waits for the NameNode to leave safe mode.

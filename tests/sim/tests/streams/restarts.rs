@@ -6,7 +6,6 @@ use futures_util::FutureExt;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
 use hadal_types::shard_of;
-use sim::daemons::{datanode_config, run_sharded_datanode};
 use std::cell::Cell;
 use std::pin::pin;
 
@@ -406,28 +405,14 @@ const SHARD_CHANGES: [(u16, u16); 2] = [(1, 3), (3, 1)];
 /// Starts a cluster whose DataNodes begin with `before` shards, and alternate between `before` and
 /// `after` on each restart.
 fn start_resharding_cluster(seed: u64, datanodes: usize, (before, after): (u16, u16)) -> Cluster {
-    Cluster::start_with(seed, datanodes, |world, index| {
-        let shard_counts = Cell::new((before, after));
-        let start = move |env: SimEnv| -> Task {
-            let (shards, next) = shard_counts.get();
-            shard_counts.set((next, shards));
-            Box::pin(sharded_datanode(env, index, shards))
-        };
-        let mut address = datanode_address(index);
-        let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
-        for _ in 1..before.max(after) {
-            address.set_port(address.port() + 1);
-            spec.endpoints.push(address);
-        }
-        world.add_node_with(&spec, start)
-    })
-}
-
-async fn sharded_datanode(env: SimEnv, index: usize, shards: u16) {
-    let mut config = datanode_config(index, 1);
-    config.store.small_bytes = 16 << 10;
-    config.shards = shards;
-    run_sharded_datanode(env, config).await;
+    let shard_counts = vec![Cell::new((before, after)); datanodes];
+    let builder = builder(datanodes).datanode_process(move |env, index, mut config| {
+        let (shards, next) = shard_counts[index].get();
+        shard_counts[index].set((next, shards));
+        config.shards = shards;
+        daemons::datanode(env, config, Default::default())
+    });
+    Cluster::start_with(seed, &builder)
 }
 
 /// Puts the writer on dn1's host, so that dn1 comes first in new pipelines and the writer waits for

@@ -8,7 +8,6 @@ use hadal_blocks::BlockConfig;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::datanode::Impairment;
-use sim::daemons::{datanode_config, namenode_config, only_namenode_with};
 use sim::{Hang, Status};
 
 /// The maximum time for a DataNode to detect a fault and for its writers to resume writing
@@ -18,34 +17,24 @@ const NOTICE_MS: u64 = 15_000;
 const RECOVER_MS: u64 = 10_000;
 const DEAD_INTERVAL_MS: u64 = 120_000;
 
-async fn namenode(env: SimEnv) {
-    let mut config = namenode_config(0, 1, 1);
-    config.blocks = BlockConfig {
-        dead_interval_ms: DEAD_INTERVAL_MS,
-        safe_mode_extension_ms: 0,
-        ..BlockConfig::default()
-    };
-    only_namenode_with(env, config).await;
-}
-
-async fn datanode(env: SimEnv, index: usize, dirs: &[&str]) {
-    let mut config = datanode_config(index, 1);
-    config.dirs = dirs.iter().map(Into::into).collect();
-    config.actor = ActorConfig::default();
-    config.stream_timeout_ms = 60_000;
-    config.disk_timeout_ms = 5_000;
-    config.peer_check_interval_ms = 3_000;
-    let result = hadal_datanode::run(env, config).await;
-    panic!("the DataNode exited: {result:?}");
-}
-
 fn start(seed: u64, datanodes: usize, dirs: &'static [&'static str]) -> Cluster {
-    let add = |world: &World, index| {
-        let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, index, dirs)) };
-        let name = datanode_name(index);
-        world.add_node(&name, Role::Datanode, datanode_address(index), start)
-    };
-    let cluster = Cluster::start_with_namenode(seed, datanodes, |env| Box::pin(namenode(env)), add);
+    let builder = ClusterBuilder::default()
+        .tune_namenode(|config| {
+            config.blocks = BlockConfig {
+                dead_interval_ms: DEAD_INTERVAL_MS,
+                safe_mode_extension_ms: 0,
+                ..BlockConfig::default()
+            };
+        })
+        .datanodes(datanodes)
+        .tune_datanode(|_, config| {
+            config.dirs = dirs.iter().map(Into::into).collect();
+            config.actor = ActorConfig::default();
+            config.stream_timeout_ms = 60_000;
+            config.disk_timeout_ms = 5_000;
+            config.peer_check_interval_ms = 3_000;
+        });
+    let cluster = Cluster::start_with(seed, &builder);
     // Wait for every DataNode to learn about its peers from a heartbeat response.
     cluster.run(|scene| async move { scene.wait(4_000).await });
     cluster

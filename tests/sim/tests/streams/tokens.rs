@@ -66,9 +66,7 @@ fn write_only_user_appends_through_a_pipeline_recovery() {
         scene.make("/f", &first).await;
         scene.dfs.set_permission("/f", 0o622).await.unwrap();
     });
-    let idle = |_: SimEnv| -> Task { Box::pin(std::future::pending()) };
-    let address = SocketAddr::from(([10, 0, 3, 2], 40_000));
-    let bob = cluster.world.add_node("bob", Role::Client, address, idle);
+    let bob = cluster.world.add_client("bob");
     let admin = std::mem::replace(&mut cluster.client, bob);
     let rest = data[5_000..].to_vec();
     cluster.run(|scene| async move {

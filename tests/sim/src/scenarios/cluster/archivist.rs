@@ -45,7 +45,7 @@ pub(super) struct Archivist {
 pub(super) fn start(world: &Handle, ctx: &Ctx, cluster: &Cluster, duration: Duration) -> NodeId {
     let mut rng = world.rng(Stream::Workload, 1);
     let pace = Pace::new(duration, rng.fork());
-    let link = Link::new(world, cluster, 0, rng);
+    let link = Link::new(world, cluster, rng);
     let node = link.node;
     let mut archivist = Archivist {
         link,

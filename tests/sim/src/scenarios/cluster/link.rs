@@ -3,9 +3,8 @@
 //! An exact model cannot tolerate a delayed attempt that takes effect later. A link uses its
 //! control over the simulated network to discard such attempts, and then repeats the call.
 
-use super::nodes::{ARCHIVIST, Cluster, Dfs, Task};
-use crate::env::SimEnv;
-use crate::node::{NodeId, NodeSpec, Status};
+use super::nodes::{ARCHIVIST, Cluster, Dfs};
+use crate::node::{NodeId, Status};
 use crate::rng::Rng;
 use crate::world::Handle;
 use hadal_client::ClientError;
@@ -13,8 +12,6 @@ use hadal_proto::client::{Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Role;
 use snapshot_model::Driver;
-use std::future::pending;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A call that takes longer than this may have left an attempt with another NameNode.
@@ -35,11 +32,9 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Connects from a new machine. Each link in a world needs its own `index`.
-    pub(super) fn new(world: &Handle, cluster: &Cluster, index: u8, rng: Rng) -> Self {
-        let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
-        let address = SocketAddr::from(([10, 0, 3, 3 + index], 40_000));
-        let node = world.add_node_with(&NodeSpec::new(ARCHIVIST, Role::Admin, address), idle);
+    /// Connects from a new machine.
+    pub(super) fn new(world: &Handle, cluster: &Cluster, rng: Rng) -> Self {
+        let node = world.add_caller(ARCHIVIST, Role::Admin);
         Self {
             world: world.clone(),
             dfs: cluster.dfs(world, node),

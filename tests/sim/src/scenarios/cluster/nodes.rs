@@ -3,32 +3,25 @@
 use super::images::{self, Images};
 use super::liveness::HungLogs;
 use super::tempo::Intervals;
+use crate::builder::{ClusterBuilder, DATANODE_SHARDS};
 use crate::daemons;
 pub(in crate::scenarios) use crate::daemons::{
-    NAMENODE_DIR, SUPERUSER, datanode_address, datanode_name, journalnode_address,
-    journalnode_name, namenode_address, namenode_name,
+    Dfs, NAMENODE_DIR, datanode_address, datanode_name, journalnode_address, journalnode_name,
+    namenode_address, namenode_name,
 };
 use crate::env::SimEnv;
 use crate::hadoop;
-use crate::node::{NodeId, NodeSpec};
+use crate::node::NodeId;
 use crate::rng::Rng;
 use crate::world::Handle;
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::{BlockConfig, HostLists};
-use hadal_client::{ClientOptions, DistributedFileSystem};
 use hadal_datanode::DatanodeConfig;
 use hadal_env::{Clock, Env, Random};
-use hadal_journalnode::JournalnodeConfig;
-use hadal_namenode::{
-    AuditLog, AuditText, BootstrapError, FormatError, FormatOptions, NamenodeConfig, OnFull,
-    RunError,
-};
+use hadal_namenode::{AuditLog, AuditText, BootstrapError, NamenodeConfig, OnFull};
 use hadal_types::{Planted, Role};
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::future::{Future, pending};
-use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -38,17 +31,8 @@ pub(super) const BLOCK_BYTES: u64 = 64 << 10;
 pub(super) const ARCHIVIST: &str = "archivist";
 /// The groups that every other user belongs to.
 pub(super) const GROUPS: [&str; 3] = ["dev", "ops", "staff"];
-/// The maximum number of shards per DataNode.
-const DATANODE_SHARDS: u16 = 3;
 /// The capacity of the audit log's queue, kept small so that a hung log blocks calls at once.
 const AUDIT_LINES_MAX: usize = 4;
-/// The exit code of a daemon that fails at startup or while running.
-const EXIT_FAILED: i32 = 1;
-
-pub(in crate::scenarios) type Task = Pin<Box<dyn Future<Output = ()>>>;
-
-/// A file system client that runs in the simulated world.
-pub(super) type Dfs = DistributedFileSystem<SimEnv>;
 
 /// The daemon settings for a run.
 #[derive(Clone)]
@@ -68,6 +52,9 @@ pub(in crate::scenarios) struct Settings {
     pub(super) tune_namenode: fn(&mut NamenodeConfig),
     /// If set, the next NameNode to start first rolls back the open upgrade.
     pub(super) must_roll_back: Rc<Cell<bool>>,
+    /// If set, each NameNode serves as if it had no peers. It takes no lease, so only the
+    /// JournalNodes prevent concurrent writers.
+    pub(in crate::scenarios) alone: bool,
 }
 
 impl Settings {
@@ -82,7 +69,28 @@ impl Settings {
             tune_datanode: |_, _| {},
             tune_namenode: |_| {},
             must_roll_back: Rc::default(),
+            alone: false,
         }
+    }
+
+    /// Describes a cluster with these settings and no DataNodes.
+    pub(in crate::scenarios) fn builder(&self, namenodes: usize) -> ClusterBuilder {
+        let (tempo, settings) = (self.tempo, self.clone());
+        ClusterBuilder::default()
+            .journalnodes(JOURNALNODES)
+            .tune_journalnode(move |config| {
+                config.lease_ttl_ms = tempo.lease_ttl_ms();
+                // `segment_bytes` is the space reserved for each new segment. Small segments are
+                // faster to scan, and they exercise segment growth more often.
+                config.segment_bytes = 32 << 10;
+            })
+            .namenodes(namenodes)
+            .namenode_process(move |env, index, config| {
+                Box::pin(namenode(env, index, config, settings.clone()))
+            })
+            .tune_datanode(move |_, config| tune_datanode(config, tempo))
+            .tune_datanode(self.tune_datanode)
+            .datanode_process(|env, _, config| Box::pin(datanode(env, config)))
     }
 }
 
@@ -101,21 +109,8 @@ pub(super) struct Cluster {
 /// The number of JournalNodes.
 pub(in crate::scenarios) const JOURNALNODES: usize = 3;
 
-pub(in crate::scenarios) fn journalnode_config(
-    index: usize,
-    tempo: Intervals,
-) -> JournalnodeConfig {
-    let mut config = daemons::journalnode_config(index, JOURNALNODES);
-    config.lease_ttl_ms = tempo.lease_ttl_ms();
-    // `segment_bytes` is the space reserved for each new segment. Small segments are faster to
-    // scan, and they exercise segment growth more often.
-    config.segment_bytes = 32 << 10;
-    config
-}
-
-fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> NamenodeConfig {
+fn namenode_config(mut config: NamenodeConfig, settings: &Settings) -> NamenodeConfig {
     let (images, tempo) = (&settings.images, settings.tempo);
-    let mut config = daemons::namenode_config(index, namenodes, JOURNALNODES);
     config.namesystem.block_size = BLOCK_BYTES;
     config.namesystem.permissions_enabled = !Planted::SkipPermissions.is_on();
     config.blocks = BlockConfig {
@@ -151,12 +146,11 @@ fn namenode_config(index: usize, namenodes: usize, settings: &Settings) -> Namen
     config
 }
 
-fn datanode_config(index: usize, namenodes: usize, tempo: Intervals) -> DatanodeConfig {
-    let mut config = daemons::datanode_config(index, namenodes);
+fn tune_datanode(config: &mut DatanodeConfig, tempo: Intervals) {
     config.actor = ActorConfig {
         report_interval_ms: 60_000,
         delete_report_interval_ms: 5_000,
-        ..tempo.actor(config.actor)
+        ..tempo.actor(config.actor.clone())
     };
     config.scanner = ScannerConfig {
         save_interval_ms: 5_000,
@@ -164,29 +158,12 @@ fn datanode_config(index: usize, namenodes: usize, tempo: Intervals) -> Datanode
     };
     config.disk_timeout_ms = 8 * config.actor.heartbeat_interval_ms;
     config.peer_check_interval_ms = 4 * config.actor.heartbeat_interval_ms;
-    config
 }
 
-pub(in crate::scenarios) async fn journalnode(env: SimEnv, config: JournalnodeConfig) {
-    env.world().count("journalnode starts", 1);
-    if let Err(error) = hadal_journalnode::run(env.clone(), config).await {
-        env.stop(EXIT_FAILED, &error.to_string());
-    }
-}
-
-/// Runs a NameNode. The first NameNode formats the namespace, and the others copy it.
-///
-/// If `alone` is set, the NameNode serves as if it had no peers. It takes no lease, so only the
-/// JournalNodes prevent concurrent writers.
-pub(in crate::scenarios) async fn namenode(
-    env: SimEnv,
-    index: usize,
-    namenodes: usize,
-    alone: bool,
-    settings: Settings,
-) {
+/// Runs a NameNode, after any rollback or bootstrap that the scenario has requested.
+async fn namenode(env: SimEnv, index: usize, config: NamenodeConfig, settings: Settings) {
     env.world().count("namenode starts", 1);
-    let config = namenode_config(index, namenodes, &settings);
+    let config = namenode_config(config, &settings);
     let images = &settings.images;
     let image = images::newest(env.disk(), &config.dir);
     env.world()
@@ -198,7 +175,7 @@ pub(in crate::scenarios) async fn namenode(
         let writer = drain_audit_log(env.clone(), config.name.clone(), log, hung_logs);
         env.spawn("audit log writer", writer);
     }
-    if alone {
+    if settings.alone {
         serving_config.peers.clear();
         serving_config.namesystem.alone = true;
     }
@@ -217,38 +194,15 @@ pub(in crate::scenarios) async fn namenode(
                 env.world().count("bootstraps of a replaced NameNode", 1);
                 images.caught_up(index);
             }
-            Err(BootstrapError::Run(error)) => return env.stop(EXIT_FAILED, &error.to_string()),
+            Err(BootstrapError::Run(error)) => return daemons::exit(&env, Err(error)),
             Err(_) => env.sleep_until(env.now().after_ms(500)).await,
         }
     }
-    loop {
-        match hadoop::run_namenode(env.clone(), serving_config.clone(), Default::default()).await {
-            Ok(()) => return env.stop(0, "ended"),
-            Err(RunError::NotFormatted { .. }) => {}
-            Err(error) => return env.stop(EXIT_FAILED, &error.to_string()),
-        }
-        if index > 0 {
-            match hadal_namenode::bootstrap_standby(env.clone(), &config, false).await {
-                Ok(_) => env.world().count("bootstraps", 1),
-                Err(BootstrapError::Run(error)) => {
-                    return env.stop(EXIT_FAILED, &error.to_string());
-                }
-                Err(_) => env.sleep_until(env.now().after_ms(500)).await,
-            }
-            continue;
-        }
-        // An earlier attempt may have formatted some of the JournalNodes.
-        let options = FormatOptions {
-            cluster_id: "CID-sim".into(),
-            force: true,
-        };
-        match hadal_namenode::format(env.clone(), &config, &options).await {
-            Ok(_) => env.world().count("formats", 1),
-            Err(FormatError::Exists { .. }) => {}
-            Err(FormatError::Journalnode { .. }) => env.sleep_until(env.now().after_ms(500)).await,
-            Err(error) => return env.stop(EXIT_FAILED, &error.to_string()),
-        }
-    }
+    let run = async || {
+        hadoop::run_namenode(env.clone(), serving_config.clone(), Default::default()).await
+    };
+    let result = daemons::run_or_format(&env, index, &config, run).await;
+    daemons::exit(&env, result);
 }
 
 /// Stands in for the thread that writes NameNode `name`'s audit log.
@@ -273,28 +227,8 @@ async fn datanode(env: SimEnv, mut config: DatanodeConfig) {
         "datanode starts with several shards",
         u64::from(config.shards > 1),
     );
-    if let Err(error) = hadoop::run_datanode(env.clone(), config, Default::default()).await {
-        env.stop(EXIT_FAILED, &error.to_string());
-    }
-}
-
-/// Adds and starts a DataNode.
-pub(super) fn add_datanode(
-    world: &Handle,
-    index: usize,
-    namenodes: usize,
-    settings: &Settings,
-) -> NodeId {
-    let mut config = datanode_config(index, namenodes, settings.tempo);
-    (settings.tune_datanode)(index, &mut config);
-    let start = move |env: SimEnv| -> Task { Box::pin(datanode(env, config.clone())) };
-    let mut address = datanode_address(index);
-    let mut spec = NodeSpec::new(datanode_name(index), Role::Datanode, address);
-    for _ in 1..DATANODE_SHARDS {
-        address.set_port(address.port() + 1);
-        spec.endpoints.push(address);
-    }
-    world.add_node_with(&spec, start)
+    let result = hadoop::run_datanode(env.clone(), config, Default::default()).await;
+    daemons::exit(&env, result);
 }
 
 impl Cluster {
@@ -305,41 +239,15 @@ impl Cluster {
         namenodes: usize,
         settings: &Settings,
     ) -> Self {
-        let tempo = settings.tempo;
-        let journalnodes = (0..JOURNALNODES)
-            .map(|index| {
-                let start = move |env: SimEnv| -> Task {
-                    Box::pin(journalnode(env, journalnode_config(index, tempo)))
-                };
-                let (name, address) = (journalnode_name(index), journalnode_address(index));
-                world.add_node(&name, Role::Journalnode, address, start)
-            })
-            .collect();
-        let namenode_ids = (0..namenodes)
-            .map(|index| {
-                let settings = settings.clone();
-                let start = move |env: SimEnv| -> Task {
-                    let settings = settings.clone();
-                    Box::pin(namenode(env, index, namenodes, false, settings))
-                };
-                let (name, address) = (namenode_name(index), namenode_address(index));
-                world.add_node(&name, Role::Namenode, address, start)
-            })
-            .collect();
-        let datanodes = (0..rng.range(settings.datanodes.0, settings.datanodes.1) as usize)
-            .map(|index| add_datanode(world, index, namenodes, settings))
-            .collect();
-        let idle = |_: SimEnv| -> Task { Box::pin(pending()) };
-        let address = SocketAddr::from(([10, 0, 3, 1], 40_000));
-        let admin = world.add_node_with(&NodeSpec::new(SUPERUSER, Role::Admin, address), idle);
-        let address = SocketAddr::from(([10, 0, 3, 2], 40_000));
-        let auditor = world.add_node_with(&NodeSpec::new("auditor", Role::Namenode, address), idle);
+        let datanodes = rng.range(settings.datanodes.0, settings.datanodes.1) as usize;
+        let builder = settings.builder(namenodes).datanodes(datanodes);
+        let nodes = builder.start(world);
         Self {
-            journalnodes,
-            namenodes: namenode_ids,
-            datanodes,
-            admin,
-            auditor,
+            journalnodes: nodes.journalnodes,
+            namenodes: nodes.namenodes,
+            datanodes: nodes.datanodes,
+            admin: nodes.admin,
+            auditor: world.add_caller("auditor", Role::Namenode),
         }
     }
 
@@ -353,18 +261,14 @@ impl Cluster {
 
     /// Creates a client on `node`.
     pub(super) fn dfs(&self, world: &Handle, node: NodeId) -> Dfs {
-        let mut options = ClientOptions::new(
-            (0..self.namenodes.len()).map(|index| (namenode_name(index), namenode_address(index))),
-        );
+        let mut options = daemons::client_options(0..self.namenodes.len());
         options.packet_bytes = 16 << 10;
         options.write_window_bytes = 64 << 10;
         options.stream_timeout_ms = 20_000;
         // With only three or four DataNodes, a failed pipeline node often cannot be replaced, so
         // writes must continue without a replacement.
         options.replacement.best_effort = true;
-        let (dfs, background) = Dfs::new(world.env_of(node), options);
-        world.spawn_on(node, "client background", background.run());
-        dfs
+        daemons::connect(&world.env_of(node), options)
     }
 
     /// Creates a client for the superuser.

@@ -5,16 +5,17 @@
 use super::audit::Audit;
 use super::check::HEAL_LIMIT;
 use super::images::{self, Images};
-use super::nodes::{Cluster, Dfs, Settings, namenode_address, namenode_name};
+use super::nodes::{Cluster, Dfs, Settings};
 use super::tempo::Intervals;
 use super::{FAULTS, blackout, namenodes, world_of};
+use crate::daemons;
 use crate::nemesis::{Fault, Nemesis, repair_all};
 use crate::planted::built_in;
 use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
-use hadal_client::{ClientError, ClientOptions, DelegationToken, TokenIdentifier};
+use hadal_client::{ClientError, DelegationToken, TokenIdentifier};
 use hadal_proto::JavaException;
 use hadal_proto::client::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
 use std::cell::{Cell, RefCell};
@@ -135,17 +136,13 @@ struct Workload {
 impl Workload {
     fn new(world: &Handle, cluster: &Cluster) -> Self {
         let connect = |client| {
-            let indices = 0..cluster.namenodes.len();
-            let mut options =
-                ClientOptions::new(indices.map(|it| (namenode_name(it), namenode_address(it))));
+            let mut options = daemons::client_options(0..cluster.namenodes.len());
             options.proxied = Some(ProxiedUser {
                 name: USER.into(),
                 may_be_superuser: false,
                 client,
             });
-            let (dfs, background) = Dfs::new(world.env_of(cluster.auditor), options);
-            world.spawn_on(cluster.auditor, "client background", background.run());
-            dfs
+            daemons::connect(&world.env_of(cluster.auditor), options)
         };
         Self {
             world: world.clone(),

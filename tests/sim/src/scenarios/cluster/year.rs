@@ -14,9 +14,7 @@
 use super::audit::Audit;
 use super::check::{HEAL_LIMIT, after_healing, wait_until_healthy};
 use super::images::{self, Images, send_command, send_request};
-use super::nodes::{
-    Cluster, Dfs, JOURNALNODES, Settings, add_datanode, journalnode_address, journalnode_name,
-};
+use super::nodes::{Cluster, Dfs, JOURNALNODES, Settings, journalnode_address, journalnode_name};
 use super::tempo::Intervals;
 use super::{Ctx, start_clients, world_of};
 use crate::nemesis::{Fault, Nemesis};
@@ -498,7 +496,8 @@ impl YearRun {
 
     fn replace_datanode(&mut self) {
         let index = self.ctx.datanodes.borrow().len();
-        let new_node = add_datanode(&self.world, index, NAMENODES, &self.settings);
+        let builder = self.settings.builder(NAMENODES);
+        let new_node = builder.add_datanode(&self.world, index);
         if !self.upgraded_nodes.is_empty() {
             self.install_version(new_node, true);
         }

@@ -44,7 +44,7 @@ impl Owner {
         let rng = bed.world.rng(Stream::Workload, 1 + u64::from(index));
         Self {
             bed: Rc::clone(bed),
-            link: Link::new(&bed.world, &bed.cluster, index, rng),
+            link: Link::new(&bed.world, &bed.cluster, rng),
             expects_faults: false,
             root: format!("/owner{index}"),
             files_created: 0,
