@@ -68,4 +68,5 @@ pub use network::{NetConfig, SimConn, SimListener, SimNet, SimRecv, SimSend, Sim
 pub use node::{Crash, NodeId, NodeSpec, Status};
 pub use report::{Counters, Invariant, Violation};
 pub use rng::{Rng, Stream};
+pub use scenarios::cluster::erasure;
 pub use world::{Handle, World, WorldConfig};

@@ -4,6 +4,7 @@
 mod addresses;
 mod client_failover;
 mod datanode;
+mod erasure;
 mod ha;
 mod hadoop;
 mod quic;

@@ -17,7 +17,7 @@ mod blackout;
 mod check;
 mod duel;
 mod durability;
-mod erasure;
+pub mod erasure;
 mod feed;
 pub(super) mod images;
 mod journals;

@@ -1,8 +1,8 @@
 //! The `erasure` scenario: striped and converted files under random faults, forged parity and the
 //! permanent loss of replicas (P13).
 //!
-//! Each [`owner`] runs a workload on its own files. The [`model`] checks the disks while the faults
-//! last, and [`healing`] has the final checks.
+//! Each `owner` runs a workload on its own files. The `model` checks the disks while the faults
+//! last, and `healing` has the final checks.
 
 mod code;
 mod disks;
@@ -12,25 +12,28 @@ mod owner;
 mod racks;
 mod raw_writer;
 mod testbed;
-#[cfg(test)]
-mod tests;
 
 use super::images::{self, Images};
-use super::tempo::Intervals;
+use super::tempo::{Intervals, PRODUCTION, QUICK};
 use super::{FAULTS, blackout, namenodes, world_of};
 use crate::nemesis::{Fault, Nemesis};
 use crate::planted::built_in;
 use crate::report::{Counters, Violation};
 use crate::rng::Stream;
 use crate::scenario::{Run, Scenario};
+use futures_util::future::LocalBoxFuture;
 use hadal_proto::erasure::{Codec, EcPolicy};
-use owner::Owner;
+pub use model::Model;
+pub use owner::{COLD, MANUAL, Owner, STRIPED};
+pub use racks::{layout_of, rack_name};
+pub use raw_writer::Flaw;
+use snapshot_model::Checked;
 use std::rc::Rc;
 use std::time::Duration;
-use testbed::Testbed;
+pub use testbed::Testbed;
 
 /// The block size, which is a multiple of every cell size.
-const BLOCK_BYTES: u64 = 8 << 10;
+pub const BLOCK_BYTES: u64 = 8 << 10;
 /// The replication factor of files that are not striped.
 const REPLICATION: u16 = 3;
 /// The number of concurrent clients.
@@ -127,5 +130,43 @@ impl Scenario for Erasure {
             bed.finish_tasks();
         }
         run.finish(&world)
+    }
+}
+
+/// How quickly the NameNodes of a scripted run declare a DataNode dead.
+#[derive(Clone, Copy)]
+pub enum Timers {
+    /// Within seconds.
+    Quick,
+    /// After the default interval.
+    Production,
+}
+
+/// What a test does instead of the random workload.
+pub type Script =
+    Box<dyn for<'a> FnOnce(&'a Testbed, &'a mut Owner) -> LocalBoxFuture<'a, Checked>>;
+
+/// Runs a script with no random faults. The model checks it like any other run.
+///
+/// # Panics
+/// Panics if the script fails or an invariant is violated.
+pub fn run_script(seed: u64, timers: Timers, script: Script) {
+    let tempo = match timers {
+        Timers::Quick => QUICK,
+        Timers::Production => PRODUCTION,
+    };
+    let world = world_of(&mut Run::new("erasure", seed, 0, None));
+    let bed = Testbed::start(&world, 2, Images::no_checkpoints(), tempo);
+    let mut owner = Owner::new(&bed, 0);
+    bed.spawn(owner.link.node, async move {
+        let bed = Rc::clone(&owner.bed);
+        owner.set_up().await?;
+        script(&bed, &mut owner).await?;
+        bed.check_namespace().await?;
+        bed.check_nothing_leaks().await
+    });
+    bed.finish_tasks();
+    if let Some(violation) = world.violation() {
+        panic!("{violation}");
     }
 }

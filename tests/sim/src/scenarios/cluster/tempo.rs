@@ -44,7 +44,6 @@ pub(in crate::scenarios) const QUICK: Intervals = Intervals {
 };
 
 /// The default intervals for detecting that a DataNode is down.
-#[cfg(test)]
 pub(super) const PRODUCTION: Intervals = Intervals {
     lease_ttl_ms: 3_000,
     heartbeat_ms: 3_000,

@@ -92,7 +92,7 @@ impl Testbed {
     }
 
     /// Waits until the cluster has repaired all it can. Returns the files in perfect condition.
-    pub(super) async fn settle(&self) -> Checked<Vec<String>> {
+    pub async fn settle(&self) -> Checked<Vec<String>> {
         self.eventually(|| self.refresh_nodes()).await?;
         let intact = self.eventually(|| self.check_settled()).await?;
         self.model().forget_damage();
@@ -164,7 +164,7 @@ impl Testbed {
     }
 
     /// Reads files concurrently, so that the reads begin before dead DataNodes are replaced.
-    pub(super) async fn read_all(&self, paths: &[String]) -> Checked {
+    pub async fn read_all(&self, paths: &[String]) -> Checked {
         let results = join_all(paths.iter().map(|path| self.read(&self.dfs, path, 0))).await;
         for (path, result) in paths.iter().zip(results) {
             if let Err(error) = result {

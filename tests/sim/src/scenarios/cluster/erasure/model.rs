@@ -41,7 +41,8 @@ pub(super) struct File {
     blocks: Vec<BlockId>,
 }
 
-pub(super) struct Model {
+/// The expected files and groups, and the damage that they have suffered.
+pub struct Model {
     world: Handle,
     disks: Disks,
     /// The txid of the last edit that the model has applied.
@@ -88,7 +89,7 @@ impl Model {
     }
 
     /// Returns the DataNodes that durably store the right bytes of a block.
-    pub(super) fn holders(&self, block: Block) -> Vec<NodeId> {
+    pub fn holders(&self, block: Block) -> Vec<NodeId> {
         let crc = self.crcs.get(&block).copied();
         let good = self.disks.of(block).iter().filter(|it| Some(it.crc) == crc);
         let mut nodes: Vec<NodeId> = good.map(|it| it.node).collect();
@@ -120,7 +121,7 @@ impl Model {
     }
 
     /// Returns a file's groups, except for those that are being converted in either direction.
-    pub(super) fn groups_of(&self, path: &str) -> Vec<BlockGroup> {
+    pub fn groups_of(&self, path: &str) -> Vec<BlockGroup> {
         let blocks = self.files.get(path).into_iter().flat_map(|it| &it.blocks);
         let mut groups = self.groups_with(&blocks.map(|id| self.versions[id]).collect());
         groups.retain(|(_, phase)| matches!(phase, Phase::Striped | Phase::Encoded));
@@ -128,7 +129,7 @@ impl Model {
     }
 
     /// Returns whether a reader of this file could come across forged parity.
-    pub(super) fn has_forgery(&self, path: &str) -> bool {
+    pub fn has_forgery(&self, path: &str) -> bool {
         let is_forged = |(_, member): (u8, Block)| {
             let crc = self.forged.get(&member.id).copied().flatten();
             self.disks.of(member).iter().any(|it| Some(it.crc) == crc)
@@ -138,7 +139,7 @@ impl Model {
     }
 
     /// Returns whether a forgery may have made the NameNode withhold parity that a reader needs.
-    pub(super) fn may_be_unreadable(&self, path: &str) -> bool {
+    pub fn may_be_unreadable(&self, path: &str) -> bool {
         self.groups_of(path)
             .iter()
             .any(|group| self.is_beyond_repair(group, GroupHealth::Inconsistent))
@@ -318,7 +319,7 @@ impl Model {
     }
 
     /// Corrupts a member if the group is certain to survive that, and returns whether it did.
-    pub(super) fn try_corrupt(&mut self, group: &BlockGroup, index: u8) -> bool {
+    pub fn try_corrupt(&mut self, group: &BlockGroup, index: u8) -> bool {
         let member = group.member(index);
         // A block with several replicas could leave its group before anyone notices the damage.
         let is_safe = self.disks.of(member).len() == 1 && self.survives(group, |it| it == member);
@@ -347,7 +348,8 @@ impl Model {
         self.open.is_empty() && blocks.iter().all(|it| self.holders(*it).len() > 1)
     }
 
-    pub(super) fn lose_disk(&mut self, node: NodeId) {
+    /// Replaces a DataNode's disk with an empty one.
+    pub fn lose_disk(&mut self, node: NodeId) {
         tracing::info!("wiping the disk of {}", self.world.name(node));
         self.world.count("disks replaced", 1);
         let lost = self.disks.all().iter().filter(|it| it.node == node);

@@ -18,18 +18,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The directory that has the policy.
-pub(super) const STRIPED: &str = "striped";
+pub const STRIPED: &str = "striped";
 /// The directory whose files are converted on demand.
-pub(super) const MANUAL: &str = "manual";
+pub const MANUAL: &str = "manual";
 /// The directory that has a conversion rule.
-pub(super) const COLD: &str = "cold";
+pub const COLD: &str = "cold";
 const COLD_AFTER_MS: u64 = 3_000;
 /// The number of live files per owner, which bounds the cost of a run.
 const FILES_MAX: usize = 8;
 const SNAPSHOT: &str = "s";
 
 /// A client and its directory.
-pub(super) struct Owner {
+pub struct Owner {
     pub(super) bed: Rc<Testbed>,
     pub(super) link: Link,
     /// Whether operations are allowed to fail.
@@ -213,7 +213,7 @@ impl Owner {
     }
 
     /// Writes a file, and either closes or abandons it. Returns its path.
-    pub(super) async fn create(&mut self, dir: &str, length: u64, closes: bool) -> Checked<String> {
+    pub async fn create(&mut self, dir: &str, length: u64, closes: bool) -> Checked<String> {
         let (path, bytes) = self.new_file(dir, length);
         self.note(format!(
             "writing {length} bytes to {path} (close: {closes})"
@@ -323,7 +323,8 @@ impl Owner {
         Ok(())
     }
 
-    pub(super) async fn append(&mut self, path: &str, length: u64) -> Checked {
+    /// Appends `length` bytes to a file.
+    pub async fn append(&mut self, path: &str, length: u64) -> Checked {
         self.note(format!("appending {length} bytes to {path}"));
         let mut bytes = self.bytes(path);
         let kept = bytes.len();
@@ -339,7 +340,8 @@ impl Owner {
         self.finish_change(path, &bytes, kept, is_closed).await
     }
 
-    pub(super) async fn truncate(&mut self, path: &str, length: u64) -> Checked {
+    /// Truncates a file to `length` bytes.
+    pub async fn truncate(&mut self, path: &str, length: u64) -> Checked {
         self.note(format!("truncating {path} to {length} bytes"));
         let (bytes, kept) = (self.bytes(path), length as usize);
         self.bed.model().begin_change(path, kept);
@@ -416,7 +418,7 @@ impl Owner {
 
     /// Starts converting a file, or undoing that, and polls the progress up to `polls` times. A
     /// stream that was opened beforehand must keep working.
-    pub(super) async fn convert(&mut self, path: &str, encodes: bool, polls: u32) -> Checked {
+    pub async fn convert(&mut self, path: &str, encodes: bool, polls: u32) -> Checked {
         // This records the checksum, which the conversion must not change.
         self.read(path).await?;
         self.note(format!("converting {path} (encode: {encodes})"));

@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 /// down, and others do not fit at all.
 const LAYOUTS: [&[u8; 8]; 3] = [b"01201201", b"01201000", b"01010102"];
 
-pub(super) fn layout_of(seed: u64) -> usize {
+/// Returns the number of the rack layout that a seed uses.
+pub fn layout_of(seed: u64) -> usize {
     (seed % LAYOUTS.len() as u64) as usize
 }
 
-pub(super) fn rack_name(layout: usize, datanode: usize) -> String {
+/// Returns the rack of the DataNode with the given index.
+pub fn rack_name(layout: usize, datanode: usize) -> String {
     format!("/rack{}", char::from(LAYOUTS[layout][datanode]))
 }
 

@@ -25,7 +25,7 @@ const CLOSE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What is wrong with a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Flaw {
+pub enum Flaw {
     /// The first parity block has wrong bytes and valid checksums.
     ForgedParity,
     /// In addition, the first data block is never written, so it has no fingerprint.
@@ -74,7 +74,7 @@ async fn write_member(
 
 impl Owner {
     /// Writes a striped file that consists of one flawed group. Returns its path.
-    pub(super) async fn create_flawed(&mut self, length: u64, flaw: Flaw) -> Checked<String> {
+    pub async fn create_flawed(&mut self, length: u64, flaw: Flaw) -> Checked<String> {
         let length = length.clamp(1, u64::from(self.bed.policy.data()) * BLOCK_BYTES);
         let (path, bytes) = self.new_file(STRIPED, length);
         self.note(format!("writing {length} bytes to {path} ({flaw:?})"));

@@ -32,12 +32,14 @@ const TASK_LIMIT: Duration = Duration::from_secs(400);
 /// Long enough for a DataNode to be declared dead and for some of its members to be rebuilt.
 const OUTAGE: Duration = Duration::from_secs(9);
 
-pub(super) struct Testbed {
-    pub(super) world: Handle,
+/// A cluster and its model.
+pub struct Testbed {
+    /// The world that the cluster runs in.
+    pub world: Handle,
     pub(super) cluster: Cluster,
     pub(super) audit: Rc<RefCell<Audit>>,
     /// The client for tasks on the superuser's machine.
-    pub(super) dfs: Dfs,
+    pub dfs: Dfs,
     pub(super) policy: EcPolicy,
     /// Whether this run loses a disk instead of single replicas. The model could not tell whether
     /// a future conversion will survive both.
@@ -45,7 +47,7 @@ pub(super) struct Testbed {
     /// What each owner is doing, by its directory.
     pub(super) activities: RefCell<BTreeMap<String, String>>,
     /// The nodes that must not be restarted.
-    pub(super) killed: RefCell<Vec<NodeId>>,
+    pub killed: RefCell<Vec<NodeId>>,
     model: RefCell<Model>,
     settings: Settings,
     running_tasks: Cell<usize>,
@@ -119,8 +121,13 @@ impl Testbed {
         Ok(())
     }
 
+    /// Returns the DataNodes, by index.
+    pub fn datanodes(&self) -> &[NodeId] {
+        &self.cluster.datanodes
+    }
+
     /// Returns the model, after bringing it up to date.
-    pub(super) fn model(&self) -> RefMut<'_, Model> {
+    pub fn model(&self) -> RefMut<'_, Model> {
         let (mut model, mut audit) = (self.model.borrow_mut(), self.audit.borrow_mut());
         audit.step();
         if let Err(message) = model.observe(&audit) {
@@ -130,7 +137,7 @@ impl Testbed {
     }
 
     /// Returns the paths of the closed files under `prefix`, including those in snapshots.
-    pub(super) fn paths(&self, prefix: &str) -> Vec<String> {
+    pub fn paths(&self, prefix: &str) -> Vec<String> {
         let model = self.model();
         model
             .files
@@ -140,7 +147,8 @@ impl Testbed {
             .collect()
     }
 
-    pub(super) fn excluded(&self) -> MutexGuard<'_, BTreeSet<String>> {
+    /// Returns the names of the DataNodes to decommission.
+    pub fn excluded(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.settings
             .excluded
             .lock()
@@ -198,7 +206,7 @@ impl Testbed {
     }
 
     /// Repeats a check until it passes, for as long as a cluster may take to heal.
-    pub(super) async fn eventually<T, F>(&self, check: impl Fn() -> F) -> Checked<T>
+    pub async fn eventually<T, F>(&self, check: impl Fn() -> F) -> Checked<T>
     where
         F: Future<Output = Checked<T>>,
     {
@@ -215,7 +223,8 @@ impl Testbed {
         }
     }
 
-    pub(super) async fn call(&self, request: Request) -> Checked<Response> {
+    /// Calls the active NameNode as the superuser.
+    pub async fn call(&self, request: Request) -> Checked<Response> {
         let response = self.dfs.call(request.clone()).await;
         response.map_err(|error| format!("{request:?} failed: {error}"))
     }
@@ -239,7 +248,7 @@ impl Testbed {
     }
 
     /// Takes a node down until it is removed from [`Self::killed`].
-    pub(super) fn kill(&self, node: NodeId) {
+    pub fn kill(&self, node: NodeId) {
         self.killed.borrow_mut().push(node);
         self.world.crash(node, Crash::Power);
     }
@@ -266,12 +275,7 @@ impl Testbed {
     }
 
     /// Reads a file from `offset`, and fetches its checksum. A wrong result is a violation.
-    pub(super) async fn read(
-        &self,
-        dfs: &Dfs,
-        path: &str,
-        offset: usize,
-    ) -> Result<(), ClientError> {
+    pub async fn read(&self, dfs: &Dfs, path: &str, offset: usize) -> Result<(), ClientError> {
         if self.model().has_forgery(path) {
             return Ok(());
         }

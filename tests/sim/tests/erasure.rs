@@ -1,18 +1,12 @@
 //! Scripted runs with RS-3-2 and no random faults. The model checks them like any other run.
 
-use super::super::images::Images;
-use super::super::tempo::{Intervals, PRODUCTION, QUICK};
-use super::super::world_of;
-use super::BLOCK_BYTES;
-use super::owner::{COLD, MANUAL, Owner, STRIPED};
-use super::racks::{layout_of, rack_name};
-use super::raw_writer::Flaw;
-use super::testbed::Testbed;
-use crate::node::NodeId;
-use crate::scenario::Run;
 use hadal_proto::client::{Request, Response};
+use sim::NodeId;
+use sim::erasure::{
+    BLOCK_BYTES, COLD, Flaw, MANUAL, Owner, STRIPED, Testbed, Timers, layout_of, rack_name,
+    run_script,
+};
 use snapshot_model::Checked;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// Almost fills a group.
@@ -21,28 +15,19 @@ const LENGTH: u64 = 3 * BLOCK_BYTES - 100;
 const POLLS: u32 = 60;
 
 fn run(script: impl AsyncFnOnce(&Testbed, &mut Owner) -> Checked + 'static) {
-    run_with(0, QUICK, script);
+    run_with(0, Timers::Quick, script);
 }
 
 fn run_with(
     seed: u64,
-    tempo: Intervals,
+    timers: Timers,
     script: impl AsyncFnOnce(&Testbed, &mut Owner) -> Checked + 'static,
 ) {
-    let world = world_of(&mut Run::new("erasure", seed, 0, None));
-    let bed = Testbed::start(&world, 2, Images::no_checkpoints(), tempo);
-    let mut owner = Owner::new(&bed, 0);
-    bed.spawn(owner.link.node, async move {
-        let bed = Rc::clone(&owner.bed);
-        owner.set_up().await?;
-        Box::pin(script(&bed, &mut owner)).await?;
-        bed.check_namespace().await?;
-        bed.check_nothing_leaks().await
-    });
-    bed.finish_tasks();
-    if let Some(violation) = world.violation() {
-        panic!("{violation}");
-    }
+    run_script(
+        seed,
+        timers,
+        Box::new(|bed, owner| Box::pin(script(bed, owner))),
+    );
 }
 
 /// Returns the DataNodes that hold some members of a file's first group.
@@ -225,7 +210,7 @@ fn decommissioning_moves_members_to_other_datanodes() {
 #[test]
 fn converted_file_can_be_changed_before_its_datanodes_are_declared_dead() {
     for appends in [true, false] {
-        run_with(0, PRODUCTION, async move |bed, owner| {
+        run_with(0, Timers::Production, async move |bed, owner| {
             let path = owner.create(MANUAL, LENGTH, true).await?;
             owner.convert(&path, true, POLLS).await?;
             assert_heals(bed).await?;
@@ -249,13 +234,12 @@ fn converted_file_can_be_changed_before_its_datanodes_are_declared_dead() {
 fn converted_file_can_be_read_without_the_larger_of_two_racks() {
     // With this seed, the third DataNode has a rack to itself.
     const SEED: u64 = 10;
-    run_with(SEED, QUICK, async |bed, owner| {
+    run_with(SEED, Timers::Quick, async |bed, owner| {
         let path = owner.create(MANUAL, LENGTH, true).await?;
         owner.convert(&path, true, POLLS).await?;
-        bed.excluded()
-            .insert(bed.world.name(bed.cluster.datanodes[2]));
+        bed.excluded().insert(bed.world.name(bed.datanodes()[2]));
         assert_heals(bed).await?;
-        for (index, node) in bed.cluster.datanodes.iter().enumerate() {
+        for (index, node) in bed.datanodes().iter().enumerate() {
             if rack_name(layout_of(SEED), index) != "/rack1" {
                 bed.kill(*node);
             }
