@@ -115,7 +115,14 @@ fn nothing_is_rebuilt_if_parity_disagrees_and_no_fingerprint_decides() {
         assert!(bed.settle().await?.is_empty());
         let read = async { bed.dfs.open(&path).await?.read_to_end().await };
         assert!(read.await.is_err(), "readers must not use the parity");
-        Ok(())
+        // The NameNode keeps withholding the good parity after the forged block is lost, and the
+        // model must allow for that.
+        let group = bed.model().groups_of(&path).remove(0);
+        let forged = bed.model().disks_with(group.member(3));
+        bed.model().lose_disk(forged[0]);
+        assert!(!bed.model().has_forgery(&path));
+        assert!(bed.model().may_be_unreadable(&path));
+        bed.read_all(&[path]).await
     });
 }
 

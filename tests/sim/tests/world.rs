@@ -1,5 +1,5 @@
 //! Tests of the simulator itself (determinism, clocks, processes and detection of planted faults),
-//! plus regression tests for seeds that once failed.
+//! plus a short sweep of each scenario.
 
 use hadal_env::{Clock, Env, Net, Random, Runtime};
 use hadal_proto::client::{Kind, Request};
@@ -80,141 +80,6 @@ fn every_planted_bug_is_found_within_300_seeds() {
             assert!(first.repeat.contains(bug), "{}", first.repeat);
         }
     }
-}
-
-/// Runs a seed that once failed.
-fn assert_seed_passes(name: &str, seed: u64, minutes: u64) {
-    let scenario = find(Some(name)).expect("the scenario exists");
-    let mut run = Run::new(scenario.name(), seed, minutes, None);
-    run_caught(scenario, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
-}
-
-/// After a partition, a NameNode heard from only one of four DataNodes and considered the rest
-/// dead. It then dropped a block that was stored on two of the supposedly dead nodes, so synced
-/// bytes were lost.
-#[test]
-fn seed_620_block_is_not_dropped_while_datanodes_reconnect() {
-    assert_seed_passes("cluster", 620, 10);
-}
-
-/// After a failover, the new active NameNode knew about only one of a pipeline's two nodes, and
-/// that node had lost power. The NameNode recovered the block from that node's replica alone,
-/// losing flushed bytes that the other node still had.
-#[test]
-fn seed_758_recovery_waits_for_better_replicas() {
-    assert_seed_passes("cluster", 758, 10);
-}
-
-/// A NameNode rejected DataNode reports while it was stepping down. It then became active again and
-/// dropped a block for which it had received no report, so synced bytes were lost.
-#[test]
-fn seed_434_block_is_not_dropped_before_all_datanodes_report() {
-    assert_seed_passes("cluster", 434, 10);
-}
-
-/// A NameNode lost the active role during an image upload. On becoming active again, it immediately
-/// requested the next upload, and the cycle repeated forever.
-#[test]
-fn seed_344_active_namenode_does_not_request_uploads() {
-    assert_seed_passes("cluster", 344, 10);
-}
-
-/// This seed exposed a bug in the simulator's durability checker. All nodes lost power during a
-/// flush, after the bytes had reached the DataNodes but while the flush was still waiting for a
-/// NameNode. The checker wrongly assumed that the nodes had been running ever since they received
-/// the bytes.
-#[test]
-fn seed_13_restart_during_flush_does_not_count_as_still_running() {
-    assert_seed_passes("cluster", 13, 1);
-}
-
-/// Transferred replicas that could not be finalized on a full disk stayed TEMPORARY and blocked all
-/// later transfers, so the block remained under-replicated forever.
-#[test]
-fn seed_22_transfer_is_retried_after_full_disk() {
-    for seed in [22, 94, 96, 130] {
-        assert_seed_passes("cluster", seed, 1);
-    }
-}
-
-/// At startup, two nodes each failed twice to read their replica of a synced block, and discarded
-/// it. Their disks recovered a moment later, but the data was already lost. Reads are now retried
-/// more times before the replica is discarded.
-///
-/// This seed later exposed a second bug. After its volume failed, a DataNode reported that it had
-/// no replica, which made a reader treat the block as empty.
-#[test]
-fn seed_16_replica_survives_transient_read_errors() {
-    assert_seed_passes("cluster", 16, 1);
-}
-
-/// A power failure destroyed an open replica on the only pipeline node that the new active NameNode
-/// knew about. A reader treated the block as empty and returned none of the flushed bytes.
-#[test]
-fn seed_22_missing_replica_is_not_read_as_empty() {
-    assert_seed_passes("cluster", 22, 2);
-}
-
-/// A power failure destroyed the flushed bytes of an open block on two nodes, and the run's final
-/// fault hit the third. None of the block's bytes are guaranteed at that point, so its recovery is
-/// allowed to wait for the third node. The checker reported a violation anyway, because it counted
-/// the previous block's guaranteed bytes as part of this block.
-#[test]
-fn seed_36_recovery_may_wait_if_no_bytes_are_guaranteed() {
-    assert_seed_passes("cluster", 36, 2);
-}
-
-/// One JournalNode was rolled back, and another held an uncommitted tail. The audit mistook that
-/// tail for the acknowledged edits.
-#[test]
-fn seed_1000_uncommitted_tail_is_not_mistaken_for_acknowledged_edits() {
-    assert_seed_passes("cluster", 1000, 1);
-}
-
-/// One JournalNode was rolled back and so could not vote, and a second lost power in the middle of
-/// a write. Recovery waited forever for the rolled-back node, so no NameNode became active. The fix
-/// uses the third JournalNode's log to narrow down what the torn record could have been.
-///
-/// This seed no longer reproduces the bug and passes even without the fix. A test in
-/// `nodes/core/qjournal` covers the rule directly.
-#[test]
-fn seed_70_torn_journal_is_recovered_despite_rolled_back_peer() {
-    assert_seed_passes("cluster", 70, 2);
-}
-
-/// The simulator killed a NameNode during the final checks, after faults should have ended.
-#[test]
-fn seed_372_no_fault_is_injected_during_the_final_checks() {
-    assert_seed_passes("cluster", 372, 1);
-}
-
-/// A truncation used the page cache to rewrite part of a replica that was marked as durable. The
-/// DataNode then stopped before syncing that write. After the restart, the scanner read the dirty
-/// page with direct I/O.
-#[test]
-fn seed_420_truncation_does_not_rewrite_settled_data() {
-    assert_seed_passes("cluster", 420, 1);
-}
-
-/// A sync failed while a replica moved from its slot to a file. The restarted DataNode found the
-/// file intact in the page cache and freed the slot, so a later power failure lost synced bytes.
-#[test]
-fn seed_20261228517_failed_sync_does_not_cost_the_older_version() {
-    assert_seed_passes("cluster", 20_261_228_517, 1);
-}
-
-/// Both pipeline nodes restarted and one lost power, so recovery was allowed to drop flushed bytes.
-/// The check overlooked that power failure, because the final fault later hit the same node.
-#[test]
-fn seed_20261228504_final_fault_does_not_hide_an_earlier_power_failure() {
-    assert_seed_passes("cluster", 20_261_228_504, 1);
-}
-
-/// A leftover timer restarted the DataNode that the final fault had powered off. Its shorter replica
-/// joined the recovery, although the check assumed that the node was gone.
-#[test]
-fn seed_20261228970_victim_of_the_final_fault_may_return() {
-    assert_seed_passes("cluster", 20_261_228_970, 1);
 }
 
 /// The name of the counter for writes that a JournalNode rejected because the writer was deposed.
@@ -318,19 +183,6 @@ fn erasure_coded_files_survive_faults() {
     assert_short_sweep_passes("erasure", 12);
 }
 
-/// An append was waiting for a conversion to be undone, and reopened the file after `recoverLease`
-/// had reported it closed.
-#[test]
-fn seed_165_held_append_does_not_outlive_a_lease_recovery() {
-    assert_seed_passes("erasure", 165, 1);
-}
-
-/// The model expected an inconsistent group to become readable once its forged parity was lost.
-#[test]
-fn seed_291_inconsistent_group_need_not_be_readable() {
-    assert_seed_passes("erasure", 291, 1);
-}
-
 #[test]
 fn delegation_tokens_survive_faults() {
     assert_short_sweep_passes("tokens", 12);
@@ -364,9 +216,7 @@ fn assert_short_sweep_passes(name: &str, seeds: u64) {
 /// Covers a restored backup and a rolled-back upgrade.
 #[test]
 fn replicas_of_abandoned_histories_are_neither_served_nor_deleted() {
-    for seed in [1, 3, 5] {
-        assert_seed_passes("stale-metadata", seed, 1);
-    }
+    assert_short_sweep_passes("stale-metadata", 6);
 }
 
 /// The cluster keeps running while nodes, disks, certificates and software are replaced one at a
@@ -400,37 +250,6 @@ fn files_stay_isolated_under_path_contention() {
             "the counter `{name}` should be nonzero"
         );
     }
-}
-
-/// Runs a `contention` seed that once failed.
-fn assert_contention_seed_passes(seed: u64) {
-    let contention = find(Some("contention")).expect("the contention scenario exists");
-    let mut run = Run::new(contention.name(), seed, 1, None);
-    run_caught(contention, &mut run).unwrap_or_else(|violation| panic!("{seed}: {violation}"));
-}
-
-/// The response to a create call was lost. By the time the call was retried, other clients had
-/// closed the file and the original client had reopened it. That client ended up with two streams
-/// for one file, and one stream removed what the other had written.
-#[test]
-fn client_has_at_most_one_stream_per_file() {
-    for seed in [2, 27, 1011] {
-        assert_contention_seed_passes(seed);
-    }
-}
-
-/// A client that is recovering one of its own files must not revoke the lease of another client
-/// that has opened the file in the meantime.
-#[test]
-fn client_does_not_recover_file_that_another_client_is_writing() {
-    assert_contention_seed_passes(22);
-}
-
-/// A writer that had been unresponsive flushed into a block that lease recovery had already
-/// dropped.
-#[test]
-fn a_flush_is_not_acknowledged_once_the_block_is_dropped() {
-    assert_contention_seed_passes(40);
 }
 
 #[test]

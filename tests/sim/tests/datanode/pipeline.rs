@@ -7,7 +7,7 @@ use hadal_proto::datanode::{Action, ChangeKind, TransferWork};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::WriteStage;
 use hadal_types::{GenerationStamp, ReplicaState};
-use sim::{Crash, WorldConfig};
+use sim::{Crash, DiskFault, WorldConfig, logged};
 use std::time::Duration;
 
 fn gs(stamp: u64) -> GenerationStamp {
@@ -454,4 +454,33 @@ fn interrupted_transfer_leaves_no_replica() {
             .copy(2, full_block, 1)
             .expect("a later transfer should succeed");
     }
+}
+
+/// The target's disk is full for each step of a transfer in turn.
+#[test]
+fn transfer_that_cannot_be_finalized_leaves_no_replica() {
+    let data = content(1, 40_000);
+    let full_block = block(1, 5, data.len() as u64);
+    let ((), log) = logged(|| {
+        for step in 0.. {
+            let scene = Scene::ready(&Plan::new(2));
+            scene.put(block(1, 5, 0), &data, &[0]);
+            let disk = scene.world.disk_of(scene.nodes[1]);
+            disk.fail_op(disk.operations() + step, DiskFault::Full);
+            let work = vec![TransferWork {
+                block: full_block,
+                targets: scene.targets(&[1]),
+            }];
+            scene.namenodes[0].queue_command("dn1", 1, 1, Action::Transfer { work });
+            scene.world.run_for(Duration::from_secs(1));
+            if disk.cancel_planned_faults() > 0 {
+                break;
+            }
+            if scene.world.is_up(scene.nodes[1]) {
+                let state = scene.replica(1, 1).map(|replica| replica.state);
+                assert_ne!(state, Some(ReplicaState::Temporary), "step {step}");
+            }
+        }
+    });
+    assert!(log.contains("cannot finalize"), "{log}");
 }

@@ -7,7 +7,7 @@ use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::transfer::{self, WriteStage};
 use hadal_types::{BlockId, BlockPoolId, GenerationStamp, HaState, ReplicaState};
-use sim::Crash;
+use sim::{Crash, DiskFault};
 use std::path::Path;
 use std::time::Duration;
 
@@ -327,4 +327,36 @@ fn copy_on_truncate_skips_missing_and_corrupt_sources() {
     scene.until("the corrupt source is reported", |scene| {
         scene.namenodes[0].count("dn1", "ReportBadBlocks") > 0
     });
+}
+
+/// Until a truncation is durable, the old header still marks the data as settled, so the next
+/// process reads it with direct I/O. The simulated disk panics if such a page is dirty.
+#[test]
+fn truncation_does_not_rewrite_settled_data() {
+    let data = content(4, 70_000);
+    let mut has_read_old_version = false;
+    for step in 0.. {
+        let scene = Scene::ready(&Plan::new(1));
+        scene.put(block(ID, 1, 0), &data, &[0]);
+        scene.world.run_for(Duration::from_secs(1));
+        let disk = scene.world.disk_of(scene.nodes[0]);
+        let written = disk.disk_counters().bytes_written;
+        disk.fail_op(
+            disk.operations() + step,
+            DiskFault::CrashAfter(Crash::Process),
+        );
+        recover(&scene, 0, 1, 9, Some(33_000));
+        scene.world.run_for(Duration::from_secs(1));
+        if disk.cancel_planned_faults() > 0 {
+            assert_recovered(&scene, &[0], 9, &data[..33_000]);
+            break;
+        }
+        let has_written = disk.disk_counters().bytes_written > written;
+        scene.world.restart(scene.nodes[0]);
+        scene.world.run_for(Duration::from_secs(2));
+        let read = scene.read(0, ID).unwrap();
+        assert!(read == data || read == data[..33_000], "step {step}");
+        has_read_old_version |= has_written && read == data;
+    }
+    assert!(has_read_old_version);
 }

@@ -3,10 +3,11 @@
 
 use super::scene::{Plan, Scene, block, content};
 use hadal_datanode::EXIT_VOLUMES_FAILED;
+use hadal_proto::FaultClass;
 use hadal_proto::datanode::Request;
 use hadal_proto::frame::FrameKind;
-use hadal_proto::transfer::WriteStage;
-use sim::{FaultRates, Status};
+use hadal_proto::transfer::{self, WriteStage};
+use sim::{Crash, FaultRates, Status};
 use std::time::Duration;
 
 const FAILING: FaultRates = FaultRates {
@@ -143,4 +144,66 @@ fn heartbeats_report_disk_latency() {
         let (fast, slow) = (sync_us(scene, "dn1"), sync_us(scene, "dn2"));
         fast > 0 && slow > 10 * fast
     });
+}
+
+/// A reader treats an open block as empty if its whole pipeline denies having it.
+#[test]
+fn replica_that_may_be_on_a_failed_volume_is_not_denied() {
+    let scene = Scene::ready(&Plan {
+        dirs: 2,
+        tolerated: 1,
+        ..Plan::new(1)
+    });
+    let request = transfer::Request::GetVisibleLength {
+        pool: scene.pool.borrow().clone(),
+        block: block(1, 1, 0),
+        token: Default::default(),
+    };
+    let query = || scene.call(0, request.clone()).unwrap_err();
+    assert_eq!(query().class, FaultClass::NotFound);
+    fail_a_write(&scene, 1);
+    scene.until("the volume fails", |it| !reported_errors(it, 0).is_empty());
+    let fault = query();
+    assert_eq!(fault.class, FaultClass::DiskFailed);
+    assert!(fault.message.contains("may have been on"), "{fault}");
+}
+
+/// Several reads in a row fail, beginning at each step of the startup in turn.
+#[test]
+fn replica_survives_transient_read_errors_at_startup() {
+    const ERRORS: u64 = 6;
+    let data = content(1, 40_000);
+    let mut has_retried = false;
+    for step in 0.. {
+        let scene = Scene::ready(&Plan::new(1));
+        let (world, node) = (&scene.world, scene.nodes[0]);
+        scene.put(block(1, 1, 0), &data, &[0]);
+        world.crash(node, Crash::Process);
+        world.restart(node);
+        let disk = world.disk_of(node);
+        let first = disk.operations() + step;
+        let has_started = || scene.namenodes[0].count("dn1", "Register") > 1;
+        scene.until("the step is next", |_| {
+            disk.operations() >= first || has_started()
+        });
+        if has_started() {
+            break;
+        }
+        disk.set_rates(FaultRates {
+            read_eio: 1_000_000,
+            ..FaultRates::default()
+        });
+        let have_failed = || disk.disk_counters().errors >= ERRORS;
+        scene.until("the reads fail", |_| {
+            have_failed() || has_started() || !world.is_up(node)
+        });
+        disk.set_rates(FaultRates::default());
+        world.run_for(Duration::from_secs(1));
+        has_retried |= have_failed() && world.is_up(node);
+        // The DataNode exits if it cannot read the volume's own files.
+        world.restart(node);
+        world.run_for(Duration::from_secs(1));
+        assert!(scene.read(0, 1).is_ok_and(|it| it == data), "step {step}");
+    }
+    assert!(has_retried);
 }

@@ -188,3 +188,20 @@ fn writer_survives_datanode_death_before_first_byte() {
         });
     }
 }
+
+/// Lease recovery finds no replica to fence, so the DataNodes still accept the block. Only the
+/// NameNode can tell the writer that its bytes belong to no file.
+#[test]
+fn a_flush_is_not_acknowledged_once_the_block_is_dropped() {
+    let cluster = Cluster::start(89, 3);
+    let other_client = cluster.dfs(|_| {});
+    cluster.run(|scene| async move {
+        let mut file = create(&scene, "/f").await;
+        let closed = other_client.recover_lease_and_wait("/f", 60_000).await;
+        assert!(closed.expect("recover the lease"));
+        file.write_all(b"late").await.expect("write the file");
+        let error = file.hflush().await.expect_err("the block is gone");
+        assert_eq!(error.class(), Some(FaultClass::LeaseExpired), "{error}");
+        assert_eq!(scene.length("/f").await, 0);
+    });
+}

@@ -2,6 +2,7 @@
 //! path.
 
 use super::*;
+use hadal_proto::client::{Request, Response};
 
 /// Makes readers query the NameNode again after every block.
 fn locate_one_block_at_a_time(options: &mut ClientOptions) {
@@ -345,5 +346,47 @@ fn dropped_writer_lease_expires_while_client_writes_other_files() {
         file.close().await.expect("close the file");
         assert_eq!(scene.read("/f").await, b"flushed and more");
         other.close().await.expect("close the other file");
+    });
+}
+
+/// The NameNode cannot tell two streams of one client apart, so the client fences the older one.
+#[test]
+fn client_has_at_most_one_stream_per_file() {
+    let cluster = Cluster::start(80, 3);
+    let other_client = cluster.dfs(|_| {});
+    cluster.run(|scene| async move {
+        let mut older = scene.create("/f", None).await;
+        assert!(other_client.recover_lease("/f").await.unwrap());
+        let options = AppendOptions::default();
+        let mut newer = scene.dfs.append("/f", &options).await.unwrap();
+        newer.write_all(b"newer").await.unwrap();
+        newer.hflush().await.unwrap();
+        let error = older.close().await.unwrap_err().to_string();
+        assert!(
+            error.contains("another stream of the same client"),
+            "{error}"
+        );
+        assert!(!scene.dfs.discard(&older.written_file()).await.unwrap());
+        newer.close().await.unwrap();
+        assert_eq!(scene.read("/f").await, b"newer");
+    });
+}
+
+/// A client reclaims a file from its dropped writer, but the call arrives after another client has
+/// taken the file over.
+#[test]
+fn client_does_not_recover_file_that_another_client_is_writing() {
+    let cluster = Cluster::start(81, 3);
+    let other_client = cluster.dfs(|_| {});
+    cluster.run(|scene| async move {
+        drop(scene.create("/f", None).await);
+        assert!(other_client.recover_lease("/f").await.unwrap());
+        let options = AppendOptions::default();
+        let mut file = other_client.append("/f", &options).await.unwrap();
+        let inode = scene.dfs.file_status("/f").await.unwrap().inode;
+        let is_closed = scene.dfs.call(Request::ReleaseLease { inode }).await;
+        assert_eq!(is_closed.unwrap(), Response::Flag { value: false });
+        file.write_all(b"still mine").await.unwrap();
+        file.close().await.unwrap();
     });
 }

@@ -654,3 +654,29 @@ pub(super) async fn watch(handle: Handle, audit: Rc<RefCell<Audit>>, mut rng: Rn
     let epochs = audit.borrow().epochs();
     handle.count("writer epochs during faults", epochs);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn uncommitted_tail_is_not_mistaken_for_the_acknowledged_edit() {
+        for epochs in [[1, 2], [2, 1]] {
+            let world = crate::World::new(0);
+            let nodes = ["jn1", "jn2", "jn3"].map(|name| world.add_client(name));
+            let mut audit = Audit::new(world.handle(), Rc::new(Cell::new(1)), &nodes);
+            for (journal, epoch) in audit.journals.iter_mut().zip(epochs) {
+                let edit = Edit {
+                    epoch,
+                    hash: epoch,
+                    has_events: false,
+                };
+                let (_, segment) = journal.segments.entry("edits".into()).or_default();
+                segment.edits.insert(1, edit);
+            }
+            audit.journals[2].lost_data = true;
+            audit.check_newly_acknowledged();
+            assert_eq!(audit.acknowledged[&1].epoch, 2);
+        }
+    }
+}

@@ -144,3 +144,30 @@ async fn cut_off_and_kill(handle: Handle, groups: Groups, mut rng: Rng, end: Dur
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cut_off_namenode_is_not_killed_once_the_final_checks_have_begun() {
+        let run = |end| {
+            let world = crate::World::new(0);
+            let [namenode, journalnode] = ["nn1", "jn1"].map(|name| world.add_client(name));
+            let groups = Groups {
+                journalnodes: vec![journalnode],
+                namenodes: vec![namenode],
+                datanodes: Vec::new(),
+            };
+            let rng = world.rng(crate::Stream::Faults, 0);
+            world.spawn("faults", cut_off_and_kill(world.handle(), groups, rng, end));
+            let minute = Duration::from_secs(60);
+            assert!(world.run_until(minute, || world.is_cut(namenode, journalnode)));
+            let cut_at = world.now();
+            (cut_at, world.run_until(minute, || !world.is_up(namenode)))
+        };
+        let (cut_at, is_killed) = run(Duration::MAX);
+        assert!(is_killed);
+        assert_eq!(run(cut_at + Duration::from_millis(1)), (cut_at, false));
+    }
+}

@@ -560,8 +560,8 @@ async fn recover_leases(
         // may still hold.
         world.count("leases not recovered", 1);
         let guaranteed = file.guaranteed_after_recovery(world, fault);
-        let last_block = file.written.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
-        if guaranteed > last_block || (guaranteed > 0 && !fault.was_injected()) {
+        if reaches_last_block(guaranteed, file.written) || (guaranteed > 0 && !fault.was_injected())
+        {
             let reason = reasons.get(path.as_str()).map_or("", String::as_str);
             let detail = format!(
                 "the lease on {path} was not recovered within {LEASE_ATTEMPTS} s: {reason}; {guaranteed} bytes are guaranteed ({} written, {} flushed, {} synced): {:?}, {fault:?}",
@@ -610,5 +610,21 @@ async fn read_recovered(
             file.witness
         );
         world.violate(Invariant::P4, detail);
+    }
+}
+
+/// Returns whether the first `prefix` bytes of a file include any of its last block.
+fn reaches_last_block(prefix: u64, length: u64) -> bool {
+    prefix > length.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_of_the_previous_block_do_not_count_for_the_last_one() {
+        assert!(!reaches_last_block(BLOCK_BYTES, BLOCK_BYTES + 1));
+        assert!(reaches_last_block(BLOCK_BYTES, BLOCK_BYTES));
     }
 }

@@ -161,3 +161,51 @@ impl Witness {
         self.is_known() && self.members.iter().all(can_serve)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Crash, World};
+
+    /// Returns a witness of a flush to two nodes, with `during` happening before its acknowledgment.
+    fn flush(world: &Handle, during: impl Fn(NodeId)) -> (Witness, [NodeId; 2]) {
+        let names = ["dn1", "dn2"];
+        let nodes = names.map(|name| world.add_client(name));
+        let witness = Witness::before(world, &nodes);
+        nodes.into_iter().for_each(during);
+        (witness.acknowledged(world, &names.map(String::from)), nodes)
+    }
+
+    fn reboot(world: &Handle, node: NodeId, crash: Crash) {
+        world.crash(node, crash);
+        world.restart(node);
+    }
+
+    #[test]
+    fn restart_during_a_flush_does_not_count_as_still_running() {
+        for (crash, survives) in [(Crash::Process, true), (Crash::Power, false)] {
+            let (world, fault) = (World::new(0), FinalFault::default());
+            let (witness, _) = flush(&world, |node| reboot(&world, node, crash));
+            assert!(!witness.guarantees_visible(&world, &fault));
+            assert_eq!(witness.guarantees_flushed(&world, &fault), survives);
+        }
+    }
+
+    #[test]
+    fn final_power_failure_is_harmless_only_if_it_is_the_first_and_the_node_stays_down() {
+        for (earlier, survives) in [(Crash::Process, true), (Crash::Power, false)] {
+            let world = World::new(0);
+            let (witness, [victim, other]) = flush(&world, |_| {});
+            reboot(&world, other, Crash::Process);
+            reboot(&world, victim, earlier);
+            world.crash(victim, Crash::Power);
+            let fault = FinalFault {
+                dead: Some(victim),
+                corrupted: None,
+            };
+            assert_eq!(witness.guarantees_flushed(&world, &fault), survives);
+            world.restart(victim);
+            assert!(!witness.guarantees_flushed(&world, &fault));
+        }
+    }
+}

@@ -120,6 +120,11 @@ impl Model {
         groups.collect()
     }
 
+    /// Returns the DataNodes that store a block, even with the wrong bytes.
+    pub fn disks_with(&self, block: Block) -> Vec<NodeId> {
+        self.disks.of(block).iter().map(|it| it.node).collect()
+    }
+
     /// Returns a file's groups, except for those that are being converted in either direction.
     pub fn groups_of(&self, path: &str) -> Vec<BlockGroup> {
         let blocks = self.files.get(path).into_iter().flat_map(|it| &it.blocks);
