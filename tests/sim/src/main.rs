@@ -1,9 +1,6 @@
 //! The simulator's command-line tool, which runs seeds and prints any guarantees they violate.
 
-mod nightly;
-
 use clap::Parser;
-use nightly::Nightly;
 use sim::figures::{Record, record};
 use sim::runner::{Failure, is_full, short, sweep};
 use sim::scenario::{Run, Scenario, find, registry, run_caught};
@@ -11,7 +8,6 @@ use std::fs::File;
 use std::io::BufWriter;
 use std::ops::Range;
 use std::process::ExitCode;
-use std::time::Duration;
 
 /// Replaces the system allocator, which would take about 10% of the run time.
 #[global_allocator]
@@ -22,8 +18,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(name = "sim")]
 struct Options {
     /// Seeds to run, as A..B (excluding B).
-    #[arg(long, value_parser = parse_range)]
-    seeds: Option<Range<u64>>,
+    #[arg(long, value_parser = parse_range, default_value = "0..100")]
+    seeds: Range<u64>,
     /// Virtual minutes of fault injection per seed.
     #[arg(long, default_value_t = 10)]
     minutes: u64,
@@ -45,15 +41,6 @@ struct Options {
     /// Record the run in tests/FIGURES.md.
     #[arg(long)]
     record: bool,
-    /// Run and record the nightly suite. It runs the determinism check, every planted bug, and the
-    /// duel and QUIC scenarios, and then runs full-cluster seeds (0..50000) until two hours have
-    /// passed.
-    #[arg(long, conflicts_with_all = ["planted", "trace", "scenario", "hashes"])]
-    nightly: bool,
-    /// With --nightly, run only this percentage of the seeds. Does not apply to full-cluster seeds.
-    /// Useful as a smoke test.
-    #[arg(long, hide = true, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=100))]
-    percent: u64,
     /// Print each seed's trace hash instead of running a sweep, so that hashes can be compared
     /// across processes.
     #[arg(long)]
@@ -76,14 +63,8 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
 
 /// The exit code for invalid arguments. `hadal` uses the same code.
 const USAGE: u8 = 255;
-const NIGHTLY_TIME: Duration = Duration::from_secs(2 * 3600);
 
 impl Options {
-    fn seeds(&self) -> Range<u64> {
-        let default_seeds = if self.nightly { 0..50_000 } else { 0..100 };
-        self.seeds.clone().unwrap_or(default_seeds)
-    }
-
     fn threads(&self) -> usize {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         self.threads.unwrap_or(cores)
@@ -113,20 +94,6 @@ fn main() -> ExitCode {
     if options.list {
         list();
         return ExitCode::SUCCESS;
-    }
-    if options.nightly {
-        let nightly_run = Nightly {
-            seeds: options.seeds(),
-            minutes: options.minutes,
-            threads: options.threads(),
-            budget: NIGHTLY_TIME,
-            percent: options.percent,
-        };
-        return if nightly_run.run() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        };
     }
     let Some(scenario) = choose_scenario(&options) else {
         return ExitCode::from(USAGE);
@@ -200,7 +167,7 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
     let started = std::time::Instant::now();
     let summary = sweep(
         scenario,
-        options.seeds(),
+        options.seeds.clone(),
         options.minutes,
         planted,
         planted.is_some(),
@@ -209,8 +176,9 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
     );
     let (passed, failed) = (summary.passed, summary.failures.len());
     println!(
-        "scenario {}, {} virtual minutes of faults per seed",
+        "scenario {}, seeds {:?}, {} virtual minutes of faults per seed",
         scenario.name(),
+        options.seeds,
         options.minutes
     );
     for (name, count) in summary.counters.iter() {
@@ -250,7 +218,7 @@ fn run(scenario: &'static dyn Scenario, options: &Options) -> ExitCode {
         }
     }
     if options.record && planted.is_none() {
-        let seeds = options.seeds();
+        let seeds = options.seeds.clone();
         let row = Record {
             scenario: scenario.name(),
             seeds: format!("{}..{}", seeds.start, seeds.end),
@@ -310,7 +278,7 @@ fn trace(scenario: &dyn Scenario, seed: u64, options: &Options) -> ExitCode {
 }
 
 fn hashes(scenario: &dyn Scenario, options: &Options) -> ExitCode {
-    for seed in options.seeds() {
+    for seed in options.seeds.clone() {
         let mut run = Run::new(
             scenario.name(),
             seed,

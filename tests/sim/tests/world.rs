@@ -89,17 +89,7 @@ const FENCED: &str = "fenced writes";
 /// and no acknowledged edit is lost. Takes about 15 CPU seconds.
 #[test]
 fn competing_namenodes_leave_one_writer_and_lose_no_edits() {
-    let duel = find(Some("duel")).expect("the duel scenario exists");
-    let summary = sweep(duel, 1000..1004, 1, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(summary.failures.is_empty());
-    for name in duel.floors().iter().chain([&FENCED, &"elections"]) {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
+    assert_sweep_passes("duel", 4, 1, &[FENCED, "elections"]);
 }
 
 /// The `cluster` scenario detects every planted fault in the simulated disk, the daemons and the
@@ -109,152 +99,111 @@ fn competing_namenodes_leave_one_writer_and_lose_no_edits() {
 fn bugs_planted_in_the_cluster_are_found_within_300_seeds() {
     let cluster = find(Some("cluster")).expect("the cluster scenario exists");
     let bugs = [cluster.planted(), cluster.finds_disk_bugs()].concat();
-    // Skip this fault, because only one seed in 200 detects it. It is covered by `--nightly` and by
-    // a test in `nodes/core/blocks`.
-    let bugs = bugs.into_iter().filter(|bug| *bug != "trust-any-digest");
     let is_missed = |bug: &&str| {
-        let summary = sweep(cluster, 0..300, 1, Some(bug), true, 2, &|_| {});
+        // Only one seed in 200 detects this fault.
+        let seeds = if *bug == "trust-any-digest" {
+            0..1500
+        } else {
+            0..300
+        };
+        let summary = sweep(cluster, seeds, 1, Some(bug), true, 2, &|_| {});
         summary.failures.is_empty()
     };
-    let missed: Vec<_> = bugs.filter(is_missed).collect();
+    let missed: Vec<_> = bugs.into_iter().filter(is_missed).collect();
     assert!(missed.is_empty(), "planted bugs not found: {missed:?}");
 }
 
 #[test]
 fn calls_succeed_while_one_node_is_dead_or_sick() {
-    let liveness = find(Some("liveness")).expect("the liveness scenario exists");
-    let summary = sweep(liveness, 0..12, 4, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(summary.failures.is_empty());
-    for name in liveness.floors() {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
+    assert_sweep_passes("liveness", 12, 4, &[]);
 }
 
 /// The cluster upholds its invariants, and the sweep triggers the events that the checks depend on.
 #[test]
 fn cluster_upholds_invariants() {
-    let cluster = find(Some("cluster")).expect("the cluster scenario exists");
-    let summary = sweep(cluster, 1000..1040, 1, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(summary.failures.is_empty());
-    for name in cluster.floors() {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
-    for fault in sim::nemesis::Fault::ALL {
-        assert!(
-            summary.counters.get(fault.counter()) > 0,
-            "{fault:?} was never injected"
-        );
-    }
+    let scenario = |name| find(Some(name)).expect("the scenario exists");
+    let mut events = scenario("cluster").exercised().to_vec();
+    // Deposed writers rarely get to write while leases are in effect, so `duel` covers that.
+    events.retain(|event| *event != FENCED);
+    events.extend(sim::nemesis::Fault::ALL.map(|fault| fault.counter()));
     // Erasure coding and tokens need different clusters, so they have their own scenarios.
-    let others = ["erasure", "tokens"].map(|name| find(Some(name)).expect("the scenario exists"));
-    let mut sent_elsewhere = others.map(|scenario| scenario.floors()).concat();
+    let mut sent_elsewhere = [scenario("erasure").floors(), scenario("tokens").floors()].concat();
     // These need an imported cluster, which `ha/import.rs` provides.
     sent_elsewhere.extend(["FinalizeImport", "AbandonImport"]);
+    // Every other mutation belongs in the workload and the model of `cluster`.
     for (call, kind) in Request::KINDS {
-        let is_mutation = matches!(kind, Kind::Mutation { .. });
-        assert!(
-            !is_mutation || summary.counters.get(call) > 0 || sent_elsewhere.contains(call),
-            "no client sent {call}: add it to the workload and the model of `cluster`"
-        );
+        if matches!(kind, Kind::Mutation { .. }) && !sent_elsewhere.contains(call) {
+            events.push(call);
+        }
     }
-    // Skip the counter for fenced writes. Deposed writers rarely get to write while leases are in
-    // effect, so the `duel` scenario covers that case instead.
-    let exercised = cluster.exercised().iter();
-    for name in exercised.filter(|name| **name != FENCED) {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
+    assert_sweep_passes("cluster", 40, 1, &events);
 }
 
 #[test]
 fn erasure_coded_files_survive_faults() {
-    assert_short_sweep_passes("erasure", 12);
+    assert_sweep_passes("erasure", 12, 1, &[]);
 }
 
 #[test]
 fn delegation_tokens_survive_faults() {
-    assert_short_sweep_passes("tokens", 12);
+    assert_sweep_passes("tokens", 12, 1, &[]);
 }
 
 #[test]
 fn moves_spare_the_trash_and_the_last_space_of_a_tier() {
-    assert_short_sweep_passes("tiers", 4);
+    assert_sweep_passes("tiers", 4, 1, &[]);
 }
 
-fn assert_short_sweep_passes(name: &str, seeds: u64) {
+/// Runs `count` seeds from `HADAL_SEED` on. Then runs more, until each of the scenario's floors and
+/// of the `events` has occurred, so that a rare event does not depend on a lucky range.
+pub(crate) fn assert_sweep_passes(name: &str, count: u64, minutes: u64, events: &[&'static str]) {
     let scenario = find(Some(name)).expect("the scenario exists");
-    let summary = sweep(
-        scenario,
-        1000..1000 + seeds,
-        1,
-        None,
-        false,
-        2,
-        &|failure| eprintln!("{}: {}", failure.seed, failure.violation),
-    );
-    assert!(summary.failures.is_empty());
-    for name in scenario.floors() {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
+    let first =
+        std::env::var("HADAL_SEED").map_or(1000, |it| it.parse().expect("HADAL_SEED is a number"));
+    let mut missing = [scenario.floors(), events].concat();
+    for start in (0..10).map(|round| first + round * count) {
+        let summary = sweep(
+            scenario,
+            start..start + count,
+            minutes,
+            None,
+            true,
+            2,
+            &|_| {},
         );
+        if let Some(failure) = summary.failures.first() {
+            panic!("{}\nrepeat with: {}", failure.violation, failure.repeat);
+        }
+        missing.retain(|event| summary.counters.get(event) == 0);
+        if missing.is_empty() {
+            return;
+        }
     }
+    panic!("with HADAL_SEED={first}, the `{name}` scenario never produced {missing:?}");
 }
 
 /// Covers a restored backup and a rolled-back upgrade.
 #[test]
 fn replicas_of_abandoned_histories_are_neither_served_nor_deleted() {
-    assert_short_sweep_passes("stale-metadata", 6);
+    assert_sweep_passes("stale-metadata", 6, 1, &[]);
 }
 
 /// The cluster keeps running while nodes, disks, certificates and software are replaced one at a
 /// time.
 #[test]
 fn cluster_survives_a_year_of_operation() {
-    let year = find(Some("year")).expect("the year scenario exists");
-    let summary = sweep(year, 1000..1004, 1, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(summary.failures.is_empty());
-    for name in year.floors() {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
+    assert_sweep_passes("year", 4, 1, &[]);
 }
 
 /// Clients that contend for the same few paths never lose data or see bytes from the wrong file.
 #[test]
 fn files_stay_isolated_under_path_contention() {
-    let contention = find(Some("contention")).expect("the contention scenario exists");
-    let summary = sweep(contention, 1012..1030, 1, None, false, 2, &|failure| {
-        eprintln!("{}: {}", failure.seed, failure.violation)
-    });
-    assert!(summary.failures.is_empty());
-    for name in contention.floors() {
-        assert!(
-            summary.counters.get(name) > 0,
-            "the counter `{name}` should be nonzero"
-        );
-    }
+    assert_sweep_passes("contention", 18, 1, &[]);
 }
 
 #[test]
 fn records_survive_disk_faults() {
-    assert_short_sweep_passes("records", 60);
+    assert_sweep_passes("records", 60, 1, &[]);
 }
 
 /// A counter below its floor is reported only if the sweep has enough seeds for a low count to be
