@@ -27,9 +27,19 @@ jobs:
           name: ${{ matrix.runner }}
           path: target/packages
 
+  verify:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The recorded runs name earlier commits.
+          fetch-depth: 0
+      - run: .ci/full --verify
+
   publish:
     if: github.ref_type == 'tag'
-    needs: build
+    needs: [build, verify]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
