@@ -9,7 +9,7 @@ use crate::stats::Latencies;
 use crate::writers::Writers;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 
 /// The default total size of the test files, each of which has one block. This is also the maximum

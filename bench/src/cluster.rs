@@ -9,7 +9,7 @@ pub use processors::use_all_processors;
 use crate::cpu::{own_cpu_seconds, process_seconds};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use hadal_config::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};

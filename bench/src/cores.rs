@@ -25,7 +25,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display, Formatter};
 

@@ -10,7 +10,7 @@ use crate::settings::Settings;
 use crate::stats::{Latencies, median};
 use crate::writers::Writers;
 use anyhow::{Context, Result, bail, ensure};
-use hadal_client::{ClientError, Dfs};
+use hadal_client_core::{ClientError, Dfs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -376,7 +376,7 @@ async fn list_first_existing(dfs: &Dfs, paths: [&str; 3]) -> Result<()> {
 /// many requests.
 fn ignore_busy<T>(outcome: Result<T, ClientError>) -> Result<()> {
     match outcome {
-        Err(error) if error.class() == Some(hadal_client::FaultClass::Busy) => Ok(()),
+        Err(error) if error.class() == Some(hadal_client_core::FaultClass::Busy) => Ok(()),
         Err(error) => bail!(error),
         Ok(_) => Ok(()),
     }

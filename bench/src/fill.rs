@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::load::{run_closed_loop, split_evenly};
 use anyhow::Result;
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 
 /// The number of callers, and the number of connections they share.
 const CALLERS: usize = 1_024;

@@ -8,7 +8,7 @@ use crate::settings::{Settings, values_or_default};
 use crate::stats::Latencies;
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 

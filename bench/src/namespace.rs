@@ -6,7 +6,7 @@ use crate::load::{Measured, run_closed_loop, split_evenly};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, values_or_default};
 use anyhow::{Context, Result, bail, ensure};
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use std::time::Duration;
 
 /// The number of connections that the callers share. The default is one, because callers in the

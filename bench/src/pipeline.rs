@@ -6,7 +6,7 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs, DfsInputStream, TokioRuntime};
+use hadal_client_core::{CreateOptions, Dfs, DfsInputStream, TokioRuntime};
 use std::time::Instant;
 
 /// The default file size.

@@ -8,7 +8,7 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use std::time::Instant;
 
 /// The number and size of the small files. With `--files 150000`, each failure loses 100,000

@@ -7,7 +7,7 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 

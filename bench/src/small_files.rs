@@ -6,7 +6,7 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::{Settings, values_or_default};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 
 /// The caller counts to measure: a single caller, and the count used in the performance goals.
 const THREADS: [usize; 2] = [1, 16];

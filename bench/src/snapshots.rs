@@ -11,7 +11,7 @@ use crate::settings::Settings;
 use crate::stats::Latencies;
 use crate::writers::Writers;
 use anyhow::{Context, Result, ensure};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use hadal_proto::admin::NamenodeStats;
 use hadal_types::HaState;
 use std::time::{Duration, Instant};

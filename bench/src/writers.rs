@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::stats::Latencies;
 use anyhow::{Context, Result};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

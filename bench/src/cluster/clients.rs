@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use anyhow::{Context, Result, bail};
-use hadal_client::{ClientOptions, Dfs, Identity, connect_on};
+use hadal_client_core::{ClientOptions, Dfs, Identity, connect_on};
 use hadal_env::{Expect, Net};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::datanode::DatanodeProtocol;

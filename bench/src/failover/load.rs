@@ -4,7 +4,7 @@ use crate::cluster::Cluster;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use hadal_client::{ClientError, CreateOptions, Dfs};
+use hadal_client_core::{ClientError, CreateOptions, Dfs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::{Latencies, median};
 use anyhow::{Context, Result, ensure};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use load::{CALLERS, Load, WORK, first_after, longest_gap};
 use split::Split;
 use std::time::{Duration, Instant, SystemTime};

@@ -69,7 +69,7 @@ pub trait Random {
 }
 
 /// Everything a client needs: time, randomness and a network. Applications use
-/// `hadal_client::TokioRuntime`.
+/// `hadal_client_core::TokioRuntime`.
 pub trait Runtime: Clock + Random + Clone + 'static {
     /// The network implementation.
     type Net: Net;

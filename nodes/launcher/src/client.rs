@@ -1,7 +1,7 @@
 //! Builds the client library's options from the configuration.
 
 use anyhow::{Context, Result, bail};
-use hadal_client::{ClientOptions, ReadFrom, ReplacePolicy};
+use hadal_client_core::{ClientOptions, ReadFrom, ReplacePolicy};
 use hadal_config::config::{self, ReplaceDatanode};
 use hadal_config::{Config, Period};
 use hadal_quic::host;

@@ -5,7 +5,7 @@ use crate::hadoop::{access, cannot_listen, superuser_check};
 use crate::security::NodeSecurity;
 use crate::{client_options, host_names, https};
 use anyhow::{Context, Result};
-use hadal_client::NamenodeAddress;
+use hadal_client_core::NamenodeAddress;
 use hadal_config::config::{Config, Member};
 use hadal_hadoop::access::Access;
 use hadal_http::{Kerberos, Server};

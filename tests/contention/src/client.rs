@@ -6,7 +6,7 @@ use crate::ledger::{
     ClientNumber, Ledger, Moment, Outcome, SessionNumber, SharedLedger, ViolationKind,
 };
 use crate::operation_mix::OperationMix;
-use hadal_client::{
+use hadal_client_core::{
     AppendOptions, ClientError, CreateOptions, DfsOutputStream, DistributedFileSystem, FaultClass,
     WrittenFile, inode_path,
 };

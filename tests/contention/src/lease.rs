@@ -1,7 +1,7 @@
 //! Checks that leases are kept and lost only when they should be.
 
 use crate::ledger::{ClientNumber, Ledger, Moment, SessionNumber, ViolationKind};
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use hadal_types::InodeId;
 
 /// How late a writer's last lease renewal can arrive after the writer has stopped, in ms. The delay

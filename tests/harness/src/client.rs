@@ -2,7 +2,7 @@
 
 use crate::TestCluster;
 use crate::cluster::RETRY_WINDOW;
-use hadal_client::{ClientError, ClientOptions, Dfs, Identity};
+use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity};
 use hadal_config::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
@@ -155,7 +155,7 @@ impl TestClient {
         options.replacement.best_effort = self.config.client.replace_datanode_best_effort;
         set(&mut options);
         let _guard = self.runtime.enter();
-        hadal_client::connect(options, &self.identity()).expect("cannot create a client")
+        hadal_client_core::connect(options, &self.identity()).expect("cannot create a client")
     }
 
     /// Creates an endpoint with this client's certificate, for tests that open their own

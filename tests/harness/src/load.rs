@@ -2,7 +2,7 @@
 //! changes.
 
 use crate::{TestClient, WAIT_LIMIT};
-use hadal_client::{ClientError, CreateOptions, Dfs};
+use hadal_client_core::{ClientError, CreateOptions, Dfs};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

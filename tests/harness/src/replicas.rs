@@ -1,7 +1,7 @@
 //! Checks a file's replicas on the DataNodes.
 
 use crate::{TestClient, TestCluster, eventually};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use std::time::Duration;
 
 /// A replica as reported by its DataNode.

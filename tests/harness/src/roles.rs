@@ -1,7 +1,7 @@
 //! Queries NameNode roles and sends signals to a cluster's processes.
 
 use crate::{TestClient, TestCluster, WAIT_LIMIT, eventually};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use hadal_types::HaState;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

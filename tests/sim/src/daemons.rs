@@ -9,7 +9,7 @@ use crate::hadoop;
 use futures_util::future::{Either, select};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::BlockConfig;
-use hadal_client::{ClientOptions, CreateOptions, DistributedFileSystem};
+use hadal_client_core::{ClientOptions, CreateOptions, DistributedFileSystem};
 use hadal_datanode::{DatanodeConfig, NamenodePeer};
 use hadal_env::{Env, pause};
 use hadal_journalnode::JournalnodeConfig;

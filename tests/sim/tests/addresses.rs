@@ -1,7 +1,7 @@
 //! Tests a cluster that is configured with host names and wildcards, under load from both kinds of
 //! clients.
 
-use hadal_client::{ClientOptions, CreateOptions};
+use hadal_client_core::{ClientOptions, CreateOptions};
 use hadal_env::{Address, Expect, Net, Runtime, pause};
 use hadal_proto::admin::{DatanodeState, Request, Response};
 use hadal_types::Role;

@@ -2,7 +2,7 @@
 //! calls, when it fails over, and what it reports when no NameNode responds.
 
 use futures_util::future::select;
-use hadal_client::{ClientError, ClientOptions, FaultClass};
+use hadal_client_core::{ClientError, ClientOptions, FaultClass};
 use hadal_env::{Clock, Net, Runtime};
 use hadal_proto::Fault;
 use hadal_proto::client::{ClientCall, ClientProtocol, Reply, Request, Response};

@@ -15,7 +15,7 @@ mod striped;
 mod syncs;
 mod tokens;
 
-use hadal_client::{
+use hadal_client_core::{
     AppendOptions, ClientError, ClientOptions, CreateOptions, DfsOutputStream, FaultClass,
     ReplacePolicy, SyncOptions,
 };

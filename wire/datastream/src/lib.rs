@@ -1,7 +1,7 @@
 //! The client's decision logic, free of I/O: how a block stream recovers from failed DataNodes,
 //! which replica to read next, which NameNode to try next, and how long to keep retrying.
 //!
-//! This crate has no clock, sockets or checksums. The driver (`wire/client`) supplies the time and
+//! This crate has no clock, sockets or checksums. The driver (`wire/client-core`) supplies the time and
 //! the data, and owns the connections.
 #![no_std]
 #![forbid(unsafe_code)]

@@ -1,6 +1,6 @@
 //! Converts client errors to `object_store` errors.
 
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use object_store::Error;
 use object_store::path::Path;
 

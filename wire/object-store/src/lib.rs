@@ -2,7 +2,7 @@
 //! this trait.
 //!
 //! ```no_run
-//! # async fn example(dfs: hadal_client::Dfs) -> object_store::Result<()> {
+//! # async fn example(dfs: hadal_client_core::Dfs) -> object_store::Result<()> {
 //! use hadal_object_store::HadalStore;
 //! use object_store::{ObjectStoreExt, path::Path};
 //!
@@ -17,7 +17,7 @@
 //! Arc::new(store))`.
 //!
 //! The store acts as the user of `dfs`, whose identity comes from certificate files or from
-//! [`hadal_client::kerberos_login`].
+//! [`hadal_client_core::kerberos_login`].
 //!
 //! Each object is a file under the root directory:
 //!
@@ -45,7 +45,7 @@ use crate::upload::Upload;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use hadal_client::{ClientError, Dfs, FaultClass, FileStatus, pinned_path};
+use hadal_client_core::{ClientError, Dfs, FaultClass, FileStatus, pinned_path};
 use object_store::path::Path;
 use object_store::{
     Attributes, CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload,

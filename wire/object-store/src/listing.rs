@@ -4,7 +4,7 @@ use crate::HadalStore;
 use crate::error::store_error;
 use crate::staged::is_staged;
 use chrono::{DateTime, Utc};
-use hadal_client::{FaultClass, FileStatus};
+use hadal_client_core::{FaultClass, FileStatus};
 use object_store::path::Path;
 use object_store::{ObjectMeta, Result};
 use std::collections::VecDeque;

@@ -2,7 +2,7 @@
 
 use crate::listing::entity_tag;
 use bytes::Bytes;
-use hadal_client::{
+use hadal_client_core::{
     ClientError, CreateOptions, Dfs, DfsOutputStream, TokioRuntime, WrittenFile, inode_path,
 };
 use object_store::PutResult;

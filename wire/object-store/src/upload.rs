@@ -4,7 +4,7 @@ use crate::error::{STORE, store_error};
 use crate::staged::{Staged, Target};
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, PutPayload, PutResult, Result, UploadPart};
 use std::collections::VecDeque;

@@ -8,7 +8,7 @@ use crate::common::operator::{self, Operator, name_unsupported};
 use crate::common::paths::join;
 use anyhow::Result;
 use clap::Subcommand;
-use hadal_client::{DiffEntry, FileStatus};
+use hadal_client_core::{DiffEntry, FileStatus};
 use hadal_proto::snapshot::{SNAPSHOT_DIR, SNAPSHOTS_MAX};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use hadal_client::{ClientError, Dfs, FaultClass};
+use hadal_client_core::{ClientError, Dfs, FaultClass};
 use hadal_config::Config;
 use hadal_config::config::Member;
 use hadal_env::{Address, Expect};

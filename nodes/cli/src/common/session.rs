@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use hadal_auth::kerberos;
-use hadal_client::{ClientOptions, CreateOptions, Dfs, Identity};
+use hadal_client_core::{ClientOptions, CreateOptions, Dfs, Identity};
 use hadal_config::{Config, Loaded, Origin};
 use std::path::{Path, PathBuf};
 
@@ -108,7 +108,7 @@ fn has_run_kinit() -> bool {
 
 fn log_in(config: &Config) -> Result<Identity> {
     let (options, config) = (options(config)?, config.clone());
-    let identity = hadal_client::kerberos_login_with(&options, move |namenode| {
+    let identity = hadal_client_core::kerberos_login_with(&options, move |namenode| {
         let member = config
             .cluster
             .namenodes
@@ -152,7 +152,7 @@ pub(crate) fn runtime() -> Result<tokio::runtime::Runtime> {
 /// Connects with the certificate in `config`, so that managing a development cluster does not
 /// depend on the user's ticket. Must be called inside a [`runtime`].
 pub(crate) fn connect(config: &Config) -> Result<Dfs> {
-    Ok(hadal_client::connect(
+    Ok(hadal_client_core::connect(
         options(config)?,
         &certificate(config)?,
     )?)
@@ -163,7 +163,7 @@ pub(crate) fn connect_as(config: &Config) -> Result<(Dfs, String)> {
     super::dev_dir::require_running(config)?;
     let options = options(config)?;
     let identity = identity(config)?;
-    let dfs = hadal_client::connect(options, &identity)?;
+    let dfs = hadal_client_core::connect(options, &identity)?;
     Ok((dfs, identity.principal().name.clone()))
 }
 

@@ -6,7 +6,7 @@ use super::process::pid_of;
 use crate::common::session;
 use anyhow::Result;
 use futures_util::future::join_all;
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_types::{HaState, Role};

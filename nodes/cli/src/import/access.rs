@@ -189,7 +189,7 @@ fn check_certificates(node: &Node) -> Result<(), String> {
     let dir = &node.config.tls.dir;
     let mut keys = node.config.cluster.all_namenodes().map(|it| {
         let file = |suffix| dir.join(format!("{}{suffix}.pem", it.id));
-        hadal_client::Identity::load(&dir.join("ca.pem"), &file(""), &file("-key"))
+        hadal_client_core::Identity::load(&dir.join("ca.pem"), &file(""), &file("-key"))
     });
     match keys.next() {
         Some(Err(error)) if keys.all(|it| it.is_err()) => Err(format!(

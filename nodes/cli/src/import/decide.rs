@@ -7,7 +7,7 @@ use crate::common::global::Global;
 use crate::common::humanize::{report_size, report_time};
 use crate::common::session;
 use anyhow::{Context, Result, bail, ensure};
-use hadal_client::{Dfs, Originals};
+use hadal_client_core::{Dfs, Originals};
 use hadal_config::config::Cluster;
 use hadal_import::takeover::{CurrentImport, Role, Rollback, TakeoverError};
 use hadal_proto::import::{ImportPhase, ImportStatus};

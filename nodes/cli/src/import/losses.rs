@@ -6,7 +6,7 @@ use crate::common::console::Console;
 use anyhow::Result;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use hadal_client::{ClientError, Dfs, FileAtRisk};
+use hadal_client_core::{ClientError, Dfs, FileAtRisk};
 use hadal_env::Expect;
 use hadal_proto::admin::Request;
 use hadal_proto::feed::{Change, Event};

@@ -1,7 +1,7 @@
 //! Errors from file commands, with the same messages as FsShell.
 
 use crate::common::paths::{EMPTY_PATH, name_of};
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use std::io::{self, ErrorKind};
 
 /// A command failure, either for one path or for the whole command. Paths appear as the user wrote
@@ -159,7 +159,7 @@ impl<T> At<T> for io::Result<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_client::Fault;
+    use hadal_client_core::Fault;
 
     #[test]
     fn faults_map_to_fsshell_messages() {

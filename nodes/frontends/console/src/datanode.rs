@@ -10,7 +10,7 @@ use axum::Router;
 use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use hadal_proto::admin::ReportTimes;
 use hadal_proto::transfer::DatanodeInfo;
 use serde_json::{Value, json};

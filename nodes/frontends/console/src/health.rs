@@ -3,7 +3,7 @@
 use crate::snapshot::{LocalState, Unavailable};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_types::HaState;
 
 /// Returns 200 on the active NameNode and 405 on the others, as HDFS does. Load balancers use this

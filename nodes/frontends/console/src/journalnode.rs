@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::routing::get;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::qjournal::{JournalState, Standing};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Router, middleware};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_hadoop::access::HadoopProtocol;
 use hadal_http::{Authenticated, ReverseDns};
 use hadal_proto::client;

@@ -6,7 +6,7 @@ use crate::session::{self, for_superusers};
 use crate::{assets, log};
 use axum::routing::get;
 use axum::{Router, middleware};
-use hadal_client::{ClientError, ClientOptions, Dfs, Identity, connect};
+use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity, connect};
 use std::sync::Arc;
 
 /// The timeout for querying the node's state.

@@ -1,6 +1,6 @@
 //! Settings for a node's console.
 
-use hadal_client::{Address, ClientOptions, Identity};
+use hadal_client_core::{Address, ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_http::Hosts;
 use serde_json::Value;

@@ -5,7 +5,9 @@ use crate::metrics::TransportMetrics;
 use crate::options::{Cluster, Member, Options};
 use crate::process::Threads;
 use crate::snapshot::{LocalState, PollResult, Report, Snapshot, Unavailable, wall_ms};
-use hadal_client::{ClientError, ClientOptions, Dfs, FaultClass, Identity, ProxiedUser, connect};
+use hadal_client_core::{
+    ClientError, ClientOptions, Dfs, FaultClass, Identity, ProxiedUser, connect,
+};
 use hadal_env::Expect;
 use hadal_proto::admin::{JournalStats, Request, Response, SafeModeAction};
 use hadal_proto::client;
@@ -109,7 +111,7 @@ impl Watch {
         cluster: Cluster,
     ) -> Result<Arc<Self>, ClientError> {
         let mut client = ClientOptions {
-            namenodes: vec![hadal_client::NamenodeAddress {
+            namenodes: vec![hadal_client_core::NamenodeAddress {
                 name: member.name.clone(),
                 address: member.address.clone(),
             }],

@@ -3,7 +3,7 @@
 
 use crate::exception::{AUTHORIZATION, RemoteException, UNSUPPORTED};
 use crate::parameters::Parameters;
-use hadal_client::ProxiedUser;
+use hadal_client_core::ProxiedUser;
 use hadal_hadoop::access::{Access, HadoopProtocol, Origin};
 
 /// The default user for clients that do not specify one (HDFS: `hadoop.http.staticuser.user`).

@@ -20,7 +20,7 @@ use axum::response::{IntoResponse, Response};
 use data_encoding::BASE64;
 use hadal_auth::kerberos::Acceptor;
 use hadal_auth::{AuthError, LoginLog, RefusedLogin};
-use hadal_client::{ClientError, ClientOptions, Dfs, Identity, ProxiedUser, connect};
+use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity, ProxiedUser, connect};
 use hadal_env::uptime;
 use hadal_hadoop::access::{self, Access, HadoopProtocol, Origin, may_connect};
 use hadal_hadoop::exception::{ACCESS_CONTROL, INVALID_TOKEN, RETRIABLE};

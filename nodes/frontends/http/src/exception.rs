@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_hadoop::exception::{HADOOP_ILLEGAL_ARGUMENT, INVALID_PATH, RETRIABLE, class_of};
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ impl From<ClientError> for RemoteException {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_client::{Fault, FaultClass};
+    use hadal_client_core::{Fault, FaultClass};
 
     #[test]
     fn error_statuses_match_hdfs() {

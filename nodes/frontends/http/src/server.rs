@@ -6,7 +6,7 @@ use crate::data_threads::{DataThreads, Placement, on_data_threads};
 use crate::tls::Https;
 use axum::{Router, middleware};
 use hadal_auth::PendingConnections;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_env::Compute;
 use hadal_hadoop::access::Origin;
 use hadal_shard::Cores;

@@ -3,7 +3,7 @@
 use crate::json;
 use crate::namespace::{PathRequest, empty_response};
 use axum::response::{IntoResponse, Response};
-use hadal_client::{AclEntry, AclStatus, Fault, XAttr, XAttrEncoding, XAttrMode};
+use hadal_client_core::{AclEntry, AclStatus, Fault, XAttr, XAttrEncoding, XAttrMode};
 use hadal_http::exception::RemoteException;
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 //! A cache of cluster clients, with one client per user and host.
 
-use hadal_client::{ClientError, ClientOptions, Dfs, Identity, ProxiedUser, connect};
+use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity, ProxiedUser, connect};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 

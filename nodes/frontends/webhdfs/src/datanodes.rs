@@ -1,6 +1,6 @@
 //! Tracks DataNodes and their HTTP addresses, as reported by the NameNode.
 
-use hadal_client::{Dfs, NamenodeAddress};
+use hadal_client_core::{Dfs, NamenodeAddress};
 use hadal_env::Expect;
 use hadal_hadoop::hdfs::host_of;
 use hadal_http::exception::{IO, RemoteException};

@@ -5,7 +5,7 @@ use crate::namespace::empty_response;
 use crate::operation::TokenOperation;
 use crate::request::{Admitted, Nameservice};
 use axum::response::{IntoResponse, Response};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use hadal_hadoop::exception::INVALID_TOKEN;
 use hadal_http::Credential;
 use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};

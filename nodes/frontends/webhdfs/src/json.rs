@@ -5,7 +5,7 @@ use crate::datanodes::Datanode;
 use crate::erasure::status_policy;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use hadal_client::{
+use hadal_client_core::{
     ContentSummary, FileChecksum, FileStatus, FsStats, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
 use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of};

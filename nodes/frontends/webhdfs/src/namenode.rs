@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
-use hadal_client::{
+use hadal_client_core::{
     ClientError, ClientOptions, Dfs, FaultClass, LocatedBlocks, NamenodeAddress, ProxiedUser,
     connect,
 };

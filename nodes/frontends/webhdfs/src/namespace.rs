@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use hadal_client::{Dfs, FaultClass, FileStatus};
+use hadal_client_core::{Dfs, FaultClass, FileStatus};
 use hadal_hadoop::exception::not_a_link;
 use hadal_http::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
 use hadal_http::parameters::Parameters;

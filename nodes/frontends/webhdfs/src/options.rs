@@ -1,6 +1,6 @@
 //! Server settings.
 
-use hadal_client::{ClientOptions, Identity};
+use hadal_client_core::{ClientOptions, Identity};
 use hadal_hadoop::access::Access;
 use hadal_http::{Authenticator, Hosts};
 use std::sync::Arc;

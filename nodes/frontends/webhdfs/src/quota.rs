@@ -2,7 +2,7 @@
 
 use crate::namespace::{PathRequest, empty_response};
 use axum::response::Response;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_hadoop::client::{quota_change, quota_type_by_name};
 use hadal_http::exception::RemoteException;
 use hadal_proto::client::{QuotaChange, Request};

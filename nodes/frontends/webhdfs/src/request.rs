@@ -5,7 +5,7 @@ use crate::operation::Operation;
 use crate::options::Options;
 use axum::http::header::HOST;
 use axum::http::request::Parts;
-use hadal_client::{Dfs, ProxiedUser};
+use hadal_client_core::{Dfs, ProxiedUser};
 use hadal_env::uptime;
 use hadal_hadoop::access::{Access, Origin};
 use hadal_http::exception::{AUTHORIZATION, RemoteException};

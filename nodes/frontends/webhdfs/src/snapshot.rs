@@ -4,7 +4,7 @@ use crate::json;
 use crate::namespace::{PathRequest, empty_response, unexpected};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response as HttpResponse};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_hadoop::client::{
     DIFF_REPORTS_MAX, DiffCollector, SnapshotDiffReportListingEntryProto,
     SnapshotDiffReportListingProto, parent_full_path, snapshot_listing_status,

@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
-use hadal_client::{
+use hadal_client_core::{
     AppendOptions, ClientError, CreateOptions, Dfs, DfsInputStream, DfsOutputStream, EcChoice,
     TokioRuntime,
 };

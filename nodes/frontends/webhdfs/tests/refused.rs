@@ -1,6 +1,6 @@
 //! Tests that the NameNode and DataNode servers reject unauthorized requests.
 
-use hadal_client::{ClientOptions, Identity, NamenodeAddress};
+use hadal_client_core::{ClientOptions, Identity, NamenodeAddress};
 use hadal_http::{Hosts, Server};
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;

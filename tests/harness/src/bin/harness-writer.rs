@@ -5,7 +5,7 @@
 //! `write N`, `hflush`, `hsync` or `close`. After opening the file and after each command, it
 //! prints `ok POSITION` or `error MESSAGE`. The data comes from [`harness::Pattern`].
 
-use hadal_client::{AppendOptions, CreateOptions};
+use hadal_client_core::{AppendOptions, CreateOptions};
 use harness::{Pattern, TestClient};
 use std::io::BufRead;
 use std::path::Path;

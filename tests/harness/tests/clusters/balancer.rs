@@ -1,6 +1,6 @@
 //! Balancer tests: a new DataNode gets its share of the blocks, and no data is lost in the process.
 
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 use harness::{
     Pattern, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn, without_settings,
 };

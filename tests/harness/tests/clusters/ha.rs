@@ -1,7 +1,7 @@
 //! Tests high availability under load. The active NameNode is killed, failed over manually or
 //! paused while 16 clients write and read.
 
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use hadal_types::HaState;
 use harness::{
     Load, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, eventually, refusal,

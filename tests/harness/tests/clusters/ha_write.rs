@@ -1,6 +1,6 @@
 //! Tests that a long write survives node failures.
 
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use harness::{Rng, Roles, TestClient, TestCluster, take_turn};
 use nix::sys::signal::Signal;
 

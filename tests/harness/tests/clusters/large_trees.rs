@@ -1,7 +1,7 @@
 //! Tests that an unprivileged user with huge directory trees cannot make the NameNode unavailable
 //! to others.
 
-use hadal_client::{ClientError, Dfs, FaultClass};
+use hadal_client_core::{ClientError, Dfs, FaultClass};
 use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 
 /// The number of nested directories that each call creates, and the number of calls.

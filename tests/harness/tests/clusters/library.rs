@@ -1,6 +1,6 @@
 //! Tests the client library the way tokio programs use it.
 
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 use harness::{TestClient, TestCluster, example, run, take_turn};
 use std::io::{ErrorKind, SeekFrom};
 use std::process::Command;
@@ -13,7 +13,7 @@ fn documentation_example_runs() {
     let client = TestClient::new(&cluster);
     let config = client.config();
     let namenode = &config.cluster.namenodes[0];
-    let mut hello = Command::new(example("hadal-client", "hello"));
+    let mut hello = Command::new(example("hadal-client-core", "hello"));
     hello
         .arg(format!("{}={}", namenode.id, namenode.address))
         .arg(&config.tls.name)

@@ -1,7 +1,7 @@
 //! Tests invalid uses of append, truncate, lease recovery and decommissioning. Each attempt must
 //! fail with an explanation and exit code 1, and change nothing.
 
-use hadal_client::AppendOptions;
+use hadal_client_core::AppendOptions;
 use harness::{TestClient, TestCluster, WAIT_LIMIT, Writer, eventually, take_turn};
 
 const WRITER: &str = env!("CARGO_BIN_EXE_harness-writer");

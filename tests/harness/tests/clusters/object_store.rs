@@ -1,7 +1,7 @@
 //! Runs the `object_store` crate's test suite against Hadal's `ObjectStore` implementation.
 
 use futures_util::{StreamExt, TryStreamExt, future::join_all};
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 use hadal_object_store::HadalStore;
 use harness::{TestClient, TestCluster, take_turn};
 use object_store::path::Path;

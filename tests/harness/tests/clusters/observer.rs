@@ -1,7 +1,7 @@
 //! Tests observer NameNodes. `haadmin` turns a standby into an observer, which stays out of
 //! elections and serves reads to clients that opt in.
 
-use hadal_client::{ClientError, CreateOptions, Dfs, FaultClass, ReadFrom};
+use hadal_client_core::{ClientError, CreateOptions, Dfs, FaultClass, ReadFrom};
 use hadal_types::HaState;
 use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use nix::sys::signal::Signal;

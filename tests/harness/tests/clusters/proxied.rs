@@ -1,7 +1,7 @@
 //! Tests calls that nodes make on behalf of users. These users connect through protocols that do
 //! not use certificates.
 
-use hadal_client::{FaultClass, ProxiedUser};
+use hadal_client_core::{FaultClass, ProxiedUser};
 use harness::{TestClient, TestCluster, take_turn};
 
 #[test]

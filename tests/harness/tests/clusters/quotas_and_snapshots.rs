@@ -1,6 +1,6 @@
 //! Tests quotas and snapshots through the command line, the client library and the object store.
 
-use hadal_client::{AppendOptions, ClientError, CreateOptions, Dfs, FaultClass, QuotaChange};
+use hadal_client_core::{AppendOptions, ClientError, CreateOptions, Dfs, FaultClass, QuotaChange};
 use hadal_object_store::HadalStore;
 use harness::{TestClient, TestCluster, take_turn};
 use object_store::ObjectStoreExt;

@@ -1,7 +1,7 @@
 //! Tests that writes survive DataNode failures, that files survive writer crashes, and that readers
 //! can follow growing files.
 
-use hadal_client::{CreateOptions, Dfs, DfsOutputStream, TokioRuntime};
+use hadal_client_core::{CreateOptions, Dfs, DfsOutputStream, TokioRuntime};
 use harness::{Pattern, Roles, TestClient, TestCluster, WAIT_LIMIT, Writer, take_turn};
 use nix::sys::signal::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};

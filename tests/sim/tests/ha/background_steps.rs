@@ -2,7 +2,7 @@
 //! runs many steps without yielding, so these tests only have to provide the work.
 
 use super::cluster::{Cluster, automatic};
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 use sim::Crash;
 
 /// With two racks, a new active checks the placement of every block.

@@ -2,7 +2,7 @@
 //! unresponsive or partitioned.
 
 use super::cluster::{Cluster, Started, automatic, manual};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::admin::{Request, Response};
 use hadal_types::HaState;
 use sim::Crash;

@@ -4,7 +4,7 @@
 use super::cluster::{
     Cluster, PERIOD_MS, automatic, checkpoint_periodically, manual, namenode_name,
 };
-use hadal_client::FaultClass;
+use hadal_client_core::FaultClass;
 use hadal_namesystem::CheckpointConfig;
 use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_types::{HaState, TxId};

@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, automatic, manual, purge_eagerly};
 use futures_util::StreamExt;
-use hadal_client::{ClientError, EventBatch, FaultClass, TxId};
+use hadal_client_core::{ClientError, EventBatch, FaultClass, TxId};
 use hadal_proto::admin::{Request, SafeModeAction};
 use sim::Crash;
 

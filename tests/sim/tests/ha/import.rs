@@ -2,7 +2,7 @@
 
 use super::cluster::{Cluster, automatic, with_lease_ttl};
 use super::snapshot_data::{assert_content, content, power_cycle, run};
-use hadal_client::{AppendOptions, ClientError, Originals};
+use hadal_client_core::{AppendOptions, ClientError, Originals};
 use hadal_datanode::DatanodeConfig;
 use hadal_env::{Clock, Disk, Env, File, OpenOptions, pause, until};
 use hadal_namenode::{CheckedImport, NamenodeConfig};

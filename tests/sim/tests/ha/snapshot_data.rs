@@ -1,7 +1,7 @@
 //! Tests that a snapshot keeps its data while the live file is appended to and truncated.
 
 use super::cluster::{Cluster, Dfs, automatic};
-use hadal_client::{AppendOptions, CreateOptions};
+use hadal_client_core::{AppendOptions, CreateOptions};
 use hadal_proto::client::Request;
 use sim::daemons::await_datanodes;
 use sim::{Crash, NodeId};

@@ -2,9 +2,9 @@
 //! DataNodes has every storage type, so all moves are between the volumes of one DataNode.
 
 use super::cluster::{Cluster, automatic, checkpoint_periodically};
-use hadal_client::StoragePolicy::{self, AllSsd, Cold, OneSsd, Warm};
-use hadal_client::StorageType::{self, Archive, Disk, Ssd};
-use hadal_client::{AppendOptions, CreateOptions};
+use hadal_client_core::StoragePolicy::{self, AllSsd, Cold, OneSsd, Warm};
+use hadal_client_core::StorageType::{self, Archive, Disk, Ssd};
+use hadal_client_core::{AppendOptions, CreateOptions};
 use sim::daemons::{self};
 use sim::{ClusterBuilder, Crash, NodeId};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Tests of the trash with the real client and NameNodes.
 
 use super::cluster::{Cluster, Dfs, automatic};
-use hadal_client::FaultClass;
+use hadal_client_core::FaultClass;
 use hadal_types::{HaState, InodeId};
 use sim::Crash;
 use std::time::Duration;

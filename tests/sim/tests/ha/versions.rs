@@ -1,7 +1,7 @@
 //! Tests for mixed-version clusters: rolling upgrade, downgrade and rollback.
 
 use super::cluster::{Cluster, automatic};
-use hadal_client::{ClientError, Fault, FaultClass};
+use hadal_client_core::{ClientError, Fault, FaultClass};
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};
 use hadal_types::{FormatRange, FormatVersion};

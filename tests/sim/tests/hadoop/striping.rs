@@ -1,7 +1,7 @@
 //! Tests for striped files over Hadoop's protocols.
 
 use super::{Scene, exception_class, run};
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 use hadal_hadoop::client::{
     EmptyProto, LocatedBlockResponseProto, SetPolicyRequestProto,
     UpdateBlockForPipelineRequestProto, UpdatePipelineRequestProto,

@@ -1,7 +1,7 @@
 //! Tests for DataTransferProtocol and ClientDatanodeProtocol on the DataNodes.
 
 use super::{Scene, exception_class, run};
-use hadal_client::CreateOptions;
+use hadal_client_core::CreateOptions;
 use hadal_hadoop::client::{
     AppendRequestProto, AppendResponseProto, CompleteRequestProto, EmptyProto, FlagProto,
     LocatedBlockResponseProto, UpdateBlockForPipelineRequestProto,

@@ -2,7 +2,7 @@
 //! network.
 
 use super::paths::{identity, unreliable_network};
-use hadal_client::{CreateOptions, DistributedFileSystem};
+use hadal_client_core::{CreateOptions, DistributedFileSystem};
 use hadal_env::{Clock, Net, Runtime};
 use hadal_quic::{ClusterCa, Identity, TransportOptions, Validity};
 use hadal_types::Role;

@@ -2,7 +2,7 @@
 //! hdfs-native do.
 
 use super::{BLOCK, CHUNK, Cluster, Scene, content};
-use hadal_client::{DfsOutputStream, KeepStamp};
+use hadal_client_core::{DfsOutputStream, KeepStamp};
 use sim::daemons::namenode_name;
 use sim::{Crash, NodeId, SimEnv};
 

@@ -1,7 +1,7 @@
 //! Tests for reads that encounter corrupt replicas.
 
 use super::*;
-use hadal_client::LocatedBlock;
+use hadal_client_core::LocatedBlock;
 use hadal_env::Expect;
 use hadal_proto::admin::{ReplicaStatus, Request, Response};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Tests for writing and reading erasure-coded files.
 
 use super::*;
-use hadal_client::{AddedPolicy, EcChoice, LocatedBlock, PolicySpec, PolicyState};
+use hadal_client_core::{AddedPolicy, EcChoice, LocatedBlock, PolicySpec, PolicyState};
 use hadal_env::within;
 use hadal_proto::erasure::LocatedGroup;
 

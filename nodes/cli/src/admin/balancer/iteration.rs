@@ -5,7 +5,7 @@ use anyhow::{Result, bail};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hadal_balancer::{Candidate, Dispatch, Limits, Move, Plan};
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use hadal_proto::admin::{BlocksPage, DatanodeStatus, Request, Response};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::storage::StorageType;

@@ -2,7 +2,7 @@
 //! `/system/balancer.id` open.
 
 use anyhow::Result;
-use hadal_client::{
+use hadal_client_core::{
     AppendOptions, CreateOptions, Dfs, DfsOutputStream, EcChoice, FaultClass, TokioRuntime,
 };
 

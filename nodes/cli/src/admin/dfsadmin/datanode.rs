@@ -3,7 +3,7 @@
 use crate::common::humanize::report_size;
 use crate::common::operator::{Operator, unexpected};
 use anyhow::{Context, Result};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::transfer::DatanodeInfo;
 use hadal_types::Role;

@@ -9,7 +9,7 @@ use crate::shell::failure::Failure;
 use crate::shell::fs::FileSystems;
 use crate::shell::fs::path::PathData;
 use clap::{Args, Subcommand};
-use hadal_client::QuotaChange;
+use hadal_client_core::QuotaChange;
 use hadal_proto::storage::StorageType;
 
 /// The value that HDFS uses for a quota that a call leaves unchanged.

@@ -17,7 +17,7 @@ use crate::common::unsupported::missing;
 use crate::common::uri;
 use anyhow::Result;
 use clap::{Subcommand, ValueEnum};
-use hadal_client::FaultClass;
+use hadal_client_core::FaultClass;
 use hadal_proto::admin::{DatanodeState, Request, Response, SafeModeAction};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use crate::common::global::Global;
 use crate::common::operator::{self, Operator};
 use anyhow::Result;
 use clap::Args;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::{FaultClass, JavaException};
 use serde_json::{Value, json};
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use super::check::{BlockCheck, ClusterState, FileCheck};
 use super::group;
 use crate::common::operator::{Operator, unexpected};
 use anyhow::Result;
-use hadal_client::FaultClass;
+use hadal_client_core::FaultClass;
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::client::ReplicaTarget;
 use hadal_types::BlockId;

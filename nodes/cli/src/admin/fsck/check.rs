@@ -2,7 +2,7 @@
 
 use super::group;
 use super::policies::PolicySummary;
-use hadal_client::{FileStatus, LocatedBlock, LocatedBlocks};
+use hadal_client_core::{FileStatus, LocatedBlock, LocatedBlocks};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{EcPolicy, GroupHealth, LocatedGroup};
 use hadal_proto::storage::StoragePolicy;

@@ -1,7 +1,7 @@
 //! Checks striped groups and converted blocks.
 
 use super::check::{BlockCheck, ClusterState, Condition, Replicas};
-use hadal_client::LocatedBlock;
+use hadal_client_core::LocatedBlock;
 use hadal_proto::erasure::{GroupHealth, LocatedGroup};
 use std::iter::once;
 use std::ops::Range;

@@ -20,7 +20,7 @@ use crate::common::unsupported;
 use anyhow::{Result, anyhow, ensure};
 use check::{ClusterState, FileCheck, Tally};
 use futures_util::{StreamExt, stream};
-use hadal_client::{FaultClass, FileStatus, inode_path, is_snapshot_path};
+use hadal_client_core::{FaultClass, FileStatus, inode_path, is_snapshot_path};
 use hadal_proto::admin::{
     self as operators, DatanodeState, DatanodeStatus, STALE_METADATA, SafeModeAction,
 };

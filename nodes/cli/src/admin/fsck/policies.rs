@@ -1,6 +1,6 @@
 //! The summary that `fsck -storagepolicies` prints.
 
-use hadal_client::LocatedBlock;
+use hadal_client_core::LocatedBlock;
 use hadal_proto::storage::{PolicyFit, StoragePolicy, StorageType};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

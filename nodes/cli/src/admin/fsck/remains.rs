@@ -5,7 +5,7 @@ use super::group;
 use crate::common::paths::join;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use hadal_client::{
+use hadal_client_core::{
     CreateOptions, Dfs, DfsOutputStream, EcChoice, FileStatus, TokioRuntime, inode_path,
 };
 use std::ops::Range;

@@ -11,7 +11,7 @@ use crate::common::unsupported::missing;
 use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::join_all;
-use hadal_client::{ClientError, FaultClass};
+use hadal_client_core::{ClientError, FaultClass};
 use hadal_config::config::Member;
 use hadal_failover::fence::{Failover, FailoverPlan, FenceOutcome, Step, fence_environment};
 use hadal_proto::admin::{NodeStatus, Request, Response, SafeModeAction};

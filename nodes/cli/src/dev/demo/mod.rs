@@ -8,7 +8,7 @@ mod work;
 use super::{Cluster, UpArgs, kill_process};
 use crate::common::session;
 use anyhow::{Context, Result, bail};
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

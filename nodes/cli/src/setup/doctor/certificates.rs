@@ -2,7 +2,7 @@
 //! to expire.
 
 use super::finding::{Finding, Verdict};
-use hadal_client::Identity;
+use hadal_client_core::Identity;
 use hadal_config::Config;
 use hadal_quic::identity::RENEW_DAYS;
 use hadal_types::{Principal, Role};

@@ -5,7 +5,7 @@ use super::finding::{Finding, Verdict};
 use crate::common::session;
 use anyhow::Result;
 use futures_util::future::join_all;
-use hadal_client::{ClientError, Dfs};
+use hadal_client_core::{ClientError, Dfs};
 use hadal_config::Config;
 use hadal_config::config::Member;
 use hadal_env::{Address, Expect};
@@ -141,7 +141,7 @@ impl Cluster {
         let options = hadal_launcher::client_options(&client_config)?;
         let runtime = session::runtime()?;
         let cluster = runtime.block_on(async {
-            let dfs = hadal_client::connect(options, &identity)?;
+            let dfs = hadal_client_core::connect(options, &identity)?;
             let member = |role: Role, member: &Member| {
                 let (dfs, name, address) = (&dfs, member.id.clone(), member.address.clone());
                 async move {

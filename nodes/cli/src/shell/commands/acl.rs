@@ -5,7 +5,7 @@ use crate::shell::context::{Shell, paths};
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use futures_util::StreamExt;
-use hadal_client::{AclEntry, AclKind};
+use hadal_client_core::{AclEntry, AclKind};
 use hadal_proto::acl::access_symbols;
 use std::pin::pin;
 

@@ -6,7 +6,7 @@ use crate::common::humanize;
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use futures_util::StreamExt;
-use hadal_client::{ContentSummary, TypeUsage};
+use hadal_client_core::{ContentSummary, TypeUsage};
 use serde_json::{Value, json};
 
 /// The storage types that HDFS shows by default. Those that Hadal lacks never have a quota, but
@@ -186,7 +186,7 @@ impl Columns {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_client::SnapshotUsage;
+    use hadal_client_core::SnapshotUsage;
     use hadal_proto::storage::StorageType;
 
     fn summary() -> ContentSummary {

@@ -5,7 +5,7 @@ use crate::common::humanize;
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
-use hadal_client::FileStatus;
+use hadal_client_core::FileStatus;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 

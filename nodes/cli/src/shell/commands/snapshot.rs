@@ -6,7 +6,7 @@
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
-use hadal_client::Dfs;
+use hadal_client_core::Dfs;
 
 const WRONG_ARGUMENT_COUNT: &str = "Incorrect number of arguments.";
 

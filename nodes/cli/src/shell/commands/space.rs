@@ -5,7 +5,7 @@ use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
 use futures_util::{Stream, StreamExt, stream};
-use hadal_client::ContentSummary;
+use hadal_client_core::ContentSummary;
 use serde_json::json;
 
 /// Maximum number of concurrent summary requests.

@@ -6,7 +6,7 @@ use crate::shell::context::{Shell, paths};
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
 use futures_util::StreamExt;
-use hadal_client::FileStatus;
+use hadal_client_core::FileStatus;
 use serde_json::json;
 use std::pin::pin;
 

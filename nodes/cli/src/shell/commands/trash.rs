@@ -3,7 +3,7 @@
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
-use hadal_client::{FaultClass, TokioRuntime, Trash};
+use hadal_client_core::{FaultClass, TokioRuntime, Trash};
 
 /// Returns the user's trash in the nameservice that holds `path`. The local disk has none.
 fn trash_of(path: &PathData) -> Option<Trash<TokioRuntime>> {

@@ -3,7 +3,7 @@
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use futures_util::TryStreamExt;
-use hadal_client::{Change, Event, EventBatch, TxId};
+use hadal_client_core::{Change, Event, EventBatch, TxId};
 use serde_json::{Value, json};
 
 /// Runs `-watch`.

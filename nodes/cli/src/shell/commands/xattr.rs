@@ -5,7 +5,7 @@ use crate::shell::context::{Shell, paths};
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use futures_util::StreamExt;
-use hadal_client::{XAttr, XAttrEncoding};
+use hadal_client_core::{XAttr, XAttrEncoding};
 use hadal_proto::xattr::split_name;
 use std::pin::pin;
 

@@ -2,7 +2,7 @@
 
 use super::path::PathData;
 use crate::shell::failure::{At, Failure};
-use hadal_client::{AclEntry, Dfs, XAttr, XAttrMode};
+use hadal_client_core::{AclEntry, Dfs, XAttr, XAttrMode};
 use hadal_proto::acl::full_acl;
 
 impl PathData {

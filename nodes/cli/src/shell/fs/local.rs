@@ -1,7 +1,7 @@
 //! Blocking operations on the local disk that return the same types as the cluster.
 
 use super::path::{Kind, Listing, PathData};
-use hadal_client::{ContentSummary, FileStatus, FsStats};
+use hadal_client_core::{ContentSummary, FileStatus, FsStats};
 use hadal_types::InodeId;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};

@@ -8,7 +8,9 @@ use super::system::FileSystem;
 use crate::common::paths::normalize;
 use crate::common::session;
 use crate::shell::failure::{At, Failure};
-use hadal_client::{ContentSummary, CreateOptions, FaultClass, FileChecksum, FsStats, pinned_path};
+use hadal_client_core::{
+    ContentSummary, CreateOptions, FaultClass, FileChecksum, FsStats, pinned_path,
+};
 use nix::unistd::AccessFlags;
 use std::fs::{File, Permissions};
 use std::io;

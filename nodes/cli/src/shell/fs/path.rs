@@ -4,7 +4,7 @@ use super::system::FileSystem;
 use crate::common::paths::{join, name_of, normalize, parent_of};
 use crate::common::uri;
 use crate::shell::failure::Failure;
-use hadal_client::FileStatus;
+use hadal_client_core::FileStatus;
 use hadal_config::config::Cluster;
 
 /// A path on any file system, along with its status. Its operations are defined in

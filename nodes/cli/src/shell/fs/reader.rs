@@ -4,7 +4,7 @@ use super::local_reader::LocalReader;
 use super::path::PathData;
 use crate::shell::failure::{At, Failure};
 use bytes::Bytes;
-use hadal_client::{Dfs, DfsInputStream, TokioRuntime};
+use hadal_client_core::{Dfs, DfsInputStream, TokioRuntime};
 use hadal_types::InodeId;
 use std::os::unix::fs::MetadataExt;
 

@@ -2,7 +2,7 @@
 
 use crate::common::paths::home_of;
 use crate::shell::failure::{At, Failure};
-use hadal_client::{Dfs, DfsOutputStream, TokioRuntime};
+use hadal_client_core::{Dfs, DfsOutputStream, TokioRuntime};
 use hadal_config::Config;
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use crate::metrics::{DatanodeMetrics, JournalnodeMetrics};
 use crate::snapshot::{LocalState, PollResult, Report, Snapshot, Unavailable};
 use axum::body::{Body, to_bytes};
 use expect_test::expect_file;
-use hadal_client::{Fault, FaultClass, ProxiedUser};
+use hadal_client_core::{Fault, FaultClass, ProxiedUser};
 use hadal_hadoop::access::{Access, Origin};
 use hadal_http::{Credential, Hosts, Peer};
 use hadal_proto::admin::{

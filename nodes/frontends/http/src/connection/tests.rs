@@ -10,7 +10,7 @@ use axum::routing::{MethodRouter, get};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hadal_auth::LoginLog;
-use hadal_client::{ClientOptions, Identity};
+use hadal_client_core::{ClientOptions, Identity};
 use hadal_hadoop::access::{Access, HadoopProtocol, Login};
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;

@@ -2,7 +2,7 @@
 //! sees only one node's directories, so the hosts can disagree about the import.
 
 use super::{SAMPLES, unpack};
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 use harness::{Output, TestClient, TestCluster, WAIT_LIMIT, eventually, run};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

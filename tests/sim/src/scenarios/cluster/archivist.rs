@@ -13,7 +13,7 @@ use crate::node::NodeId;
 use crate::report::Invariant;
 use crate::rng::Stream;
 use crate::world::Handle;
-use hadal_client::{AppendOptions, ClientError, DfsOutputStream, FaultClass, SyncOptions};
+use hadal_client_core::{AppendOptions, ClientError, DfsOutputStream, FaultClass, SyncOptions};
 use hadal_proto::client::{Request, Response};
 use snapshot_model::{
     BLOCK_BYTES, Checked, Driver, FileState, Inode, Model, Tree, blocks_of, list, status,

@@ -12,7 +12,7 @@ use crate::nemesis::repair_all;
 use crate::report::Invariant;
 use crate::rng::Stream;
 use crate::world::Handle;
-use hadal_client::{ClientError, CreateOptions};
+use hadal_client_core::{ClientError, CreateOptions};
 use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
 use hadal_types::{HaState, Role};

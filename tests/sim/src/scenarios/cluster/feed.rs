@@ -9,7 +9,7 @@ use crate::report::Invariant;
 use crate::world::Handle;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::decode_versioned;
 use hadal_proto::edit::Edit;
 use hadal_types::{FormatRange, TxId};

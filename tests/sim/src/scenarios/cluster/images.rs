@@ -14,7 +14,7 @@ use crate::node::{Crash, NodeId};
 use crate::rng::Rng;
 use crate::world::Handle;
 use futures_util::future::{Either, select};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_env::Expect;
 use hadal_namesystem::CheckpointConfig;
 use hadal_proto::admin::{Request, Response, SafeModeAction};

@@ -7,7 +7,7 @@ use super::nodes::{ARCHIVIST, Cluster, Dfs};
 use crate::node::{NodeId, Status};
 use crate::rng::Rng;
 use crate::world::Handle;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Role;

@@ -16,7 +16,7 @@ use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
-use hadal_client::{ClientError, CreateOptions};
+use hadal_client_core::{ClientError, CreateOptions};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;

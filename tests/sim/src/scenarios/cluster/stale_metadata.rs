@@ -29,7 +29,7 @@ use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
-use hadal_client::{ClientError, CreateOptions};
+use hadal_client_core::{ClientError, CreateOptions};
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response, SafeModeAction};
 use hadal_types::{Block, ReplicaState, Role};

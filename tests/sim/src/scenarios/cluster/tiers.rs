@@ -19,7 +19,7 @@ use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
-use hadal_client::{ClientError, CreateOptions, StoragePolicy, StorageType};
+use hadal_client_core::{ClientError, CreateOptions, StoragePolicy, StorageType};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

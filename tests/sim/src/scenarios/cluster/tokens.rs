@@ -15,7 +15,7 @@ use crate::report::{Counters, Invariant, Violation};
 use crate::rng::{Rng, Stream};
 use crate::scenario::{Run, Scenario};
 use crate::world::Handle;
-use hadal_client::{ClientError, DelegationToken, TokenIdentifier};
+use hadal_client_core::{ClientError, DelegationToken, TokenIdentifier};
 use hadal_proto::JavaException;
 use hadal_proto::client::{HadoopProtocol, Login, ProxiedClient, ProxiedUser};
 use std::cell::{Cell, RefCell};

@@ -15,7 +15,7 @@ use super::{Ctx, Operation};
 use crate::env::SimEnv;
 use crate::report::Invariant;
 use crate::rng::Rng;
-use hadal_client::{ClientError, CreateOptions, FaultClass, SyncOptions, WrittenFile};
+use hadal_client_core::{ClientError, CreateOptions, FaultClass, SyncOptions, WrittenFile};
 use std::cell::{Ref, RefMut};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl Pace {
     }
 }
 
-type Stream = hadal_client::DfsOutputStream<SimEnv>;
+type Stream = hadal_client_core::DfsOutputStream<SimEnv>;
 
 /// The reason an operation did not succeed.
 #[derive(Debug)]

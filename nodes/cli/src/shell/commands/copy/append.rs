@@ -7,7 +7,7 @@ use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::Reader;
 use crate::shell::fs::path::PathData;
-use hadal_client::AppendOptions;
+use hadal_client_core::AppendOptions;
 use std::fs::File;
 
 /// Runs `-appendToFile`.

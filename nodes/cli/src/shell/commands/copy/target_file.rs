@@ -11,7 +11,7 @@ use crate::shell::fs::local;
 use crate::shell::fs::path::PathData;
 use crate::shell::interrupt::Unfinished;
 use bytes::Bytes;
-use hadal_client::{AclEntry, DfsOutputStream, FileStatus, TokioRuntime, XAttr, inode_path};
+use hadal_client_core::{AclEntry, DfsOutputStream, FileStatus, TokioRuntime, XAttr, inode_path};
 use hadal_proto::client::PATH_LEN_MAX;
 use hadal_proto::xattr::is_raw_path;
 use std::fs::{File, FileTimes, Permissions};

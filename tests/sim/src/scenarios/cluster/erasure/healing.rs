@@ -212,7 +212,7 @@ impl Testbed {
         self.eventually(|| self.check_empty()).await
     }
 
-    async fn delete_everything(&self) -> Result<(), hadal_client::ClientError> {
+    async fn delete_everything(&self) -> Result<(), hadal_client_core::ClientError> {
         for entry in self.dfs.list("/").await? {
             let root = format!("/{}", entry.name);
             for snapshot in self.dfs.list(&format!("{root}/.snapshot")).await? {

@@ -10,7 +10,7 @@ use super::{REPLICATION, code};
 use crate::node::NodeId;
 use crate::world::Handle;
 use bytes::Bytes;
-use hadal_client::{FileChecksum, LocatedBlocks};
+use hadal_client_core::{FileChecksum, LocatedBlocks};
 use hadal_proto::decode_versioned;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::erasure::{BlockGroup, GroupHealth, LocatedGroup, Verification};

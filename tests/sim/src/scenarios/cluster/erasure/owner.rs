@@ -9,7 +9,7 @@ use super::testbed::{POLL_INTERVAL, Testbed};
 use super::{BLOCK_BYTES, REPLICATION};
 use crate::env::SimEnv;
 use crate::rng::Stream;
-use hadal_client::{
+use hadal_client_core::{
     AppendOptions, ClientError, CreateOptions, DfsOutputStream, FaultClass, is_snapshot_path,
 };
 use hadal_proto::client::{Request, Response};

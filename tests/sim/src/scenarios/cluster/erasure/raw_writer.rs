@@ -5,7 +5,7 @@ use super::{BLOCK_BYTES, REPLICATION, code};
 use crate::env::SimEnv;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_env::{Expect, Net, Runtime};
 use hadal_proto::Protocol;
 use hadal_proto::client::{ReplicaTarget, Request, Response};

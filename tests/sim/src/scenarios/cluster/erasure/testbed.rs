@@ -12,7 +12,7 @@ use crate::node::{Crash, NodeId};
 use crate::report::Invariant;
 use crate::rng::{Rng, Stream};
 use crate::world::Handle;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_datanode::DatanodeConfig;
 use hadal_proto::admin;
 use hadal_proto::client::{Request, Response};
@@ -294,7 +294,7 @@ impl Testbed {
         stream.seek(offset as u64);
         self.check_read(path, offset, &stream.read_to_end().await?);
         // As in HDFS, an append to the live file can change the checksum in a snapshot.
-        if hadal_client::is_snapshot_path(path) {
+        if hadal_client_core::is_snapshot_path(path) {
             return Ok(());
         }
         let checksum = dfs.file_checksum(path).await?;

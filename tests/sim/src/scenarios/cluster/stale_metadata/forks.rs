@@ -8,7 +8,7 @@
 use super::{Script, TIMEOUT, content, metadata, namenode_address, namenode_name, wait_ms};
 use crate::nemesis::repair_all;
 use crate::report::Invariant;
-use hadal_client::{AppendOptions, ClientError, CreateOptions};
+use hadal_client_core::{AppendOptions, ClientError, CreateOptions};
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response, STALE_METADATA, SafeModeAction};
 use hadal_proto::upgrade::UpgradeAction;

@@ -124,7 +124,7 @@ impl Client {
         let read = async {
             let is_closed = self.dfs.is_file_closed(path).await?;
             let bytes = self.dfs.open(path).await?.read_to_end().await?;
-            Ok::<_, hadal_client::ClientError>((is_closed, bytes))
+            Ok::<_, hadal_client_core::ClientError>((is_closed, bytes))
         };
         let Ok((true, bytes)) = read.await else {
             return;

@@ -5,7 +5,7 @@ use super::super::durability::Witness;
 use super::super::model::content;
 use super::super::nodes::BLOCK_BYTES;
 use super::{Client, FILE_BYTES_MAX, Stream};
-use hadal_client::{AppendOptions, KeepStamp};
+use hadal_client_core::{AppendOptions, KeepStamp};
 
 impl Client {
     pub(super) async fn append(&mut self) {

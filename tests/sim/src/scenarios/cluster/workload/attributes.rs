@@ -4,7 +4,7 @@ use super::super::model::{Attributes, Expected};
 use super::super::nodes::GROUPS;
 use super::Client;
 use crate::report::Invariant;
-use hadal_client::ClientError;
+use hadal_client_core::ClientError;
 use hadal_proto::client::{AclEntry, AclKind, Request};
 
 /// Times are set to the year 2200 or later, which no simulated clock ever reaches.

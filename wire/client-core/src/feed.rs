@@ -27,7 +27,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// failovers. The stream never ends. Only superusers may read it.
     ///
     /// ```no_run
-    /// # async fn example(dfs: hadal_client::Dfs) -> Result<(), hadal_client::ClientError> {
+    /// # async fn example(dfs: hadal_client_core::Dfs) -> Result<(), hadal_client_core::ClientError> {
     /// use futures_util::TryStreamExt;
     ///
     /// let mut feed = dfs.events(dfs.current_txid().await?);

@@ -3,7 +3,7 @@
 //! Run it as `hello NAMENODE=ADDRESS USER` from the directory that contains the cluster's
 //! certificates.
 
-use hadal_client::{Address, ClientOptions, CreateOptions, Identity, connect};
+use hadal_client_core::{Address, ClientOptions, CreateOptions, Identity, connect};
 use std::env::args;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

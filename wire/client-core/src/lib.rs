@@ -6,10 +6,10 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use hadal_client::{ClientOptions, CreateOptions, Identity, connect};
+//! use hadal_client_core::{ClientOptions, CreateOptions, Identity, connect};
 //! use tokio::io::{AsyncReadExt, AsyncWriteExt};
 //!
-//! let address: hadal_client::Address = "nn1.example.org:8020".parse()?;
+//! let address: hadal_client_core::Address = "nn1.example.org:8020".parse()?;
 //! let options = ClientOptions::new([("nn1", address)]);
 //! let identity = Identity::load("ca.pem".as_ref(), "me.pem".as_ref(), "me-key.pem".as_ref())?;
 //! let dfs = connect(options, &identity)?;

@@ -1,7 +1,7 @@
 //! Checks that the library's public futures are `Send` on tokio, so that applications can spawn
 //! them.
 
-use hadal_client::{CreateOptions, Dfs};
+use hadal_client_core::{CreateOptions, Dfs};
 
 fn assert_send<T: Send>(_: &T) {}
 
@@ -14,7 +14,7 @@ fn public_futures(dfs: &Dfs) {
     assert_send(&dfs.mkdirs("/a", 0o755, true));
     assert_send(&dfs.list("/a"));
     assert_send(&dfs.open("/a"));
-    assert_send(&dfs.events(hadal_client::TxId(0)));
+    assert_send(&dfs.events(hadal_client_core::TxId(0)));
     assert_send(&dfs.create("/a", &CreateOptions::default()));
     assert_send(&dfs.file_checksum("/a"));
     assert_send(&async {
