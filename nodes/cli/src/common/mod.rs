@@ -1,6 +1,7 @@
 //! Code shared by all commands: global options, cluster connections, paths and output.
 
 pub(crate) mod console;
+#[path = "../../../config/src/dev_dir.rs"]
 pub(crate) mod dev_dir;
 pub(crate) mod exit;
 pub(crate) mod global;
