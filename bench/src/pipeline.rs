@@ -6,7 +6,7 @@ use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use hadal_client_core::{CreateOptions, Dfs, DfsInputStream, TokioRuntime};
+use hadal_client_core::{CreateOptions, Dfs, Reader};
 use std::time::Instant;
 
 /// The default file size.
@@ -157,7 +157,7 @@ async fn write(dfs: &Dfs, path: &str, bytes: u64) -> Result<()> {
 }
 
 /// Reads the file to the end. The client library verifies every checksum.
-async fn read(file: &mut DfsInputStream<TokioRuntime>) -> Result<u64> {
+async fn read(file: &mut Reader) -> Result<u64> {
     let mut bytes = 0;
     while let Some(chunk) = file.read_chunk().await? {
         bytes += chunk.len() as u64;

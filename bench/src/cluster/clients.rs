@@ -48,6 +48,8 @@ impl Cluster {
         options.stream_timeout_ms = client.stream_timeout.0;
         options.close_timeout_ms = client.close_timeout.0;
         options.sync_on_close = client.sync_on_close;
+        // Benchmarks choose their parallelism through the number of clients.
+        options.sockets = 1;
         options.local_reads = local_reads;
         let mtu = self.config.cluster.mtu;
         options.mtu = (mtu > 0).then_some(mtu);

@@ -144,7 +144,7 @@ fn every_configuration_in_the_handbook_can_be_loaded() {
 
 #[test]
 fn handbook_matches_client_library_example() {
-    let example = read("../../wire/client-core/examples/hello.rs");
+    let example = read("../../wire/client/examples/hello.rs");
     let (blocks, _) = split(&read("../handbook/library.md"));
     let shown = blocks.iter().filter(|(language, _)| language == "rust");
     for (_, code) in shown {
@@ -154,10 +154,11 @@ fn handbook_matches_client_library_example() {
 
 #[test]
 fn readme_matches_client_library_example() {
-    let example = read("../../wire/client-core/examples/hello.rs").replace("\n    ", "\n");
+    let example = read("../../wire/client/examples/hello.rs").replace("\n    ", "\n");
     let (blocks, _) = split(&read("../../README.md"));
     let mut shown = blocks.iter().filter(|(language, _)| language == "rust");
     let (_, code) = shown.next().expect("the README shows the client library");
+    assert!(code.lines().count() <= 6, "too long:\n{code}");
     assert!(example.contains(&**code), "not in the example:\n{code}");
 }
 

@@ -529,6 +529,12 @@ section! {
         pub packet_size: Size = Size(MIB),
         /// Maximum number of unacknowledged bytes per block stream.
         pub write_window: Size = Size(8 * MIB),
+        /// Memory that all of a client's streams share for read-ahead and unacknowledged writes.
+        /// When it runs out, further streams transfer one packet at a time.
+        pub memory_budget: Size = Size(1024 * MIB),
+        /// Maximum number of UDP sockets for file data, each of which can keep one core busy. 0
+        /// uses one per thread of the client, up to four.
+        pub sockets: u16 = 0,
         /// A block stream fails if it receives no acknowledgment for this long.
         pub stream_timeout: Duration = Duration(60_000),
         /// If a replica sends no data for this long, a reader also requests the data from another

@@ -1,19 +1,18 @@
 //! Locates the development cluster's directory, and detects that the cluster is stopped.
 
-use anyhow::{Result, bail};
-use hadal_config::Config;
+use crate::config::Config;
+use crate::load::ConfigError;
 use std::io::ErrorKind;
 use std::net::TcpStream;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Name of the cluster's directory if `--dir` is not given.
-pub(crate) const DEFAULT_DIR: &str = "hadal-dev";
+pub const DEFAULT_DIR: &str = "hadal-dev";
 const PROBE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Finds [`DEFAULT_DIR`] in the current directory or the nearest parent. Defaults to the former.
-pub(crate) fn nearest_dir() -> PathBuf {
+pub fn nearest_dir() -> PathBuf {
     let here = PathBuf::from(DEFAULT_DIR);
     if here.exists() {
         return here;
@@ -22,8 +21,6 @@ pub(crate) fn nearest_dir() -> PathBuf {
         return here;
     };
     // Another user could plant a configuration in a shared parent such as /tmp.
-    let user = nix::unistd::geteuid().as_raw();
-    let is_ours = |dir: &Path| dir.symlink_metadata().is_ok_and(|meta| meta.uid() == user);
     current
         .ancestors()
         .map(|parent| parent.join(DEFAULT_DIR))
@@ -31,9 +28,21 @@ pub(crate) fn nearest_dir() -> PathBuf {
         .unwrap_or(here)
 }
 
+#[cfg(unix)]
+fn is_ours(dir: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let user = rustix::process::geteuid().as_raw();
+    dir.symlink_metadata().is_ok_and(|meta| meta.uid() == user)
+}
+
+#[cfg(not(unix))]
+fn is_ours(_: &Path) -> bool {
+    false
+}
+
 /// Fails if `config` belongs to a stopped development cluster, so that a client does not wait for a
 /// failover that cannot happen.
-pub(crate) fn require_running(config: &Config) -> Result<()> {
+pub fn require_running(config: &Config) -> Result<(), ConfigError> {
     let dir = config.tls.dir.parent();
     let Some(dir) = dir.filter(|dir| dir.join("cluster.json").is_file()) else {
         return Ok(());
@@ -52,11 +61,11 @@ pub(crate) fn require_running(config: &Config) -> Result<()> {
     let option = if std::path::absolute(nearest_dir()).is_ok_and(|it| it == dir) {
         String::new()
     } else {
-        format!(" --dir {}", shlex::try_quote(&shown)?)
+        format!(" --dir {}", shlex::try_quote(&shown).unwrap_or_default())
     };
-    bail!(
+    Err(ConfigError::Stopped(format!(
         "the development cluster in {shown} is stopped: start it with `hadal dev --detach{option}`"
-    )
+    )))
 }
 
 fn has_processes(dir: &Path) -> std::io::Result<bool> {

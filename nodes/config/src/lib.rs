@@ -4,9 +4,11 @@
 
 pub mod config;
 mod declare;
+pub mod dev_dir;
 mod federation;
 pub mod import;
 mod load;
+pub mod search;
 pub mod security;
 mod settings;
 mod units;

@@ -43,6 +43,9 @@ pub enum ConfigError {
     /// A value is not valid for its key.
     #[error("{0}")]
     Value(String),
+    /// The configuration belongs to a development cluster that is not running.
+    #[error("{0}")]
+    Stopped(String),
 }
 
 /// Where a value came from.

@@ -3,9 +3,9 @@
 
 use crate::hadoop::{access, cannot_listen, superuser_check};
 use crate::security::NodeSecurity;
-use crate::{client_options, host_names, https};
+use crate::{host_names, https};
 use anyhow::{Context, Result};
-use hadal_client_core::NamenodeAddress;
+use hadal_client_core::{ClientOptions, NamenodeAddress};
 use hadal_config::config::{Config, Member};
 use hadal_hadoop::access::Access;
 use hadal_http::{Kerberos, Server};
@@ -95,7 +95,7 @@ pub(crate) fn start_for_datanode(
             for options in &mut web {
                 options.authenticator.clone_from(&authenticator);
             }
-            Ok(hadal_webhdfs::datanode(web))
+            hadal_webhdfs::datanode(web)
         });
     }
     if console {
@@ -157,7 +157,7 @@ fn console_options(
         is_default: setting.is_default,
     });
     Ok(hadal_console::Options {
-        client: client_options(config)?,
+        client: ClientOptions::from_config(config)?,
         identity: identity.in_process(),
         access: access.clone(),
         hosts: host_names::local_names(config),
@@ -175,7 +175,7 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         Some(namenode) if cluster.nameservice.is_empty() => namenode.address.to_string(),
         _ => cluster.nameservice.clone(),
     };
-    let mut client = client_options(config)?;
+    let mut client = ClientOptions::from_config(config)?;
     // All uploads share this client, and any of them may set the `sync_block` flag.
     client.sync_on_close = true;
     Ok(hadal_webhdfs::Options {

@@ -6,7 +6,6 @@
 
 mod audit;
 mod bind;
-mod client;
 mod data_dirs;
 mod datanode;
 mod domain_socket;
@@ -30,17 +29,14 @@ mod watch;
 
 pub use audit::AuditLines;
 pub use bind::{bind_address, datanode_bind_address};
-pub use client::client_options;
 pub use data_dirs::data_dirs;
 pub use datanode::{accept_volumes, datanode, datanode_shards};
+pub use hadal_client_core::principal::{default_realm, host_name};
 pub use journalnode::journalnode;
 pub use namenode::namenode;
 pub use process::{apply_disk_backend, endpoint, transport};
 pub use rack::datanode_rack;
-pub use security::{
-    datanode_principal, default_realm, host_name, http_principal, name_rules, namenode_principal,
-    reachable,
-};
+pub use security::{datanode_principal, http_principal, name_rules, namenode_principal, reachable};
 pub use startup_options::{
     FormatArgs, bootstrap_standby, format, initialize_shared_edits, prompt, recover, roll_back,
 };

@@ -1,12 +1,12 @@
 //! Turns the `[security]` settings into a node's ticket acceptors.
 
 use anyhow::{Context, Result};
-use hadal_auth::kerberos::{self, Acceptor, Service};
+use hadal_auth::kerberos::{Acceptor, Service};
 use hadal_auth::{LoginLog, NameRules, Principal, Protection, WeakCipher};
+use hadal_client_core::principal::{self, default_realm};
 use hadal_config::config::Member;
 use hadal_config::{Address, Config, security};
 use hadal_namenode::AuditLog;
-use std::net::ToSocketAddrs;
 use std::path::Path;
 
 /// What a node's front ends need to authenticate users. Without Kerberos, there are no acceptors.
@@ -130,18 +130,6 @@ fn acceptor(config: &Config, keytab: &Path, service: Service) -> Result<Acceptor
     Acceptor::start(keytab, service, name_rules(config)?).context(context)
 }
 
-/// Applies `security.krb5_conf` to this process, and returns the default realm.
-///
-/// # Errors
-/// Fails if Kerberos is not installed or configured.
-pub fn default_realm(settings: &security::Security) -> Result<String, kerberos::Error> {
-    let path = &settings.krb5_conf;
-    if !path.as_os_str().is_empty() {
-        kerberos::use_config(path);
-    }
-    kerberos::default_realm()
-}
-
 /// Parses `security.auth_to_local`.
 ///
 /// # Errors
@@ -158,8 +146,12 @@ pub fn name_rules(config: &Config) -> Result<NameRules> {
 /// # Errors
 /// Fails if the setting is malformed, or if the host name or the realm cannot be determined.
 pub fn namenode_principal(config: &Config, member: &Member) -> Result<Principal> {
-    principal(config, &config.security.namenode_principal, &member.address)
-        .context("security.namenode_principal")
+    principal::resolve(
+        &config.security,
+        &config.security.namenode_principal,
+        &member.address,
+    )
+    .context("security.namenode_principal")
 }
 
 /// Returns the principal of this host's DataNode. May block on DNS.
@@ -167,8 +159,8 @@ pub fn namenode_principal(config: &Config, member: &Member) -> Result<Principal>
 /// # Errors
 /// Fails for the same reasons as [`namenode_principal`].
 pub fn datanode_principal(config: &Config) -> Result<Principal> {
-    principal(
-        config,
+    principal::resolve(
+        &config.security,
         &config.security.datanode_principal,
         &config.datanode.address,
     )
@@ -182,45 +174,10 @@ pub fn datanode_principal(config: &Config) -> Result<Principal> {
 pub fn http_principal(config: &Config, address: &Address) -> Result<Service> {
     match config.security.http_principal.as_str() {
         "*" => Ok(Service::AnyHttp),
-        pattern => principal(config, pattern, address)
+        pattern => principal::resolve(&config.security, pattern, address)
             .map(Service::Principal)
             .context("security.http_principal"),
     }
-}
-
-fn principal(config: &Config, pattern: &str, address: &Address) -> Result<Principal> {
-    let principal = if pattern.contains("_HOST") {
-        Principal::for_host(pattern, &host_name(address)?)?
-    } else {
-        Principal::parse(pattern)?
-    };
-    Ok(match principal.realm() {
-        Some(_) => principal,
-        None => principal.or_realm(&default_realm(&config.security)?),
-    })
-}
-
-/// Returns the name that `_HOST` stands for. As in HDFS, a configured name is used as it is.
-///
-/// # Errors
-/// Fails if the address is an IP address without a reverse DNS entry.
-pub fn host_name(address: &Address) -> Result<String> {
-    let Some(ip) = address.ip() else {
-        return Ok(address.host());
-    };
-    if ip.is_loopback() {
-        return Ok("localhost".into());
-    }
-    let lookup = || {
-        if !ip.is_unspecified() {
-            return Ok(dns_lookup::lookup_addr(&ip)?);
-        }
-        let own = (dns_lookup::get_hostname()?, 0).to_socket_addrs()?.next();
-        anyhow::Ok(dns_lookup::lookup_addr(
-            &own.context("this host has no address")?.ip(),
-        )?)
-    };
-    lookup().with_context(|| format!("cannot replace _HOST, because {ip} has no host name; configure the node's address by name"))
 }
 
 pub(crate) fn protections(levels: &[security::Protection]) -> Vec<Protection> {

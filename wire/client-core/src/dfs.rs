@@ -1,6 +1,7 @@
 //! The file system client and its operations on paths.
 
 use crate::background::{Background, OPEN_QUEUE};
+use crate::budget::Budget;
 use crate::error::ClientError;
 use crate::input::{DfsInputStream, SharedHedging};
 use crate::local::SkipList;
@@ -9,13 +10,14 @@ use crate::options::{ClientOptions, CreateOptions};
 use crate::output::DfsOutputStream;
 use crate::peers::Peers;
 use crate::snapshot::{check_same_snapshot, pinned_path};
+use crate::trash::Trash;
 use crate::writers::{Opening, Writers};
 use futures_channel::mpsc;
 use futures_util::lock::Mutex as AsyncMutex;
 use hadal_env::Runtime;
 use hadal_proto::client::{
-    ContentSummary, FileStatus, FsStats, LocatedBlocks, OpenFile, Reply, Request, Response,
-    ServerDefaults,
+    ContentSummary, FileStatus, FsStats, Listing, LocatedBlocks, OpenFile, ProxiedUser, Reply,
+    Request, Response, ServerDefaults,
 };
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{ClientId, HaState, InodeId, TxId};
@@ -37,10 +39,13 @@ pub(crate) struct ClientInner<R: Runtime> {
     pub(crate) runtime: R,
     pub(crate) options: ClientOptions,
     pub(crate) namenodes: Namenodes<R>,
-    pub(crate) peers: Peers<R>,
+    pub(crate) peers: Arc<Peers<R>>,
     /// Local DataNodes that do not allow short-circuit reads.
-    pub(crate) skip_list: SkipList,
-    pub(crate) hedging: SharedHedging,
+    pub(crate) skip_list: Arc<SkipList>,
+    pub(crate) hedging: Arc<SharedHedging>,
+    pub(crate) budget: Budget,
+    /// The client whose connections this one shares. Its background task drives `peers`.
+    parent: Option<Arc<Self>>,
     defaults: OnceLock<ServerDefaults>,
     pub(crate) writers: Arc<Writers>,
     /// Held while a task reclaims a file from a dropped or failed stream.
@@ -55,10 +60,9 @@ impl<R: Runtime> ClientInner<R> {
     }
 }
 
-/// A client for a Hadal file system.
+/// A client for a Hadal file system on any [`Runtime`]. On tokio, use [`Dfs`](crate::Dfs) instead.
 ///
-/// On tokio, create one with [`connect`](crate::connect). Cloning is cheap, and all clones share
-/// the same connections, lease and call IDs.
+/// Cloning is cheap, and all clones share the same connections, lease and call IDs.
 ///
 /// # Errors
 /// Calls to the NameNode are retried and fail over automatically, as configured in
@@ -77,7 +81,9 @@ impl<R: Runtime> Clone for DistributedFileSystem<R> {
     }
 }
 
-pub(crate) fn unexpected(response: &Response) -> ClientError {
+/// Returns the error for a response that does not match its request.
+#[must_use]
+pub fn unexpected(response: &Response) -> ClientError {
     ClientError::Protocol(format!("unexpected response type {}", response.name()))
 }
 
@@ -89,7 +95,7 @@ fn no_such_path(path: &str) -> ClientError {
 /// Calls the NameNode, and returns an error if the response does not match the pattern.
 macro_rules! call {
     ($self:ident, $request:expr, $pattern:pat => $value:expr) => {
-        match $self.shared.namenodes.call($request).await? {
+        match $self.call($request).await? {
             $pattern => Ok($value),
             other => Err(unexpected(&other)),
         }
@@ -107,6 +113,27 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// # Panics
     /// Panics if `options` lists no NameNodes.
     pub fn new(runtime: R, options: ClientOptions) -> (Self, Background<R>) {
+        Self::start(&[runtime], options, None)
+    }
+
+    /// Creates a client that acts for `user`, with its own leases but this client's connections
+    /// and memory budget.
+    pub(crate) fn as_user(&self, user: ProxiedUser) -> (Self, Background<R>) {
+        let shared = &self.shared;
+        let options = ClientOptions {
+            proxied: Some(user),
+            ..shared.options.clone()
+        };
+        Self::start(std::slice::from_ref(&shared.runtime), options, Some(shared))
+    }
+
+    /// `sockets` has one runtime per network endpoint. The first one also reaches the NameNodes.
+    pub(crate) fn start(
+        sockets: &[R],
+        options: ClientOptions,
+        parent: Option<&Arc<ClientInner<R>>>,
+    ) -> (Self, Background<R>) {
+        let runtime = sockets[0].clone();
         assert!(
             !options.namenodes.is_empty(),
             "a client needs the address of at least one NameNode"
@@ -115,23 +142,33 @@ impl<R: Runtime> DistributedFileSystem<R> {
         let (writers, first_opened) = Writers::new();
         // Set the low bit, because an ID of 0 means "no client".
         let id = (u128::from(runtime.random_u64()) << 64) | u128::from(runtime.random_u64()) | 1;
-        let shared = Arc::new(ClientInner {
+        let mut inner = ClientInner {
             namenodes: Namenodes::new(
                 runtime.clone(),
                 options.clone(),
                 ClientId(id),
                 opens.clone(),
             ),
-            peers: Peers::new(runtime.clone(), opens),
-            skip_list: SkipList::default(),
-            hedging: SharedHedging::default(),
+            peers: Arc::new(Peers::new(sockets, opens)),
+            skip_list: Arc::default(),
+            hedging: Arc::default(),
+            budget: Budget::new(options.memory_budget),
+            parent: parent.cloned(),
             runtime: runtime.clone(),
             options,
             defaults: OnceLock::new(),
             writers,
             reclaiming: AsyncMutex::default(),
             renewal_ms: AtomicU64::new(RENEWAL_MAX_MS),
-        });
+        };
+        if let Some(parent) = &inner.parent {
+            inner.namenodes.share_connections(&parent.namenodes);
+            inner.peers = Arc::clone(&parent.peers);
+            inner.skip_list = Arc::clone(&parent.skip_list);
+            inner.hedging = Arc::clone(&parent.hedging);
+            inner.budget = parent.budget.clone();
+        }
+        let shared = Arc::new(inner);
         let background = Background {
             runtime,
             shared: Arc::downgrade(&shared),
@@ -164,8 +201,8 @@ impl<R: Runtime> DistributedFileSystem<R> {
 
     /// Sends an arbitrary request to the NameNode, with the usual retries. Intended for tools and
     /// tests.
-    pub async fn call(&self, request: Request) -> Result<Response, ClientError> {
-        self.shared.namenodes.call(request).await
+    pub fn call(&self, request: Request) -> impl Future<Output = Result<Response, ClientError>> {
+        self.shared.namenodes.call(request)
     }
 
     /// Makes a call that may open a file for writing.
@@ -247,16 +284,6 @@ impl<R: Runtime> DistributedFileSystem<R> {
             .ok_or_else(|| no_such_path(path))
     }
 
-    /// Checks whether this client's user has the given access to a path.
-    ///
-    /// `access` is a bitmask of 4 (read), 2 (write) and 1 (execute).
-    ///
-    /// # Errors
-    /// Fails with [`FaultClass::AccessDenied`] if the user does not have that access.
-    pub async fn check_access(&self, path: &str, access: u8) -> Result<(), ClientError> {
-        call!(self, Request::CheckAccess { path: path.into(), access }, Response::Done => ())
-    }
-
     /// Synchronizes this client with the active NameNode.
     ///
     /// Afterward, this client's reads from standbys and observers (see
@@ -272,11 +299,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
     ///
     /// # Errors
     /// Fails with [`FaultClass::NotFound`] if the path does not exist.
-    pub async fn list_page(
-        &self,
-        path: &str,
-        start_after: &str,
-    ) -> Result<(Vec<FileStatus>, u64), ClientError> {
+    pub async fn list_page(&self, path: &str, start_after: &str) -> Result<Listing, ClientError> {
         let request = Request::GetListing {
             path: path.into(),
             start_after: start_after.into(),
@@ -284,8 +307,7 @@ impl<R: Runtime> DistributedFileSystem<R> {
             locations: false,
         };
         let listing = call!(self, request, Response::Listing { listing } => listing)?;
-        let listing = listing.ok_or_else(|| no_such_path(path))?;
-        Ok((listing.entries, listing.remaining))
+        listing.ok_or_else(|| no_such_path(path))
     }
 
     /// Lists all entries in a directory, sorted by name. If `path` is a file, returns just that
@@ -294,18 +316,16 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// # Errors
     /// Fails with [`FaultClass::NotFound`] if the path does not exist.
     pub async fn list(&self, path: &str) -> Result<Vec<FileStatus>, ClientError> {
-        let (mut all, mut remaining) = self.list_page(path, "").await?;
-        while remaining > 0 {
-            let Some(last) = all.last() else { break };
-            let after = last.name.clone();
-            let (page, still_remaining) = self.list_page(path, &after).await?;
-            if page.is_empty() {
-                break;
+        let mut all: Vec<FileStatus> = Vec::new();
+        loop {
+            let after = all.last().map_or("", |last| &last.name);
+            let page = self.list_page(path, after).await?;
+            let is_last = page.remaining == 0 || page.entries.is_empty();
+            all.extend(page.entries);
+            if is_last {
+                return Ok(all);
             }
-            all.extend(page);
-            remaining = still_remaining;
         }
-        Ok(all)
     }
 
     /// Returns the file and directory counts and the total size of the tree at `path`.
@@ -540,6 +560,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Returns the HA state of the NameNode that responds, and the name of the active NameNode.
     pub async fn service_state(&self) -> Result<(HaState, String), ClientError> {
         call!(self, Request::GetServiceState, Response::ServiceState { state, active } => (state, active))
+    }
+
+    /// Returns the trash of `user`, who is normally the user that this client acts as.
+    #[must_use]
+    pub fn trash(&self, user: &str) -> Trash<R> {
+        Trash::new(self.clone(), user)
     }
 
     /// Opens a file for reading.

@@ -5,12 +5,9 @@ use hadal_env::NetError;
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallError;
 use hadal_types::{Block, TxId};
-use std::io::{self, ErrorKind};
 use thiserror::Error;
 
 /// An error returned by a client operation.
-///
-/// It converts into [`std::io::Error`], using the closest matching [`ErrorKind`].
 #[derive(Debug, Error)]
 pub enum ClientError {
     /// A NameNode or DataNode rejected the operation. Match on the fault's class to decide how to
@@ -110,22 +107,6 @@ impl ClientError {
         }
     }
 
-    /// Returns the closest matching kind for a [`std::io::Error`] that wraps this error.
-    pub(crate) fn kind(&self) -> ErrorKind {
-        match self.class() {
-            Some(FaultClass::NotFound) => ErrorKind::NotFound,
-            Some(FaultClass::AlreadyExists) => ErrorKind::AlreadyExists,
-            Some(FaultClass::AccessDenied) => ErrorKind::PermissionDenied,
-            Some(FaultClass::ParentNotDirectory) => ErrorKind::NotADirectory,
-            Some(FaultClass::IsDirectory) => ErrorKind::IsADirectory,
-            Some(FaultClass::NotEmpty) => ErrorKind::DirectoryNotEmpty,
-            Some(FaultClass::InvalidArgument) => ErrorKind::InvalidInput,
-            Some(FaultClass::QuotaExceeded) => ErrorKind::QuotaExceeded,
-            Some(FaultClass::Unsupported) => ErrorKind::Unsupported,
-            _ => ErrorKind::Other,
-        }
-    }
-
     /// Returns whether this error means that the path does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
@@ -136,12 +117,6 @@ impl ClientError {
 impl From<Fault> for ClientError {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
-    }
-}
-
-impl From<ClientError> for io::Error {
-    fn from(error: ClientError) -> Self {
-        Self::new(error.kind(), error)
     }
 }
 

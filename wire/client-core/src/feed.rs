@@ -26,18 +26,6 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Streams the changes after the txid `after`, in order and exactly once, even across
     /// failovers. The stream never ends. Only superusers may read it.
     ///
-    /// ```no_run
-    /// # async fn example(dfs: hadal_client_core::Dfs) -> Result<(), hadal_client_core::ClientError> {
-    /// use futures_util::TryStreamExt;
-    ///
-    /// let mut feed = dfs.events(dfs.current_txid().await?);
-    /// while let Some(batch) = feed.try_next().await? {
-    ///     println!("{}: {:?}", batch.txid, batch.events);
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// The stream remains usable after an error. After [`ClientError::MissingEvents`], it continues
     /// with the oldest available event. After any other error, it continues where it left off.

@@ -3,6 +3,7 @@
 
 use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
+use crate::file_handle::WrittenFile;
 use crate::options::{AppendOptions, KeepStamp};
 use crate::output::DfsOutputStream;
 use crate::snapshot::pinned_path;
@@ -96,6 +97,22 @@ impl<R: Runtime> DistributedFileSystem<R> {
     ) -> Result<bool, ClientError> {
         let file = &self.pin(path).await?;
         Ok(self.recover_lease(file).await? || self.wait_until_closed(file, limit_ms).await?)
+    }
+
+    /// Deletes a file that this client wrote. The file's stream must have been closed or dropped.
+    ///
+    /// Returns `false` without deleting anything if the path now refers to a different file, or if
+    /// another writer has taken over or modified the file.
+    pub async fn discard(&self, file: &WrittenFile) -> Result<bool, ClientError> {
+        if self.shared.writers.is_open(file.inode) {
+            return Ok(false);
+        }
+        let request = Request::Discard {
+            path: file.path.clone(),
+            inode: file.inode,
+            last: file.last,
+        };
+        call!(self, request, Response::Flag { value } => value)
     }
 
     /// Returns the pinned path of the file that is currently at `path`. The pinned path keeps

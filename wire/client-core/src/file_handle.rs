@@ -131,3 +131,15 @@ impl FileHandle {
         }
     }
 }
+
+/// Identifies a file that this client wrote, and records the file's last block. Returned by
+/// [`DfsOutputStream::written_file`](crate::DfsOutputStream::written_file).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WrittenFile {
+    /// The path at which the file was created or opened.
+    pub path: String,
+    /// The file's inode. Pass it to [`inode_path`](crate::inode_path) to get a path that stays
+    /// valid if the file is renamed.
+    pub inode: InodeId,
+    pub(crate) last: Option<Block>,
+}

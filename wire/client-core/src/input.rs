@@ -1,6 +1,7 @@
 //! Reads a file, trying each replica of a block in turn until one returns valid data.
 
 mod fetch;
+mod locations;
 mod source;
 mod striped;
 mod visible_length;
@@ -11,7 +12,6 @@ use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::local::LocalReads;
-use crate::polled::Polled;
 use crate::snapshot::{check_same_snapshot, pinned_path};
 use bytes::{Buf, Bytes};
 use fetch::Fetch;
@@ -20,10 +20,11 @@ use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, InodeId, Planted};
+use locations::{LocationCache, block_at};
 use source::{ReadFailure, Source, Verified};
 use std::collections::VecDeque;
-use std::future::poll_fn;
-use std::task::{Context, Poll, ready};
+use std::ops::Range;
+use std::sync::Arc;
 use striped::GroupReader;
 
 /// The longest forward seek, in bytes, that reuses the current stream. Up to this distance, reading
@@ -32,8 +33,7 @@ const SKIP_MAX: u64 = 1 << 20;
 
 /// A file that is open for reading, returned by [`DistributedFileSystem::open`].
 ///
-/// Positions are byte offsets from the start of the file. On tokio, the stream also implements
-/// `AsyncRead`, `AsyncBufRead` and `AsyncSeek`.
+/// Positions are byte offsets from the start of the file.
 ///
 /// The stream always reads the file that was originally opened, even if that file is renamed. If
 /// the file is deleted or replaced, reads succeed for as long as the DataNodes still have the data,
@@ -45,7 +45,8 @@ pub struct DfsInputStream<R: Runtime> {
     path: String,
     /// The locations of the blocks near the current position. Locations for other blocks are
     /// fetched on demand.
-    located: LocatedBlocks,
+    located: Arc<LocatedBlocks>,
+    cache: LocationCache,
     /// The offset at which the stream ends.
     length: u64,
     position: u64,
@@ -60,9 +61,6 @@ pub struct DfsInputStream<R: Runtime> {
     /// The number of data bytes per checksum in the most recently opened replica.
     chunk: Option<u32>,
     local: LocalReads,
-    /// The poll-based read in progress, if any. That read owns the real stream, and `self` is only
-    /// a placeholder until it finishes.
-    pub(crate) polled: Polled<Self>,
 }
 
 impl<R: Runtime> DfsInputStream<R> {
@@ -76,12 +74,27 @@ impl<R: Runtime> DfsInputStream<R> {
         );
         let located = dfs.locate(path, 0, span, host, true);
         let located = located.await?;
-        let mut stream = Self::new(dfs, path, located);
+        let mut stream = Self::new(dfs, path, Arc::new(located));
         // A striped file cannot be flushed, so nothing past its recorded length is visible.
         if stream.located.under_construction && stream.located.ec_policy.is_none() {
             stream.find_visible_length().await?;
         }
+        stream.cache.insert(&stream.located);
         Ok(stream)
+    }
+
+    /// Returns an independent stream over a range of this one, without calling the NameNode. The
+    /// streams share the block locations that any of them fetches.
+    #[must_use]
+    pub fn range(&self, range: Range<u64>) -> Self {
+        let located = self.cache.find(range.start);
+        let located = located.unwrap_or_else(|| Arc::clone(&self.located));
+        Self {
+            position: range.start,
+            length: range.end.min(self.length),
+            cache: self.cache.clone(),
+            ..Self::new(self.dfs.clone(), &self.path, located)
+        }
     }
 
     /// Creates a reader for a single block, on which the caller can use [`Self::last_chunk`]. The
@@ -104,11 +117,11 @@ impl<R: Runtime> DfsInputStream<R> {
         };
         Self {
             position: end,
-            ..Self::new(dfs, &file.path, located)
+            ..Self::new(dfs, &file.path, Arc::new(located))
         }
     }
 
-    fn new(dfs: DistributedFileSystem<R>, path: &str, located: LocatedBlocks) -> Self {
+    fn new(dfs: DistributedFileSystem<R>, path: &str, located: Arc<LocatedBlocks>) -> Self {
         Self {
             length: located.file_length,
             dfs,
@@ -122,40 +135,8 @@ impl<R: Runtime> DfsInputStream<R> {
             suspects: SuspectReplicas::default(),
             chunk: None,
             local: LocalReads::default(),
-            polled: Polled::none(),
+            cache: LocationCache::default(),
         }
-    }
-
-    /// Returns a placeholder that stands in for this stream while a poll-based read owns it. The
-    /// placeholder supports the getters and records seeks.
-    pub(crate) fn placeholder(&self) -> Self {
-        let located = LocatedBlocks {
-            pool: self.located.pool.clone(),
-            blocks: Vec::new(),
-            tail: None,
-            ..self.located
-        };
-        let mut placeholder = Self::new(self.dfs.clone(), &self.path, located);
-        placeholder.length = self.length;
-        placeholder.position = self.position;
-        placeholder.chunk = self.chunk;
-        placeholder.local.bytes = self.local.bytes;
-        placeholder
-    }
-
-    /// Polls the read in progress, and restores the real stream once it finishes.
-    pub(crate) fn poll_operation(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<(), ClientError>> {
-        let Some((stream, outcome)) = ready!(self.polled.poll_done(context)) else {
-            return Poll::Ready(Ok(()));
-        };
-        let (position, length) = (self.position, self.length);
-        *self = stream;
-        self.limit(length);
-        self.seek(position);
-        Poll::Ready(outcome)
     }
 
     /// Returns `true` if [`peek`](Self::peek) has bytes to return or the stream is at the end of
@@ -201,13 +182,6 @@ impl<R: Runtime> DfsInputStream<R> {
             self.source = None;
             self.group = None;
         }
-    }
-
-    /// Returns the number of data bytes per checksum in the most recently read replica, or `None`
-    /// before the first read.
-    #[must_use]
-    pub fn bytes_per_checksum(&self) -> Option<u32> {
-        self.chunk
     }
 
     /// Returns the inode of the file that was opened.
@@ -270,17 +244,17 @@ impl<R: Runtime> DfsInputStream<R> {
     /// Returns [`ClientError::BlockMissing`] if no replica can supply the data, or
     /// [`ClientError::FileGone`] if the file was deleted or replaced.
     pub async fn read_chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
-        poll_fn(|context| self.poll_operation(context)).await?;
-        loop {
-            if let Some(bytes) = self.ready.pop_front() {
-                self.position += bytes.len() as u64;
-                return Ok(Some(bytes));
-            }
-            if self.position >= self.length {
-                return Ok(None);
-            }
+        while !self.has_next() {
             self.fill().await?;
         }
+        Ok(self.take_buffered())
+    }
+
+    /// Consumes the bytes that [`peek`](Self::peek) returns.
+    pub(crate) fn take_buffered(&mut self) -> Option<Bytes> {
+        let bytes = self.ready.pop_front()?;
+        self.position += bytes.len() as u64;
+        Some(bytes)
     }
 
     /// Reads bytes into `buffer` and returns how many were read. Returns 0 at the end of the file.
@@ -327,7 +301,8 @@ impl<R: Runtime> DfsInputStream<R> {
         let block = self.block_at_position().await?;
         if self.source.is_none() {
             let (shared, pool) = (&self.dfs.shared, &self.located.pool);
-            let read = self.local.read(shared, pool, &block, self.position).await;
+            let wanted = self.position..self.length;
+            let read = self.local.read(shared, pool, &block, wanted).await;
             if let Some((mut bytes, chunk)) = read {
                 let remaining = self.length - self.position;
                 bytes.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
@@ -370,12 +345,12 @@ impl<R: Runtime> DfsInputStream<R> {
     }
 
     async fn block_at_position(&mut self) -> Result<LocatedBlock, ClientError> {
-        if let Some(block) = self.known_block() {
+        if let Some(block) = block_at(&self.located, self.position) {
             return Ok(block.clone());
         }
         self.locate().await?;
         let position = self.position;
-        self.known_block().cloned().ok_or_else(|| {
+        block_at(&self.located, position).cloned().ok_or_else(|| {
             ClientError::Fault(Fault::new(
                 FaultClass::NotFound,
                 format!(
@@ -384,14 +359,6 @@ impl<R: Runtime> DfsInputStream<R> {
                 ),
             ))
         })
-    }
-
-    /// Returns the block at the current position, if its locations are known.
-    fn known_block(&self) -> Option<&LocatedBlock> {
-        let position = self.position;
-        let mut blocks = self.located.blocks.iter();
-        blocks
-            .find(|block| block.offset <= position && position < block.offset + block.block.length)
     }
 
     /// Fetches block locations starting at the current position. Uses the pinned path, because the
@@ -424,7 +391,8 @@ impl<R: Runtime> DfsInputStream<R> {
         {
             last.block.length = last.block.length.max(known.block.length);
         }
-        self.located = located;
+        self.located = Arc::new(located);
+        self.cache.insert(&self.located);
         self.group = None;
         Ok(())
     }

@@ -3,8 +3,11 @@
 
 use crate::error::ClientError;
 use crate::options::{ClientOptions, NamenodeAddress};
+use crate::principal;
 use bytes::{Bytes, BytesMut};
 use hadal_auth::kerberos::{self, Initiator};
+use hadal_config::Config;
+use hadal_config::security::Security;
 use hadal_env::Address;
 use hadal_proto::ticket_login::{
     CertificateRequest, HELLO, MAGIC, REPLY_LEN_MAX, Reply, VERSION, frame, take_frame,
@@ -31,35 +34,13 @@ const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// Logs in with the ticket from `kinit`, and returns an identity for [`connect`](crate::connect).
-/// No certificate files are needed. This function blocks, so call it at startup.
-///
-/// `principal` is the cluster's `security.namenode_principal`, such as `nn/_HOST`. `_HOST` stands
-/// for the host name in each NameNode's address.
-///
-/// A thread renews the identity from the ticket cache for as long as the identity is in use.
-///
-/// # Errors
-/// Returns [`ClientError::Setup`] if the login fails, or [`ClientError::Unreachable`] if no
-/// NameNode responds within the retry window.
-pub fn kerberos_login(options: &ClientOptions, principal: &str) -> Result<Identity, ClientError> {
-    let pattern = principal.to_owned();
-    kerberos_login_with(options, move |namenode| {
-        principal_at(&pattern, &namenode.address).map_err(|error| error.to_string())
-    })
-}
-
-/// Like [`kerberos_login`], but calls `principal_of` to get a NameNode's full principal.
-///
-/// # Errors
-/// Returns the same errors as [`kerberos_login`].
-pub fn kerberos_login_with(
-    options: &ClientOptions,
-    principal_of: impl Fn(&NamenodeAddress) -> Result<String, String> + Send + 'static,
-) -> Result<Identity, ClientError> {
+/// Logs in with the ticket from `kinit`. This blocks for up to the retry window. A thread renews
+/// the identity from the ticket cache for as long as the identity is in use.
+pub(crate) fn log_in(config: &Config) -> Result<Identity, ClientError> {
+    let options = ClientOptions::from_config(config)?;
     let login = Login {
-        namenodes: options.namenodes.clone(),
-        principal_of,
+        namenodes: options.namenodes,
+        settings: config.security.clone(),
         key: LoginKey::generate().map_err(failed)?,
     };
     let (started, window) = (
@@ -86,32 +67,14 @@ fn failed(cause: impl std::fmt::Display) -> ClientError {
     ClientError::Setup(format!("cannot log in with Kerberos: {cause}"))
 }
 
-fn principal_at(pattern: &str, address: &Address) -> Result<String, Cause> {
-    let host = match address.name() {
-        Some(name) => name,
-        None if address.is_loopback() || !pattern.contains("_HOST") => "localhost",
-        None => {
-            return Err(format!(
-                "cannot replace _HOST in {pattern}; give the NameNode's address as a host name"
-            )
-            .into());
-        }
-    };
-    let mut principal = hadal_auth::Principal::for_host(pattern, host)?;
-    if principal.realm().is_none() {
-        principal = principal.or_realm(&kerberos::default_realm()?);
-    }
-    Ok(principal.to_string())
-}
-
-struct Login<F> {
+struct Login {
     namenodes: Vec<NamenodeAddress>,
-    principal_of: F,
+    settings: Security,
     /// Kept across renewals, because an open connection can only be renewed for the same key.
     key: LoginKey,
 }
 
-impl<F: Fn(&NamenodeAddress) -> Result<String, String>> Login<F> {
+impl Login {
     fn attempt(&self, accepts_admin: bool) -> Result<Identity, ClientError> {
         kerberos::ticket().map_err(|error| failed(format!("{error}; run `kinit`")))?;
         with_any(&self.namenodes, |namenode, channel| {
@@ -125,7 +88,11 @@ impl<F: Fn(&NamenodeAddress) -> Result<String, String>> Login<F> {
         mut channel: Channel,
         accepts_admin: bool,
     ) -> Result<Identity, Cause> {
-        let (initiator, token) = Initiator::start(&(self.principal_of)(namenode)?)?;
+        let pattern = &self.settings.namenode_principal;
+        // Report this as text, because an `io::Error` would be retried as a network failure.
+        let service = principal::resolve(&self.settings, pattern, &namenode.address)
+            .map_err(|error| format!("security.namenode_principal: {error}"))?;
+        let (initiator, token) = Initiator::start(&service.to_string())?;
         let mut context = initiator.finish(&channel.call(&frame(&Bytes::from(token)))?)?;
         let request = CertificateRequest {
             magic: MAGIC,
@@ -305,14 +272,6 @@ mod tests {
             message.contains("wrong network") && message.contains("security.kerberos"),
             "{message}"
         );
-    }
-
-    #[test]
-    fn host_placeholder_needs_a_name() {
-        let at = |address: &str| principal_at("nn/_HOST@R", &address.parse().unwrap());
-        assert_eq!(at("a.example:1").unwrap(), "nn/a.example@R");
-        assert_eq!(at("127.0.0.1:1").unwrap(), "nn/localhost@R");
-        assert!(at("10.0.0.1:1").is_err());
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! If no reader on this host has opened a file recently, the file is read with direct I/O, at the
 //! full speed of the device. All other files are read through the page cache (see [`ReplicaFile`]).
 
+use crate::budget::Reservation;
 use crate::dfs::ClientInner;
 use crate::error::AttemptError;
 use crate::replica_file::{ReplicaFile, check};
@@ -19,11 +20,14 @@ use hadal_proto::transfer::{Request, Response};
 use hadal_types::{BlockId, BlockPoolId, DatanodeUuid, Role, Tick};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 
 /// The minimum size of a short-circuit read. Smaller reads are not worth the two extra round trips,
 /// and small replicas do not have their own file anyway.
 const MIN_READ_BYTES: u64 = 1 << 20;
+/// The most that [`ReplicaFile`] reads ahead, in bytes.
+const READ_AHEAD: usize = 8 << 20;
 /// The timeout for a short-circuit read when other replicas exist, as a multiple of the hedged read
 /// threshold.
 const HEDGE_THRESHOLDS: u64 = 10;
@@ -59,6 +63,7 @@ impl SkipList {
 struct OpenReplica {
     datanode: DatanodeUuid,
     replica: ReplicaFile,
+    _read_ahead: Reservation,
 }
 
 /// The short-circuit read state of one input stream.
@@ -88,27 +93,27 @@ impl LocalReads {
         nodes.position(|node| node.datanode == suspect)
     }
 
-    /// Reads the next part of the replica, starting at file offset `position`. Returns the bytes
+    /// Reads the next part of the replica, from the file offsets `wanted`. Returns the bytes
     /// and the chunk size, or `None` if the bytes must be read over the network.
     pub(crate) async fn read<R: Runtime>(
         &mut self,
         shared: &ClientInner<R>,
         pool: &BlockPoolId,
         block: &LocatedBlock,
-        position: u64,
+        wanted: Range<u64>,
     ) -> Option<(Bytes, u32)> {
         let id = block.block.id;
         if !shared.options.local_reads || block.under_construction || self.failed == Some(id) {
             return None;
         }
-        let at = position - block.offset;
+        let at = wanted.start - block.offset;
         if self
             .open
             .as_ref()
             .is_none_or(|open| !open.replica.matches_block(block.block))
         {
             self.open = None;
-            if block.block.length - at < MIN_READ_BYTES {
+            if block.block.length.min(wanted.end - block.offset) - at < MIN_READ_BYTES {
                 return None;
             }
             self.open = open(shared, pool, block).await;
@@ -183,6 +188,8 @@ async fn open_on<R: Runtime>(
     node: &ReplicaTarget,
     address: SocketAddr,
 ) -> Result<OpenReplica, String> {
+    let read_ahead = shared.budget.try_reserve(READ_AHEAD);
+    let read_ahead = read_ahead.ok_or("the memory budget has run out")?;
     let expect = Expect::node(Role::Datanode, node.name.clone());
     let request = Request::OpenLocal {
         pool: pool.clone(),
@@ -213,6 +220,7 @@ async fn open_on<R: Runtime>(
     {
         Ok(file) => Ok(OpenReplica {
             datanode: node.datanode,
+            _read_ahead: read_ahead,
             replica: ReplicaFile::new(file, layout, block.block.length),
         }),
         Err(error) => {

@@ -19,7 +19,7 @@ use hadal_types::{CallId, ClientId, HaState, Role, Tick, TxId};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The close code for a connection that the client no longer needs.
 pub(crate) const CLOSED: u64 = 0;
@@ -63,8 +63,8 @@ pub(crate) struct Namenodes<R: Runtime> {
     /// The highest txid seen in any response.
     seen: AtomicU64,
     /// The NameNode that was most recently active. New calls try it first.
-    current: AtomicUsize,
-    pool: ConnectionPool<R>,
+    current: Arc<AtomicUsize>,
+    pool: Arc<ConnectionPool<R>>,
     /// The local address of the newest connection to a NameNode that has a host name.
     source_ip: Mutex<Option<IpAddr>>,
     /// One call stream per NameNode.
@@ -86,7 +86,7 @@ impl<R: Runtime> Namenodes<R> {
         let count = options.namenodes.len();
         let observers = Observers::new(options.read_from, options.auto_msync_ms, count);
         Self {
-            pool: ConnectionPool::new(runtime.clone(), count),
+            pool: Arc::new(ConnectionPool::new(runtime.clone(), count)),
             source_ip: Mutex::default(),
             streams: (0..count).map(|_| CachedStream::default()).collect(),
             runtime,
@@ -94,11 +94,23 @@ impl<R: Runtime> Namenodes<R> {
             client,
             next_call: AtomicU64::new(1),
             seen: AtomicU64::new(0),
-            current: AtomicUsize::new(0),
+            current: Arc::default(),
             last_probe: AsyncMutex::new(None),
             observers: Mutex::new(observers),
             opens,
         }
+    }
+
+    /// Uses the connections of `other`, but not its call streams. A NameNode serves a stream in
+    /// order, so a user who has to wait for their turn would delay everyone else on it.
+    pub(crate) fn share_connections(&mut self, other: &Self) {
+        self.pool = Arc::clone(&other.pool);
+        self.current = Arc::clone(&other.current);
+    }
+
+    /// Returns the number of calls made so far, not counting retries.
+    pub(crate) fn calls(&self) -> u64 {
+        self.next_call.load(Ordering::Relaxed) - 1
     }
 
     pub(crate) fn client_id(&self) -> ClientId {

@@ -1,10 +1,16 @@
 //! Options for the client and for individual file operations.
 
-use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions};
+use crate::error::ClientError;
+use hadal_config::config::{self, ReplaceDatanode};
+use hadal_config::search::search_paths;
+use hadal_config::{Config, Period};
+use hadal_datastream::{FailoverOptions, ReadFrom, ReplaceOptions, ReplacePolicy};
 use hadal_env::Address;
 use hadal_proto::client::{ProxiedUser, REPLICATION_POLICY};
-use hadal_proto::erasure::EcPolicy;
+use hadal_quic::host;
 use std::net::IpAddr;
+
+const PACKET_MAX: u32 = 1 << 20;
 
 /// The name and address of a NameNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -16,38 +22,36 @@ pub struct NamenodeAddress {
     pub address: Address,
 }
 
-/// Client configuration. Use [`ClientOptions::new`] to start from the defaults.
+/// Client configuration. The defaults are those of the `[client]` settings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientOptions {
     /// All NameNodes of the nameservice. Must not be empty.
     pub namenodes: Vec<NamenodeAddress>,
     /// How calls to the NameNodes are retried and failed over.
     pub failover: FailoverOptions,
-    /// Which NameNodes serve namespace reads. Defaults to the active NameNode.
+    /// Which NameNodes serve namespace reads.
     pub read_from: ReadFrom,
-    /// How often to run [`msync`](crate::DistributedFileSystem::msync) automatically when reading
+    /// How often to run [`msync`](crate::Dfs::msync) automatically when reading
     /// from observers or standbys, in milliseconds.
     ///
     /// Before each read, the client runs an msync if the last msync is older than this. `Some(0)`
     /// runs an msync before every read. `None`, the default, runs one only before the first read.
     /// Corresponds to `dfs.client.failover.observer.auto-msync-period` in HDFS.
     pub auto_msync_ms: Option<u64>,
-    /// The number of data bytes per packet when writing a block. Defaults to 1 MiB, which is also
-    /// the maximum.
+    /// The number of data bytes per packet when writing a block, at most 1 MiB.
     pub packet_bytes: u32,
     /// The maximum number of unacknowledged bytes in flight when writing a block. Must be at least
-    /// one packet. Defaults to 8 MiB. In a striped file, each internal block has its own window.
+    /// one packet. In a striped file, each internal block has its own window.
     pub write_window_bytes: usize,
     /// How long a block stream may go without an acknowledgment before it is considered failed, in
-    /// milliseconds. Defaults to 30 seconds.
+    /// milliseconds.
     pub stream_timeout_ms: u64,
     /// How long a reader waits for a replica before it also requests the data from another one, in
-    /// milliseconds. `None` disables hedged reads. Defaults to 200 ms.
+    /// milliseconds. `None` disables hedged reads.
     ///
     /// Corresponds to `dfs.client.hedged.read.threshold.millis` in HDFS.
     pub hedged_read_threshold_ms: Option<u64>,
     /// How long a writer waits for a DataNode that has announced a restart, in milliseconds.
-    /// Defaults to 30 seconds.
     ///
     /// The writer waits only if the DataNode is the only one in the pipeline or runs on this
     /// client's host. Corresponds to `dfs.client.datanode-restart.timeout` in HDFS.
@@ -57,29 +61,31 @@ pub struct ClientOptions {
     /// reaches them.
     pub host: Option<IpAddr>,
     /// How long `close` waits for the last block's replicas to be reported to the NameNode, in
-    /// milliseconds. Defaults to 60 seconds.
+    /// milliseconds.
     pub close_timeout_ms: u64,
     /// When and how failed DataNodes in a write pipeline are replaced.
     pub replacement: ReplaceOptions,
     /// Whether every DataNode must sync a finished block to disk before acknowledging the end of
-    /// the block. Defaults to `true`.
+    /// the block.
     pub sync_on_close: bool,
-    /// How long a connection may be silent before it is considered lost, in milliseconds. Defaults
-    /// to 10 seconds.
+    /// How long a connection may be silent before it is considered lost, in milliseconds.
     pub connection_timeout_ms: u32,
     /// A fixed UDP payload size in bytes, used as both the initial and the maximum datagram size.
     /// With `None`, the default, the size adapts to the network path (see
     /// `hadal_quic::TransportOptions`).
     pub mtu: Option<u16>,
     /// Whether to use short-circuit reads, which read blocks directly from the files of local
-    /// DataNodes that allow it. Defaults to `true`.
+    /// DataNodes that allow it.
     pub local_reads: bool,
-    /// The size in bytes of the file range that each block location request covers. Defaults to 10
-    /// GiB.
+    /// The size in bytes of the file range that each block location request covers.
     pub locations_span: u64,
     /// The user on whose behalf the client acts. Needed when the client runs inside a node, because
     /// a node's certificate does not name a user.
     pub proxied: Option<ProxiedUser>,
+    /// The bytes that all streams share for read-ahead and write windows.
+    pub memory_budget: usize,
+    /// The maximum number of UDP sockets, or 0 to derive it from the runtime's threads.
+    pub sockets: u16,
 }
 
 impl ClientOptions {
@@ -96,24 +102,82 @@ impl ClientOptions {
                     address: address.into(),
                 })
                 .collect(),
-            failover: FailoverOptions::default(),
-            read_from: ReadFrom::Active,
-            auto_msync_ms: None,
-            packet_bytes: 1 << 20,
-            write_window_bytes: 8 << 20,
-            stream_timeout_ms: 30_000,
-            hedged_read_threshold_ms: Some(200),
-            datanode_restart_timeout_ms: 30_000,
+            ..Self::from_settings(&Config::default()).expect("the default settings are valid")
+        }
+    }
+
+    /// Returns the options for the nameservice that `config` describes.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Setup`] if a value is invalid or no NameNode is configured.
+    pub fn from_config(config: &Config) -> Result<Self, ClientError> {
+        let Some(first) = config.cluster.namenodes.first() else {
+            let paths = search_paths();
+            let paths: Vec<_> = paths.iter().map(|it| it.to_string_lossy()).collect();
+            return Err(ClientError::Setup(format!(
+                "no NameNode is configured (cluster.namenodes is empty): pass --config FILE, set HADAL_CONFIG, or put the configuration in {}",
+                paths.join(" or ")
+            )));
+        };
+        Ok(Self {
+            // DataNodes on this host register this same source address.
+            host: first.address.socket_addr().and_then(host::source_ip),
+            ..Self::from_settings(config)?
+        })
+    }
+
+    fn from_settings(config: &Config) -> Result<Self, ClientError> {
+        let (client, cluster) = (&config.client, &config.cluster);
+        let Ok(packet_bytes @ 1..=PACKET_MAX) = u32::try_from(client.packet_size.0) else {
+            let message = "client.packet_size must be between 1 byte and 1 MiB";
+            return Err(ClientError::Setup(message.into()));
+        };
+        let namenodes = cluster.namenodes.iter().map(|member| NamenodeAddress {
+            name: member.id.clone(),
+            address: member.address.clone(),
+        });
+        Ok(Self {
+            namenodes: namenodes.collect(),
+            failover: FailoverOptions {
+                window_ms: client.retry_window.0,
+                ..FailoverOptions::default()
+            },
+            read_from: match client.read_from {
+                config::ReadFrom::Active => ReadFrom::Active,
+                config::ReadFrom::Observer => ReadFrom::Observer,
+                config::ReadFrom::Standby => ReadFrom::Standby,
+            },
+            auto_msync_ms: match client.auto_msync_period {
+                Period::Never => None,
+                Period::Every(period) => Some(period.0),
+            },
+            packet_bytes,
+            write_window_bytes: usize::try_from(client.write_window.0).unwrap_or(usize::MAX),
+            stream_timeout_ms: client.stream_timeout.0,
+            hedged_read_threshold_ms: Some(client.hedged_read_threshold.0).filter(|ms| *ms > 0),
+            datanode_restart_timeout_ms: client.datanode_restart_timeout.0,
             host: None,
-            close_timeout_ms: 60_000,
-            replacement: ReplaceOptions::default(),
-            sync_on_close: true,
-            connection_timeout_ms: 10_000,
-            mtu: None,
-            local_reads: true,
+            close_timeout_ms: client.close_timeout.0,
+            replacement: ReplaceOptions {
+                policy: match client.replace_datanode_policy {
+                    ReplaceDatanode::Never => ReplacePolicy::Never,
+                    ReplaceDatanode::Default => ReplacePolicy::Default,
+                    ReplaceDatanode::Always => ReplacePolicy::Always,
+                },
+                best_effort: client.replace_datanode_best_effort,
+                ..ReplaceOptions::default()
+            },
+            sync_on_close: client.sync_on_close,
+            connection_timeout_ms: u32::try_from(cluster.connection_timeout.0)
+                .unwrap_or(u32::MAX)
+                .max(300),
+            mtu: (cluster.mtu > 0).then_some(cluster.mtu),
+            local_reads: client.local_reads,
             locations_span: 10 << 30,
             proxied: None,
-        }
+            memory_budget: usize::try_from(client.memory_budget.0).unwrap_or(usize::MAX),
+            sockets: client.sockets,
+        })
     }
 }
 
@@ -164,19 +228,19 @@ impl Default for CreateOptions {
 }
 
 /// The layout of a new file, which overrides its directory's erasure coding policy.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EcChoice {
     /// Replicated blocks, which support `hflush`, `hsync`, append and truncate.
     Replicated,
-    /// Striped groups. The policy must be enabled.
-    Policy(EcPolicy),
+    /// Striped groups. The named policy must be enabled.
+    Policy(String),
 }
 
 impl EcChoice {
-    pub(crate) fn policy_name(self) -> String {
+    pub(crate) fn policy_name(&self) -> String {
         match self {
             Self::Replicated => REPLICATION_POLICY.into(),
-            Self::Policy(policy) => policy.to_string(),
+            Self::Policy(policy) => policy.clone(),
         }
     }
 }
@@ -208,4 +272,20 @@ pub struct SyncOptions {
     pub update_length: bool,
     /// Whether to end the current block, so that subsequent writes go to a new block.
     pub end_block: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_namenodes_error_lists_search_paths() {
+        let error = ClientOptions::from_config(&Config::default())
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("hadal-dev/client.toml") && error.contains("HADAL_CONFIG"),
+            "{error}"
+        );
+    }
 }

@@ -5,20 +5,16 @@ mod striped;
 
 use crate::dfs::{DistributedFileSystem, unexpected};
 use crate::error::ClientError;
-use crate::file_handle::FileHandle;
+use crate::file_handle::{FileHandle, WrittenFile};
 use crate::options::SyncOptions;
 use crate::pipeline::{Flush, GroupWriter, Pipeline};
-use crate::polled::Polled;
 use crate::writers::OpenWriter;
-use crate::written_file::WrittenFile;
 use bytes::Bytes;
 use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
 use hadal_env::Runtime;
 use hadal_proto::client::{LocatedBlock, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Block;
-use std::future::poll_fn;
-use std::task::{Context, Poll, ready};
 
 /// The initial delay between attempts to close a file. HDFS uses 400 ms, but Hadal's DataNodes
 /// report replicas immediately.
@@ -62,8 +58,6 @@ enum Lease {
 /// A [striped](Self::ec_policy) file is sent in full stripes, and cannot be flushed.
 ///
 /// If the stream is dropped without being closed, the file stays open until its lease expires.
-///
-/// On tokio, the stream also implements `AsyncWrite`.
 pub struct DfsOutputStream<R: Runtime> {
     dfs: DistributedFileSystem<R>,
     file: FileHandle,
@@ -78,11 +72,6 @@ pub struct DfsOutputStream<R: Runtime> {
     /// Whether hsync has been called. If so, later blocks are also synced when they end.
     syncing: bool,
     lease: Lease,
-    /// The position at the last flush.
-    pub(crate) flushed: Option<u64>,
-    /// The `AsyncWrite` operation in progress, if any. That operation owns the real stream, and
-    /// `self` is only a placeholder until it finishes.
-    pub(crate) polled: Polled<Self>,
 }
 
 impl<R: Runtime> DfsOutputStream<R> {
@@ -109,7 +98,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Fails with [`FaultClass::QuotaExceeded`] if a quota has no room for the next block. The file
     /// then ends after the last finished block.
     pub async fn write_bytes(&mut self, data: Bytes) -> Result<(), ClientError> {
-        self.ready().await?;
+        self.check_open()?;
         let outcome = self.write_inner(data).await;
         self.invalidate_on_error(outcome)
     }
@@ -204,8 +193,8 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Fails with [`FaultClass::Unsupported`] if the file is striped, which leaves the stream
     /// usable. Otherwise, returns the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn hflush(&mut self) -> Result<(), ClientError> {
-        self.ready_to_flush().await?;
-        let outcome = self.flush_inner(Flush::ToPageCaches).await;
+        self.ready_to_flush()?;
+        let outcome = self.send_all(Flush::ToPageCaches).await;
         self.invalidate_on_error(outcome)
     }
 
@@ -219,8 +208,8 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// # Errors
     /// Returns the same errors as [`DfsOutputStream::hflush`].
     pub async fn hsync(&mut self) -> Result<(), ClientError> {
-        self.ready_to_flush().await?;
-        let outcome = self.flush_inner(Flush::ToDisks).await;
+        self.ready_to_flush()?;
+        let outcome = self.send_all(Flush::ToDisks).await;
         self.invalidate_on_error(outcome)
     }
 
@@ -230,9 +219,9 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// # Errors
     /// Returns the same errors as [`DfsOutputStream::hflush`].
     pub async fn hsync_with(&mut self, options: SyncOptions) -> Result<(), ClientError> {
-        self.ready_to_flush().await?;
+        self.ready_to_flush()?;
         let outcome = async {
-            self.flush_inner(Flush::ToDisks).await?;
+            self.send_all(Flush::ToDisks).await?;
             if options.update_length {
                 self.record_length().await?;
             }
@@ -243,12 +232,6 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
         .await;
         self.invalidate_on_error(outcome)
-    }
-
-    async fn flush_inner(&mut self, flush: Flush) -> Result<(), ClientError> {
-        self.send_all(flush).await?;
-        self.flushed = Some(self.position());
-        Ok(())
     }
 
     async fn send_all(&mut self, flush: Flush) -> Result<(), ClientError> {
@@ -324,7 +307,7 @@ impl<R: Runtime> DfsOutputStream<R> {
     /// Returns [`ClientError::NotClosed`] if the replicas are not reported in time, and otherwise
     /// the same errors as [`DfsOutputStream::write_bytes`].
     pub async fn close(&mut self) -> Result<(), ClientError> {
-        self.ready().await?;
+        self.check_open()?;
         let outcome = async {
             self.end_block().await?;
             self.abandon_first_block().await?;
@@ -437,13 +420,6 @@ impl<R: Runtime> DfsOutputStream<R> {
         matches!(self.lease, Lease::Released)
     }
 
-    /// Finishes any poll-based operation that the caller abandoned, then checks that the stream is
-    /// open.
-    async fn ready(&mut self) -> Result<(), ClientError> {
-        poll_fn(|context| self.poll_operation(context)).await?;
-        self.check_open()
-    }
-
     fn check_open(&mut self) -> Result<(), ClientError> {
         let path = self.file.path.clone();
         match &self.lease {
@@ -474,40 +450,6 @@ impl<R: Runtime> DfsOutputStream<R> {
         }
         let last = self.last_block();
         self.cursor = BlockCursor::Between { last };
-    }
-
-    /// Returns the placeholder that the caller holds while a poll-based operation owns the stream.
-    /// `pending_bytes` is the number of bytes that the operation writes. The placeholder only supports
-    /// the getters.
-    pub(crate) fn placeholder(&self, pending_bytes: u64) -> Self {
-        Self {
-            dfs: self.dfs.clone(),
-            file: self.file.clone(),
-            packetizer: Packetizer::new(self.file.bytes_per_checksum, self.packet_bytes),
-            striper: None,
-            packet_bytes: self.packet_bytes,
-            cursor: BlockCursor::Between {
-                last: self.last_block(),
-            },
-            finished: self.position() + pending_bytes,
-            avoided: AvoidedNodes::default(),
-            syncing: self.syncing,
-            lease: Lease::Lost,
-            flushed: None,
-            polled: Polled::none(),
-        }
-    }
-
-    /// Polls the operation in progress, and restores the real stream once it finishes.
-    pub(crate) fn poll_operation(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<(), ClientError>> {
-        let Some((stream, outcome)) = ready!(self.polled.poll_done(context)) else {
-            return Poll::Ready(Ok(()));
-        };
-        *self = stream;
-        Poll::Ready(outcome)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Connections to DataNodes and, for admin calls, to any other node. All streams share one
-//! connection per address.
+//! connection per address and socket.
 
 use crate::background::Open;
 use crate::error::AttemptError;
@@ -22,23 +22,37 @@ pub(crate) struct CallStreams {
     admin: CachedStream<AdminProtocol>,
 }
 
+/// The connections on one socket. A block stream holds a reference for as long as it runs.
+pub(crate) type Lane<R> = Arc<ConnectionPool<R, Arc<CallStreams>>>;
+
 /// The client's peer connections, keyed by address.
 pub(crate) struct Peers<R: Runtime> {
-    pub(crate) pool: ConnectionPool<R, Arc<CallStreams>>,
+    /// Never empty. Calls use the first lane.
+    lanes: Vec<Lane<R>>,
     opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>,
 }
 
 impl<R: Runtime> Peers<R> {
-    pub(crate) fn new(runtime: R, opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>) -> Self {
+    pub(crate) fn new(sockets: &[R], opens: mpsc::Sender<Open<<R::Net as Net>::Conn>>) -> Self {
+        let lane = |socket: &R| Arc::new(ConnectionPool::new(socket.clone(), PEERS_MAX));
         Self {
-            pool: ConnectionPool::new(runtime, PEERS_MAX),
+            lanes: sockets.iter().map(lane).collect(),
             opens,
         }
     }
 
     /// Closes all open connections.
     pub(crate) fn disconnect(&self) {
-        self.pool.close_all(CLOSED, "the client is closed");
+        for lane in &self.lanes {
+            lane.close_all(CLOSED, "the client is closed");
+        }
+    }
+
+    /// Returns the lane with the fewest block streams. Ties go to the first one, so a client that
+    /// transfers one block at a time opens no extra sockets or connections.
+    pub(crate) fn lane(&self) -> Lane<R> {
+        let idlest = self.lanes.iter().min_by_key(|it| Arc::strong_count(it));
+        Arc::clone(idlest.expect("a client has at least one socket"))
     }
 
     /// Returns a live connection to the node at `address`.
@@ -47,7 +61,7 @@ impl<R: Runtime> Peers<R> {
         address: impl Into<Address>,
         expect: &Expect,
     ) -> Result<<R::Net as Net>::Conn, AttemptError> {
-        Ok(self.pool.connect(address, expect).await?)
+        Ok(self.lanes[0].connect(address, expect).await?)
     }
 
     /// Returns a transfer protocol call stream to the DataNode at `address`.
@@ -59,7 +73,7 @@ impl<R: Runtime> Peers<R> {
         let address = &address.into();
         let conn = self.connect(address, expect).await?;
         let opening = open(&self.opens, |reply| Open::Transfer(conn, reply));
-        let streams = self.pool.attachment(address);
+        let streams = self.lanes[0].attachment(address);
         streams.transfer.get_or_open(opening).await
     }
 
@@ -72,7 +86,7 @@ impl<R: Runtime> Peers<R> {
         let address = &address.into();
         let conn = self.connect(address, expect).await?;
         let opening = open(&self.opens, |reply| Open::Admin(conn, reply));
-        let streams = self.pool.attachment(address);
+        let streams = self.lanes[0].attachment(address);
         streams.admin.get_or_open(opening).await
     }
 }

@@ -8,10 +8,12 @@ mod replace;
 
 pub(crate) use group::GroupWriter;
 
+use crate::budget::Reservation;
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::file_handle::FileHandle;
 use crate::options::KeepStamp;
+use crate::peers::Lane;
 use append_stream::{AppendStream, Failure, OutFrame};
 use hadal_datastream::{AvoidedNodes, BlockStream, Packet};
 use hadal_env::{Expect, Runtime, until};
@@ -58,6 +60,9 @@ pub(crate) struct Pipeline<R: Runtime> {
     /// other nodes are available.
     avoid: Vec<DatanodeUuid>,
     state: BlockStream,
+    lane: Lane<R>,
+    /// The memory for unacknowledged packets. Without it, each packet is awaited.
+    window: Option<Reservation>,
     /// `None` before the first call, and during recovery until a new pipeline is set up.
     stream: Option<AppendStream<R>>,
     /// Set while a call is running. If it is still set when the next call starts, the previous call
@@ -147,6 +152,8 @@ impl<R: Runtime> Pipeline<R> {
     ) -> Self {
         let options = dfs.shared.options.replacement.clone();
         Self {
+            lane: dfs.shared.peers.lane(),
+            window: None,
             dfs,
             file,
             previous: None,
@@ -256,7 +263,7 @@ impl<R: Runtime> Pipeline<R> {
         if goal != Goal::WindowOpen
             && let Some(address) = first.and_then(|node| node.address_for(self.state.block().id))
         {
-            self.dfs.shared.peers.pool.record_response(address);
+            self.lane.record_response(address);
         }
         Ok(())
     }
@@ -276,7 +283,11 @@ impl<R: Runtime> Pipeline<R> {
         }
         match goal {
             Goal::WindowOpen => {
-                let window = self.dfs.shared.options.write_window_bytes;
+                let bytes = self.dfs.shared.options.write_window_bytes;
+                if self.window.is_none() {
+                    self.window = self.dfs.shared.budget.try_reserve(bytes);
+                }
+                let window = if self.window.is_some() { bytes } else { 0 };
                 stream
                     .wait_for_acks(state, |_, block| block.in_flight() <= window)
                     .await
@@ -291,6 +302,7 @@ impl<R: Runtime> Pipeline<R> {
                     .wait_for_acks(state, |stream, _| stream.has_acked(flush))
                     .await?;
                 state.handle_flushed();
+                self.window = None;
                 Ok(())
             }
             Goal::Finished { durable } => {
@@ -357,14 +369,14 @@ impl<R: Runtime> Pipeline<R> {
         wait: bool,
     ) -> Result<AppendStream<R>, Failure> {
         let shared = &self.dfs.shared;
-        let opened = shared.peers.pool.open_pipeline(address, expect, header);
+        let opened = self.lane.open_pipeline(address, expect, header);
         let opened = opened.await.map_err(|error| Failure::net(&error))?;
         let has_acked = opened.first_ack.is_some();
         let (runtime, stall_timeout_ms) = (shared.runtime.clone(), self.stall_timeout_ms());
         let mut stream = AppendStream::new(runtime, stall_timeout_ms, opened, &mut self.state)?;
         if wait && !has_acked {
             stream.wait_for_setup(&mut self.state).await?;
-            shared.peers.pool.record_response(address);
+            self.lane.record_response(address);
         }
         Ok(stream)
     }

@@ -5,9 +5,7 @@ use crate::error::ClientError;
 use hadal_env::Runtime;
 use hadal_proto::client::{LocatedBlocks, Request, Response};
 use hadal_proto::inode_path;
-use hadal_proto::snapshot::{
-    DiffEntry, SNAPSHOT_DIR, SnapshotStatus, SnapshottableDirectory, diff_report,
-};
+use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_types::InodeId;
 
 /// Returns whether `path` is a `.snapshot` directory or lies under one.
@@ -53,11 +51,6 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, Request::AllowSnapshot { path: path.into() }, Response::Done => ())
     }
 
-    /// Disallows snapshots of a directory, which must not have any. Requires superuser privileges.
-    pub async fn disallow_snapshot(&self, path: &str) -> Result<(), ClientError> {
-        call!(self, Request::DisallowSnapshot { path: path.into() }, Response::Done => ())
-    }
-
     /// Takes a snapshot of a directory and returns its path, such as `/data/.snapshot/monday`.
     ///
     /// If `name` is `None`, the snapshot is named after the current time.
@@ -73,21 +66,6 @@ impl<R: Runtime> DistributedFileSystem<R> {
         call!(self, request, Response::SnapshotCreated { path } => path)
     }
 
-    /// Renames one of a directory's snapshots.
-    pub async fn rename_snapshot(
-        &self,
-        path: &str,
-        from: &str,
-        to: &str,
-    ) -> Result<(), ClientError> {
-        let request = Request::RenameSnapshot {
-            path: path.into(),
-            from: from.into(),
-            to: to.into(),
-        };
-        call!(self, request, Response::Done => ())
-    }
-
     /// Deletes a snapshot. The data that only this snapshot retained is freed in the background.
     pub async fn delete_snapshot(&self, path: &str, name: &str) -> Result<(), ClientError> {
         let request = Request::DeleteSnapshot {
@@ -95,48 +73,5 @@ impl<R: Runtime> DistributedFileSystem<R> {
             name: name.into(),
         };
         call!(self, request, Response::Done => ())
-    }
-
-    /// Lists this user's directories that allow snapshots. A superuser sees all of them.
-    pub async fn list_snapshottable_directories(
-        &self,
-    ) -> Result<Vec<SnapshottableDirectory>, ClientError> {
-        let request = Request::ListSnapshottableDirectories;
-        call!(self, request, Response::SnapshottableDirectories { directories } => directories)
-    }
-
-    /// Lists a directory's snapshots, sorted by name.
-    pub async fn list_snapshots(&self, path: &str) -> Result<Vec<SnapshotStatus>, ClientError> {
-        let request = Request::ListSnapshots { path: path.into() };
-        call!(self, request, Response::Snapshots { snapshots } => snapshots)
-    }
-
-    /// Returns the changes that turn snapshot `from` into snapshot `to`, in the order that HDFS
-    /// reports them. `path` is a snapshottable directory or a directory under one.
-    ///
-    /// `None` stands for the current state. The report is fetched in pages, so it may include only
-    /// some of the changes that clients make during the call.
-    pub async fn snapshot_diff(
-        &self,
-        path: &str,
-        from: Option<&str>,
-        to: Option<&str>,
-    ) -> Result<Vec<DiffEntry>, ClientError> {
-        let mut entries = Vec::new();
-        let mut start_after = String::new();
-        loop {
-            let request = Request::GetSnapshotDiff {
-                path: path.into(),
-                from: from.unwrap_or_default().into(),
-                to: to.unwrap_or_default().into(),
-                start_after,
-            };
-            let page = call!(self, request, Response::SnapshotDiff { page } => page)?;
-            entries.extend(page.entries);
-            match page.next {
-                Some(next) => start_after = next,
-                None => return Ok(diff_report(entries, page.is_forward)),
-            }
-        }
     }
 }

@@ -1,6 +1,5 @@
 //! The tokio implementation of [`Runtime`], which is what applications use.
 
-use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 #[cfg(target_os = "linux")]
 use crate::local_file;
@@ -13,8 +12,9 @@ use hadal_types::Tick;
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::runtime::Handle;
 
 /// The requested socket buffer size in bytes. The operating system may grant less.
 const SOCKET_BUFFER: usize = 8 << 20;
@@ -22,13 +22,16 @@ const SOCKET_BUFFER: usize = 8 << 20;
 /// The maximum number of entries in the cache that records whether an address is local.
 const LOCAL_ADDRESSES_MAX: usize = 4096;
 
-/// How long [`DistributedFileSystem::close`] waits for its last datagrams to be sent.
-const CLOSE_WAIT: Duration = Duration::from_millis(20);
+/// The most sockets that a client uses unless it is configured to use more.
+const AUTO_SOCKETS_MAX: usize = 4;
+
+/// An endpoint that is bound on first use.
+type LazyNet = LazyLock<QuicNet, Box<dyn FnOnce() -> QuicNet + Send>>;
 
 /// A [`Runtime`] backed by tokio. It provides the client's clock, random numbers and UDP endpoint.
 #[derive(Clone)]
 pub struct TokioRuntime {
-    net: QuicNet,
+    net: Arc<LazyNet>,
     start: Instant,
     /// Caches whether each address belongs to this machine.
     is_local: Arc<Mutex<BTreeMap<IpAddr, bool>>>,
@@ -38,16 +41,61 @@ pub struct TokioRuntime {
 }
 
 impl TokioRuntime {
-    /// Creates a runtime that uses an existing QUIC endpoint.
-    #[must_use]
-    pub fn new(net: QuicNet) -> Self {
-        Self {
-            net,
-            start: Instant::now(),
-            is_local: Arc::default(),
-            #[cfg(target_os = "linux")]
-            buffers: Buffers::default(),
-        }
+    /// Returns a runtime for each of a client's sockets. One task drives all connections on a
+    /// socket, so a client needs several sockets to encrypt on several cores.
+    pub(crate) fn for_sockets(
+        options: &ClientOptions,
+        identity: &Identity,
+        tokio: &Handle,
+        quinn: Arc<dyn quinn::Runtime>,
+    ) -> Result<Vec<Self>, ClientError> {
+        let namenode = options.namenodes.first();
+        let namenode =
+            namenode.ok_or_else(|| ClientError::Setup("no NameNode is listed".into()))?;
+        // Bind to the wildcard address in the NameNodes' address family.
+        let wildcard = host::wildcard_for(&namenode.address);
+        let transport = TransportOptions {
+            mtu: options.mtu,
+            idle_timeout_ms: options.connection_timeout_ms,
+            keep_alive_ms: options.connection_timeout_ms / 3,
+            ..TransportOptions::default()
+        };
+        let count = match options.sockets {
+            0 => tokio.metrics().num_workers().min(AUTO_SOCKETS_MAX),
+            count => count.into(),
+        };
+        let (identity, tokio) = (identity.clone(), tokio.clone());
+        let open = move || {
+            let _context = tokio.enter();
+            let socket = bind(wildcard).map_err(|error| format!("bind: {error}"))?;
+            QuicNet::new(socket, Arc::clone(&quinn), &identity, &transport, false)
+                .map_err(|error| format!("QUIC: {error}"))
+        };
+        let first = open().map_err(|error| {
+            ClientError::Setup(format!("cannot create the client endpoint: {error}"))
+        })?;
+        let start = Instant::now();
+        let runtime = |index| {
+            let (open, first) = (open.clone(), first.clone());
+            // The other sockets only add throughput, so the first one can stand in for them.
+            let net = move || match index {
+                0 => first,
+                _ => open().unwrap_or(first),
+            };
+            Self {
+                net: Arc::new(LazyNet::new(Box::new(net))),
+                start,
+                is_local: Arc::default(),
+                #[cfg(target_os = "linux")]
+                buffers: Buffers::default(),
+            }
+        };
+        Ok((0..count).map(runtime).collect())
+    }
+
+    /// Returns the endpoint if it has been used.
+    pub(crate) fn used_net(&self) -> Option<&QuicNet> {
+        LazyLock::get(&self.net)
     }
 }
 
@@ -98,69 +146,6 @@ impl Runtime for TokioRuntime {
     fn open_local(&self, socket: &str, ticket: u128) -> hadal_env::Opening {
         local_file::open(socket, ticket, self.buffers.clone())
     }
-}
-
-impl DistributedFileSystem<TokioRuntime> {
-    /// Closes all connections and waits briefly for the peers to be notified. Call this before the
-    /// program exits.
-    ///
-    /// As with [`DistributedFileSystem::disconnect`], open files stay open until their lease
-    /// expires. Dropping the client also closes its connections, but only if the runtime keeps
-    /// running afterward.
-    pub async fn close(&self) {
-        self.disconnect();
-        // If a peer misses the closing datagram, its connection simply times out.
-        let closing = self.shared.runtime.net.flush();
-        drop(tokio::time::timeout(CLOSE_WAIT, closing).await);
-    }
-}
-
-/// Creates a client on the current tokio runtime.
-///
-/// This binds a new UDP endpoint and spawns the client's background task. Connections to the
-/// cluster are established on first use.
-///
-/// # Errors
-/// Returns [`ClientError::Setup`] if the endpoint cannot be created.
-///
-/// # Panics
-/// Panics if called outside a tokio runtime, or if `options` lists no NameNodes.
-pub fn connect(
-    options: ClientOptions,
-    identity: &Identity,
-) -> Result<DistributedFileSystem<TokioRuntime>, ClientError> {
-    connect_on(options, identity, Arc::new(quinn::TokioRuntime))
-}
-
-/// Like [`connect`], but uses the given `quinn::Runtime` for the endpoint.
-///
-/// # Errors
-/// Returns the same errors as [`connect`].
-pub fn connect_on(
-    options: ClientOptions,
-    identity: &Identity,
-    runtime: Arc<dyn quinn::Runtime>,
-) -> Result<DistributedFileSystem<TokioRuntime>, ClientError> {
-    let setup = |step: &str, error: &dyn std::fmt::Display| {
-        ClientError::Setup(format!(
-            "cannot create the client endpoint: {step}: {error}"
-        ))
-    };
-    // Bind to the wildcard address in the NameNodes' address family.
-    let first = options.namenodes.first().expect("no NameNode is listed");
-    let wildcard = host::wildcard_for(&first.address);
-    let socket = bind(wildcard).map_err(|error| setup("bind", &error))?;
-    let transport = TransportOptions {
-        mtu: options.mtu,
-        idle_timeout_ms: options.connection_timeout_ms,
-        keep_alive_ms: options.connection_timeout_ms / 3,
-        ..TransportOptions::default()
-    };
-    let net = QuicNet::new(socket, runtime, identity, &transport, false)
-        .map_err(|error| setup("QUIC", &error))?;
-    let (dfs, background) = DistributedFileSystem::new(TokioRuntime::new(net), options);
-    tokio::spawn(background.run());
-    Ok(dfs)
 }
 
 fn bind(wildcard: IpAddr) -> std::io::Result<UdpSocket> {

@@ -1,6 +1,6 @@
 //! Moves paths into and out of the trash. [`hadal_proto::trash`] describes its layout.
 
-use crate::acl::AclStatus;
+use crate::attributes::AclStatus;
 use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use hadal_env::Runtime;
@@ -21,7 +21,8 @@ pub struct Trash<R: Runtime> {
     root: String,
 }
 
-/// The result of [`Trash::restore`].
+/// A file or directory that was moved out of the trash.
+#[non_exhaustive]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restored {
     /// The path that the file or directory had in the trash.
@@ -30,18 +31,12 @@ pub struct Restored {
     pub to: String,
 }
 
-impl<R: Runtime> DistributedFileSystem<R> {
-    /// Returns the trash of `user`, who is normally the user that this client acts as.
-    #[must_use]
-    pub fn trash(&self, user: &str) -> Trash<R> {
-        Trash {
-            dfs: self.clone(),
-            root: trash::root_of(user),
-        }
-    }
-}
-
 impl<R: Runtime> Trash<R> {
+    pub(crate) fn new(dfs: DistributedFileSystem<R>, user: &str) -> Self {
+        let root = trash::root_of(user);
+        Self { dfs, root }
+    }
+
     /// Moves a file or directory to the trash and returns its path there. Does nothing and returns
     /// `None` if the cluster's trash is off or the path is already in this trash.
     ///
@@ -152,9 +147,9 @@ impl<R: Runtime> Trash<R> {
         let mut copies = vec![(0, plain)];
         let mut after = name.to_owned();
         loop {
-            let (page, remaining) = self.dfs.list_page(directory, &after).await?;
-            let is_last = remaining == 0 || page.is_empty();
-            for entry in page {
+            let page = self.dfs.list_page(directory, &after).await?;
+            let is_last = page.remaining == 0 || page.entries.is_empty();
+            for entry in page.entries {
                 if let Some((stem, suffix)) = split_suffix(&entry.name)
                     && stem == name
                 {

@@ -1,81 +1,8 @@
-//! Extended attributes, and the text forms of their values.
+//! The text forms of the values of extended attributes.
 
-use crate::dfs::{DistributedFileSystem, call, unexpected};
 use crate::error::ClientError;
 use data_encoding::{BASE64, BASE64_NOPAD, HEXLOWER_PERMISSIVE};
-use hadal_env::Runtime;
-use hadal_proto::client::{Request, Response, XAttr};
 use hadal_proto::{Fault, FaultClass, JavaException};
-
-/// Whether [`DistributedFileSystem::set_xattr`] expects the attribute to exist.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum XAttrMode {
-    /// Fail if the attribute already exists.
-    Create,
-    /// Fail if the attribute does not exist.
-    Replace,
-    /// Set the attribute whether or not it exists.
-    #[default]
-    CreateOrReplace,
-}
-
-impl<R: Runtime> DistributedFileSystem<R> {
-    /// Returns the named extended attributes. If `names` is empty, returns all attributes that this
-    /// client's user may see.
-    ///
-    /// # Errors
-    /// Fails with [`FaultClass::InvalidArgument`] if a named attribute does not exist.
-    pub async fn xattrs(&self, path: &str, names: &[&str]) -> Result<Vec<XAttr>, ClientError> {
-        let request = Request::GetXAttrs {
-            path: path.into(),
-            names: names.iter().copied().map(String::from).collect(),
-        };
-        self.fetch_xattrs(request).await
-    }
-
-    /// Returns the names of the extended attributes that this client's user may see.
-    pub async fn list_xattrs(&self, path: &str) -> Result<Vec<String>, ClientError> {
-        let request = Request::ListXAttrs { path: path.into() };
-        let xattrs = self.fetch_xattrs(request).await?;
-        Ok(xattrs.into_iter().map(|xattr| xattr.name).collect())
-    }
-
-    async fn fetch_xattrs(&self, request: Request) -> Result<Vec<XAttr>, ClientError> {
-        match self.call(request).await? {
-            Response::XAttrs { xattrs } => Ok(xattrs),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Sets an extended attribute. The name includes the namespace, as in `user.color`.
-    pub async fn set_xattr(
-        &self,
-        path: &str,
-        name: &str,
-        value: &[u8],
-        mode: XAttrMode,
-    ) -> Result<(), ClientError> {
-        let request = Request::SetXAttr {
-            path: path.into(),
-            xattr: XAttr {
-                name: name.into(),
-                value: value.into(),
-            },
-            create: mode != XAttrMode::Replace,
-            replace: mode != XAttrMode::Create,
-        };
-        call!(self, request, Response::Done => ())
-    }
-
-    /// Removes an extended attribute.
-    ///
-    /// # Errors
-    /// Fails with [`FaultClass::InvalidArgument`] if the attribute does not exist.
-    pub async fn remove_xattr(&self, path: &str, name: &str) -> Result<(), ClientError> {
-        let (path, name) = (path.into(), name.into());
-        call!(self, Request::RemoveXAttr { path, name }, Response::Done => ())
-    }
-}
 
 /// A text form of an extended attribute's value, as used by the command line and WebHDFS.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,27 +1,28 @@
 //! Converts client errors to `object_store` errors.
 
-use hadal_client_core::{ClientError, FaultClass};
 use object_store::Error;
 use object_store::path::Path;
+use std::io::ErrorKind;
 
 pub(crate) const STORE: &str = "Hadal";
 
 /// Converts the error from an operation on the object at `location`.
-pub(crate) fn store_error(location: &Path, error: ClientError) -> Error {
+pub(crate) fn store_error(location: &Path, error: hadal_client::Error) -> Error {
     let path = location.to_string();
-    let class = match error {
-        ClientError::FileGone { .. } => Some(FaultClass::NotFound),
-        _ => error.class(),
-    };
     let source = Box::new(error);
-    match class {
-        Some(FaultClass::NotFound) => Error::NotFound { path, source },
-        Some(FaultClass::AlreadyExists) => Error::AlreadyExists { path, source },
-        Some(FaultClass::AccessDenied) => Error::PermissionDenied { path, source },
-        Some(FaultClass::Unsupported) => Error::NotSupported { source },
+    match source.kind() {
+        ErrorKind::NotFound => Error::NotFound { path, source },
+        ErrorKind::AlreadyExists => Error::AlreadyExists { path, source },
+        ErrorKind::PermissionDenied => Error::PermissionDenied { path, source },
+        ErrorKind::Unsupported => Error::NotSupported { source },
         _ => Error::Generic {
             store: STORE,
             source,
         },
     }
+}
+
+/// Returns whether a path does not exist, possibly because it leads through a file.
+pub(crate) fn is_missing(error: &hadal_client::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }

@@ -2,11 +2,11 @@
 //! this trait.
 //!
 //! ```no_run
-//! # async fn example(dfs: hadal_client_core::Dfs) -> object_store::Result<()> {
+//! # async fn example(client: hadal_client::Client) -> object_store::Result<()> {
 //! use hadal_object_store::HadalStore;
 //! use object_store::{ObjectStoreExt, path::Path};
 //!
-//! let store = HadalStore::new(dfs, "/warehouse");
+//! let store = HadalStore::new(client, "/warehouse");
 //! store.put(&Path::from("sales/2026.csv"), "day,sum\n1,7\n".into()).await?;
 //! let text = store.get(&Path::from("sales/2026.csv")).await?.bytes().await?;
 //! # Ok(())
@@ -16,8 +16,7 @@
 //! To use it with DataFusion, call `context.register_object_store(&"hdfs://hadal".parse()?,
 //! Arc::new(store))`.
 //!
-//! The store acts as the user of `dfs`, whose identity comes from certificate files or from
-//! [`hadal_client_core::kerberos_login`].
+//! The store acts as the user of `client`.
 //!
 //! Each object is a file under the root directory:
 //!
@@ -25,6 +24,8 @@
 //!   renames it, so readers see either the old object or the new one. Listings skip temporary
 //!   files. The NameNode enforces [`PutMode::Create`] and "if not exists", so delta-rs can use them
 //!   to commit. If the process dies partway through, the temporary file is left behind.
+//! * A read makes one NameNode call to check that the object is unchanged, however many ranges it
+//!   has. The file then stays open for a minute.
 //! * A rename is a single call. A copy streams the data through this client.
 //! * Directories are created as needed and remain after their last object is deleted. Listings skip
 //!   empty directories.
@@ -35,17 +36,19 @@
 
 mod error;
 mod listing;
+mod open_files;
 mod staged;
 mod upload;
 
-use crate::error::store_error;
-use crate::listing::{Listing, object_meta};
+use crate::error::{is_missing, store_error};
+use crate::listing::object_meta;
+use crate::open_files::OpenFiles;
 use crate::staged::{Staged, Target};
 use crate::upload::Upload;
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt};
-use hadal_client_core::{ClientError, Dfs, FaultClass, FileStatus, pinned_path};
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use hadal_client::{Client, File, Metadata};
 use object_store::path::Path;
 use object_store::{
     Attributes, CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload,
@@ -53,29 +56,31 @@ use object_store::{
     PutPayload, PutResult, RenameOptions, RenameTargetMode, Result,
 };
 use std::fmt;
+use std::io::ErrorKind;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The maximum number of concurrent deletes per stream.
 const CONCURRENT_DELETES: usize = 16;
-/// The permissions for directories created by a rename.
-const DIRECTORY_PERMISSION: u16 = 0o755;
 
 /// An object store rooted at a directory in a Hadal cluster. Clones share the same client.
 #[derive(Clone)]
 pub struct HadalStore {
-    dfs: Dfs,
+    client: Client,
     /// The root path without a trailing slash. If the root is `/`, this is the empty string.
     root: String,
+    open_files: Arc<OpenFiles>,
 }
 
 impl HadalStore {
     /// Creates a store whose objects are the files under `root`. The directory does not have to
     /// exist yet.
     #[must_use]
-    pub fn new(dfs: Dfs, root: &str) -> Self {
+    pub fn new(client: Client, root: &str) -> Self {
         Self {
-            dfs,
+            client,
             root: root.trim_end_matches('/').to_owned(),
+            open_files: Arc::default(),
         }
     }
 
@@ -89,14 +94,14 @@ impl HadalStore {
     }
 
     /// Fetches an object's status. Directories are not objects, so they are reported as not found.
-    async fn object(&self, location: &Path) -> Result<FileStatus> {
+    async fn object(&self, location: &Path) -> Result<Metadata> {
         let file = self.file(location);
-        let lookup = match self.dfs.try_file_status(&file).await {
-            Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => None,
-            lookup => lookup.map_err(|error| store_error(location, error))?,
+        let lookup = match self.client.metadata(&file).await {
+            Err(error) if is_missing(&error) => None,
+            lookup => Some(lookup.map_err(|error| store_error(location, error))?),
         };
         lookup
-            .filter(|status| !status.is_dir)
+            .filter(Metadata::is_file)
             .ok_or_else(|| Error::NotFound {
                 path: location.to_string(),
                 source: format!("no such file: {file}").into(),
@@ -120,27 +125,29 @@ impl HadalStore {
             if options.head || range.is_empty() {
                 return Ok((meta, range, stream::empty().boxed()));
             }
-            // Pin the path, so that the data matches the status we just fetched.
-            let file = pinned_path(&self.file(location), status.inode);
-            let mut input = match self.dfs.open(&file).await {
-                // Another writer replaced the object in the meantime. Read the new one.
-                Err(error) if error.is_not_found() => continue,
-                opened => opened.map_err(|error| store_error(location, error))?,
-            };
-            input.limit(range.end);
-            input.seek(range.start);
-            let location = location.clone();
-            let bytes = stream::try_unfold(input, move |mut input| {
+            if let Some(file) = self.open(&meta, &status).await? {
                 let location = location.clone();
-                async move {
-                    match input.read_chunk().await {
-                        Ok(bytes) => Ok(bytes.map(|bytes| (bytes, input))),
-                        Err(error) => Err(store_error(&location, error)),
-                    }
-                }
-            });
-            return Ok((meta, range, bytes.boxed()));
+                let bytes = file.chunks(range.clone());
+                let bytes = bytes.map_err(move |error| store_error(&location, error));
+                return Ok((meta, range, bytes.boxed()));
+            }
         }
+    }
+
+    /// Returns the open file that `status` describes, or `None` if another writer has replaced the
+    /// object in the meantime.
+    async fn open(&self, meta: &ObjectMeta, status: &Metadata) -> Result<Option<File>> {
+        if let Some(file) = self.open_files.get(meta) {
+            return Ok(Some(file));
+        }
+        // Pin the path, so that the data matches the status we just fetched.
+        let path = status.pinned_path(&self.file(&meta.location));
+        let file = match self.client.open(&path).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(|error| store_error(&meta.location, error))?,
+        };
+        self.open_files.insert(meta.clone(), file.clone());
+        Ok(Some(file))
     }
 
     fn not_implemented(&self, operation: &str) -> Error {
@@ -193,7 +200,7 @@ impl ObjectStore for HadalStore {
             PutMode::Update(_) => return Err(self.not_implemented("PutMode::Update")),
         };
         let fail = |error| store_error(location, error);
-        let mut staged = Staged::create(&self.dfs, self.file(location))
+        let mut staged = Staged::create(&self.client, self.file(location))
             .await
             .map_err(fail)?;
         for bytes in payload {
@@ -208,7 +215,7 @@ impl ObjectStore for HadalStore {
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         self.reject_attributes(&options.attributes)?;
-        let staged = Staged::create(&self.dfs, self.file(location)).await;
+        let staged = Staged::create(&self.client, self.file(location)).await;
         let staged = staged.map_err(|error| store_error(location, error))?;
         Ok(Box::new(Upload::new(location.clone(), staged)))
     }
@@ -224,6 +231,23 @@ impl ObjectStore for HadalStore {
         })
     }
 
+    async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
+        loop {
+            let status = self.object(location).await?;
+            let meta = object_meta(location.clone(), &status);
+            let check = |range: &Range<u64>| match range {
+                // An empty range is valid here, although it is not as a request of its own.
+                _ if range.start == range.end => Ok(0..0),
+                _ => byte_range(&range.clone().into(), meta.size),
+            };
+            let ranges = ranges.iter().map(check).collect::<Result<Vec<_>>>()?;
+            if let Some(file) = self.open(&meta, &status).await? {
+                let read = file.read_ranges(&ranges).await;
+                return read.map_err(|error| store_error(location, error));
+            }
+        }
+    }
+
     fn delete_stream(
         &self,
         locations: BoxStream<'static, Result<Path>>,
@@ -237,34 +261,33 @@ impl ObjectStore for HadalStore {
                 // delete an empty directory.
                 store.object(&location).await?;
                 let file = store.file(&location);
-                let deleted = store.dfs.delete(&file, false).await;
-                if deleted.map_err(|error| store_error(&location, error))? {
-                    Ok(location)
-                } else {
-                    Err(Error::NotFound {
-                        path: location.to_string(),
-                        source: "the object was deleted concurrently".into(),
-                    })
-                }
+                let removed = store.client.remove(&file).await;
+                removed.map_err(|error| store_error(&location, error))?;
+                Ok(location)
             }
         };
         locations.map(delete).buffered(CONCURRENT_DELETES).boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let top = prefix.cloned().unwrap_or_default();
-        let listing = Listing::new(self.clone(), top);
-        let objects = stream::try_unfold(listing, |mut listing| async move {
-            let next = listing.next_object().await;
-            next.map(|next| next.map(|object| (object, listing)))
-        });
+        let objects = self
+            .entries(prefix, true)
+            .try_filter_map(|(location, status)| {
+                std::future::ready(Ok(status.is_file().then(|| object_meta(location, &status))))
+            });
         objects.boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        let mut listing = Listing::new(self.clone(), prefix.cloned().unwrap_or_default());
-        while listing.read_page().await? {}
-        let (objects, common_prefixes) = listing.into_entries();
+        let (mut objects, mut common_prefixes) = (Vec::new(), Vec::new());
+        let mut entries = self.entries(prefix, false);
+        while let Some((location, status)) = entries.try_next().await? {
+            if status.is_dir() {
+                common_prefixes.push(location);
+            } else {
+                objects.push(object_meta(location, &status));
+            }
+        }
         Ok(ListResult {
             common_prefixes,
             objects,
@@ -279,7 +302,7 @@ impl ObjectStore for HadalStore {
         };
         let (_, _, mut bytes) = self.read(from, &GetOptions::default()).await?;
         let fail = |error| store_error(to, error);
-        let mut staged = Staged::create(&self.dfs, self.file(to))
+        let mut staged = Staged::create(&self.client, self.file(to))
             .await
             .map_err(fail)?;
         while let Some(bytes) = bytes.next().await {
@@ -295,22 +318,23 @@ impl ObjectStore for HadalStore {
         if from == to && overwrite {
             return Ok(());
         }
+        let mode = if overwrite { Target::Any } else { Target::New };
         let (source, target) = (self.file(from), self.file(to));
-        let renamed = self.dfs.rename(&source, &target, overwrite).await;
+        let renamed = mode.rename(&self.client, &source, &target).await;
         let renamed = match renamed {
             // The source exists, so the target's directory must be missing.
-            Err(error) if error.is_not_found() => {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
                 let directory = target
                     .rsplit_once('/')
                     .map_or("", |(directory, _)| directory);
-                let created = self.dfs.mkdirs(directory, DIRECTORY_PERMISSION, true).await;
+                let created = self.client.create_dir_all(directory).await;
                 created.map_err(|error| store_error(to, error))?;
-                self.dfs.rename(&source, &target, overwrite).await
+                mode.rename(&self.client, &source, &target).await
             }
             renamed => renamed,
         };
-        renamed.map_err(|error: ClientError| {
-            if error.is_not_found() {
+        renamed.map_err(|error| {
+            if error.kind() == ErrorKind::NotFound {
                 store_error(from, error)
             } else {
                 store_error(to, error)

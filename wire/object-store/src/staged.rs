@@ -2,9 +2,7 @@
 
 use crate::listing::entity_tag;
 use bytes::Bytes;
-use hadal_client_core::{
-    ClientError, CreateOptions, Dfs, DfsOutputStream, TokioRuntime, WrittenFile, inode_path,
-};
+use hadal_client::{Client, CreateOptions, FileWriter, Result};
 use object_store::PutResult;
 use tokio::runtime::Handle;
 use uuid::Uuid;
@@ -28,37 +26,43 @@ pub(crate) enum Target {
     New,
 }
 
+impl Target {
+    pub(crate) async fn rename(self, client: &Client, from: &str, to: &str) -> Result<()> {
+        match self {
+            Self::Any => client.rename(from, to).await,
+            Self::New => client.rename_new(from, to).await,
+        }
+    }
+}
+
 /// A temporary file in the same directory as its target. Dropping this value without calling
 /// `publish` deletes the file.
 pub(crate) struct Staged {
-    dfs: Dfs,
+    client: Client,
     target: String,
     name: String,
     /// The stream that writes the file. `None` once the file has its final name.
-    output: Option<DfsOutputStream<TokioRuntime>>,
+    output: Option<FileWriter>,
 }
 
 impl Staged {
     /// Creates a temporary file for `target`, along with any missing parent directories.
-    pub(crate) async fn create(dfs: &Dfs, target: String) -> Result<Self, ClientError> {
+    pub(crate) async fn create(client: &Client, target: String) -> Result<Self> {
         let directory = target
             .rsplit_once('/')
             .map_or("", |(directory, _)| directory);
         let name = format!("{directory}/{PREFIX}{}{SUFFIX}", Uuid::new_v4().simple());
-        let options = CreateOptions {
-            first_block: true,
-            ..CreateOptions::default()
-        };
-        let output = dfs.create(&name, &options).await?;
+        let options = CreateOptions::new().preallocate(true);
+        let output = client.create_with(&name, &options).await?;
         Ok(Self {
-            dfs: dfs.clone(),
+            client: client.clone(),
             target,
             name,
             output: Some(output),
         })
     }
 
-    fn output(&mut self) -> &mut DfsOutputStream<TokioRuntime> {
+    fn output(&mut self) -> &mut FileWriter {
         self.output
             .as_mut()
             .expect("output is only taken when the file is consumed")
@@ -66,22 +70,23 @@ impl Staged {
 
     /// Bytes written so far.
     pub(crate) fn position(&self) -> u64 {
-        self.output.as_ref().map_or(0, DfsOutputStream::position)
+        self.output.as_ref().map_or(0, FileWriter::position)
     }
 
-    /// Appends `bytes`. Like [`DfsOutputStream::write_bytes`], this can be canceled partway
+    /// Appends `bytes`. Like [`FileWriter::write_bytes`], this can be canceled partway
     /// through.
-    pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<(), ClientError> {
+    pub(crate) async fn write(&mut self, bytes: Bytes) -> Result<()> {
         self.output().write_bytes(bytes).await
     }
 
     /// Closes the file and renames it to its final name.
-    pub(crate) async fn publish(mut self, target: Target) -> Result<PutResult, ClientError> {
+    pub(crate) async fn publish(mut self, target: Target) -> Result<PutResult> {
         self.output().close().await?;
-        let inode = self.output().written_file().inode;
-        let status = self.dfs.file_status(&inode_path(inode)).await?;
-        let overwrite = target == Target::Any;
-        self.dfs.rename(&self.name, &self.target, overwrite).await?;
+        let pinned = self.output().pinned_path().to_owned();
+        let status = self.client.metadata(&pinned).await?;
+        target
+            .rename(&self.client, &self.name, &self.target)
+            .await?;
         self.output = None;
         Ok(PutResult {
             e_tag: Some(entity_tag(&status)),
@@ -91,11 +96,9 @@ impl Staged {
     }
 
     /// Removes the file.
-    pub(crate) async fn discard(mut self) -> Result<(), ClientError> {
+    pub(crate) async fn discard(mut self) -> Result<()> {
         if let Some(output) = self.output.take() {
-            let file = output.written_file();
-            drop(output);
-            self.dfs.discard(&file).await?;
+            output.discard().await?;
         }
         Ok(())
     }
@@ -106,17 +109,15 @@ impl Drop for Staged {
         let Some(output) = self.output.take() else {
             return;
         };
-        let file = output.written_file();
-        drop(output);
         // If there is no runtime, the process is exiting, and the file is left behind.
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn(remove(self.dfs.clone(), file));
+            runtime.spawn(remove(self.name.clone(), output));
         }
     }
 }
 
-async fn remove(dfs: Dfs, file: WrittenFile) {
-    if let Err(error) = dfs.discard(&file).await {
-        tracing::warn!("failed to remove temporary file {}: {error}", file.path);
+async fn remove(name: String, output: FileWriter) {
+    if let Err(error) = output.discard().await {
+        tracing::warn!("failed to remove temporary file {name}: {error}");
     }
 }

@@ -4,7 +4,6 @@ use crate::error::{STORE, store_error};
 use crate::staged::{Staged, Target};
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
-use hadal_client_core::ClientError;
 use object_store::path::Path;
 use object_store::{Error, MultipartUpload, PutPayload, PutResult, Result, UploadPart};
 use std::collections::VecDeque;
@@ -79,7 +78,7 @@ impl Parts {
 
     /// Writes queued parts until the file is `length` bytes long. If the future is dropped partway
     /// through, the next call resumes where it left off.
-    async fn write_up_to(&self, length: u64) -> Result<(), ClientError> {
+    async fn write_up_to(&self, length: u64) -> hadal_client::Result<()> {
         let File {
             staged,
             piece,

@@ -91,7 +91,7 @@ impl Global {
     }
 
     pub(crate) fn daemon(&self, id: Option<String>) -> Result<NodeArgs> {
-        let config = session::daemon_config_path(self.config.as_deref());
+        let config = hadal_config::search::daemon_config_path(self.config.as_deref());
         Ok(NodeArgs {
             config,
             id,

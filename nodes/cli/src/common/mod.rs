@@ -1,8 +1,6 @@
 //! Code shared by all commands: global options, cluster connections, paths and output.
 
 pub(crate) mod console;
-#[path = "../../../config/src/dev_dir.rs"]
-pub(crate) mod dev_dir;
 pub(crate) mod exit;
 pub(crate) mod global;
 pub(crate) mod humanize;

@@ -5,7 +5,6 @@ use super::{Host, ROLES};
 use crate::common::console::Console;
 use crate::common::exit::FAILED;
 use crate::common::global::Global;
-use crate::common::session;
 use crate::dev::HdfsTree;
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -72,7 +71,7 @@ pub(super) fn run(global: &Global, console: &Console, args: &CheckArgs) -> Resul
             Deployment::Planned,
         ),
     };
-    let config_file = session::daemon_config_path(global.config.as_deref());
+    let config_file = hadal_config::search::daemon_config_path(global.config.as_deref());
     for node in &nodes {
         obstacles.extend(access::obstacles(node, deployment)?);
         let wrong_user = || access::wrong_unit_user(node, config_file.as_deref()?);

@@ -46,7 +46,7 @@ pub(super) fn with_cluster<T>(
     let result = runtime.block_on(async {
         let (mut all, mut native) = (Vec::new(), Vec::new());
         for view in views {
-            crate::common::dev_dir::require_running(&view)?;
+            hadal_config::dev_dir::require_running(&view)?;
             let dfs = session::connect(&view)?;
             let (name, cluster) = (view.cluster.nameservice.clone(), view.cluster);
             match dfs.import_status().await.context(UNREACHABLE)? {

@@ -10,7 +10,7 @@ use hadal_client_core::{ClientError, Dfs, FileAtRisk};
 use hadal_env::Expect;
 use hadal_proto::admin::Request;
 use hadal_proto::feed::{Change, Event};
-use hadal_proto::import::LossKind;
+use hadal_proto::import::{LossKind, RollbackLoss};
 use hadal_types::{Role, TxId};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,12 +35,13 @@ pub(super) async fn list_risks(
     if status.namespace.is_none() {
         console.line("warning: files with missing blocks are not listed, because the NameNode runs 0.3.0. Upgrade it first if any disk has failed or been removed");
     } else {
-        let listing = dfs.for_each_file_at_risk(status, |file| {
+        let mut visit = |file: FileAtRisk| {
             if let Some(fate) = fate(&file) {
                 console.entry(&format!("{fate}: {}", file.path));
                 count += 1;
             }
-        });
+        };
+        let listing = dfs.for_each_file_at_risk(status, &mut visit);
         for (name, reason) in listing.await? {
             console.line(format!(
                 "down: {name} ({reason}); its replicas are treated as missing"
@@ -73,14 +74,15 @@ pub(super) async fn list(
     console: &Console,
 ) -> Result<TxId> {
     let began = dfs.current_txid().await?;
-    let listing = dfs.for_each_rollback_loss(|loss| {
+    let mut visit = |loss: RollbackLoss| {
         let fate = match loss.kind {
             LossKind::Created => "be lost",
             LossKind::Changed => "revert",
             LossKind::Stranded => "probably have missing blocks in HDFS",
         };
         console.entry(&format!("{will} {fate}: {}", loss.path));
-    });
+    };
+    let listing = dfs.for_each_rollback_loss(&mut visit);
     listing.await?;
     let mut created = BTreeSet::new();
     list_events(dfs, hdfs_txid, began, console, |it| {

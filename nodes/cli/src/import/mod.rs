@@ -8,7 +8,6 @@ mod verify;
 
 use crate::common::console::Console;
 use crate::common::global::Global;
-use crate::common::session;
 use crate::dev::ImportedCluster;
 use crate::setup::takeover::LocalNode;
 use anyhow::Result;
@@ -101,7 +100,7 @@ struct Host {
 
 impl Host {
     fn load(global: &Global, id: Option<String>) -> Result<Self> {
-        let dev = match session::config_path(global.config.as_deref()) {
+        let dev = match hadal_config::search::config_path(global.config.as_deref()) {
             Some(path) => ImportedCluster::of(&path)?,
             None => None,
         };

@@ -150,6 +150,18 @@ impl<T> At<T> for Result<T, ClientError> {
     }
 }
 
+impl<T> At<T> for hadal_client::Result<T> {
+    fn at(self, path: &str) -> Result<T, Failure> {
+        self.map_err(ClientError::from).at(path)
+    }
+}
+
+impl From<hadal_client::Error> for Failure {
+    fn from(error: hadal_client::Error) -> Self {
+        Self::Client(error.into())
+    }
+}
+
 impl<T> At<T> for io::Result<T> {
     fn at(self, path: &str) -> Result<T, Failure> {
         self.map_err(|error| Failure::local(path, &error))

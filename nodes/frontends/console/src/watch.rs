@@ -84,12 +84,8 @@ struct LastKnownState {
     active: String,
 }
 
-/// A client that acts on behalf of a user.
-type UserClient = (ProxiedUser, Dfs);
-
 /// Monitors a cluster while running alongside one of its NameNodes.
 pub(crate) struct Watch {
-    options: ClientOptions,
     identity: Identity,
     dfs: Dfs,
     member: Member,
@@ -98,9 +94,6 @@ pub(crate) struct Watch {
     journalnodes: Vec<PolledNode<JournalStats>>,
     history: Mutex<History>,
     report: AsyncMutex<Option<(Instant, Arc<Report>)>>,
-    /// The client from the last query. It is cached because the web UI sends many queries for the
-    /// same user.
-    user_client: Mutex<Option<UserClient>>,
 }
 
 impl Watch {
@@ -128,8 +121,8 @@ impl Watch {
         let peers = others.map(PolledNode::new).collect();
         let journalnodes = cluster.journalnodes.into_iter();
         let watch = Arc::new(Self {
-            dfs: connect(client.clone(), &options.identity)?,
-            options: client,
+            dfs: connect(client, &options.identity)?,
+
             identity: options.identity.clone(),
             member,
             known: Mutex::new(LastKnownState {
@@ -140,7 +133,6 @@ impl Watch {
             journalnodes: journalnodes.map(PolledNode::new).collect(),
             history: Mutex::default(),
             report: AsyncMutex::default(),
-            user_client: Mutex::default(),
         });
         tokio::spawn(poll_local_namenode(Arc::downgrade(&watch)));
         // Poll each peer in its own task, since a query to a dead peer blocks for the full timeout.
@@ -293,22 +285,6 @@ impl Watch {
             _ => Arc::default(),
         }
     }
-
-    fn user_client(&self, user: ProxiedUser) -> Result<Dfs, ClientError> {
-        let mut user_client = lock(&self.user_client);
-        if let Some((known, dfs)) = &*user_client
-            && *known == user
-        {
-            return Ok(dfs.clone());
-        }
-        let options = ClientOptions {
-            proxied: Some(user.clone()),
-            ..self.options.clone()
-        };
-        let dfs = connect(options, &self.identity)?;
-        *user_client = Some((user, dfs.clone()));
-        Ok(dfs)
-    }
 }
 
 impl Source for Arc<Watch> {
@@ -352,7 +328,7 @@ impl Source for Arc<Watch> {
         user: ProxiedUser,
         request: client::Request,
     ) -> Result<client::Response, ClientError> {
-        self.user_client(user)?.call(request).await
+        self.dfs.as_user(&user).call(request).await
     }
 }
 

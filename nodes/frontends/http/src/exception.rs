@@ -75,6 +75,12 @@ impl IntoResponse for RemoteException {
     }
 }
 
+impl From<hadal_client::Error> for RemoteException {
+    fn from(error: hadal_client::Error) -> Self {
+        ClientError::from(error).into()
+    }
+}
+
 impl From<ClientError> for RemoteException {
     fn from(error: ClientError) -> Self {
         let class = match &error {

@@ -3,7 +3,8 @@
 use crate::json;
 use crate::namespace::{PathRequest, empty_response};
 use axum::response::{IntoResponse, Response};
-use hadal_client_core::{AclEntry, AclStatus, Fault, XAttr, XAttrEncoding, XAttrMode};
+use hadal_client::{Acl, XAttrMode};
+use hadal_client_core::{AclEntry, AclStatus, Fault, XAttrEncoding};
 use hadal_http::exception::RemoteException;
 use serde_json::{Value, json};
 
@@ -30,7 +31,7 @@ impl PathRequest<'_> {
         let (dfs, path, parameters) = (self.dfs, self.path, self.parameters);
         let reply = |value: Value| Ok(json::reply(&value).into_response());
         match operation {
-            Attribute::GetAclStatus => return reply(acl_json(&dfs.acl_status(path).await?)),
+            Attribute::GetAclStatus => return reply(acl_json(&dfs.core().acl_status(path).await?)),
             Attribute::SetAcl => {
                 let entries = self.acl_spec(AclEntry::parse_spec)?;
                 dfs.set_acl(path, &entries).await?;
@@ -72,13 +73,15 @@ impl PathRequest<'_> {
     fn acl_spec(
         &self,
         parse: fn(&str) -> Result<Vec<AclEntry>, Fault>,
-    ) -> Result<Vec<AclEntry>, RemoteException> {
+    ) -> Result<Acl, RemoteException> {
         match parse(self.parameters.required("aclspec")?) {
             // SETACL would take an empty list as a request to remove the ACL.
             Ok(entries) if entries.is_empty() => {
                 Err(RemoteException::parameter("aclspec", "it has no entries"))
             }
-            parsed => parsed.map_err(|fault| RemoteException::parameter("aclspec", fault)),
+            parsed => parsed
+                .map(Acl::from)
+                .map_err(|fault| RemoteException::parameter("aclspec", fault)),
         }
     }
 
@@ -114,10 +117,10 @@ fn acl_json(acl: &AclStatus) -> Value {
     }})
 }
 
-fn xattrs_json(xattrs: &[XAttr], encoding: XAttrEncoding) -> Value {
-    let to_json = |xattr: &XAttr| {
-        let value = (!xattr.value.is_empty()).then(|| encoding.encode(&xattr.value));
-        json!({"name": xattr.name, "value": value})
+fn xattrs_json(xattrs: &[(String, Vec<u8>)], encoding: XAttrEncoding) -> Value {
+    let to_json = |(name, value): &(String, Vec<u8>)| {
+        let value = (!value.is_empty()).then(|| encoding.encode(value));
+        json!({"name": name, "value": value})
     };
     let xattrs: Vec<Value> = xattrs.iter().map(to_json).collect();
     json!({"XAttrs": xattrs})

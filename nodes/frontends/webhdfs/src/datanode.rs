@@ -9,6 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::any;
+use hadal_client_core::ClientError;
 use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use hadal_http::parameters::{NAMESERVICE, PREFIX, Parameters, select_nameservice};
 use hadal_http::upload::{Upload, finish, split_request};
@@ -17,13 +18,16 @@ use std::sync::Arc;
 /// Builds the `/webhdfs/v1` routes for a DataNode's HTTP server. Takes one set of options for each
 /// nameservice that the DataNode serves. Must be called inside the tokio runtime that will serve
 /// the routes.
-pub fn datanode(nameservices: Vec<Options>) -> Router {
+///
+/// # Errors
+/// Returns [`ClientError::Setup`] if a socket cannot be opened.
+pub fn datanode(nameservices: Vec<Options>) -> Result<Router, ClientError> {
     let routes = Router::new()
         .route(PREFIX, any(handle))
         .route(&format!("{PREFIX}/"), any(handle))
         .route(&format!("{PREFIX}/{{*path}}"), any(handle));
-    let nameservices: Vec<Nameservice> = nameservices.into_iter().map(Nameservice::new).collect();
-    routes.with_state(Arc::new(nameservices))
+    let nameservices: Result<Vec<_>, _> = nameservices.into_iter().map(Nameservice::new).collect();
+    Ok(routes.with_state(Arc::new(nameservices?)))
 }
 
 async fn handle(State(nameservices): State<Arc<Vec<Nameservice>>>, request: Request) -> Response {
@@ -56,7 +60,7 @@ async fn reply(
     let (path, parameters) = (&*admitted.path, &admitted.parameters);
     // HDFS requires the parameter even if the DataNode serves only one nameservice.
     parameters.required(NAMESERVICE)?;
-    let dfs = nameservice.client(&admitted.user)?;
+    let dfs = nameservice.client(&admitted.user);
     match admitted.operation {
         Operation::Open => transfer::open(&dfs, path, parameters).await,
         Operation::Create => {

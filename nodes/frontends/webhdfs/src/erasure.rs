@@ -25,23 +25,27 @@ impl PathRequest<'_> {
     ) -> Result<Response, RemoteException> {
         let (dfs, path) = (self.dfs, self.path);
         let value = match operation {
-            EcOperation::Get => dfs.ec_policy(path).await?.map_or(Value::Null, full_policy),
+            EcOperation::Get => dfs
+                .core()
+                .ec_policy(path)
+                .await?
+                .map_or(Value::Null, full_policy),
             EcOperation::Set => {
                 let name = self.parameters.required("ecpolicy")?;
-                dfs.set_ec_policy(path, name).await?;
+                dfs.set_ec_policy(path, Some(name)).await?;
                 return empty_response();
             }
             EcOperation::Unset => {
-                dfs.unset_ec_policy(path).await?;
+                dfs.set_ec_policy(path, None).await?;
                 return empty_response();
             }
             EcOperation::SetState(state) => {
                 let name = self.parameters.required("ecpolicy")?;
-                dfs.set_ec_policy_state(name, state).await?;
+                dfs.core().set_ec_policy_state(name, state).await?;
                 return empty_response();
             }
             EcOperation::ListPolicies => {
-                let policies = dfs.ec_policies().await?;
+                let policies = dfs.core().ec_policies().await?;
                 let policies: Vec<Value> = policies.into_iter().map(policy_info).collect();
                 json!({"ErasureCodingPolicies": {"ErasureCodingPolicyInfo": policies}})
             }

@@ -5,8 +5,9 @@ use crate::datanodes::Datanode;
 use crate::erasure::status_policy;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
+use hadal_client::Capacity;
 use hadal_client_core::{
-    ContentSummary, FileChecksum, FileStatus, FsStats, LocatedBlock, LocatedBlocks, ServerDefaults,
+    ContentSummary, FileChecksum, FileStatus, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
 use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of};
 use hadal_proto::client::ReplicaTarget;
@@ -163,10 +164,10 @@ pub(crate) fn server_defaults(defaults: &ServerDefaults, encrypt_data_transfer: 
     }})
 }
 
-pub(crate) fn fs_status(stats: &FsStats) -> Value {
+pub(crate) fn fs_status(stats: &Capacity) -> Value {
     json!({"FsStatus": {
-        "capacity": stats.capacity,
-        "remaining": stats.remaining,
+        "capacity": stats.total,
+        "remaining": stats.available,
         "used": stats.used,
     }})
 }
@@ -472,7 +473,7 @@ mod tests {
             ("remaining", "integer"),
             ("capacity", "integer"),
         ];
-        assert_schema(&fs_status(&FsStats::default())["FsStatus"], &numbers);
+        assert_schema(&fs_status(&Capacity::default())["FsStatus"], &numbers);
     }
 
     #[test]

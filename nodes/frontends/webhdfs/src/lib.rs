@@ -5,7 +5,6 @@
 #![forbid(unsafe_code)]
 
 mod attributes;
-mod clients;
 mod datanode;
 mod datanodes;
 mod delegation;

@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
+use hadal_client::Client;
 use hadal_client_core::{
     ClientError, ClientOptions, Dfs, FaultClass, LocatedBlocks, NamenodeAddress, ProxiedUser,
     connect,
@@ -68,7 +69,7 @@ pub fn namenode(
     local.failover.window_ms = ACTIVE_CHECK_TIMEOUT_MS;
     let local = connect(local, &options.identity)?;
     let node = Namenode {
-        nameservice: Nameservice::new(options),
+        nameservice: Nameservice::new(options)?,
         local_namenode: local.clone(),
         datanodes: Datanodes::new(local, local_namenode),
         host_names: ReverseDns::default(),
@@ -104,9 +105,9 @@ impl Namenode {
             self.check_active().await?;
             self.data
         };
-        let dfs = self.nameservice.client(&admitted.user)?;
+        let dfs = self.nameservice.client(&admitted.user);
         if admitted.real_user().is_some() {
-            check_impersonation(&self.nameservice, &dfs, &admitted).await?;
+            check_impersonation(&self.nameservice, dfs.core(), &admitted).await?;
         }
         match (admitted.operation, data) {
             (
@@ -116,7 +117,7 @@ impl Namenode {
                 | Operation::GetFileChecksum,
                 DataPath::Datanodes,
             ) => {
-                let address = self.datanode_for(&dfs, &admitted).await?;
+                let address = self.datanode_for(dfs.core(), &admitted).await?;
                 let authority = if self.nameservice.https {
                     self.host_names.authority(address).await
                 } else {
@@ -131,15 +132,15 @@ impl Namenode {
                 self.proxy_data(dfs, &admitted, upload).await
             }
             (Operation::GetFileBlockLocations, _) => {
-                let located = locations(&dfs, &admitted, None).await?;
+                let located = locations(dfs.core(), &admitted, None).await?;
                 Ok(json::reply(&json::block_locations(&located)).into_response())
             }
-            (Operation::GetBlockLocations, _) => self.located_blocks(&dfs, &admitted).await,
+            (Operation::GetBlockLocations, _) => self.located_blocks(dfs.core(), &admitted).await,
             (Operation::Token(operation), _) => {
-                delegation::reply(&self.nameservice, &dfs, &admitted, operation).await
+                delegation::reply(&self.nameservice, dfs.core(), &admitted, operation).await
             }
             (Operation::GetServerDefaults, _) => {
-                let defaults = dfs.server_defaults().await?;
+                let defaults = dfs.core().server_defaults().await?;
                 let value =
                     json::server_defaults(&defaults, self.nameservice.encrypt_data_transfer);
                 Ok(json::reply(&value).into_response())
@@ -254,7 +255,7 @@ impl Namenode {
     /// this server for the second step.
     async fn proxy_data(
         &self,
-        dfs: Dfs,
+        dfs: Client,
         admitted: &Admitted,
         upload: &mut Option<Upload>,
     ) -> Result<Response, RemoteException> {

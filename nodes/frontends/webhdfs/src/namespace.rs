@@ -7,7 +7,8 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use hadal_client_core::{Dfs, FaultClass, FileStatus};
+use hadal_client::{Access, Client, DirOptions, Permissions};
+use hadal_client_core::{FaultClass, FileStatus};
 use hadal_hadoop::exception::not_a_link;
 use hadal_http::exception::{FILE_NOT_FOUND, ILLEGAL_ARGUMENT, IO, RemoteException};
 use hadal_http::parameters::Parameters;
@@ -15,13 +16,14 @@ use hadal_proto::acl::access_bits;
 use hadal_proto::client::{self, Listing, Request};
 use hadal_proto::trash;
 use serde_json::Value;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The default permission for new directories and for SETPERMISSION, as in HDFS.
 const DIRECTORY_PERMISSION: u16 = 0o755;
 
 /// A request that operates on a path.
 pub(crate) struct PathRequest<'a> {
-    pub(crate) dfs: &'a Dfs,
+    pub(crate) dfs: &'a Client,
     pub(crate) user: &'a str,
     pub(crate) path: &'a str,
     pub(crate) parameters: &'a Parameters,
@@ -47,19 +49,11 @@ impl PathRequest<'_> {
                 let page = page(dfs, path, after).await?;
                 json::directory_listing(&entries(&page), page.remaining)
             }
-            Operation::GetContentSummary => {
-                json::content_summary(&dfs.content_summary(path).await?)
-            }
-            Operation::GetQuotaUsage => match dfs
-                .call(Request::GetQuotaUsage { path: path.into() })
-                .await?
-            {
-                client::Response::ContentSummary { summary } => json::quota_usage(&summary),
-                other => return Err(unexpected(&other)),
-            },
+            Operation::GetContentSummary => json::content_summary(&dfs.usage(path).await?.into()),
+            Operation::GetQuotaUsage => json::quota_usage(&dfs.quota_usage(path).await?.into()),
             Operation::Attribute(operation) => return self.attribute(operation).await,
             Operation::GetLinkTarget => {
-                let exists = dfs.try_file_status(path).await?.is_some();
+                let exists = dfs.try_exists(path).await?;
                 let (class, message) = not_a_link(path, exists);
                 return Err(RemoteException::new(class, message));
             }
@@ -69,24 +63,26 @@ impl PathRequest<'_> {
             Operation::GetHomeDirectory => json::path(&format!("/user/{user}")),
             Operation::GetTrashRoot => json::path(&trash::root_of(user)),
             Operation::MoveToTrash => {
-                let moved = dfs.trash(user).put(path).await?;
+                let moved = dfs.move_to_trash(path).await?;
                 serde_json::json!({"Path": moved})
             }
-            Operation::RestoreFromTrash => json::path(&dfs.trash(user).restore(path).await?.to),
-            Operation::GetStatus => json::fs_status(&dfs.fs_stats().await?),
+            Operation::RestoreFromTrash => json::path(&dfs.restore_from_trash(path).await?.to),
+            Operation::GetStatus => json::fs_status(&dfs.capacity().await?),
             Operation::CheckAccess => return self.check_access().await,
             Operation::Mkdirs => {
                 let unmasked = parameters.permission("unmaskedpermission")?;
-                let permission = self.permission()?;
-                json::boolean(dfs.mkdirs_with(path, permission, unmasked, true).await?)
+                let options = DirOptions::new().recursive(true).mode(unmasked);
+                let options = options.permissions(self.permission()?);
+                dfs.create_dir_with(path, &options).await?;
+                json::boolean(true)
             }
             Operation::Rename => return self.rename().await,
             Operation::SetReplication => {
                 let replication = match parameters.replication()? {
                     Some(replication) => replication,
-                    None => dfs.server_defaults().await?.replication,
+                    None => dfs.core().server_defaults().await?.replication,
                 };
-                json::boolean(dfs.set_replication(path, replication).await?)
+                json::boolean(dfs.core().set_replication(path, replication).await?)
             }
             Operation::SetOwner => {
                 let (owner, group) = (parameters.text("owner"), parameters.text("group"));
@@ -94,16 +90,17 @@ impl PathRequest<'_> {
                     let message = "Both owner and group are empty.";
                     return Err(RemoteException::new(ILLEGAL_ARGUMENT, message));
                 }
-                dfs.set_owner(path, owner, group).await?;
+                dfs.chown(path, owner, group).await?;
                 return empty_response();
             }
             Operation::SetPermission => {
-                dfs.set_permission(path, self.permission()?).await?;
+                dfs.set_permissions(path, self.permission()?).await?;
                 return empty_response();
             }
             Operation::SetTimes => {
-                let modified = parameters.time("modificationtime")?;
-                let accessed = parameters.time("accesstime")?;
+                let time = |ms| UNIX_EPOCH + Duration::from_millis(ms);
+                let modified = parameters.time("modificationtime")?.map(time);
+                let accessed = parameters.time("accesstime")?.map(time);
                 dfs.set_times(path, modified, accessed).await?;
                 return empty_response();
             }
@@ -117,11 +114,11 @@ impl PathRequest<'_> {
             Operation::Truncate => {
                 parameters.required("newlength")?;
                 let length = parameters.number("newlength", i64::MAX as u64)?;
-                json::boolean(dfs.truncate(path, length.unwrap_or(0)).await?)
+                json::boolean(dfs.core().truncate(path, length.unwrap_or(0)).await?)
             }
             Operation::Delete => {
                 let recursive = parameters.flag("recursive", false)?;
-                json::boolean(dfs.delete(path, recursive).await?)
+                json::boolean(dfs.core().delete(path, recursive).await?)
             }
             Operation::Open
             | Operation::Create
@@ -136,16 +133,17 @@ impl PathRequest<'_> {
     }
 
     async fn status(&self) -> Result<FileStatus, RemoteException> {
-        let status = self.dfs.try_file_status(self.path).await?;
+        let status = self.dfs.core().try_file_status(self.path).await?;
         status.ok_or_else(|| {
             let message = format!("File does not exist: {}", self.path);
             RemoteException::new(FILE_NOT_FOUND, message)
         })
     }
 
-    fn permission(&self) -> Result<u16, RemoteException> {
+    fn permission(&self) -> Result<Permissions, RemoteException> {
         let permission = self.parameters.permission("permission")?;
-        Ok(permission.unwrap_or(DIRECTORY_PERMISSION))
+        let mode = permission.unwrap_or(DIRECTORY_PERMISSION);
+        Ok(Permissions::from_mode(mode))
     }
 
     /// Streams a whole directory listing, fetching pages as the client reads them.
@@ -174,7 +172,7 @@ impl PathRequest<'_> {
     async fn rename(&self) -> Result<Response, RemoteException> {
         let to = self.parameters.path("destination")?;
         let Some(options) = self.parameters.text("renameoptions") else {
-            let moved = self.dfs.move_path(self.path, &to).await?;
+            let moved = self.dfs.core().move_path(self.path, &to).await?;
             return Ok(json::reply(&json::boolean(moved)).into_response());
         };
         let (mut overwrite, mut to_trash) = (false, false);
@@ -195,13 +193,13 @@ impl PathRequest<'_> {
             overwrite,
             to_trash,
         };
-        self.dfs.call(request).await?;
+        self.dfs.core().call(request).await?;
         empty_response()
     }
 
     async fn check_access(&self) -> Result<Response, RemoteException> {
         let action = self.parameters.required("fsaction")?;
-        let access = access_bits(action).ok_or_else(|| {
+        let access = access_bits(action).map(Access::from_bits).ok_or_else(|| {
             let reason = format!("\"{action}\" does not belong to the domain [r-][w-][x-]");
             RemoteException::parameter("fsaction", reason)
         })?;
@@ -214,7 +212,7 @@ impl PathRequest<'_> {
     async fn trash_roots(&self) -> Result<Value, RemoteException> {
         let mut users = vec![self.user.to_owned()];
         if self.parameters.flag("allusers", false)? {
-            users = match self.dfs.list("/user").await {
+            users = match self.dfs.core().list("/user").await {
                 Ok(homes) => homes.into_iter().map(|home| home.name).collect(),
                 Err(error) if error.is_not_found() => Vec::new(),
                 Err(error) => return Err(error.into()),
@@ -223,7 +221,7 @@ impl PathRequest<'_> {
         let mut roots = Vec::new();
         for user in users {
             let path = trash::root_of(&user);
-            match self.dfs.try_file_status(&path).await {
+            match self.dfs.core().try_file_status(&path).await {
                 Ok(status) => roots.extend(status.map(|it| json::trash_root(&it, &path))),
                 Err(error) if error.class() == Some(FaultClass::ParentNotDirectory) => {}
                 Err(error) => return Err(error.into()),
@@ -245,14 +243,14 @@ pub(crate) fn unexpected(response: &client::Response) -> RemoteException {
 }
 
 /// Fetches one page of entries under `path`, starting after the name `after`.
-async fn page(dfs: &Dfs, path: &str, after: &str) -> Result<Listing, RemoteException> {
+async fn page(dfs: &Client, path: &str, after: &str) -> Result<Listing, RemoteException> {
     let request = Request::GetListing {
         path: path.into(),
         start_after: after.into(),
         limit: 0,
         locations: false,
     };
-    match dfs.call(request).await? {
+    match dfs.core().call(request).await? {
         client::Response::Listing { listing } => listing.ok_or_else(|| {
             RemoteException::new(FILE_NOT_FOUND, format!("File {path} does not exist."))
         }),
@@ -292,7 +290,11 @@ enum ListingState {
 }
 
 impl ListingState {
-    async fn next(self, dfs: &Dfs, path: &str) -> Result<Option<(String, Self)>, RemoteException> {
+    async fn next(
+        self,
+        dfs: &Client,
+        path: &str,
+    ) -> Result<Option<(String, Self)>, RemoteException> {
         let (mut text, after) = match self {
             Self::Text { text, after } => (text, after),
             Self::Rest { after } => {

@@ -14,7 +14,7 @@ impl PathRequest<'_> {
             names: self.quota("namespacequota")?,
             space: self.quota("storagespacequota")?,
         };
-        self.dfs.call(request).await?;
+        self.dfs.core().call(request).await?;
         empty_response()
     }
 
@@ -25,7 +25,7 @@ impl PathRequest<'_> {
             storage_type: quota_type_by_name(name).map_err(ClientError::Fault)?,
             space: self.quota("storagespacequota")?,
         };
-        self.dfs.call(request).await?;
+        self.dfs.core().call(request).await?;
         empty_response()
     }
 

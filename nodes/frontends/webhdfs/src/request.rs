@@ -1,11 +1,11 @@
 //! Request handling common to all servers: access checks, parsing and error responses.
 
-use crate::clients::Clients;
 use crate::operation::Operation;
 use crate::options::Options;
 use axum::http::header::HOST;
 use axum::http::request::Parts;
-use hadal_client_core::{Dfs, ProxiedUser};
+use hadal_client::Client;
+use hadal_client_core::{ClientError, ProxiedUser, connect};
 use hadal_env::uptime;
 use hadal_hadoop::access::{Access, Origin};
 use hadal_http::exception::{AUTHORIZATION, RemoteException};
@@ -39,7 +39,7 @@ impl Admitted {
 
 /// WebHDFS state for one nameservice: its access rules and the connections to its nodes.
 pub(crate) struct Nameservice {
-    clients: Arc<Clients>,
+    client: Client,
     access: Access,
     hosts: Hosts,
     refusal_limit: LogLimit,
@@ -52,14 +52,14 @@ pub(crate) struct Nameservice {
 }
 
 impl Nameservice {
-    pub(crate) fn new(options: Options) -> Self {
+    pub(crate) fn new(options: Options) -> Result<Self, ClientError> {
         if options.authenticator.is_some() {
             tracing::info!("WebHDFS is enabled: clients need a Kerberos ticket or a token");
         } else {
             tracing::info!("WebHDFS is enabled: {}", options.access);
         }
-        Self {
-            clients: Clients::new(options.client, options.identity),
+        Ok(Self {
+            client: connect(options.client, &options.identity)?.into(),
             access: options.access,
             hosts: options.hosts,
             refusal_limit: LogLimit::default(),
@@ -67,7 +67,7 @@ impl Nameservice {
             https: options.https,
             encrypt_data_transfer: options.encrypt_data_transfer,
             authenticator: options.authenticator,
-        }
+        })
     }
 
     pub(crate) fn admit(&self, request: &Parts) -> Result<Admitted, RemoteException> {
@@ -123,7 +123,7 @@ impl Nameservice {
             .ok_or_else(|| RemoteException::new(AUTHORIZATION, "the request is not authenticated"))
     }
 
-    pub(crate) fn client(&self, user: &ProxiedUser) -> Result<Dfs, RemoteException> {
-        Ok(self.clients.for_user(user)?)
+    pub(crate) fn client(&self, user: &ProxiedUser) -> Client {
+        self.client.as_proxied(user)
     }
 }

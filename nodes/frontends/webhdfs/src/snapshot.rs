@@ -65,7 +65,7 @@ impl PathRequest<'_> {
                 self.diff_request(self.text_or_empty("snapshotdiffstartpath"))
             }
         };
-        let value = match self.dfs.call(request).await? {
+        let value = match self.dfs.core().call(request).await? {
             Response::Done => return empty_response(),
             Response::SnapshotCreated { path } => json::path(&path),
             Response::SnapshottableDirectories { directories } => directory_list(directories),
@@ -81,7 +81,7 @@ impl PathRequest<'_> {
         let mut collector = DiffCollector::default();
         let mut next = Some(String::new());
         while let Some(start_after) = next {
-            let page = match self.dfs.call(self.diff_request(start_after)).await? {
+            let page = match self.dfs.core().call(self.diff_request(start_after)).await? {
                 Response::SnapshotDiff { page } => page,
                 other => return Err(unexpected(&other)),
             };

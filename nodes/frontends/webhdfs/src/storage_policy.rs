@@ -23,7 +23,7 @@ impl PathRequest<'_> {
                 return reply(json!({"BlockStoragePolicies": all}));
             }
             PolicyOperation::Get => {
-                let policy = json::storage_policy(self.dfs.storage_policy(&path).await?);
+                let policy = json::storage_policy(self.dfs.core().storage_policy(&path).await?);
                 return reply(json!({"BlockStoragePolicy": policy}));
             }
             PolicyOperation::Set => {
@@ -36,7 +36,7 @@ impl PathRequest<'_> {
             PolicyOperation::Unset => Request::UnsetStoragePolicy { path },
             PolicyOperation::Satisfy => Request::SatisfyStoragePolicy { path },
         };
-        self.dfs.call(request).await?;
+        self.dfs.core().call(request).await?;
         empty_response()
     }
 }

@@ -101,7 +101,7 @@ async fn rejected_requests_never_reach_a_namenode() {
             address: address.into(),
         };
         let namenode_routes = namenode(options.clone(), local_namenode, DataPath::default());
-        for routes in [namenode_routes.unwrap(), datanode(vec![options])] {
+        for routes in [namenode_routes.unwrap(), datanode(vec![options]).unwrap()] {
             let mut server = Server::bind((Ipv4Addr::LOCALHOST, 0).into(), None, None).unwrap();
             server.data_routes(|_| Ok(routes));
             let server = server.start("nn1").unwrap();

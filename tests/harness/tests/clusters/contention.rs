@@ -176,7 +176,7 @@ fn contending_clients_never_lose_or_mix_up_data() {
     let clients: Vec<_> = (0..CLIENTS)
         .map(|_| {
             let dfs = client.dfs_quick(|options| options.locations_span = BLOCK_BYTES);
-            Client::new(dfs, machine.clone(), &ledger, &stop)
+            Client::new(dfs.into_generic(), machine.clone(), &ledger, &stop)
         })
         .collect();
     let put_runners: Vec<_> = (0..PROCESSES)

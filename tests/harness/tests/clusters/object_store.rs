@@ -15,7 +15,7 @@ fn store_passes_the_object_store_test_suite() {
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);
     // Each part of the suite expects an empty store.
-    let store = |name: &str| HadalStore::new(client.dfs(), &format!("/stores/{name}"));
+    let store = |name: &str| HadalStore::new(client.dfs().into(), &format!("/stores/{name}"));
     client.block_on(async {
         integration::put_get_delete_list(&store("basics")).await;
         integration::put_get_attributes(&store("attributes")).await;
@@ -37,7 +37,7 @@ fn multipart_uploads_are_atomic() {
     let _turn = take_turn();
     let cluster = TestCluster::start(3);
     let client = TestClient::new(&cluster);
-    let store = |name: &str| HadalStore::new(client.dfs(), &format!("/uploads/{name}"));
+    let store = |name: &str| HadalStore::new(client.dfs().into(), &format!("/uploads/{name}"));
     client.block_on(async {
         integration::stream_get(&store("stream")).await;
         integration::multipart_out_of_order(&store("order")).await;
@@ -68,7 +68,7 @@ fn exactly_one_concurrent_create_succeeds() {
     client.block_on(async {
         let path = Path::from("_delta_log/00000000000000000001.json");
         let writers = (0..8).map(|writer| {
-            let (store, path) = (HadalStore::new(client.dfs(), "/table"), path.clone());
+            let (store, path) = (HadalStore::new(client.dfs().into(), "/table"), path.clone());
             async move {
                 let text = writer.to_string();
                 let put = store.put_opts(&path, text.clone().into(), PutMode::Create.into());
@@ -80,7 +80,7 @@ fn exactly_one_concurrent_create_succeeds() {
             }
         });
         let winners: Vec<String> = join_all(writers).await.into_iter().flatten().collect();
-        let store = HadalStore::new(client.dfs(), "/table/");
+        let store = HadalStore::new(client.dfs().into(), "/table/");
         let read = store.get(&path).await.unwrap().bytes().await.unwrap();
         assert_eq!(winners, [String::from_utf8(read.into()).unwrap()]);
         let listed: Vec<_> = store.list(None).try_collect().await.unwrap();
@@ -102,7 +102,8 @@ fn range_reads_can_span_blocks() {
         let mut file = client.dfs().create("/content", &options).await.unwrap();
         file.write_all(&content).await.unwrap();
         file.close().await.unwrap();
-        let store = HadalStore::new(client.dfs(), "/");
+        let dfs = client.dfs();
+        let store = HadalStore::new(dfs.clone().into(), "/");
         let path = Path::from("content");
         let ranges = [
             0..1,
@@ -114,10 +115,15 @@ fn range_reads_can_span_blocks() {
         for (range, bytes) in ranges.iter().zip(read) {
             assert!(bytes == content[range.start as usize..range.end as usize]);
         }
+        assert_eq!(dfs.stats().namenode_calls, 2, "one status and one open");
         // Parquet readers start at the end of the file.
         let end = GetOptions::new().with_range(Some(GetRange::Suffix(8)));
         let mut stream = store.get_opts(&path, end).await.unwrap().into_stream();
         assert_eq!(stream.next().await.unwrap().unwrap(), content[2_999_992..]);
         assert!(stream.next().await.is_none());
+        assert_eq!(dfs.stats().namenode_calls, 3, "the file is still open");
+
+        store.put(&path, "replaced".into()).await.unwrap();
+        assert_eq!(store.get_range(&path, 2..7).await.unwrap(), "place");
     });
 }

@@ -25,7 +25,7 @@ fn only_nodes_can_proxy_and_superuser_requires_a_flag() {
             may_be_superuser,
             client: None,
         };
-        let dfs = client.dfs_with(|_| true, |options| options.proxied = Some(proxied));
+        let dfs = client.dfs().as_user(&proxied);
         let created = client.block_on(dfs.mkdirs("/made", 0o755, true));
         created.map_err(|error| error.class())
     };
@@ -40,4 +40,20 @@ fn only_nodes_can_proxy_and_superuser_requires_a_flag() {
         forbidden,
         "only nodes may act for other users"
     );
+
+    cluster.dfs(&["-chmod", "777", "/made"]).ok();
+    node.block_on(async {
+        // There are more users than cached sessions, and their files outlive the gateway's handle.
+        let gateway = hadal_client::Client::from(node.dfs());
+        let mut writers = Vec::new();
+        for index in 0..130 {
+            let user = gateway.as_user(&format!("u{index}"));
+            writers.push(user.create(&format!("/made/{index}")).await.unwrap());
+        }
+        drop(gateway);
+        writers[0].write_bytes("data".into()).await.unwrap();
+        writers[0].close().await.unwrap();
+    });
+    let stat = cluster.dfs(&["-stat", "%u %b", "/made/0", "/made/129"]);
+    assert_eq!(stat.ok().stdout, "u0 4\nu129 0\n");
 }

@@ -109,7 +109,7 @@ async fn readers_never_see_the_live_file(dfs: &Dfs) {
     let checksum = dfs.file_checksum(live).await.unwrap();
     dfs.allow_snapshot("/r").await.unwrap();
     let snapshot = dfs.create_snapshot("/r", Some("x")).await.unwrap();
-    let store = HadalStore::new(dfs.clone(), &snapshot);
+    let store = HadalStore::new(dfs.clone().into(), &snapshot);
     let assert_unchanged = async || {
         let mut file = dfs.open(old).await.unwrap();
         assert!(file.read_to_end().await.unwrap() == data);

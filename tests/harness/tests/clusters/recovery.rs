@@ -1,7 +1,7 @@
 //! Tests that writes survive DataNode failures, that files survive writer crashes, and that readers
 //! can follow growing files.
 
-use hadal_client_core::{CreateOptions, Dfs, DfsOutputStream, TokioRuntime};
+use hadal_client_core::{CreateOptions, Dfs};
 use harness::{Pattern, Roles, TestClient, TestCluster, WAIT_LIMIT, Writer, take_turn};
 use nix::sys::signal::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +52,7 @@ async fn check(dfs: &Dfs, path: &str, pattern: Pattern, from: u64) -> u64 {
     file.length()
 }
 
-async fn write(out: &mut DfsOutputStream<TokioRuntime>, pattern: Pattern, mib: usize) {
+async fn write(out: &mut hadal_client_core::Writer, pattern: Pattern, mib: usize) {
     for _ in 0..mib {
         let at = out.position();
         let written = out.write_bytes(pattern.bytes(at, MIB).into()).await;

@@ -1,7 +1,9 @@
 //! Streams the contents of one block from one replica.
 
+use crate::budget::Reservation;
 use crate::checksum;
 use crate::dfs::ClientInner;
+use crate::peers::Lane;
 use bytes::Bytes;
 use hadal_env::{Expect, Net, Runtime, until};
 use hadal_proto::client::{LocatedBlock, ReplicaTarget};
@@ -13,6 +15,11 @@ use hadal_types::{BlockPoolId, Planted, Role};
 use std::ops::Range;
 use thiserror::Error;
 
+/// The bytes that flow control lets a DataNode on a LAN send ahead of the reader.
+const READ_AHEAD: u64 = 2 << 20;
+/// The longest range that a reader may request without a share of the memory budget.
+const UNRESERVED_MAX: u64 = 256 << 10;
+
 /// A read stream from one replica. All positions are offsets within the block.
 pub(super) struct Source<R: Runtime> {
     frames: FrameReceiver<<R::Net as Net>::Conn>,
@@ -23,6 +30,8 @@ pub(super) struct Source<R: Runtime> {
     pub(super) next: u64,
     /// The offset at which the reader stops.
     pub(super) end: u64,
+    _lane: Lane<R>,
+    _read_ahead: Option<Reservation>,
 }
 
 /// Bytes that match their checksums.
@@ -58,19 +67,25 @@ impl ReadFailure {
 
 impl<R: Runtime> Source<R> {
     /// Requests the range `requested` of the block from `node`. The stream may start earlier, at a
-    /// chunk boundary.
+    /// chunk boundary. It ends early if the memory budget has run out.
     pub(super) async fn open(
         shared: &ClientInner<R>,
         pool: &BlockPoolId,
         block: &LocatedBlock,
         node: &ReplicaTarget,
-        requested: Range<u64>,
+        mut requested: Range<u64>,
     ) -> Result<Self, ReadFailure> {
         let Some(address) = node.address_for(block.block.id) else {
             let (name, address) = (&node.name, node.address);
             let reason = format!("{name} has a malformed address: {address}");
             return Err(ReadFailure::Other(reason));
         };
+        let buffered = READ_AHEAD.min(requested.end - requested.start);
+        let read_ahead = shared.budget.try_reserve(buffered as usize);
+        if read_ahead.is_none() {
+            requested.end = requested.end.min(requested.start + UNRESERVED_MAX);
+        }
+        let lane = shared.peers.lane();
         let header = ReadBlock {
             pool: pool.clone(),
             block: block.block,
@@ -82,7 +97,7 @@ impl<R: Runtime> Source<R> {
         };
         let expect = Expect::node(Role::Datanode, node.name.clone());
         let opened = async {
-            let conn = shared.peers.connect(address, &expect).await;
+            let conn = lane.connect(address, &expect).await;
             let conn = conn.map_err(ReadFailure::other)?;
             let opened = open_read::<_, _, ReadReply>(&conn, TransferProtocol::ID, &header).await;
             opened.map_err(|error| match error.fault() {
@@ -115,6 +130,8 @@ impl<R: Runtime> Source<R> {
             bytes_per_checksum: reply.bytes_per_checksum,
             next: reply.start,
             end: reply.end.min(requested.end),
+            _lane: lane,
+            _read_ahead: read_ahead,
         })
     }
 

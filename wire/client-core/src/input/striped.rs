@@ -306,15 +306,14 @@ impl<R: Runtime> Member<R> {
             let mut source = match open {
                 Some(source) => source,
                 None => {
-                    if let Some((bytes, chunk)) =
-                        self.local.read(shared, pool, &self.block, at).await
-                    {
+                    let range = at..end.max(self.end);
+                    let local = self.local.read(shared, pool, &self.block, range.clone());
+                    if let Some((bytes, chunk)) = local.await {
                         self.buffer.extend(at, [bytes], length);
                         self.chunk = Some(chunk);
                         continue;
                     }
-                    let (node, range) = (self.node(), at..end.max(self.end));
-                    Source::open(shared, pool, &self.block, node, range).await?
+                    Source::open(shared, pool, &self.block, self.node(), range).await?
                 }
             };
             let verified = source.next(shared).await?;

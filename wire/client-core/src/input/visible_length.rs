@@ -8,6 +8,7 @@ use hadal_proto::client::{LocatedBlock, ReplicaTarget};
 use hadal_proto::{Fault, FaultClass, transfer};
 use hadal_types::Role;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// How long to wait for one DataNode to respond before the next one is tried.
 const QUERY_TIMEOUT_MS: u64 = 3_000;
@@ -43,8 +44,7 @@ impl<R: Runtime> DfsInputStream<R> {
                     });
                 }
             };
-            let block = self
-                .located
+            let block = Arc::make_mut(&mut self.located)
                 .last_block_mut()
                 .expect("the file has a last block");
             block.block.length = block.block.length.max(length);

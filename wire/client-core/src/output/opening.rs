@@ -7,7 +7,6 @@ use crate::file_handle::FileHandle;
 use crate::input::DfsInputStream;
 use crate::options::{AppendOptions, CreateOptions, EcChoice, KeepStamp};
 use crate::pipeline::Pipeline;
-use crate::polled::Polled;
 use crate::writers::OpenWriter;
 use hadal_datastream::{AvoidedNodes, Packetizer, Striper};
 use hadal_env::Runtime;
@@ -33,7 +32,7 @@ impl<R: Runtime> DfsOutputStream<R> {
             first_block: options.first_block,
             writer_host: dfs.shared.namenodes.host(),
             storage_policy: None,
-            ec_policy: options.ec_policy.map(EcChoice::policy_name),
+            ec_policy: options.ec_policy.as_ref().map(EcChoice::policy_name),
         };
         let (reply, opening) = dfs.call_opening(request).await?;
         let (status, block) = match reply.response {
@@ -143,8 +142,6 @@ impl<R: Runtime> DfsOutputStream<R> {
             avoided: AvoidedNodes::default(),
             syncing: false,
             lease: Lease::Held(writer),
-            flushed: None,
-            polled: Polled::none(),
         }
     }
 }

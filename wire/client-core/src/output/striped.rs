@@ -20,8 +20,8 @@ impl<R: Runtime> DfsOutputStream<R> {
     }
 
     /// Checks that the stream is open and that its file is not striped.
-    pub(super) async fn ready_to_flush(&mut self) -> Result<(), ClientError> {
-        self.ready().await?;
+    pub(super) fn ready_to_flush(&mut self) -> Result<(), ClientError> {
+        self.check_open()?;
         let Some(policy) = self.ec_policy() else {
             return Ok(());
         };
@@ -30,17 +30,6 @@ impl<R: Runtime> DfsOutputStream<R> {
             self.file.path
         );
         Err(Fault::new(FaultClass::Unsupported, message).into())
-    }
-
-    /// Implements `AsyncWrite`'s flush. Generic code such as `tokio::io::copy` calls it routinely,
-    /// so it must not fail for a striped file.
-    pub(crate) async fn flush_if_replicated(&mut self) -> Result<(), ClientError> {
-        if self.ec_policy().is_none() {
-            return self.hflush().await;
-        }
-        self.ready().await?;
-        self.flushed = Some(self.position());
-        Ok(())
     }
 
     fn striper(&mut self) -> &mut Striper {

@@ -2,9 +2,7 @@
 //! `/system/balancer.id` open.
 
 use anyhow::Result;
-use hadal_client_core::{
-    AppendOptions, CreateOptions, Dfs, DfsOutputStream, EcChoice, FaultClass, TokioRuntime,
-};
+use hadal_client_core::{AppendOptions, CreateOptions, Dfs, EcChoice, FaultClass, Writer};
 
 /// Path of the lock file.
 const PATH: &str = "/system/balancer.id";
@@ -15,7 +13,7 @@ pub(super) const REMARK: &str = "balancer: /system/balancer.id is held by anothe
 /// The lock, held while a balancer runs.
 pub(super) struct Lock {
     dfs: Dfs,
-    file: DfsOutputStream<TokioRuntime>,
+    file: Writer,
 }
 
 impl Lock {

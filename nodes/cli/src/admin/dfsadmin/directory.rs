@@ -201,7 +201,7 @@ async fn apply(change: Change, directory: &PathData) -> Result<(), Failure> {
         let problem = "FileSystem file:/// is not an HDFS file system";
         return Err(Failure::Message(problem.into()));
     };
-    let (dfs, path) = (&client.dfs, &directory.path);
+    let (dfs, path) = (client.dfs.core(), &directory.path);
     let outcome = match change {
         Change::Names(quota) => dfs.set_quota(path, quota, QuotaChange::Keep).await,
         Change::Space(quota) => dfs.set_quota(path, QuotaChange::Keep, quota).await,

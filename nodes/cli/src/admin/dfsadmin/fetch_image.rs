@@ -1,7 +1,6 @@
 //! `dfsadmin -fetchImage DIR`: downloads the active NameNode's latest image to a local file.
 
 use crate::common::operator::Operator;
-use crate::common::session;
 use crate::common::signals::Signals;
 use anyhow::{Context, Result, bail};
 use hadal_namenode::{NamenodePeer, fetch_image};
@@ -20,7 +19,7 @@ pub(crate) async fn run(operator: &Operator, dir: &Path) -> Result<i32> {
         name: active.id.clone(),
         address: active.address.clone(),
     };
-    let identity = session::identity(&operator.config)?;
+    let identity = hadal_client_core::login::identity(&operator.config)?;
     let transport = hadal_launcher::transport(&operator.config.cluster);
     std::fs::create_dir_all(dir)
         .with_context(|| format!("cannot create directory {}", dir.display()))?;

@@ -5,9 +5,7 @@ use super::group;
 use crate::common::paths::join;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use hadal_client_core::{
-    CreateOptions, Dfs, DfsOutputStream, EcChoice, FileStatus, TokioRuntime, inode_path,
-};
+use hadal_client_core::{CreateOptions, Dfs, EcChoice, FileStatus, Writer, inode_path};
 use std::ops::Range;
 
 /// The same directory that HDFS uses for salvaged files.
@@ -97,7 +95,7 @@ struct SalvageWriter<'a> {
     status: &'a FileStatus,
     files: u32,
     /// The file currently being written.
-    open: Option<DfsOutputStream<TokioRuntime>>,
+    open: Option<Writer>,
 }
 
 impl SalvageWriter<'_> {

@@ -5,7 +5,8 @@ use super::finding::{Finding, Verdict};
 use crate::common::session;
 use anyhow::Result;
 use futures_util::future::join_all;
-use hadal_client_core::{ClientError, Dfs};
+use hadal_client_core::login::{self, LoginError};
+use hadal_client_core::{ClientError, ClientOptions, Dfs};
 use hadal_config::Config;
 use hadal_config::config::Member;
 use hadal_env::{Address, Expect};
@@ -127,10 +128,10 @@ impl Cluster {
         }
         let mut client_config = config.clone();
         client_config.client.retry_window.0 = RESPONSE_TIMEOUT_MS;
-        let identity = match session::identity(&client_config) {
+        let identity = match login::identity(&client_config) {
             Ok(identity) => identity,
             // The user has a ticket, but no NameNode accepted it. The error includes the remedy.
-            Err(error) if error.is::<ClientError>() => {
+            Err(LoginError::Refused(error)) => {
                 let finding = Finding::new("Kerberos login", Verdict::Bad, error.to_string(), "");
                 return Ok(not_queried(finding));
             }
@@ -138,7 +139,7 @@ impl Cluster {
             // The certificate check reports the details.
             Err(_) => return Ok(skipped("no usable certificate to connect with")),
         };
-        let options = hadal_launcher::client_options(&client_config)?;
+        let options = ClientOptions::from_config(&client_config)?;
         let runtime = session::runtime()?;
         let cluster = runtime.block_on(async {
             let dfs = hadal_client_core::connect(options, &identity)?;

@@ -78,9 +78,9 @@ pub(crate) async fn setfacl(shell: &Shell) -> Result<(), Failure> {
             Action::RemoveExtended => dfs.remove_acl(&path.path).await,
             Action::RemoveDefault => dfs.remove_default_acl(&path.path).await,
             _ if entries.is_empty() => Ok(()),
-            Action::Modify => dfs.modify_acl_entries(&path.path, &entries).await,
-            Action::Remove => dfs.remove_acl_entries(&path.path, &entries).await,
-            Action::Set => dfs.set_acl(&path.path, &entries).await,
+            Action::Modify => dfs.modify_acl_entries(&path.path, &entries.into()).await,
+            Action::Remove => dfs.remove_acl_entries(&path.path, &entries.into()).await,
+            Action::Set => dfs.set_acl(&path.path, &entries.into()).await,
         };
         outcome.at(&path.display_path)?;
         Ok(None)

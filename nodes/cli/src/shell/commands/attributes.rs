@@ -6,7 +6,7 @@ use crate::common::operator::Operator;
 use crate::shell::context::{Shell, paths};
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
-use crate::shell::fs::system::Client;
+use crate::shell::fs::system::Connection;
 use futures_util::StreamExt;
 use hadal_proto::admin::DatanodeState;
 use std::future::Future;
@@ -184,6 +184,7 @@ pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
         let done = match path.fs.client() {
             Some(client) => client
                 .dfs
+                .core()
                 .set_replication(&path.path, replication)
                 .await
                 .at(&path.display_path)?,
@@ -232,7 +233,7 @@ async fn wait_for_replicas(
     let target = usize::from(replication);
     let mut checks = 0;
     loop {
-        let located = client.dfs.locations(&file.path, 0, u64::MAX).await;
+        let located = client.dfs.core().locations(&file.path, 0, u64::MAX).await;
         let located = located.at(&file.display_path)?;
         // The replication factor applies to a converted block only after it is converted back.
         let replicated = located.blocks.iter().filter(|block| block.group.is_none());
@@ -263,11 +264,11 @@ async fn wait_for_replicas(
 
 /// Returns the number of DataNodes that can hold blocks, including those that are temporarily down.
 /// Returns `None` if the user is not an operator and cannot list them.
-async fn usable_datanode_count(shell: &Shell, client: &Client) -> Option<usize> {
+async fn usable_datanode_count(shell: &Shell, client: &Connection) -> Option<usize> {
     let operator = Operator {
-        dfs: client.dfs.clone(),
+        dfs: client.dfs.core().clone(),
         config: client.config.clone(),
-        user: client.user.clone(),
+        user: client.dfs.user().into(),
         console: Arc::clone(&shell.console),
     };
     let (_, nodes) = operator.datanodes().await.ok()?;

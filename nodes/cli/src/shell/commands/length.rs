@@ -72,6 +72,7 @@ async fn wait_until_closed(path: &PathData) -> Result<(), Failure> {
     while let Some(client) = file.fs.client()
         && !client
             .dfs
+            .core()
             .is_file_closed(&file.path)
             .await
             .at(&file.display_path)?

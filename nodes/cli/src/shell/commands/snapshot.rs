@@ -6,7 +6,7 @@
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
-use hadal_client_core::Dfs;
+use hadal_client::Client;
 
 const WRONG_ARGUMENT_COUNT: &str = "Incorrect number of arguments.";
 
@@ -19,8 +19,7 @@ pub(crate) async fn create(shell: &Shell) -> Result<(), Failure> {
         _ => return Err(Failure::Usage("Too many arguments.".into())),
     };
     let (dfs, directory) = find_directory(shell, argument).await?;
-    let created = dfs.create_snapshot(&directory.path, name).await;
-    let path = created.map_err(Failure::Client)?;
+    let path = dfs.create_snapshot(&directory.path, name).await?;
     shell.line(format!("Created snapshot {path}"));
     Ok(())
 }
@@ -31,8 +30,7 @@ pub(crate) async fn delete(shell: &Shell) -> Result<(), Failure> {
         return Err(Failure::Usage(WRONG_ARGUMENT_COUNT.into()));
     };
     let (dfs, directory) = find_directory(shell, argument).await?;
-    let deleted = dfs.delete_snapshot(&directory.path, name).await;
-    deleted.map_err(Failure::Client)?;
+    dfs.remove_snapshot(&directory.path, name).await?;
     let uri = directory.qualified();
     shell.line(format!("Deleted snapshot {name} under {uri}"));
     Ok(())
@@ -44,15 +42,14 @@ pub(crate) async fn rename(shell: &Shell) -> Result<(), Failure> {
         return Err(Failure::Usage(WRONG_ARGUMENT_COUNT.into()));
     };
     let (dfs, directory) = find_directory(shell, argument).await?;
-    let renamed = dfs.rename_snapshot(&directory.path, from, to).await;
-    renamed.map_err(Failure::Client)?;
+    dfs.rename_snapshot(&directory.path, from, to).await?;
     let uri = directory.qualified();
     shell.line(format!("Renamed snapshot {from} to {to} under {uri}"));
     Ok(())
 }
 
 /// Resolves `argument` to one existing directory in the cluster.
-async fn find_directory(shell: &Shell, argument: &str) -> Result<(Dfs, PathData), Failure> {
+async fn find_directory(shell: &Shell, argument: &str) -> Result<(Client, PathData), Failure> {
     let directory = shell.expand_one(argument).await?;
     if !directory.require()?.is_dir {
         return Err(Failure::not_directory(&directory.display_path));

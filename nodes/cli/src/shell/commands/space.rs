@@ -124,21 +124,21 @@ pub(crate) async fn df(shell: &Shell) -> Result<(), Failure> {
         if shell.console.json {
             shell.row(json!({
                 "filesystem": uri,
-                "capacity": stats.capacity,
+                "capacity": stats.total,
                 "used": stats.used,
-                "remaining": stats.remaining,
+                "remaining": stats.available,
             }));
             continue;
         }
-        let used = match stats.capacity {
+        let used = match stats.total {
             0 => 0.0,
             capacity => stats.used as f64 * 100.0 / capacity as f64,
         };
         rows.push([
             uri.to_owned(),
-            humanize::size(stats.capacity, human),
+            humanize::size(stats.total, human),
             humanize::size(stats.used, human),
-            humanize::size(stats.remaining, human),
+            humanize::size(stats.available, human),
             format!("{used:.0}%"),
         ]);
     }

@@ -3,27 +3,27 @@
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use crate::shell::fs::path::PathData;
-use hadal_client_core::{FaultClass, TokioRuntime, Trash};
+use hadal_client::Client;
+use hadal_client_core::{ClientError, FaultClass};
 
-/// Returns the user's trash in the nameservice that holds `path`. The local disk has none.
-fn trash_of(path: &PathData) -> Option<Trash<TokioRuntime>> {
-    path.fs
-        .client()
-        .map(|client| client.dfs.trash(&client.user))
+/// Returns the client for the nameservice that holds `path`. The local disk has no trash.
+fn client_of(path: &PathData) -> Option<&Client> {
+    path.fs.client().map(|client| &client.dfs)
 }
 
-fn require_trash(path: &PathData) -> Result<Trash<TokioRuntime>, Failure> {
-    trash_of(path).ok_or_else(|| Failure::unsupported("a trash on the local file system"))
+fn require_trash(path: &PathData) -> Result<&Client, Failure> {
+    client_of(path).ok_or_else(|| Failure::unsupported("a trash on the local file system"))
 }
 
 /// Moves a path to the trash. Returns `false` if the caller should delete it instead.
 pub(super) async fn move_to_trash(shell: &Shell, path: &PathData) -> Result<bool, Failure> {
-    let Some(trash) = trash_of(path) else {
+    let Some(client) = client_of(path) else {
         return Ok(false);
     };
-    let moved = trash
-        .put(&path.path)
+    let moved = client
+        .move_to_trash(&path.path)
         .await
+        .map_err(ClientError::from)
         .map_err(|error| match error.class() {
             Some(FaultClass::NotFound) => Failure::not_found(&path.display_path),
             // Hadoop always suggests -skipTrash, even if waiting would be enough.
@@ -49,12 +49,13 @@ pub(super) async fn move_to_trash(shell: &Shell, path: &PathData) -> Result<bool
 
 /// Runs `-expunge`.
 pub(crate) async fn expunge(shell: &Shell) -> Result<(), Failure> {
-    let trash = require_trash(&shell.file_systems.resolve("/")?)?;
+    let root = shell.file_systems.resolve("/")?;
+    let client = require_trash(&root)?;
     let outcome = match shell.args.has("immediate") {
-        true => trash.expunge_immediately().await,
-        false => trash.expunge().await,
+        true => client.empty_trash().await,
+        false => client.expunge_trash().await,
     };
-    outcome.map_err(Failure::Client)
+    outcome.map_err(Failure::from)
 }
 
 /// Runs `-restore`.
@@ -69,8 +70,8 @@ pub(crate) async fn restore(shell: &Shell) -> Result<(), Failure> {
 }
 
 async fn restore_path(shell: &Shell, path: &PathData) -> Result<(), Failure> {
-    let trash = require_trash(path)?;
-    let restored = trash.restore(&path.path).await.map_err(Failure::Client)?;
+    let client = require_trash(path)?;
+    let restored = client.restore_from_trash(&path.path).await?;
     if !shell.console.quiet {
         shell.line(format!("Restored {} from {}", restored.to, restored.from));
     }

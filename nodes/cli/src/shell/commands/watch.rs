@@ -3,13 +3,13 @@
 use crate::shell::context::Shell;
 use crate::shell::failure::Failure;
 use futures_util::TryStreamExt;
-use hadal_client_core::{Change, Event, EventBatch, TxId};
+use hadal_client_core::{Change, Event, EventBatch};
 use serde_json::{Value, json};
 
 /// Runs `-watch`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let after = match shell.args.value("after") {
-        Some(text) => Some(TxId(shell.number(text, "Illegal txid, expected a number")?)),
+        Some(text) => Some(shell.number(text, "Illegal txid, expected a number")?),
         None => None,
     };
     let once = shell.args.has("once");
@@ -21,13 +21,14 @@ pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
     let Some(client) = top.fs.client() else {
         return Err(Failure::unsupported("-watch on a local path"));
     };
-    let current = client.dfs.current_txid().await.map_err(Failure::Client)?;
+    let admin = client.dfs.admin();
+    let current = admin.last_transaction().await?;
     if after.is_none() {
         shell.remark(&format!("showing changes after txid {current}"));
     }
-    let last = if once { current } else { TxId(u64::MAX) };
-    let mut feed = client.dfs.events_until(after.unwrap_or(current), last);
-    while let Some(batch) = feed.try_next().await.map_err(Failure::Client)? {
+    let last = if once { current } else { u64::MAX };
+    let mut feed = admin.changes_until(after.unwrap_or(current), last);
+    while let Some(batch) = feed.try_next().await?.map(EventBatch::from) {
         for event in batch.events.iter().filter(|it| it.affects(&top.path)) {
             shell.line(render(&batch, event, shell.console.json));
         }

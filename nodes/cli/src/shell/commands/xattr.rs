@@ -5,7 +5,7 @@ use crate::shell::context::{Shell, paths};
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::path::PathData;
 use futures_util::StreamExt;
-use hadal_client_core::{XAttr, XAttrEncoding};
+use hadal_client_core::XAttrEncoding;
 use hadal_proto::xattr::split_name;
 use std::pin::pin;
 
@@ -45,8 +45,8 @@ async fn print_xattrs(
     shell.line(format!("# file: {}", path.display_path));
     name.map_or(Ok(()), check_name)?;
     let mut xattrs = path.xattrs(name.as_slice()).await?;
-    xattrs.sort_by(|a, b| a.name.cmp(&b.name));
-    for XAttr { name, value } in xattrs {
+    xattrs.sort();
+    for (name, value) in xattrs {
         if value.is_empty() {
             shell.line(name);
         } else {

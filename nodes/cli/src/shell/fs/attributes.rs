@@ -2,12 +2,13 @@
 
 use super::path::PathData;
 use crate::shell::failure::{At, Failure};
-use hadal_client_core::{AclEntry, Dfs, XAttr, XAttrMode};
+use hadal_client::{Client, XAttrMode};
+use hadal_client_core::AclEntry;
 use hadal_proto::acl::full_acl;
 
 impl PathData {
     /// Returns the client for an operation that the local file system does not support.
-    pub(crate) fn dfs_for(&self, operation: &str) -> Result<&Dfs, Failure> {
+    pub(crate) fn dfs_for(&self, operation: &str) -> Result<&Client, Failure> {
         match self.fs.client() {
             Some(client) => Ok(&client.dfs),
             None => Err(Failure::unsupported(&format!(
@@ -23,12 +24,12 @@ impl PathData {
             return Ok(full_acl(status.permission, &[]));
         }
         let dfs = self.dfs_for("getAclStatus")?;
-        let acl = dfs.acl_status(&self.path).await.at(&self.display_path)?;
-        Ok(acl.full_acl())
+        let acl = dfs.acl(&self.path).await.at(&self.display_path)?;
+        Ok(acl.into())
     }
 
     /// Returns the named extended attributes, or all of them if `names` is empty.
-    pub(crate) async fn xattrs(&self, names: &[&str]) -> Result<Vec<XAttr>, Failure> {
+    pub(crate) async fn xattrs(&self, names: &[&str]) -> Result<Vec<(String, Vec<u8>)>, Failure> {
         let dfs = self.dfs_for("getXAttrs")?;
         dfs.xattrs(&self.path, names).await.at(&self.display_path)
     }

@@ -1,7 +1,8 @@
 //! Blocking operations on the local disk that return the same types as the cluster.
 
 use super::path::{Kind, Listing, PathData};
-use hadal_client_core::{ContentSummary, FileStatus, FsStats};
+use hadal_client::Capacity;
+use hadal_client_core::{ContentSummary, FileStatus};
 use hadal_types::InodeId;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
@@ -200,15 +201,14 @@ pub(super) fn summary(root: &Path) -> io::Result<ContentSummary> {
     })
 }
 
-pub(super) fn capacity(path: &Path) -> io::Result<FsStats> {
+pub(super) fn capacity(path: &Path) -> io::Result<Capacity> {
     let stats = statvfs(path)?;
     let bytes = |blocks| blocks * stats.fragment_size();
-    Ok(FsStats {
-        capacity: bytes(stats.blocks()),
-        used: bytes(stats.blocks().saturating_sub(stats.blocks_free())),
-        remaining: bytes(stats.blocks_free()),
-        ..FsStats::default()
-    })
+    let mut capacity = Capacity::default();
+    capacity.total = bytes(stats.blocks());
+    capacity.used = bytes(stats.blocks().saturating_sub(stats.blocks_free()));
+    capacity.available = bytes(stats.blocks_free());
+    Ok(capacity)
 }
 
 /// Returns whether both paths exist and refer to the same inode.

@@ -18,7 +18,7 @@ use hadal_config::Config;
 use hadal_config::config::Cluster;
 use path::{PathData, absolute};
 use std::sync::{Arc, Mutex, PoisonError};
-use system::{Client, FileSystem};
+use system::{Connection, FileSystem};
 
 /// Resolves path arguments to file systems. A nameservice is contacted only on first use, so a
 /// command that uses only local paths needs neither a cluster nor a certificate.
@@ -26,7 +26,7 @@ pub(crate) struct FileSystems {
     config: Config,
     /// The URI given with `-fs` or `fs.defaultFS`.
     default: Option<String>,
-    clients: Mutex<Vec<Arc<Client>>>,
+    clients: Mutex<Vec<Arc<Connection>>>,
 }
 
 impl FileSystems {
@@ -52,7 +52,7 @@ impl FileSystems {
         let nameservice_config = uri::nameservice_of(argument, &self.config.cluster);
         let client = self.connect(nameservice_config.as_ref().unwrap_or(&self.config.cluster))?;
         let cluster = &client.config.cluster;
-        let path = absolute(argument, &home_of(&client.user), cluster)?;
+        let path = absolute(argument, &home_of(client.dfs.user()), cluster)?;
         let mut candidates = std::iter::once(argument).chain(default);
         let uri = match candidates.find(|it| uri::has_authority(it) && !uri::is_local(it)) {
             Some(candidate) => candidate[..uri::path_start(candidate)].into(),
@@ -64,7 +64,7 @@ impl FileSystems {
         Ok(PathData::new(fs, argument, path))
     }
 
-    fn connect(&self, cluster: &Cluster) -> Result<Arc<Client>, Failure> {
+    fn connect(&self, cluster: &Cluster) -> Result<Arc<Connection>, Failure> {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = clients.iter();
         if let Some(client) = open.find(|it| it.config.cluster.nameservice == cluster.nameservice) {
@@ -74,9 +74,10 @@ impl FileSystems {
             cluster: cluster.clone(),
             ..self.config.clone()
         };
-        let (dfs, user) = session::connect_as(&config)
+        let (dfs, _) = session::connect_as(&config)
             .map_err(|error| Failure::Fatal(crate::common::exit::error_report(&error)))?;
-        let client = Arc::new(Client { dfs, config, user });
+        let dfs = hadal_client::Client::from_core(dfs, &config.client);
+        let client = Arc::new(Connection { dfs, config });
         clients.push(Arc::clone(&client));
         Ok(client)
     }

@@ -4,18 +4,17 @@
 
 use super::local;
 use super::path::{Kind, Listing, PathData};
-use super::system::FileSystem;
+use super::system::{FileSystem, discard};
 use crate::common::paths::normalize;
-use crate::common::session;
 use crate::shell::failure::{At, Failure};
-use hadal_client_core::{
-    ContentSummary, CreateOptions, FaultClass, FileChecksum, FsStats, pinned_path,
-};
+use hadal_client::{Access, Capacity, CreateOptions, DirOptions, FileChecksum};
+use hadal_client_core::{ContentSummary, pinned_path};
 use nix::unistd::AccessFlags;
 use std::fs::{File, Permissions};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 impl PathData {
     /// Creates a local path that is displayed as `display_path`.
@@ -51,8 +50,9 @@ impl PathData {
         let found = match self.fs.client() {
             Some(client) => client
                 .dfs
-                .try_file_status(&self.path)
+                .metadata(&self.path)
                 .await
+                .map(|metadata| Some(metadata.into()))
                 .at(&self.display_path),
             None => self.on_disk(local::status).await.map(Some),
         };
@@ -82,28 +82,27 @@ impl PathData {
             let directory = self.clone();
             return self.on_disk(move |_| local::list(&directory)).await;
         };
-        let statuses = client.dfs.list(&self.path).await.at(&self.display_path)?;
-        if let Some(bad) = statuses.iter().find(|status| !is_valid_name(&status.name)) {
-            let problem = format!("the NameNode returned an invalid name: {:?}", bad.name);
-            return Err(Failure::path(&self.display_path, &problem));
+        let entries = client.dfs.read_dir(&self.path).await;
+        let (mut entries, mut listing) = (entries.at(&self.display_path)?, Listing::default());
+        while let Some(entry) = entries.next_entry().await.at(&self.display_path)? {
+            let name = entry.file_name();
+            if !is_valid_name(name) {
+                let problem = format!("the NameNode returned an invalid name: {name:?}");
+                return Err(Failure::path(&self.display_path, &problem));
+            }
+            let status = entry.into_metadata().into();
+            listing.entries.push(self.entry(status, Kind::Regular));
         }
-        let entry = |status| self.entry(status, Kind::Regular);
-        Ok(Listing {
-            entries: statuses.into_iter().map(entry).collect(),
-            invalid: Vec::new(),
-        })
+        Ok(listing)
     }
 
     /// Creates this directory. If `parents` is set, also creates any missing parent directories.
     pub(crate) async fn mkdir(&self, parents: bool) -> Result<(), Failure> {
         match self.fs.client() {
             Some(client) => {
-                let permission = 0o777 & !client.config.client.umask.0;
-                let created = client
-                    .dfs
-                    .mkdirs_with(&self.path, permission, Some(0o777), parents)
-                    .await;
-                created.at(&self.display_path).map(drop)
+                let options = DirOptions::new().recursive(parents);
+                let created = client.dfs.create_dir_with(&self.path, &options).await;
+                created.at(&self.display_path)
             }
             None if parents => self.on_disk(|path| std::fs::create_dir_all(path)).await,
             None => self.on_disk(|path| std::fs::create_dir(path)).await,
@@ -119,15 +118,12 @@ impl PathData {
             }
             return self.on_disk(|path| File::create_new(path).map(drop)).await;
         };
-        let options = CreateOptions {
-            create_parent: parents,
-            ..session::create_options(&client.config)
-        };
-        let created = client.dfs.create(&self.path, &options).await;
+        let options = CreateOptions::new().create_parents(parents);
+        let created = client.dfs.create_with(&self.path, &options).await;
         let mut file = created.at(&self.display_path)?;
         let closed = file.close().await.at(&self.display_path);
         if closed.is_err() {
-            client.discard(file).await;
+            discard(file, &self.path).await;
         }
         closed
     }
@@ -143,12 +139,11 @@ impl PathData {
                 .on_disk(move |path| local::delete(path, recursive))
                 .await;
         };
-        let deleted = client.dfs.delete(&self.path, recursive).await;
-        if deleted.at(&self.display_path)? {
-            Ok(())
-        } else {
-            Err(Failure::not_found(&self.display_path))
-        }
+        let removed = match recursive {
+            true => client.dfs.remove_dir_all(&self.path).await,
+            false => client.dfs.remove(&self.path).await,
+        };
+        removed.at(&self.display_path)
     }
 
     /// Renames this path. Fails if `target` exists or is on a different file system.
@@ -159,7 +154,7 @@ impl PathData {
         }
         let renamed = match self.fs.client() {
             Some(client) => {
-                let renamed = client.dfs.rename(&self.path, &target.path, false).await;
+                let renamed = client.dfs.rename_new(&self.path, &target.path).await;
                 renamed.at(&self.display_path)
             }
             None => {
@@ -181,7 +176,8 @@ impl PathData {
                 .on_disk(|path| std::fs::set_permissions(path, mode))
                 .await;
         };
-        let result = client.dfs.set_permission(&self.path, bits).await;
+        let mode = hadal_client::Permissions::from_mode(bits);
+        let result = client.dfs.set_permissions(&self.path, mode).await;
         result.at(&self.display_path)
     }
 
@@ -197,7 +193,7 @@ impl PathData {
                 .on_disk(move |path| local::set_owner(path, owner.as_deref(), group.as_deref()))
                 .await;
         };
-        let result = client.dfs.set_owner(&self.path, owner, group).await;
+        let result = client.dfs.chown(&self.path, owner, group).await;
         result.at(&self.display_path)
     }
 
@@ -212,7 +208,9 @@ impl PathData {
                 .on_disk(move |path| local::set_times(path, modified_ms, accessed_ms))
                 .await;
         };
-        let result = client.dfs.set_times(&self.path, modified_ms, accessed_ms);
+        let time = |ms| UNIX_EPOCH + Duration::from_millis(ms);
+        let (modified, accessed) = (modified_ms.map(time), accessed_ms.map(time));
+        let result = client.dfs.set_times(&self.path, modified, accessed);
         result.await.at(&self.display_path)
     }
 
@@ -223,7 +221,7 @@ impl PathData {
                 move |path: &Path| File::options().write(true).open(path)?.set_len(length);
             return self.on_disk(set_length).await.map(|()| true);
         };
-        let result = client.dfs.truncate(&self.path, length).await;
+        let result = client.dfs.core().truncate(&self.path, length).await;
         result.at(&self.display_path)
     }
 
@@ -239,10 +237,10 @@ impl PathData {
                 .on_disk(move |path| local::is_accessible(path, access))
                 .await;
         };
-        let access = if write { 2 } else { 4 };
+        let access = if write { Access::WRITE } else { Access::READ };
         match client.dfs.check_access(&self.path, access).await {
-            Err(error) if error.is_not_found() => Ok(false),
-            Err(error) if error.class() == Some(FaultClass::AccessDenied) => Ok(false),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
             checked => checked.at(&self.display_path).map(|()| true),
         }
     }
@@ -252,8 +250,9 @@ impl PathData {
         match self.fs.client() {
             Some(client) => client
                 .dfs
-                .content_summary(&self.path)
+                .usage(&self.path)
                 .await
+                .map(Into::into)
                 .at(&self.display_path),
             None => self.on_disk(local::summary).await,
         }
@@ -266,15 +265,16 @@ impl PathData {
                 .dfs
                 .quota_usage(&self.path)
                 .await
+                .map(Into::into)
                 .at(&self.display_path),
             None => self.summary().await,
         }
     }
 
     /// Returns the capacity and usage of the file system that holds this path.
-    pub(crate) async fn capacity(&self) -> Result<FsStats, Failure> {
+    pub(crate) async fn capacity(&self) -> Result<Capacity, Failure> {
         match self.fs.client() {
-            Some(client) => client.dfs.fs_stats().await.at(&self.display_path),
+            Some(client) => client.dfs.capacity().await.at(&self.display_path),
             None => self.on_disk(local::capacity).await,
         }
     }
@@ -284,7 +284,7 @@ impl PathData {
         let Some(client) = self.fs.client() else {
             return Ok(None);
         };
-        let checksum = client.dfs.file_checksum(&self.path).await;
+        let checksum = client.dfs.checksum(&self.path).await;
         checksum.at(&self.display_path).map(Some)
     }
 

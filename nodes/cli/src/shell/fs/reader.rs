@@ -4,7 +4,7 @@ use super::local_reader::LocalReader;
 use super::path::PathData;
 use crate::shell::failure::{At, Failure};
 use bytes::Bytes;
-use hadal_client_core::{Dfs, DfsInputStream, TokioRuntime};
+use hadal_client::{Chunks, Client, File};
 use hadal_types::InodeId;
 use std::os::unix::fs::MetadataExt;
 
@@ -21,7 +21,7 @@ pub(crate) struct Reader {
 }
 
 enum Source {
-    Cluster(Dfs, Box<DfsInputStream<TokioRuntime>>),
+    Cluster(Client, File, Chunks),
     Local(LocalReader),
 }
 
@@ -33,9 +33,13 @@ impl Reader {
         }
         let (length, inode, source) = match path.fs.client() {
             Some(client) => {
-                let file = Box::new(client.dfs.open(&path.path).await.at(&path.display_path)?);
-                let dfs = client.dfs.clone();
-                (file.length(), file.inode(), Source::Cluster(dfs, file))
+                let file = client.dfs.open(&path.path).await.at(&path.display_path)?;
+                let (dfs, inode, chunks) = (client.dfs.clone(), file.ino(), file.chunks(..));
+                (
+                    file.len(),
+                    InodeId(inode),
+                    Source::Cluster(dfs, file, chunks),
+                )
             }
             None => {
                 let (file, metadata) = path.on_disk(LocalReader::open).await?;
@@ -66,7 +70,7 @@ impl Reader {
         debug_assert_eq!(self.position, 0);
         self.position = position;
         match &mut self.source {
-            Source::Cluster(_, file) => file.seek(position),
+            Source::Cluster(_, file, chunks) => *chunks = file.chunks(position..),
             // A pipe cannot seek, even to offset 0.
             Source::Local(_) if position == 0 => {}
             Source::Local(file) => file.seek(position).at(&self.display_path)?,
@@ -77,7 +81,7 @@ impl Reader {
     /// Returns the next bytes, or `None` at the end of the file.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         let bytes = match &mut self.source {
-            Source::Cluster(_, file) => file.read_chunk().await.at(&self.display_path)?,
+            Source::Cluster(_, _, chunks) => chunks.next_chunk().await.at(&self.display_path)?,
             Source::Local(file) => file.next().await.at(&self.display_path)?,
         };
         self.position += bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
@@ -89,9 +93,9 @@ impl Reader {
     /// from the cluster.
     pub(crate) async fn resume(&mut self) -> Result<(), Failure> {
         match &mut self.source {
-            Source::Cluster(dfs, file) => {
-                **file = dfs.open(&file.pinned_path()).await.at(&self.display_path)?;
-                file.seek(self.position);
+            Source::Cluster(dfs, file, chunks) => {
+                *file = dfs.open(&file.pinned_path()).await.at(&self.display_path)?;
+                *chunks = file.chunks(self.position..);
                 Ok(())
             }
             Source::Local(file) => file.seek(self.position).at(&self.display_path),

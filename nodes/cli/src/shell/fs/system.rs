@@ -2,28 +2,22 @@
 
 use crate::common::paths::home_of;
 use crate::shell::failure::{At, Failure};
-use hadal_client_core::{Dfs, DfsOutputStream, TokioRuntime};
+use hadal_client::{Client, FileWriter};
 use hadal_config::Config;
 use std::sync::Arc;
 
 /// A connection to one nameservice.
-pub(crate) struct Client {
-    pub(crate) dfs: Dfs,
+pub(crate) struct Connection {
+    pub(crate) dfs: Client,
     /// The configuration, narrowed to this nameservice.
     pub(crate) config: Config,
-    /// The user named in the client certificate.
-    pub(crate) user: String,
 }
 
-impl Client {
-    /// Removes an abandoned file, unless the file has changed since `stream` wrote it. This check
-    /// is needed because the path may now refer to a different file.
-    pub(crate) async fn discard(&self, stream: DfsOutputStream<TokioRuntime>) {
-        let file = stream.written_file();
-        drop(stream);
-        if let Err(error) = self.dfs.discard(&file).await {
-            tracing::warn!("could not remove {}: {error}", file.path);
-        }
+/// Removes an abandoned file, unless the file has changed since `writer` wrote it. This check is
+/// needed because the path may now refer to a different file.
+pub(crate) async fn discard(writer: FileWriter, path: &str) {
+    if let Err(error) = writer.discard().await {
+        tracing::warn!("could not remove {path}: {error}");
     }
 }
 
@@ -34,7 +28,7 @@ pub(crate) enum FileSystem {
     Cluster {
         /// The scheme and authority as the user wrote them, for use in messages.
         uri: Arc<str>,
-        client: Arc<Client>,
+        client: Arc<Connection>,
     },
 }
 
@@ -48,7 +42,7 @@ impl FileSystem {
     }
 
     /// Returns the connection, or `None` for the local disk.
-    pub(crate) fn client(&self) -> Option<&Client> {
+    pub(crate) fn client(&self) -> Option<&Connection> {
         match self {
             Self::Local => None,
             Self::Cluster { client, .. } => Some(client),
@@ -63,7 +57,7 @@ impl FileSystem {
     /// the user's home directory in the cluster.
     pub(crate) fn working_directory(&self) -> Result<String, Failure> {
         if let Some(client) = self.client() {
-            return Ok(home_of(&client.user));
+            return Ok(home_of(client.dfs.user()));
         }
         let directory = std::env::current_dir().at(".")?;
         let directory = directory.into_os_string().into_string();

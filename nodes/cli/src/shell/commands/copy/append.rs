@@ -7,7 +7,6 @@ use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::Reader;
 use crate::shell::fs::path::PathData;
-use hadal_client_core::AppendOptions;
 use std::fs::File;
 
 /// Runs `-appendToFile`.
@@ -59,11 +58,11 @@ async fn open(argument: &str, target: &PathData) -> Result<Reader, Failure> {
 async fn append(shell: &Shell, readers: Vec<Reader>, target: &PathData) -> Result<(), Failure> {
     let mut output = match target.fs.client() {
         Some(client) => {
-            let options = AppendOptions {
-                new_block: shell.args.has("n"),
+            let opened = match shell.args.has("n") {
+                true => client.dfs.append_new_block(&target.path).await,
+                false => client.dfs.append(&target.path).await,
             };
-            let opened = client.dfs.append(&target.path, &options).await;
-            Output::Cluster(Box::new(opened.at(&target.display_path)?))
+            Output::Cluster(opened.at(&target.display_path)?)
         }
         None => {
             let path = target.path.clone();

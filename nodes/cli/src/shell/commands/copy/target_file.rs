@@ -4,14 +4,15 @@ use super::local_target::LocalTarget;
 use super::local_writer::LocalWriter;
 use super::temporary::temporary_name;
 use crate::common::paths::{join, name_of, parent_of};
-use crate::common::session;
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Failure};
 use crate::shell::fs::local;
 use crate::shell::fs::path::PathData;
+use crate::shell::fs::system::discard;
 use crate::shell::interrupt::Unfinished;
 use bytes::Bytes;
-use hadal_client_core::{AclEntry, DfsOutputStream, FileStatus, TokioRuntime, XAttr, inode_path};
+use hadal_client::{CreateOptions, FileWriter};
+use hadal_client_core::{AclEntry, FileStatus};
 use hadal_proto::client::PATH_LEN_MAX;
 use hadal_proto::xattr::is_raw_path;
 use std::fs::{File, FileTimes, Permissions};
@@ -90,7 +91,7 @@ pub(super) struct Attributes {
     pub(super) times: Option<(u64, u64)>,
     /// The full ACL, or nothing if the permission bits represent all of it.
     pub(super) acl: Vec<AclEntry>,
-    pub(super) xattrs: Vec<XAttr>,
+    pub(super) xattrs: Vec<(String, Vec<u8>)>,
 }
 
 impl Attributes {
@@ -110,7 +111,7 @@ impl Attributes {
             attributes.xattrs = source.xattrs(&[]).await?;
             attributes
                 .xattrs
-                .retain(|it| preserve.xattrs || it.name.starts_with("raw."));
+                .retain(|(name, _)| preserve.xattrs || name.starts_with("raw."));
         }
         if !attributes.acl.is_empty() || !attributes.xattrs.is_empty() {
             target.dfs_for("preserving ACLs and extended attributes")?;
@@ -149,8 +150,8 @@ impl Attributes {
             return applied.at(&target.display_path);
         }
         // These come first, because they need write permission, which the later steps may revoke.
-        for xattr in self.xattrs.iter().rev() {
-            target.set_xattr(&xattr.name, &xattr.value).await?;
+        for (name, value) in self.xattrs.iter().rev() {
+            target.set_xattr(name, value).await?;
         }
         if let Some((modified_ms, accessed_ms)) = self.times {
             target
@@ -167,7 +168,7 @@ impl Attributes {
         }
         if !self.acl.is_empty() {
             let dfs = target.dfs_for("setAcl")?;
-            let set = dfs.set_acl(&target.path, &self.acl).await;
+            let set = dfs.set_acl(&target.path, &self.acl.clone().into()).await;
             set.at(&target.display_path)?;
         }
         Ok(())
@@ -209,7 +210,7 @@ pub(super) fn is_raw_copy(source: &PathData, target: &PathData) -> Result<bool, 
 
 /// A file that is open for writing.
 pub(super) enum Output {
-    Cluster(Box<DfsOutputStream<TokioRuntime>>),
+    Cluster(FileWriter),
     Local(LocalWriter),
 }
 
@@ -254,27 +255,26 @@ impl<'a> TargetFile<'a> {
         let (output, staging) = match target.fs.client() {
             Some(client) => {
                 let temporary = temporary_path(&target.path).filter(|_| !flags.direct);
-                let mut options = session::create_options(&client.config);
+                let mut options = CreateOptions::new()
+                    .create_parents(false)
+                    .overwrite(flags.overwrite && temporary.is_none())
+                    .preallocate(has_data)
+                    .replication(flags.one_replica.then_some(1));
                 if let Some(permission) = attributes.permission {
                     // The owner needs write permission to set the other attributes.
-                    options.permission = permission | 0o200;
-                    options.unmasked = None;
-                }
-                options.overwrite = flags.overwrite && temporary.is_none();
-                options.first_block = has_data;
-                if flags.one_replica {
-                    options.replication = Some(1);
+                    let writable = hadal_client::Permissions::from_mode(permission | 0o200);
+                    options = options.permissions(writable);
                 }
                 let path = temporary.unwrap_or_else(|| target.path.clone());
                 // Do not let a signal interrupt this call. An interrupted call could leave behind a
                 // file that is never cleaned up.
                 let created = client
                     .dfs
-                    .create(&path, &options)
+                    .create_with(&path, &options)
                     .await
                     .at(&target.display_path);
                 let stream = created.map_err(|failure| failure.renamed(&path, &target.path))?;
-                (Output::Cluster(Box::new(stream)), Staging::Cluster(path))
+                (Output::Cluster(stream), Staging::Cluster(path))
             }
             None => {
                 let local = LocalTarget::new(
@@ -313,7 +313,7 @@ impl<'a> TargetFile<'a> {
                     interrupt.unless_stopped(closing).await?;
                     // Refer to the file by inode, in case its path changes in the meantime.
                     let file = PathData {
-                        path: inode_path(stream.written_file().inode),
+                        path: stream.pinned_path().into(),
                         ..target.clone()
                     };
                     // An inode path gives no access to `raw.*` attributes.
@@ -324,14 +324,17 @@ impl<'a> TargetFile<'a> {
                     // Keep a complete file even if its attributes cannot be set.
                     let applied = self.attributes.apply(raw.as_ref().unwrap_or(&file)).await;
                     if path != target.path {
-                        let renamed = client.dfs.rename(&file.path, &target.path, self.overwrite);
-                        renamed.await.at(&target.display_path)?;
+                        let renamed = match self.overwrite {
+                            true => client.dfs.rename(&file.path, &target.path).await,
+                            false => client.dfs.rename_new(&file.path, &target.path).await,
+                        };
+                        renamed.at(&target.display_path)?;
                     }
                     Ok(applied)
                 };
                 let completed: Result<_, Failure> = completed.await;
                 if completed.is_err() {
-                    client.discard(*stream).await;
+                    discard(stream, &path).await;
                 }
                 let completed = completed.flatten();
                 completed.map_err(|failure| failure.renamed(&path, &target.path))

@@ -1,0 +1,93 @@
+//! Finds the configuration file. The `hadal` command and the client library share these rules.
+
+use crate::dev_dir::nearest_dir;
+use crate::load::{ConfigError, Loaded, Origin, load};
+use std::path::{Path, PathBuf};
+
+/// The configuration file for the nodes on this host. Clients on the same host can use it too.
+const HOST_CONFIG: &str = "/etc/hadal/hadal.toml";
+
+/// Returns the paths that a client searches for its configuration when neither `--config` nor
+/// `HADAL_CONFIG` is set. The first file found wins.
+pub fn search_paths() -> Vec<PathBuf> {
+    let mut search_paths = vec![nearest_dir().join("client.toml")];
+    if let Some(home) = std::env::home_dir() {
+        search_paths.push(home.join(".config/hadal/client.toml"));
+    }
+    search_paths.push("/etc/hadal/client.toml".into());
+    search_paths.push(HOST_CONFIG.into());
+    search_paths
+}
+
+/// Returns a daemon's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then
+/// `/etc/hadal/hadal.toml` if it exists.
+pub fn daemon_config_path(explicit: Option<&Path>) -> Option<PathBuf> {
+    let host = || Some(PathBuf::from(HOST_CONFIG)).filter(|path| path.is_file());
+    explicit_or_env_path(explicit).or_else(host)
+}
+
+fn explicit_or_env_path(explicit: Option<&Path>) -> Option<PathBuf> {
+    explicit
+        .map(Path::to_owned)
+        .or_else(|| std::env::var_os("HADAL_CONFIG").map(PathBuf::from))
+}
+
+/// Returns a client's configuration file. Tries `explicit`, then `HADAL_CONFIG`, and then the
+/// default search paths.
+pub fn config_path(explicit: Option<&Path>) -> Option<PathBuf> {
+    explicit_or_env_path(explicit).or_else(|| {
+        search_paths()
+            .into_iter()
+            .find(|candidate| candidate.is_file())
+    })
+}
+
+/// Loads the file at [`config_path`], and applies the environment and then `flags`, which are
+/// (`section.key`, value) pairs.
+pub fn load_for_client(
+    explicit: Option<&Path>,
+    flags: &[(String, String)],
+) -> Result<Loaded, ConfigError> {
+    let environment = std::env::vars_os().filter_map(|(name, value)| {
+        // Variables that are not valid UTF-8 cannot be settings.
+        Some((name.into_string().ok()?, value.into_string().ok()?))
+    });
+    let path = config_path(explicit);
+    load_for_client_from(path.as_deref(), environment.collect(), flags)
+}
+
+/// Like [`load_for_client`], but reads only the given sources.
+pub fn load_for_client_from(
+    file: Option<&Path>,
+    environment: Vec<(String, String)>,
+    flags: &[(String, String)],
+) -> Result<Loaded, ConfigError> {
+    let mut loaded = load(file, environment, flags)?;
+    // A file is shared by many users and commands, so the certificate it names is only a default.
+    if let Some(origin @ (Origin::Flag | Origin::Environment(_))) =
+        loaded.origins.get("tls.name").cloned()
+        && !loaded.config.tls.name.is_empty()
+    {
+        loaded.config.tls.prefer_ticket = false;
+        loaded.origins.insert("tls.prefer_ticket".into(), origin);
+    }
+    Ok(loaded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_explicit_certificate_overrides_the_ticket() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "tls.name = 'default'").unwrap();
+        let prefers_ticket = |flags: &[(String, String)]| {
+            let loaded = load_for_client(Some(file.path()), flags).unwrap();
+            loaded.config.tls.prefer_ticket
+        };
+        assert!(prefers_ticket(&[]));
+        assert!(prefers_ticket(&[("tls.name".into(), String::new())]));
+        assert!(!prefers_ticket(&[("tls.name".into(), "bob".into())]));
+    }
+}

@@ -1,0 +1,33 @@
+//! The block locations that the streams of one open file share.
+
+use hadal_proto::client::{LocatedBlock, LocatedBlocks};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// The number of responses to keep. Each covers up to `locations_span` bytes of the file.
+const RESPONSES_MAX: usize = 32;
+
+/// The NameNode's recent responses, newest first, so that fresh locations and tokens hide stale
+/// ones. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct LocationCache(Arc<Mutex<VecDeque<Arc<LocatedBlocks>>>>);
+
+impl LocationCache {
+    pub(super) fn insert(&self, located: &Arc<LocatedBlocks>) {
+        let mut responses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        responses.truncate(RESPONSES_MAX - 1);
+        responses.push_front(Arc::clone(located));
+    }
+
+    pub(super) fn find(&self, position: u64) -> Option<Arc<LocatedBlocks>> {
+        let responses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = responses.iter().find(|it| block_at(it, position).is_some());
+        found.cloned()
+    }
+}
+
+/// Returns the block at a file offset, if `located` includes it.
+pub(super) fn block_at(located: &LocatedBlocks, position: u64) -> Option<&LocatedBlock> {
+    let mut blocks = located.blocks.iter();
+    blocks.find(|block| block.offset <= position && position < block.offset + block.block.length)
+}

@@ -1,0 +1,89 @@
+//! The error type.
+
+use hadal_client_core::{ClientError, Fault, FaultClass};
+use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
+
+/// The result of a client operation.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A failed operation. It converts into an [`io::Error`] of the same [kind](Self::kind).
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct Error(ClientError);
+
+impl Error {
+    pub(crate) fn new(class: FaultClass, message: String) -> Self {
+        Self(Fault::new(class, message).into())
+    }
+
+    pub(crate) fn not_a_directory(path: &str) -> Self {
+        let message = format!("`{path}': Is not a directory");
+        Self::new(FaultClass::ParentNotDirectory, message)
+    }
+
+    pub(crate) fn setup(cause: impl ToString) -> Self {
+        Self(ClientError::Setup(cause.to_string()))
+    }
+
+    /// Classifies the error. Most kinds mean the same as on a local file system. In addition:
+    ///
+    /// * `TimedOut`: the cluster did not serve the call in time. A change may still have been made.
+    /// * `ResourceBusy`: another writer has the file open.
+    /// * `StaleNetworkFileHandle`: this writer has lost its lease on the file.
+    /// * `ReadOnlyFilesystem`: the cluster is in safe mode.
+    /// * `BrokenPipe`: the writer was closed, or failed earlier.
+    #[must_use]
+    pub fn kind(&self) -> ErrorKind {
+        match &self.0 {
+            ClientError::Fault(fault) => match fault.class {
+                FaultClass::NotFound => ErrorKind::NotFound,
+                FaultClass::AlreadyExists => ErrorKind::AlreadyExists,
+                FaultClass::AccessDenied | FaultClass::Forbidden => ErrorKind::PermissionDenied,
+                FaultClass::ParentNotDirectory => ErrorKind::NotADirectory,
+                FaultClass::IsDirectory => ErrorKind::IsADirectory,
+                FaultClass::NotEmpty => ErrorKind::DirectoryNotEmpty,
+                FaultClass::InvalidArgument => ErrorKind::InvalidInput,
+                FaultClass::QuotaExceeded => ErrorKind::QuotaExceeded,
+                FaultClass::NoDatanodes => ErrorKind::StorageFull,
+                FaultClass::Unsupported => ErrorKind::Unsupported,
+                FaultClass::SafeMode => ErrorKind::ReadOnlyFilesystem,
+                FaultClass::AlreadyBeingCreated | FaultClass::RecoveryInProgress => {
+                    ErrorKind::ResourceBusy
+                }
+                FaultClass::LeaseExpired => ErrorKind::StaleNetworkFileHandle,
+                FaultClass::Corrupt => ErrorKind::InvalidData,
+                _ if fault.is_retriable() => ErrorKind::TimedOut,
+                _ => ErrorKind::Other,
+            },
+            ClientError::FileGone { .. } => ErrorKind::NotFound,
+            ClientError::Unreachable { .. } | ClientError::NotClosed { .. } => ErrorKind::TimedOut,
+            ClientError::StreamClosed { .. } => ErrorKind::BrokenPipe,
+            _ => ErrorKind::Other,
+        }
+    }
+
+    /// If this error reports a gap in the [change feed](crate::Changes), returns the IDs in the gap.
+    #[must_use]
+    pub fn missing_transactions(&self) -> Option<RangeInclusive<u64>> {
+        match self.0 {
+            ClientError::MissingEvents { first, last } => Some(first.0..=last.0),
+            _ => None,
+        }
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::new(error.kind(), error)
+    }
+}
+
+#[doc(hidden)]
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Self {
+        Self(error)
+    }
+}
+
+crate::unwraps_to!(Error => ClientError);

@@ -1,0 +1,251 @@
+//! Sequential, positioned and vectored reads.
+
+use crate::error::Result;
+use crate::polled::Polled;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use hadal_client_core::Reader;
+use std::fmt;
+use std::io::{self, SeekFrom};
+use std::ops::{Bound, Range, RangeBounds};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncSeek, ReadBuf};
+
+/// Ranges at most this many bytes apart are cheaper to read with one request than with two.
+const GAP_MAX: u64 = 64 << 10;
+/// Ranges are not merged beyond this many bytes, so that large reads still run in parallel.
+const MERGED_MAX: u64 = 4 << 20;
+/// The maximum number of concurrent requests per vectored read.
+const REQUESTS_MAX: usize = 16;
+
+/// A file that is open for reading, returned by [`Client::open`](crate::Client::open).
+///
+/// Clones have their own position, but share the block locations. A read calls the NameNode only
+/// for blocks that have not been located yet, or whose locations no longer work.
+///
+/// A `File` ends where the file did when it was opened, and is not affected by a rename. If the
+/// file is removed or replaced, reads fail with `NotFound` once the DataNodes have dropped its data.
+pub struct File {
+    /// Never read. All other streams are derived from it.
+    origin: Arc<Reader>,
+    cursor: Cursor,
+}
+
+impl File {
+    pub(crate) fn new(origin: Reader) -> Self {
+        Self {
+            cursor: Cursor::new(origin.range(0..u64::MAX)),
+            origin: Arc::new(origin),
+        }
+    }
+
+    /// The length in bytes when the file was opened, including what a writer had flushed.
+    pub fn len(&self) -> u64 {
+        self.origin.length()
+    }
+
+    /// Whether the file had no bytes when it was opened.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The inode number.
+    pub fn ino(&self) -> u64 {
+        self.origin.inode().0
+    }
+
+    /// A path that refers to this file even after a rename. Open it to see appended data.
+    pub fn pinned_path(&self) -> String {
+        self.origin.pinned_path()
+    }
+
+    /// Reads a byte range without moving the position. The result is shorter than the range only if
+    /// the file ends first.
+    pub async fn read_at(&self, range: impl RangeBounds<u64>) -> Result<Bytes> {
+        let mut reader = self.origin.range(self.clamp(&range));
+        Ok(reader.read_to_end().await?.into())
+    }
+
+    /// Like [`read_at`](Self::read_at) for each range, but concurrent, and with one request for
+    /// ranges that are close together. The ranges may overlap and be in any order.
+    pub async fn read_ranges(&self, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
+        self.read_merged(ranges.iter().map(|it| self.clamp(it)).collect())
+            .await
+    }
+
+    fn read_merged(&self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, Result<Vec<Bytes>>> {
+        Box::pin(async move {
+            let merged = merge(ranges.clone());
+            let reads = stream::iter(merged.clone()).map(|range| self.read_at(range));
+            let buffers: Vec<Bytes> = reads.buffered(REQUESTS_MAX).try_collect().await?;
+            let cut = |range: Range<u64>| {
+                let index = merged.partition_point(|it| it.end < range.end);
+                let base = merged[index].start;
+                buffers[index].slice((range.start - base) as usize..(range.end - base) as usize)
+            };
+            Ok(ranges.into_iter().map(cut).collect())
+        })
+    }
+
+    /// Streams a byte range without moving the position, and without copying the data.
+    pub fn chunks(&self, range: impl RangeBounds<u64>) -> Chunks {
+        Chunks(Some(Cursor::new(self.origin.range(self.clamp(&range)))))
+    }
+
+    fn clamp(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(start) => start.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = self.len().min(match range.end_bound() {
+            Bound::Included(end) => end.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        });
+        start.min(end)..end
+    }
+}
+
+/// Returns ranges with increasing ends, such that each of `ranges` lies in the first one that
+/// reaches its end.
+fn merge(mut ranges: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|next, last| {
+        let is_near = next.start <= last.end + GAP_MAX && next.end - last.start <= MERGED_MAX;
+        if is_near {
+            last.end = last.end.max(next.end);
+        }
+        next.end <= last.end
+    });
+    ranges
+}
+
+impl Clone for File {
+    fn clone(&self) -> Self {
+        Self {
+            origin: Arc::clone(&self.origin),
+            cursor: Cursor::new(self.origin.range(self.cursor.position..u64::MAX)),
+        }
+    }
+}
+
+impl fmt::Debug for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("File").finish_non_exhaustive()
+    }
+}
+
+/// Exposes the buffers received from the network without copying them.
+impl AsyncBufRead for File {
+    fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
+        Poll::Ready(Ok(ready!(self.get_mut().cursor.poll_fill(cx))?.peek()))
+    }
+
+    fn consume(mut self: Pin<&mut Self>, amount: usize) {
+        self.cursor.position += amount as u64;
+    }
+}
+
+impl AsyncRead for File {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if buffer.remaining() > 0 {
+            let bytes = ready!(self.as_mut().poll_fill_buf(cx))?;
+            let len = bytes.len().min(buffer.remaining());
+            buffer.put_slice(&bytes[..len]);
+            self.consume(len);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// No request is sent until the next read. Seeking past the end is allowed.
+impl AsyncSeek for File {
+    fn start_seek(mut self: Pin<&mut Self>, to: SeekFrom) -> io::Result<()> {
+        let position = match to {
+            SeekFrom::Start(position) => Some(position),
+            SeekFrom::End(offset) => self.len().checked_add_signed(offset),
+            SeekFrom::Current(offset) => self.cursor.position.checked_add_signed(offset),
+        };
+        self.cursor.position = position.ok_or_else(|| {
+            let message =
+                format!("cannot seek to {to:?}: the position would be negative or overflow");
+            io::Error::new(io::ErrorKind::InvalidInput, message)
+        })?;
+        Ok(())
+    }
+
+    fn poll_complete(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<u64>> {
+        Poll::Ready(Ok(self.cursor.position))
+    }
+}
+
+/// A stream of a file's bytes, returned by [`File::chunks`]. It ends after an error.
+#[must_use = "streams do nothing unless polled"]
+pub struct Chunks(Option<Cursor>);
+
+impl Chunks {
+    /// Returns the next bytes, or `None` at the end. This method is cancel safe.
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>> {
+        self.try_next().await
+    }
+}
+
+impl Stream for Chunks {
+    type Item = Result<Bytes>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(cursor) = &mut self.0 else {
+            return Poll::Ready(None);
+        };
+        let chunk = ready!(cursor.poll_fill(cx)).map(Reader::take_buffered);
+        match &chunk {
+            Ok(Some(bytes)) => cursor.position += bytes.len() as u64,
+            Ok(None) | Err(_) => self.0 = None,
+        }
+        Poll::Ready(chunk.transpose())
+    }
+}
+
+impl fmt::Debug for Chunks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Chunks").finish_non_exhaustive()
+    }
+}
+
+/// A position, which can move while the reader is busy.
+struct Cursor {
+    position: u64,
+    reader: Polled<Reader>,
+}
+
+impl Cursor {
+    fn new(reader: Reader) -> Self {
+        Self {
+            position: reader.position(),
+            reader: Polled::new(reader),
+        }
+    }
+
+    /// Returns the reader once it has buffered the bytes at the position, or is at the end.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<Result<&mut Reader>> {
+        loop {
+            ready!(self.reader.poll_idle(cx))?;
+            let reader = self.reader.idle();
+            if reader.position() != self.position {
+                reader.seek(self.position);
+            }
+            if reader.has_next() {
+                return Poll::Ready(Ok(self.reader.idle()));
+            }
+            self.reader.begin(async |mut it| (it.fill().await, it));
+        }
+    }
+}

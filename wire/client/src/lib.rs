@@ -1,0 +1,72 @@
+//! An async client for Hadal, an HDFS-compatible file system. It runs on tokio, and its names
+//! follow `tokio::fs`.
+//!
+//! ```no_run
+//! # async fn example() -> std::io::Result<()> {
+//! use tokio::io::AsyncWriteExt;
+//!
+//! let client = hadal_client::Client::from_env().await?;
+//! let mut writer = client.create("/hello").await?;
+//! writer.write_all(b"hello, world").await?;
+//! writer.close().await?;
+//!
+//! let file = client.open("/hello").await?;
+//! assert_eq!(file.read_at(7..12).await?, "world");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Start with [`Client`]. When a node dies, the client fails over to another one, and the program
+//! sees only a pause. All futures and streams are `Send`.
+//!
+//! # Differences from a local file system
+//!
+//! * Paths are absolute UTF-8 strings.
+//! * A file has one writer at a time, which can only append. Reading and writing therefore have
+//!   separate types, [`File`] and [`FileWriter`].
+//! * A writer must be [closed](FileWriter::close).
+//! * Creating a file also creates its parent directories, as in HDFS.
+#![forbid(unsafe_code)]
+
+mod admin;
+mod attributes;
+mod builder;
+mod changes;
+mod client;
+mod dir;
+mod error;
+mod file;
+mod metadata;
+mod options;
+mod polled;
+mod snapshot;
+mod writer;
+
+pub use admin::Admin;
+pub use attributes::{Access, Acl, XAttrMode};
+pub use builder::ClientBuilder;
+pub use bytes::Bytes;
+pub use changes::{Changes, Event, EventKind, Transaction};
+pub use client::Client;
+pub use dir::{DirEntry, ReadDir};
+pub use error::{Error, Result};
+pub use file::{Chunks, File};
+pub use hadal_client_core::{FileChecksum, Restored, Stats};
+pub use metadata::{Capacity, Metadata, Permissions, Usage};
+pub use options::{CreateOptions, DirOptions};
+pub use snapshot::{Difference, DifferenceKind};
+pub use writer::FileWriter;
+
+/// Converts a wrapper to the internal type inside it. Hadal's shell and WebHDFS need every field,
+/// because they reproduce HDFS's output. These conversions are not part of the stable API.
+macro_rules! unwraps_to {
+    ($Wrapper:ty => $Inner:ty) => {
+        #[doc(hidden)]
+        impl From<$Wrapper> for $Inner {
+            fn from(wrapper: $Wrapper) -> Self {
+                wrapper.0
+            }
+        }
+    };
+}
+use unwraps_to;

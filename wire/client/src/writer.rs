@@ -1,0 +1,165 @@
+//! Writes to the end of a file.
+
+use crate::error::Result;
+use crate::polled::Polled;
+use bytes::Bytes;
+use hadal_client_core::{Dfs, SyncOptions, Writer, inode_path};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::{fmt, io};
+use tokio::io::AsyncWrite;
+
+/// A file that is open for appending, returned by [`Client::create`](crate::Client::create) and
+/// [`Client::append`](crate::Client::append). It has its own buffer.
+///
+/// **Call [`close`](Self::close) or `shutdown` when you are done.** Dropping the writer can lose
+/// unflushed data, and keeps other clients from writing the file until the lease expires.
+///
+/// `flush` makes the data visible to new readers, like `hflush` in HDFS. It does nothing for a
+/// striped file, whose data is neither visible nor durable until the file is closed.
+///
+/// # Errors
+/// A write may report success while it is still in progress. If it then fails, the next call
+/// returns the error, and later ones fail with `BrokenPipe`. Flushed data remains readable. After
+/// `QuotaExceeded`, the file ends with its last full block.
+#[must_use = "the file stays open until it is closed"]
+pub struct FileWriter {
+    dfs: Dfs,
+    writer: Polled<Writer>,
+    pinned_path: String,
+    /// The position once the operation in progress has finished.
+    pending_position: u64,
+    /// Whether the operation in progress is a flush.
+    is_flushing: bool,
+}
+
+impl FileWriter {
+    /// The maximum number of bytes to copy from the caller at a time.
+    pub(crate) const COPY_MAX: usize = 1 << 20;
+
+    pub(crate) fn new(dfs: Dfs, writer: Writer) -> Self {
+        Self {
+            dfs,
+            pinned_path: inode_path(writer.written_file().inode),
+            writer: Polled::new(writer),
+            pending_position: 0,
+            is_flushing: false,
+        }
+    }
+
+    /// The offset of the next write. After an append, this includes the file's original length.
+    pub fn position(&self) -> u64 {
+        self.writer
+            .get()
+            .map_or(self.pending_position, Writer::position)
+    }
+
+    /// A path that refers to this file even after a rename.
+    pub fn pinned_path(&self) -> &str {
+        &self.pinned_path
+    }
+
+    /// Writes all of `data` without copying it. If the future is dropped,
+    /// [`position`](Self::position) shows how much was accepted.
+    pub async fn write_bytes(&mut self, data: Bytes) -> Result<()> {
+        Ok(self.idle().await?.write_bytes(data).await?)
+    }
+
+    /// Flushes the data and waits until it is on the disk of every replica, like `hsync` in HDFS.
+    /// For a striped file, this fails with `Unsupported` and leaves the writer usable.
+    pub async fn sync_data(&mut self) -> Result<()> {
+        Ok(self.idle().await?.hsync().await?)
+    }
+
+    /// Like [`sync_data`](Self::sync_data), but also updates the length in the file's metadata.
+    pub async fn sync_all(&mut self) -> Result<()> {
+        let options = SyncOptions {
+            update_length: true,
+            end_block: false,
+        };
+        Ok(self.idle().await?.hsync_with(options).await?)
+    }
+
+    /// Writes the remaining data and closes the file. The data is then on disk, unless
+    /// `client.sync_on_close` is off. Closing the file again has no effect.
+    pub async fn close(&mut self) -> Result<()> {
+        let writer = self.idle().await?;
+        if !writer.is_closed() {
+            writer.close().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the whole file, even if the writer has failed or was closed. Does nothing if the
+    /// file has been renamed or replaced, or if another writer has taken it over.
+    pub async fn discard(mut self) -> Result<()> {
+        // An unfinished write may still add a block, but whether it succeeds no longer matters.
+        drop(self.idle().await);
+        let file = self.writer.idle().written_file();
+        drop(self.writer);
+        self.dfs.discard(&file).await?;
+        Ok(())
+    }
+
+    async fn idle(&mut self) -> Result<&mut Writer> {
+        poll_fn(|cx| self.poll_idle(cx)).await?;
+        Ok(self.writer.idle())
+    }
+
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        let result = ready!(self.writer.poll_idle(cx));
+        self.pending_position = self.writer.idle().position();
+        self.is_flushing = false;
+        Poll::Ready(result)
+    }
+}
+
+impl AsyncWrite for FileWriter {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_idle(cx))?;
+        let len = data.len().min(Self::COPY_MAX);
+        let data = Bytes::copy_from_slice(&data[..len]);
+        self.pending_position += len as u64;
+        self.writer
+            .begin(async move |mut it| (it.write_bytes(data).await, it));
+        // The write usually finishes immediately. If it does not, it is still safe to report
+        // success, because the operation has its own copy of the bytes.
+        let _ = self.poll_idle(cx)?;
+        Poll::Ready(Ok(len))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_flushing {
+            ready!(self.poll_idle(cx))?;
+            let writer = self.writer.idle();
+            // Generic code such as `tokio::io::copy` flushes routinely, so this must not fail for a
+            // striped file.
+            if !writer.is_closed() && writer.ec_policy().is_none() {
+                self.is_flushing = true;
+                self.writer.begin(async |mut it| (it.hflush().await, it));
+            }
+        }
+        self.poll_idle(cx).map_err(Into::into)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.poll_idle(cx))?;
+            if self.writer.idle().is_closed() {
+                return Poll::Ready(Ok(()));
+            }
+            self.writer.begin(async |mut it| (it.close().await, it));
+        }
+    }
+}
+
+impl fmt::Debug for FileWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileWriter").finish_non_exhaustive()
+    }
+}
