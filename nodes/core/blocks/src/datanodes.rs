@@ -1,538 +1,528 @@
-//! The NameNode's view of a DataNode's lifecycle: heartbeats, storages, staleness and death. The
-//! first step, registration, is in `registration.rs`.
+//! The registry of DataNodes, storages and racks.
 
-use crate::decommission::AdminState;
-use crate::departures::DepartureKind;
+use crate::Topology;
+use crate::commands::{Deletions, Outbox};
+use crate::decommission::{AdminState, Recount, Standing};
 use crate::entry::STORAGES_MAX;
+use crate::session::{DigestSession, RecentChanges, ReportSession};
 use crate::storage_types::Incoming;
-use crate::upgrade::deletions;
-use crate::{BlockEvent, BlockManager};
-use alloc::format;
-use alloc::string::ToString;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::SocketAddr;
-use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{Action, Command, Heartbeat, Request, Response, StorageReport};
-use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, DatanodeUuid, Planted, Tick, TxId, mix, partition_of};
+use core::net::{IpAddr, SocketAddr};
+use hadal_proto::client::ReplicaTarget;
+use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
+use hadal_proto::import::AdoptedReplicas;
+use hadal_proto::storage::StorageType;
+use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
 
-/// Maximum number of storages per DataNode.
-pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
-/// Maximum number of suspect replicas that a DataNode is told to verify at a time.
-const SUSPECTS_MAX: usize = 1_024;
+/// The times of the first and latest attempts by another process to register under a live
+/// DataNode's name.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Challenge {
+    pub(crate) first: Tick,
+    pub(crate) last: Tick,
+}
 
-impl BlockManager {
-    /// Handles a DatanodeProtocol call. Calls that create edits are handled by the namesystem, so
-    /// they return `Unsupported` here. `from` is the name in the caller's certificate, and `origin`
-    /// is the caller's address. A command is sent only if the edit that caused it is at or below
-    /// `committed`.
-    ///
-    /// The possible faults are `UnregisteredNode` (register first), `IdentityMismatch`, `Forbidden`
-    /// (the caller used another DataNode's name), `Busy` with a delay in milliseconds (no report
-    /// slot), `Retry` (redo the report), `BadRequest` and `Standby` (only the active NameNode
-    /// accepts corrupt replica reports).
-    pub fn handle_request(
+/// The NameNode's record of one DataNode.
+#[derive(Debug)]
+pub(crate) struct Datanode {
+    pub(crate) uuid: DatanodeUuid,
+    pub(crate) name: String,
+    pub(crate) address: SocketAddr,
+    /// The address that the DataNode registered from. This is the only way to distinguish its later
+    /// calls from those of a clone.
+    pub(crate) origin: SocketAddr,
+    /// Set if another process has tried to register under this name since this node registered.
+    pub(crate) challenge: Option<Challenge>,
+    pub(crate) http_address: HttpAddress,
+    pub(crate) software: String,
+    /// The newest format version that the node's software supports.
+    pub(crate) newest_format: FormatVersion,
+    pub(crate) shards: u16,
+    pub(crate) rack: u32,
+    /// Storage indices.
+    pub(crate) storages: Vec<u32>,
+    pub(crate) alive: bool,
+    /// Whether the block map may still list replicas on this node. The replicas stay in the map for
+    /// a while after the node dies.
+    pub(crate) has_replicas: bool,
+    /// Whether the node has gone without a heartbeat for the stale interval.
+    pub(crate) stale: bool,
+    pub(crate) admin_state: AdminState,
+    /// Set while the node's replicas are being recounted after a change in `admin_state`.
+    pub(crate) recount: Option<Recount>,
+    /// A sample of the blocks that prevent the node from leaving service. Each entry holds the
+    /// block ID, the number of replicas on in-service DataNodes, and the number required.
+    pub(crate) blockers: Vec<(BlockId, usize, usize)>,
+    pub(crate) last_heartbeat: Tick,
+    /// Whether the node's connection has ended since its last heartbeat.
+    pub(crate) disconnected: bool,
+    pub(crate) streams: u32,
+    pub(crate) failed_volumes: u32,
+    pub(crate) adopted: Option<AdoptedReplicas>,
+    /// The impairments in the last heartbeat.
+    pub(crate) impairments: Vec<Impairment>,
+    /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
+    pub(crate) round_trips: Vec<(u32, u32)>,
+    /// The load from outstanding transfers that this node sends, in sixteenths of a full transfer.
+    /// A transfer is outstanding until its targets have reported their replicas.
+    pub(crate) sending: u32,
+    /// Like `sending`, but for transfers that this node receives.
+    pub(crate) receiving: u32,
+    pub(crate) incoming: Incoming,
+    /// Whether the last heartbeat reported transfers in progress.
+    pub(crate) is_transferring: bool,
+    /// Sequence number of the last incremental report applied.
+    pub(crate) incremental: u64,
+    pub(crate) recent_changes: RecentChanges,
+    /// The last epoch that the node acknowledged.
+    pub(crate) acknowledged: Epoch,
+    /// The epoch of the active NameNode that accepted this DataNode's registration, as last
+    /// reported by the DataNode.
+    pub(crate) registered_epoch: Epoch,
+    /// Whether ReportNow has been sent since the last registration or role change.
+    pub(crate) report_requested: bool,
+    /// Whether the node must re-register because its reports were dropped from a full queue.
+    pub(crate) must_reregister: bool,
+    pub(crate) outbox: Outbox,
+    pub(crate) deletions: Deletions,
+    /// Replicas that clients have reported as corrupt, by key. The next heartbeat response tells
+    /// the node to verify them.
+    pub(crate) suspects: BTreeMap<u64, Block>,
+}
+
+impl Datanode {
+    /// Returns whether the node is decommissioned, in maintenance, or entering either state. If so,
+    /// its replicas do not count toward replication.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.admin_state != AdminState::Normal
+    }
+
+    /// Returns how this node's replica of the block with `key` counts toward replication.
+    pub(crate) fn standing(&self, key: u64) -> Standing {
+        match self.recount {
+            Some(recount) if key >= recount.next => recount.before,
+            _ => self.admin_state.standing(),
+        }
+    }
+
+    /// Returns whether any of this node's replicas may count toward replication in the way that
+    /// `standing` describes.
+    fn may_have_standing(&self, standing: Standing) -> bool {
+        let before = self.recount.map(|recount| recount.before);
+        self.has_replicas && (self.admin_state.standing() == standing || before == Some(standing))
+    }
+}
+
+/// One of a DataNode's storages. Its index is never reused, because block entries refer to it.
+#[derive(Debug)]
+pub(crate) struct Storage {
+    pub(crate) uuid: StorageUuid,
+    pub(crate) node: u32,
+    pub(crate) report: StorageReport,
+    /// Whether a full report has been processed since the DataNode registered.
+    pub(crate) reported: bool,
+    /// Whether the DataNode may have executed deletion commands from a previous active. If so, the
+    /// replicas on this storage may no longer exist and must not be relied on when deciding to
+    /// delete other replicas.
+    pub(crate) content_stale: bool,
+    /// Whether the storage holds replicas of unknown blocks that still need to be deleted. Deletion
+    /// is deferred while the NameNode is a standby or in safe mode, or while the deletion list is
+    /// full.
+    pub(crate) has_unknown: bool,
+    pub(crate) session: Option<ReportSession>,
+    pub(crate) digest: Option<DigestSession>,
+    /// The ID of the last report processed. If that report is resent, it is acknowledged but not
+    /// processed again.
+    pub(crate) last_report: Option<u64>,
+    /// Bytes reserved for blocks that were placed here since the last heartbeat and have not been
+    /// reported as received.
+    pub(crate) scheduled: u64,
+    /// The number of blocks counted in `scheduled`.
+    pub(crate) scheduled_blocks: u64,
+    /// Whether the storage was removed or has failed. No replicas are placed or tracked on a lost
+    /// storage.
+    pub(crate) lost: bool,
+    /// When the DataNode first reported that reads from this storage hang, if they still do.
+    pub(crate) unreadable_since: Option<Tick>,
+    /// The storage's index in the loaded image's storage list. This is set only while the locations
+    /// loaded from that image are unconfirmed.
+    pub(crate) remembered: Option<u32>,
+}
+
+impl Storage {
+    /// The number of bytes still available for new blocks.
+    pub(crate) fn free(&self) -> u64 {
+        self.report.remaining.saturating_sub(self.scheduled)
+    }
+}
+
+/// All known DataNodes, including dead ones.
+#[derive(Debug, Default)]
+pub(crate) struct Registry {
+    pub(crate) nodes: Vec<Datanode>,
+    pub(crate) storages: Vec<Storage>,
+    /// Live nodes, in index order.
+    pub(crate) alive: Vec<u32>,
+    /// The nodes whose last heartbeat said that they are isolated, including dead ones.
+    pub(crate) isolated: BTreeSet<u32>,
+    /// The live nodes on each rack.
+    pub(crate) rack_nodes: Vec<Vec<u32>>,
+    pub(crate) racks: Vec<String>,
+    /// Whether more than one rack has live DataNodes.
+    pub(crate) has_multiple_racks: bool,
+    pub(crate) topology: Topology,
+    /// Whether each storage type has been reported since startup.
+    pub(crate) seen_types: [bool; StorageType::ALL.len()],
+    /// The number of DataNodes, live or dead, that are leaving service and still hold replicas.
+    pub(crate) leaving: usize,
+    /// The number of nodes in `leaving` that are in or entering maintenance.
+    pub(crate) maintained: usize,
+    /// The highest command sequence number used for any DataNode that has since been removed from
+    /// the registry.
+    pub(crate) max_forgotten_sequence: u64,
+    /// The last time that a previously unknown or dead DataNode registered.
+    pub(crate) last_joined_at: Tick,
+    /// Storages from the loaded image that have not registered yet, each with its index in the
+    /// image.
+    remembered: BTreeMap<(DatanodeUuid, StorageUuid), u32>,
+    by_uuid: BTreeMap<DatanodeUuid, u32>,
+    by_name: BTreeMap<String, u32>,
+    by_host: BTreeMap<IpAddr, Vec<u32>>,
+}
+
+impl Registry {
+    pub(crate) fn find(&self, uuid: DatanodeUuid) -> Option<u32> {
+        self.by_uuid.get(&uuid).copied()
+    }
+
+    pub(crate) fn find_name(&self, name: &str) -> Option<u32> {
+        self.by_name.get(name).copied()
+    }
+
+    pub(crate) fn node(&self, node: u32) -> &Datanode {
+        &self.nodes[node as usize]
+    }
+
+    pub(crate) fn node_mut(&mut self, node: u32) -> &mut Datanode {
+        &mut self.nodes[node as usize]
+    }
+
+    pub(crate) fn storage(&self, storage: u32) -> &Storage {
+        &self.storages[storage as usize]
+    }
+
+    pub(crate) fn storage_mut(&mut self, storage: u32) -> &mut Storage {
+        &mut self.storages[storage as usize]
+    }
+
+    /// Returns the DataNode that a storage belongs to.
+    pub(crate) fn node_of(&self, storage: u32) -> u32 {
+        self.storages[storage as usize].node
+    }
+
+    pub(crate) fn owner(&self, storage: u32) -> &Datanode {
+        self.node(self.node_of(storage))
+    }
+
+    pub(crate) fn rack_of(&self, storage: u32) -> u32 {
+        self.owner(storage).rack
+    }
+
+    /// Returns whether the storage has not failed and its DataNode is alive.
+    pub(crate) fn is_usable(&self, storage: u32) -> bool {
+        self.owner(storage).alive && !self.storage(storage).lost
+    }
+
+    pub(crate) fn find_storage(&self, node: u32, uuid: StorageUuid) -> Option<u32> {
+        self.node(node)
+            .storages
+            .iter()
+            .copied()
+            .find(|storage| self.storage(*storage).uuid == uuid)
+    }
+
+    /// Returns the live DataNodes on a host.
+    pub(crate) fn on_host(&self, host: Option<IpAddr>) -> Vec<u32> {
+        let nodes = host.and_then(|host| self.by_host.get(&host));
+        let mut nodes = nodes.cloned().unwrap_or_default();
+        nodes.retain(|node| self.node(*node).alive);
+        nodes
+    }
+
+    /// Returns a storage in the form that clients see.
+    pub(crate) fn target(&self, storage: u32) -> ReplicaTarget {
+        let node = self.owner(storage);
+        ReplicaTarget {
+            datanode: node.uuid,
+            storage: self.storage(storage).uuid,
+            name: node.name.clone(),
+            address: node.address,
+            shards: node.shards,
+            rack: self.racks[node.rack as usize].clone(),
+            storage_type: self.type_of(storage),
+            http_port: node.http_address.port(),
+        }
+    }
+
+    pub(crate) fn targets(&self, storages: &[u32]) -> Vec<ReplicaTarget> {
+        storages
+            .iter()
+            .map(|storage| self.target(*storage))
+            .collect()
+    }
+
+    /// Returns the index of the storage with the given UUIDs, if it is known.
+    pub(crate) fn storage_of(&self, datanode: DatanodeUuid, storage: StorageUuid) -> Option<u32> {
+        self.find_storage(self.find(datanode)?, storage)
+    }
+
+    /// Adds a DataNode, or updates the address, rack and names of a known one. Does not modify its
+    /// storages.
+    pub(crate) fn enter(
         &mut self,
         now: Tick,
-        from: &str,
         origin: SocketAddr,
-        request: Request,
-        committed: TxId,
-    ) -> Result<Response, Fault> {
-        self.advance(now);
-        if !matches!(request, Request::VersionRequest | Request::Register { .. }) {
-            self.check_origin(from, origin)?;
-        }
-        match request {
-            Request::VersionRequest => Ok(Response::Version {
-                info: self.info.clone(),
-                software: env!("CARGO_PKG_VERSION").to_string(),
-                claim: self.claim(committed),
-                rolled_back: self.upgrades.rolled_back.clone(),
-            }),
-            Request::Register { registration } => {
-                let outcome = self.register(from, origin, &registration, committed);
-                let fault = outcome.as_ref().err();
-                let refusal = fault.filter(|fault| fault.class != FaultClass::Retry);
-                if let Some(event) = self.refusals.note(self.now, from, &registration, refusal) {
-                    self.event(event);
+        registration: &Registration,
+    ) -> u32 {
+        let rack = self.rack(&registration.rack);
+        let node = match self.find(registration.uuid) {
+            Some(node) => {
+                let old_name = self.node(node).name.clone();
+                if self.by_name.get(&old_name) == Some(&node) {
+                    self.by_name.remove(&old_name);
                 }
-                outcome
-            }
-            Request::Heartbeat { heartbeat } => self.heartbeat(from, &heartbeat, committed),
-            Request::BlockReport { report } => self.block_report(from, report, committed),
-            Request::DigestReport { report } => self.digest_report(from, &report, committed),
-            Request::IncrementalReport { report } => {
-                self.incremental_report(from, &report, committed)
-            }
-            Request::ReportBadBlocks { .. }
-            | Request::ReportFingerprints { .. }
-            | Request::LocateGroup { .. }
-                if !self.is_active() =>
-            {
-                let (name, role) = (request.name(), self.role);
-                Err(Fault::new(
-                    FaultClass::Standby,
-                    format!("{name} must be sent to the active NameNode, but this one is {role}"),
-                ))
-            }
-            Request::LocateGroup { member } => Ok(self.group_for_decoding(member)),
-            Request::ReportFingerprints { uuid, replicas } => {
-                self.caller(from, uuid)?;
-                for replica in &replicas {
-                    self.fingerprint_reported(uuid, replica);
-                }
-                Ok(Response::Done)
-            }
-            Request::GroupProcessed {
-                uuid,
-                group,
-                attempt,
-                outcome,
-                corrupt,
-            } => {
-                self.group_processed(self.caller(from, uuid)?, group, attempt, outcome, corrupt);
-                Ok(Response::Done)
-            }
-            Request::ReportBadBlocks { blocks } => {
-                let caller = self.nodes.find_name(from);
-                let caller = caller.map(|node| self.nodes.node(node).uuid);
-                let is_on_caller = |bad: &BadReplica| Some(bad.datanode) == caller;
-                let (confirmed, suspected): (Vec<_>, Vec<_>) =
-                    blocks.into_iter().partition(is_on_caller);
-                self.report_bad_blocks(now, &confirmed);
-                self.suspect_blocks(now, &suspected);
-                Ok(Response::Done)
-            }
-            Request::ErrorReport { .. } => Ok(Response::Done),
-            Request::TransferFailed {
-                uuid,
-                block,
-                target,
-            } => {
-                let source = self.caller(from, uuid)?;
-                // If the target is no longer known, record the source as the failed target instead.
-                // An unknown target cannot be chosen again anyway, and blaming the source is
-                // harmless, because a node that already has the block is never chosen as a target.
-                let blamed = self.nodes.find(target).unwrap_or(source);
-                let target = (target != DatanodeUuid::default()).then_some(blamed);
-                self.with(block.id, |partition, view, out| {
-                    partition.copy_failed(mix(block.id), source, target, view, out);
-                });
-                Ok(Response::Done)
-            }
-            Request::CommitBlockSynchronization { .. }
-            | Request::CheckWritable { .. }
-            | Request::BeginAppend { .. }
-            | Request::ConfirmAppend { .. } => Err(Fault::new(
-                FaultClass::Unsupported,
-                format!("{} is handled by the namesystem", request.name()),
-            )),
-        }
-    }
-
-    /// Handles corruption reports that come from a client, or from a DataNode other than the one
-    /// that holds the replica. These reports may be mistaken, or forged to get good replicas
-    /// deleted. The DataNode that holds the replica is therefore asked to verify it and to report
-    /// any corruption itself. Unknown blocks, DataNodes and replicas are ignored.
-    pub fn suspect_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
-        self.advance(now);
-        for bad in blocks {
-            let key = mix(bad.block.id);
-            let partition = &self.partitions[partition_of(bad.block.id)];
-            let Some(node) = self.nodes.find(bad.datanode) else {
-                continue;
-            };
-            let mut replicas = partition.table.replicas(key).into_iter();
-            let has_replica = partition
-                .table
-                .get(key)
-                .is_some_and(|entry| entry.stamp() == bad.block.generation_stamp.0)
-                && replicas.any(|storage| self.nodes.node_of(storage) == node);
-            if has_replica {
-                self.request_scan(node, bad.block);
-            }
-        }
-    }
-
-    /// Tells a DataNode to verify its replica of a block, unless too many scans are pending.
-    pub(crate) fn request_scan(&mut self, node: u32, block: Block) {
-        let suspects = &mut self.nodes.node_mut(node).suspects;
-        if suspects.len() < SUSPECTS_MAX {
-            suspects.insert(mix(block.id), block);
-        }
-    }
-
-    /// Marks replicas as corrupt, based on reports from the DataNodes that hold them. These
-    /// replicas are no longer returned to readers, and they are deleted once there are enough good
-    /// replicas. Unknown blocks, DataNodes and replicas are ignored.
-    pub fn report_bad_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
-        self.advance(now);
-        for bad in blocks {
-            let Some(node) = self.nodes.find(bad.datanode) else {
-                continue;
-            };
-            let storages: Vec<u32> = match self.nodes.find_storage(node, bad.storage) {
-                Some(storage) => alloc::vec![storage],
-                None => self.nodes.node(node).storages.clone(),
-            };
-            let is_new = self.with(bad.block.id, |partition, view, out| {
-                let mut is_new = false;
-                for storage in storages {
-                    is_new |= partition.report_bad(storage, bad.block, view, out);
-                }
-                is_new
-            });
-            if is_new {
-                let (name, block) = (self.nodes.node(node).name.clone(), bad.block);
-                self.event(BlockEvent::Corrupt { name, block });
-            }
-        }
-        self.check_safe_mode();
-    }
-
-    pub(crate) fn note_storages(
-        &mut self,
-        node: u32,
-        reports: &[StorageReport],
-    ) -> Result<(), Fault> {
-        let mut reports = reports.iter();
-        reports.try_for_each(|report| self.note_storage(node, report))
-    }
-
-    /// Updates a storage's statistics from a heartbeat or registration. If the storage has failed,
-    /// its replicas are removed.
-    fn note_storage(&mut self, node: u32, report: &StorageReport) -> Result<(), Fault> {
-        if self.nodes.find_storage(node, report.storage).is_none() {
-            let name = &self.nodes.node(node).name;
-            if self.nodes.node(node).storages.len() >= NODE_STORAGES_MAX {
-                return Err(too_many_storages(name));
-            }
-            if !self.nodes.has_room() {
-                return Err(storage_limit_reached(name));
-            }
-        }
-        let storage = self.nodes.find_or_add_storage(node, report);
-        if self.nodes.type_of(storage) != report.storage_type {
-            // The operator changed the type, so the replicas may now violate their policies.
-            self.populate();
-        }
-        self.nodes.refresh_storage(storage, report);
-        match (report.failed, self.nodes.storage(storage).lost) {
-            (true, false) => self.remove_storage(storage),
-            (false, true) if !self.is_departing(storage) => {
-                let entry = self.nodes.storage_mut(storage);
-                entry.lost = false;
-                entry.reported = false;
-                entry.content_stale = true;
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    /// Returns the index of a storage named in an incremental or full report, adding the storage if
-    /// it is new.
-    pub(crate) fn storage_for(
-        &mut self,
-        node: u32,
-        storage: hadal_types::StorageUuid,
-    ) -> Result<u32, Fault> {
-        if let Some(known) = self.nodes.find_storage(node, storage) {
-            return Ok(known);
-        }
-        let report = StorageReport {
-            storage,
-            ..StorageReport::default()
-        };
-        self.note_storage(node, &report)?;
-        Ok(self.nodes.find_or_add_storage(node, &report))
-    }
-
-    /// Marks a storage as lost. Its replicas stay in the map until they are removed separately.
-    pub(crate) fn mark_storage_lost(&mut self, storage: u32) {
-        self.admission.release(storage);
-        let entry = self.nodes.storage_mut(storage);
-        entry.lost = true;
-        entry.session = None;
-        entry.digest = None;
-        entry.last_report = None;
-        entry.reported = false;
-        entry.has_unknown = false;
-        entry.content_stale = true;
-    }
-
-    /// Marks a DataNode in maintenance as dead. Its replicas stay in the map because the node is
-    /// expected to return with them.
-    fn mark_dead_in_maintenance(&mut self, node: u32) {
-        for storage in self.mark_dead(node) {
-            self.admission.release(storage);
-            let entry = self.nodes.storage_mut(storage);
-            entry.session = None;
-            entry.last_report = None;
-            entry.reported = false;
-            entry.content_stale = true;
-        }
-        self.abandon_transfers(node);
-    }
-
-    /// Removes a DataNode from the live list and returns its storages.
-    pub(crate) fn mark_dead(&mut self, node: u32) -> Vec<u32> {
-        self.abandon_jobs(|job, _| job.involves(node));
-        let entry = self.nodes.node_mut(node);
-        entry.alive = false;
-        entry.stale = false;
-        entry.sending = 0;
-        entry.receiving = 0;
-        entry.incoming = Incoming::default();
-        entry.suspects.clear();
-        entry.deletions.clear();
-        entry.recent_changes.stop();
-        let storages = entry.storages.clone();
-        let had_multiple_racks = self.nodes.has_multiple_racks;
-        self.nodes.index();
-        if had_multiple_racks && !self.nodes.has_multiple_racks {
-            // No group counts as badly distributed anymore.
-            self.review_all_groups();
-        }
-        storages
-    }
-
-    /// Returns the index of the calling DataNode, after checking that it is registered, is alive
-    /// and matches the name in its certificate.
-    pub(crate) fn caller(&self, from: &str, uuid: DatanodeUuid) -> Result<u32, Fault> {
-        let node = self
-            .nodes
-            .find(uuid)
-            .filter(|node| self.nodes.node(*node).alive);
-        let Some(node) = node else {
-            return Err(Fault::new(
-                FaultClass::UnregisteredNode,
-                format!("datanode {from} is not registered with this NameNode; register first"),
-            ));
-        };
-        let name = &self.nodes.node(node).name;
-        if name != from {
-            return Err(Fault::new(
-                FaultClass::Forbidden,
-                format!("{from} is not allowed to act on behalf of datanode {name}"),
-            ));
-        }
-        Ok(node)
-    }
-
-    pub(crate) fn register_command(&self) -> Command {
-        Command {
-            epoch: self.epoch,
-            sequence: 0,
-            action: Action::Register,
-        }
-    }
-
-    fn heartbeat(
-        &mut self,
-        from: &str,
-        heartbeat: &Heartbeat,
-        committed: TxId,
-    ) -> Result<Response, Fault> {
-        let claim = self.claim(committed);
-        let node = match self.caller(from, heartbeat.uuid) {
-            Ok(node)
-                if !self.nodes.node(node).must_reregister
-                    && !self.upgrades.must_restore_replicas(heartbeat) =>
-            {
                 node
             }
-            Err(fault) if fault.class == FaultClass::Forbidden => return Err(fault),
-            // The DataNode never registered here, was declared dead, had its reports dropped, or
-            // must restore replicas from its trash after a rollback.
-            _ => {
-                return Ok(Response::Heartbeat {
-                    claim,
-                    commands: alloc::vec![self.register_command()],
-                    report_slot: None,
-                    keys: Vec::new(),
-                    format: self.upgrades.format_at(committed),
-                    peers: Vec::new(),
+            None => {
+                let node = u32::try_from(self.nodes.len())
+                    .expect("the DataNode count should fit in a u32");
+                self.nodes.push(Datanode {
+                    uuid: registration.uuid,
+                    name: String::new(),
+                    address: registration.address,
+                    origin,
+                    challenge: None,
+                    http_address: registration.http_address,
+                    software: String::new(),
+                    newest_format: registration.formats.newest,
+                    shards: 1,
+                    rack,
+                    storages: Vec::new(),
+                    alive: false,
+                    has_replicas: false,
+                    stale: false,
+                    admin_state: AdminState::Normal,
+                    recount: None,
+                    blockers: Vec::new(),
+                    last_heartbeat: now,
+                    disconnected: false,
+                    streams: 0,
+                    failed_volumes: 0,
+                    adopted: None,
+                    impairments: Vec::new(),
+                    round_trips: Vec::new(),
+                    sending: 0,
+                    receiving: 0,
+                    incoming: Incoming::default(),
+                    is_transferring: false,
+                    incremental: 0,
+                    recent_changes: RecentChanges::default(),
+                    acknowledged: Epoch(0),
+                    registered_epoch: Epoch(0),
+                    report_requested: false,
+                    must_reregister: false,
+                    outbox: Outbox::default(),
+                    deletions: Deletions::default(),
+                    suspects: BTreeMap::new(),
                 });
+                self.by_uuid.insert(registration.uuid, node);
+                node
             }
         };
-        let now = self.now;
-        let round_trips = self.links_of(&heartbeat.round_trips);
-        let entry = self.nodes.node_mut(node);
-        entry.round_trips = round_trips;
+        if !self.node(node).alive {
+            self.last_joined_at = now;
+        }
+        let entry = self.node_mut(node);
+        entry.name.clone_from(&registration.name);
+        entry.address = registration.address;
+        entry.origin = origin;
+        entry.challenge = None;
+        entry.http_address = registration.http_address;
+        entry.software.clone_from(&registration.software);
+        entry.newest_format = registration.formats.newest;
+        entry.shards = registration.shards.max(1);
+        entry.rack = rack;
+        entry.registered_epoch = registration.registered_epoch;
+        entry.alive = true;
+        entry.has_replicas = true;
+        entry.stale = false;
         entry.last_heartbeat = now;
         entry.disconnected = false;
-        entry.stale = false;
-        entry.streams = heartbeat.streams;
-        entry.is_transferring = heartbeat.transfers > 0;
-        entry.incoming.note_heartbeat();
-        entry.failed_volumes = heartbeat.failed_volumes;
-        entry.adopted = heartbeat.adopted;
-        entry.acknowledged = heartbeat.acknowledged;
-        entry.registered_epoch = heartbeat.registered_epoch;
-        entry
-            .outbox
-            .acknowledge(heartbeat.acknowledged, heartbeat.executed);
-        self.newer.note(&heartbeat.newest);
-        let storages = self.note_impairments(node, heartbeat);
-        self.with_first_step(|this| this.note_storages(node, &storages))?;
-        let trash_command = self.trash_command(node, heartbeat, committed);
-        let commands = self.commands(node, committed, trash_command);
-        let report_slot = self.offer_slot(node, heartbeat);
-        self.check_safe_mode();
-        Ok(Response::Heartbeat {
-            claim,
-            commands,
-            report_slot,
-            keys: Vec::new(),
-            format: self.upgrades.format_at(committed),
-            peers: self.peers_for(node),
-        })
+        self.by_name.insert(registration.name.clone(), node);
+        self.index();
+        node
     }
 
-    /// Returns the commands for a DataNode. There are none unless this NameNode is active and out
-    /// of safe mode.
-    fn commands(
-        &mut self,
-        node: u32,
-        committed: TxId,
-        trash_command: Option<Action>,
-    ) -> Vec<Command> {
-        if !self.is_populated() {
-            // The trash may hold the very replicas that startup safe mode is waiting for.
-            let is_starting =
-                self.is_active() && self.safe_mode.ends_automatically() && !self.is_read_only();
-            let outbox = &mut self.nodes.node_mut(node).outbox;
-            return match trash_command {
-                Some(action @ Action::RestoreTrash { .. }) if is_starting => {
-                    if outbox.has_room() {
-                        outbox.send(action);
-                    }
-                    outbox.take(committed)
-                }
-                _ => Vec::new(),
-            };
-        }
-        let (now, epoch, cause) = (self.now, self.epoch, self.txid);
-        let committed = if Planted::CommandBeforeCommit.is_on() {
-            cause
+    fn rack(&mut self, rack: &str) -> u32 {
+        let rack = if rack.is_empty() {
+            "/default-rack"
         } else {
-            committed
+            rack
         };
-        let wants_report = self.nodes.node(node).storages.iter().any(|storage| {
-            let storage = self.nodes.storage(*storage);
-            storage.reported && !storage.lost && (storage.content_stale || storage.has_unknown)
+        let at = self.racks.iter().position(|known| known == rack);
+        let at = at.unwrap_or_else(|| {
+            self.racks.push(String::from(rack));
+            self.racks.len() - 1
         });
-        let upgrade = self.upgrades.upgrade_at(committed);
-        let must_finalize_import = self.must_finalize_import(node, committed);
-        let (config, partitions) = (&self.config, &self.partitions);
-        let entry = &mut self.nodes.nodes[node as usize];
-        // Request the report only after the DataNode has acknowledged this epoch. An earlier report
-        // would not clear `content_stale`, because the DataNode could still execute deletions from
-        // the previous active.
-        if wants_report && !entry.report_requested && entry.acknowledged == epoch {
-            entry.report_requested = true;
-            entry.outbox.push(cause, Action::ReportNow);
-        }
-        if entry.outbox.has_room() {
-            let blocks = entry.deletions.take(
-                now,
-                committed,
-                config.deletion_timeout_ms,
-                config.invalidate_limit,
-            );
-            // A replica is spare if its block still exists and other replicas with the same
-            // generation stamp remain.
-            let is_spare = |block: &Block| {
-                let entry = partitions[partition_of(block.id)].table.get(mix(block.id));
-                entry.is_some_and(|entry| entry.stamp() == block.generation_stamp.0)
-            };
-            for action in deletions(upgrade, blocks, is_spare) {
-                entry.outbox.send(action);
-            }
-        }
-        if let Some(action) = trash_command.filter(|_| entry.outbox.has_room()) {
-            entry.outbox.send(action);
-        }
-        if must_finalize_import && entry.outbox.has_room() {
-            entry.outbox.send(Action::FinalizeImport);
-        }
-        if entry.outbox.has_room() && !entry.suspects.is_empty() {
-            let suspects = core::mem::take(&mut entry.suspects);
-            let blocks = suspects.into_values().collect();
-            entry.outbox.send(Action::Verify { blocks });
-        }
-        entry.outbox.take(committed)
+        u32::try_from(at).expect("the rack count should fit in a u32")
     }
 
-    fn offer_slot(&mut self, node: u32, heartbeat: &Heartbeat) -> Option<hadal_types::StorageUuid> {
-        for wanted in heartbeat.wants_report.iter().take(NODE_STORAGES_MAX) {
-            let Some(storage) = self.nodes.find_storage(node, *wanted) else {
-                continue;
-            };
-            // The DataNode keeps requesting a report slot, so the storage will be reported as soon
-            // as it is usable again.
-            if self.nodes.storage(storage).lost {
-                continue;
-            }
-            let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
-            // A DataNode that requests a slot is not sending a report, so any report it had started
-            // was aborted.
-            let entry = self.nodes.storage_mut(storage);
-            entry.session = None;
-            entry.digest = None;
-            if self.admission.grant(self.now, storage, slots, length) {
-                let entry = self.nodes.node_mut(node);
-                entry.recent_changes.start(entry.incremental);
-                return Some(*wanted);
+    /// Rebuilds the indexes derived from liveness, racks and addresses.
+    pub(crate) fn index(&mut self) {
+        self.alive.clear();
+        self.by_host.clear();
+        self.rack_nodes = self.racks.iter().map(|_| Vec::new()).collect();
+        for (at, node) in self.nodes.iter().enumerate() {
+            if node.alive {
+                let at = at as u32;
+                self.alive.push(at);
+                self.rack_nodes[node.rack as usize].push(at);
+                let host = node.address.ip();
+                self.by_host.entry(host).or_default().push(at);
             }
         }
-        None
+        let racks = self.rack_nodes.iter().filter(|nodes| !nodes.is_empty());
+        self.has_multiple_racks = racks.count() > 1;
+        let in_service = |node: &&u32| !self.node(**node).is_leaving();
+        let sizes = self
+            .rack_nodes
+            .iter()
+            .map(|it| it.iter().filter(in_service).count());
+        self.topology.rack_sizes = sizes.filter(|size| *size > 0).collect();
+        let standing = |standing| {
+            let nodes = self.nodes.iter();
+            nodes
+                .filter(|node| node.may_have_standing(standing))
+                .count()
+        };
+        self.maintained = standing(Standing::Maintenance);
+        self.leaving = self.maintained + standing(Standing::Leaving);
     }
 
-    /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead.
-    pub(crate) fn check_heartbeats(&mut self) {
-        for node in self.nodes.alive.clone() {
-            let silent_ms = self.now.ms_since(self.nodes.node(node).last_heartbeat);
-            if silent_ms >= self.config.dead_interval_ms {
-                if !matches!(
-                    self.nodes.node(node).admin_state,
-                    AdminState::InMaintenance { .. }
-                ) {
-                    self.begin_departure(node, DepartureKind::Datanode);
-                    continue;
-                }
-                // The node is in maintenance, so it is expected to return with its replicas.
-                self.mark_dead_in_maintenance(node);
-                let entry = self.nodes.node(node);
-                let event = BlockEvent::Dead {
-                    datanode: entry.uuid,
-                    name: entry.name.clone(),
-                    replicas: 0,
-                };
-                self.event(event);
-            } else {
-                self.nodes.node_mut(node).stale = silent_ms >= self.config.stale_interval_ms;
-            }
+    /// Returns whether another storage can be added. The block map has a limited number of storage
+    /// indices.
+    pub(crate) fn has_room(&self) -> bool {
+        self.storages.len() < STORAGES_MAX
+    }
+
+    /// Returns the index of a DataNode's storage. A new storage is added as content stale and
+    /// unreported.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the storage is new and there is no room for it (see [`Self::has_room`]).
+    pub(crate) fn find_or_add_storage(&mut self, node: u32, report: &StorageReport) -> u32 {
+        if let Some(storage) = self.find_storage(node, report.storage) {
+            return storage;
+        }
+        let storage = self.storages.len();
+        assert!(
+            self.has_room(),
+            "a NameNode supports at most {STORAGES_MAX} storages"
+        );
+        let storage = storage as u32;
+        let owner = self.node(node).uuid;
+        let remembered = self.remembered.remove(&(owner, report.storage));
+        self.storages.push(Storage {
+            uuid: report.storage,
+            node,
+            report: report.clone(),
+            reported: false,
+            content_stale: true,
+            has_unknown: false,
+            session: None,
+            digest: None,
+            last_report: None,
+            scheduled: 0,
+            scheduled_blocks: 0,
+            lost: false,
+            unreadable_since: None,
+            remembered,
+        });
+        self.node_mut(node).storages.push(storage);
+        storage
+    }
+
+    /// Records an image's storage list, in image order.
+    pub(crate) fn remember(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
+        self.remembered = storages.into_iter().zip(0..).collect();
+    }
+
+    /// Unlinks a storage from the image and returns its image index.
+    pub(crate) fn forget_remembered(&mut self, storage: u32) -> Option<u32> {
+        self.storage_mut(storage).remembered.take()
+    }
+
+    /// Drops the image's storages that have not registered, and returns their image indices.
+    pub(crate) fn forget_absent(&mut self) -> Vec<u32> {
+        core::mem::take(&mut self.remembered)
+            .into_values()
+            .collect()
+    }
+
+    /// Updates a storage's statistics from a heartbeat or registration.
+    pub(crate) fn refresh_storage(&mut self, storage: u32, report: &StorageReport) {
+        self.seen_types[report.storage_type as usize] = true;
+        let entry = self.storage_mut(storage);
+        entry.report = report.clone();
+        entry.scheduled = 0;
+        entry.scheduled_blocks = 0;
+    }
+
+    /// Removes a DataNode from the name and UUID lookups after another node has taken its name. Its
+    /// index remains allocated.
+    pub(crate) fn forget(&mut self, node: u32) {
+        let (uuid, name) = (self.node(node).uuid, self.node(node).name.clone());
+        self.by_uuid.remove(&uuid);
+        if self.by_name.get(&name) == Some(&node) {
+            self.by_name.remove(&name);
+        }
+        self.max_forgotten_sequence = self
+            .max_forgotten_sequence
+            .max(self.node(node).outbox.last_number());
+        self.node_mut(node).alive = false;
+        self.index();
+    }
+
+    /// Returns whether this DataNode is still part of the cluster, meaning that it has not been
+    /// removed from the name and UUID lookups.
+    pub(crate) fn is_known(&self, node: u32) -> bool {
+        self.find(self.node(node).uuid) == Some(node)
+    }
+
+    /// Reserves space for a block that was placed on a storage.
+    pub(crate) fn note_scheduled(&mut self, storage: u32, bytes: u64) {
+        let entry = self.storage_mut(storage);
+        entry.scheduled = entry.scheduled.saturating_add(bytes);
+        entry.scheduled_blocks += 1;
+    }
+
+    /// Releases one block's share of the reserved space. Call this when a block that was placed on
+    /// this storage arrives. Each block reserves the full block size, although most are smaller. If
+    /// reservations were held until the next heartbeat, many small files would make the storage
+    /// look full.
+    pub(crate) fn note_received(&mut self, storage: u32) {
+        let entry = self.storage_mut(storage);
+        if let Some(average) = entry.scheduled.checked_div(entry.scheduled_blocks) {
+            entry.scheduled -= average;
+            entry.scheduled_blocks -= 1;
         }
     }
 }
 
-pub(crate) fn too_many_storages(name: &str) -> Fault {
-    Fault::new(
-        FaultClass::BadRequest,
-        format!("datanode {name} has more than {NODE_STORAGES_MAX} storages"),
-    )
-}
-
-fn storage_limit_reached(name: &str) -> Fault {
-    Fault::new(
-        FaultClass::BadRequest,
-        format!(
-            "cannot add a storage for datanode {name}: this namenode has reached its limit of \
-             {STORAGES_MAX} storages since startup; restart it to clear the storages that no \
-             longer exist"
-        ),
-    )
+/// Returns the block ID for a key.
+pub(crate) fn id_of(key: u64) -> BlockId {
+    hadal_types::unmix(key)
 }

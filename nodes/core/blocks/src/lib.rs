@@ -30,49 +30,86 @@ extern crate alloc;
 
 mod api;
 mod backlog;
+#[path = "manager/balance.rs"]
 mod balance;
+#[path = "datanodes/commands.rs"]
 mod commands;
 mod config;
+#[path = "manager/requests.rs"]
 mod datanodes;
 mod decommission;
 mod departures;
+#[path = "reports/digest.rs"]
 mod digest_reports;
+#[path = "map/digests.rs"]
 mod digests;
+#[path = "map/entry.rs"]
 mod entry;
+#[path = "map/failed_copies.rs"]
 mod failed_copies;
+#[path = "group_table.rs"]
 mod groups;
+#[path = "map/helpers.rs"]
 mod helpers;
+#[path = "datanodes/impairments.rs"]
 mod impairments;
+#[path = "status/import.rs"]
 mod import;
+#[path = "status/lineage.rs"]
 mod lineage;
+#[path = "map/loading.rs"]
 mod loading;
 mod manager;
+#[path = "map/merge.rs"]
 mod merge;
+#[path = "manager/metasave.rs"]
 mod metasave;
+#[path = "replication/moves.rs"]
 mod moves;
+#[path = "map/partition.rs"]
 mod partition;
+#[path = "datanodes/pipeline.rs"]
 mod pipeline;
 mod placement;
+#[path = "placement/error.rs"]
 mod placement_error;
 mod recovery;
+#[path = "map/redundancy.rs"]
 mod redundancy;
+#[path = "datanodes/refusals.rs"]
 mod refused_datanodes;
+#[path = "datanodes/registration.rs"]
 mod registration;
+#[path = "datanodes.rs"]
 mod registry;
+#[path = "map/remembered.rs"]
 mod remembered;
+#[path = "map/replicas.rs"]
 mod replicas;
 mod reports;
+#[path = "replication.rs"]
 mod rounds;
+#[path = "status/safe_mode.rs"]
 mod safe_mode;
+#[path = "reports/session.rs"]
 mod session;
+#[path = "datanodes/slow_nodes.rs"]
 mod slow_nodes;
+#[path = "status/stale_metadata.rs"]
 mod stale_metadata;
+#[path = "manager/stats.rs"]
 mod stats;
+#[path = "manager/jobs.rs"]
 mod steps;
+#[path = "placement/demand.rs"]
 mod storage_types;
+#[path = "map/table.rs"]
 mod table;
+#[path = "map/under_construction.rs"]
 mod under_construction;
+#[path = "status/upgrade.rs"]
 mod upgrade;
+#[path = "map/view.rs"]
 mod view;
 
 pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock};

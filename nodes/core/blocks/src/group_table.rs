@@ -5,16 +5,27 @@
 //! partition makes no decisions about it. The partition only reports that the member has changed.
 //! [`review`] then looks at the whole group, and [`repair`] schedules the work that it needs.
 
+#[path = "editor/groups.rs"]
 mod edits;
+#[path = "group_table/imported.rs"]
 mod imported;
+#[path = "locations/groups.rs"]
 mod locate;
+#[path = "groups/placement.rs"]
 mod placement;
+#[path = "groups/racks.rs"]
 mod racks;
+#[path = "recovery/striped.rs"]
 mod recovery;
+#[path = "groups/repair.rs"]
 mod repair;
+#[path = "groups/restore.rs"]
 mod restore;
+#[path = "groups/review.rs"]
 mod review;
+#[path = "groups/survey.rs"]
 mod survey;
+#[path = "groups/verification.rs"]
 mod verification;
 
 pub use racks::Topology;
