@@ -2,9 +2,9 @@
 //! updated when the edit is applied, and the rest are updated in later steps, so that no client has
 //! to wait for all of them.
 
-use crate::BlockManager;
-use crate::partition::PartitionCommand;
-use crate::steps::Budget;
+use crate::editor::Editor;
+use crate::map::PartitionCommand;
+use crate::schedule::Budget;
 use alloc::collections::VecDeque;
 use hadal_types::TxId;
 
@@ -27,44 +27,39 @@ impl Backlog {
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
-}
-
-impl BlockManager {
-    /// Returns whether any applied edits still have block changes queued. Large deletions should
-    /// wait rather than add to the backlog.
-    #[must_use]
-    pub fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty()
-    }
 
     /// Runs a command immediately or queues it for a later step. Use this only if nothing depends
     /// on the command having run.
-    pub(crate) fn run_or_defer(&mut self, txid: TxId, command: PartitionCommand) {
-        let backlog = &mut self.backlog;
-        if backlog.newest.0 != txid {
-            backlog.newest = (txid, 0);
+    pub(crate) fn run_or_defer(
+        &mut self,
+        editor: &mut Editor<'_>,
+        txid: TxId,
+        command: PartitionCommand,
+    ) {
+        if self.newest.0 != txid {
+            self.newest = (txid, 0);
         }
-        if backlog.is_empty() && backlog.newest.1 < IMMEDIATE_MAX {
-            backlog.newest.1 += 1;
-            return self.command(txid, command);
+        if self.is_empty() && self.newest.1 < IMMEDIATE_MAX {
+            self.newest.1 += 1;
+            return editor.apply(txid, command);
         }
-        backlog.queue.push_back((txid, command));
-        if backlog.queue.len() > QUEUED_MAX {
-            self.run_oldest();
+        self.queue.push_back((txid, command));
+        if self.queue.len() > QUEUED_MAX {
+            self.run_oldest(editor);
         }
     }
 
     /// Runs the oldest queued command. Returns `false` if the queue is empty.
-    fn run_oldest(&mut self) -> bool {
-        let Some((txid, command)) = self.backlog.queue.pop_front() else {
+    fn run_oldest(&mut self, editor: &mut Editor<'_>) -> bool {
+        let Some((txid, command)) = self.queue.pop_front() else {
             return false;
         };
-        self.command(txid, command);
+        editor.apply(txid, command);
         true
     }
 
-    pub(crate) fn continue_backlog(&mut self, budget: &mut Budget) {
-        while !budget.is_spent() && self.run_oldest() {
+    pub(crate) fn step(&mut self, editor: &mut Editor<'_>, budget: &mut Budget) {
+        while !budget.is_spent() && self.run_oldest(editor) {
             budget.spend(1);
         }
     }

@@ -1,20 +1,41 @@
-//! The registry of DataNodes, storages and racks.
+//! The registry of DataNodes, storages and racks. Other layers can read the [`Datanode`] and
+//! [`Storage`] records, but only the registry changes them, which keeps its indexes correct.
 
-use crate::Topology;
-use crate::commands::{Deletions, Outbox};
-use crate::decommission::{AdminState, Recount, Standing};
-use crate::entry::STORAGES_MAX;
-use crate::session::{DigestSession, RecentChanges, ReportSession};
-use crate::storage_types::Incoming;
+mod admin;
+mod commands;
+mod heartbeats;
+mod impairments;
+mod pipeline;
+mod refusals;
+mod registration;
+mod slow_nodes;
+mod storages;
+mod topology;
+
+pub use admin::HostLists;
+pub(crate) use admin::{AdminState, Standing, WantedState};
+pub use pipeline::{PIPELINE_MAX, Pipeline};
+pub(crate) use refusals::Refusals;
+pub use topology::Topology;
+
+use crate::status::Status;
+use admin::Recount;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use commands::{Deletions, Outbox};
 use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
 use hadal_proto::import::AdoptedReplicas;
 use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
+use storages::Incoming;
+
+/// Maximum number of storages. An entry stores each storage index in three bytes.
+pub(crate) const STORAGES_MAX: usize = 0xff_ffff;
+/// Maximum number of storages per DataNode.
+pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
 
 /// The times of the first and latest attempts by another process to register under a live
 /// DataNode's name.
@@ -32,9 +53,9 @@ pub(crate) struct Datanode {
     pub(crate) address: SocketAddr,
     /// The address that the DataNode registered from. This is the only way to distinguish its later
     /// calls from those of a clone.
-    pub(crate) origin: SocketAddr,
+    origin: SocketAddr,
     /// Set if another process has tried to register under this name since this node registered.
-    pub(crate) challenge: Option<Challenge>,
+    challenge: Option<Challenge>,
     pub(crate) http_address: HttpAddress,
     pub(crate) software: String,
     /// The newest format version that the node's software supports.
@@ -57,14 +78,14 @@ pub(crate) struct Datanode {
     pub(crate) blockers: Vec<(BlockId, usize, usize)>,
     pub(crate) last_heartbeat: Tick,
     /// Whether the node's connection has ended since its last heartbeat.
-    pub(crate) disconnected: bool,
+    disconnected: bool,
     pub(crate) streams: u32,
     pub(crate) failed_volumes: u32,
     pub(crate) adopted: Option<AdoptedReplicas>,
     /// The impairments in the last heartbeat.
     pub(crate) impairments: Vec<Impairment>,
     /// Round-trip times to other DataNodes, as (node index, microseconds) pairs.
-    pub(crate) round_trips: Vec<(u32, u32)>,
+    round_trips: Vec<(u32, u32)>,
     /// The load from outstanding transfers that this node sends, in sixteenths of a full transfer.
     /// A transfer is outstanding until its targets have reported their replicas.
     pub(crate) sending: u32,
@@ -73,23 +94,20 @@ pub(crate) struct Datanode {
     pub(crate) incoming: Incoming,
     /// Whether the last heartbeat reported transfers in progress.
     pub(crate) is_transferring: bool,
-    /// Sequence number of the last incremental report applied.
-    pub(crate) incremental: u64,
-    pub(crate) recent_changes: RecentChanges,
     /// The last epoch that the node acknowledged.
-    pub(crate) acknowledged: Epoch,
+    acknowledged: Epoch,
     /// The epoch of the active NameNode that accepted this DataNode's registration, as last
     /// reported by the DataNode.
-    pub(crate) registered_epoch: Epoch,
+    registered_epoch: Epoch,
     /// Whether ReportNow has been sent since the last registration or role change.
-    pub(crate) report_requested: bool,
+    report_requested: bool,
     /// Whether the node must re-register because its reports were dropped from a full queue.
     pub(crate) must_reregister: bool,
-    pub(crate) outbox: Outbox,
+    outbox: Outbox,
     pub(crate) deletions: Deletions,
     /// Replicas that clients have reported as corrupt, by key. The next heartbeat response tells
     /// the node to verify them.
-    pub(crate) suspects: BTreeMap<u64, Block>,
+    suspects: BTreeMap<u64, Block>,
 }
 
 impl Datanode {
@@ -131,11 +149,8 @@ pub(crate) struct Storage {
     /// is deferred while the NameNode is a standby or in safe mode, or while the deletion list is
     /// full.
     pub(crate) has_unknown: bool,
-    pub(crate) session: Option<ReportSession>,
-    pub(crate) digest: Option<DigestSession>,
-    /// The ID of the last report processed. If that report is resent, it is acknowledged but not
-    /// processed again.
-    pub(crate) last_report: Option<u64>,
+    /// The number of departures that are still removing this storage's replicas.
+    departures: u32,
     /// Bytes reserved for blocks that were placed here since the last heartbeat and have not been
     /// reported as received.
     pub(crate) scheduled: u64,
@@ -161,32 +176,36 @@ impl Storage {
 /// All known DataNodes, including dead ones.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
-    pub(crate) nodes: Vec<Datanode>,
-    pub(crate) storages: Vec<Storage>,
+    nodes: Vec<Datanode>,
+    storages: Vec<Storage>,
     /// Live nodes, in index order.
-    pub(crate) alive: Vec<u32>,
+    alive: Vec<u32>,
     /// The nodes whose last heartbeat said that they are isolated, including dead ones.
-    pub(crate) isolated: BTreeSet<u32>,
+    isolated: BTreeSet<u32>,
     /// The live nodes on each rack.
-    pub(crate) rack_nodes: Vec<Vec<u32>>,
-    pub(crate) racks: Vec<String>,
+    rack_nodes: Vec<Vec<u32>>,
+    racks: Vec<String>,
     /// Whether more than one rack has live DataNodes.
-    pub(crate) has_multiple_racks: bool,
-    pub(crate) topology: Topology,
+    has_multiple_racks: bool,
+    topology: Topology,
     /// Whether each storage type has been reported since startup.
-    pub(crate) seen_types: [bool; StorageType::ALL.len()],
+    seen_types: [bool; StorageType::ALL.len()],
     /// The number of DataNodes, live or dead, that are leaving service and still hold replicas.
-    pub(crate) leaving: usize,
+    leaving: usize,
     /// The number of nodes in `leaving` that are in or entering maintenance.
-    pub(crate) maintained: usize,
+    maintained: usize,
     /// The highest command sequence number used for any DataNode that has since been removed from
     /// the registry.
-    pub(crate) max_forgotten_sequence: u64,
+    max_forgotten_sequence: u64,
     /// The last time that a previously unknown or dead DataNode registered.
-    pub(crate) last_joined_at: Tick,
+    last_joined_at: Tick,
     /// Storages from the loaded image that have not registered yet, each with its index in the
     /// image.
     remembered: BTreeMap<(DatanodeUuid, StorageUuid), u32>,
+    /// The include, exclude and maintenance lists.
+    hosts: HostLists,
+    /// When `hosts` was last set.
+    hosts_loaded_at: Tick,
     by_uuid: BTreeMap<DatanodeUuid, u32>,
     by_name: BTreeMap<String, u32>,
     by_host: BTreeMap<IpAddr, Vec<u32>>,
@@ -205,7 +224,7 @@ impl Registry {
         &self.nodes[node as usize]
     }
 
-    pub(crate) fn node_mut(&mut self, node: u32) -> &mut Datanode {
+    fn node_mut(&mut self, node: u32) -> &mut Datanode {
         &mut self.nodes[node as usize]
     }
 
@@ -213,7 +232,7 @@ impl Registry {
         &self.storages[storage as usize]
     }
 
-    pub(crate) fn storage_mut(&mut self, storage: u32) -> &mut Storage {
+    fn storage_mut(&mut self, storage: u32) -> &mut Storage {
         &mut self.storages[storage as usize]
     }
 
@@ -327,8 +346,6 @@ impl Registry {
                     receiving: 0,
                     incoming: Incoming::default(),
                     is_transferring: false,
-                    incremental: 0,
-                    recent_changes: RecentChanges::default(),
                     acknowledged: Epoch(0),
                     registered_epoch: Epoch(0),
                     report_requested: false,
@@ -411,50 +428,6 @@ impl Registry {
         self.leaving = self.maintained + standing(Standing::Leaving);
     }
 
-    /// Returns whether another storage can be added. The block map has a limited number of storage
-    /// indices.
-    pub(crate) fn has_room(&self) -> bool {
-        self.storages.len() < STORAGES_MAX
-    }
-
-    /// Returns the index of a DataNode's storage. A new storage is added as content stale and
-    /// unreported.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the storage is new and there is no room for it (see [`Self::has_room`]).
-    pub(crate) fn find_or_add_storage(&mut self, node: u32, report: &StorageReport) -> u32 {
-        if let Some(storage) = self.find_storage(node, report.storage) {
-            return storage;
-        }
-        let storage = self.storages.len();
-        assert!(
-            self.has_room(),
-            "a NameNode supports at most {STORAGES_MAX} storages"
-        );
-        let storage = storage as u32;
-        let owner = self.node(node).uuid;
-        let remembered = self.remembered.remove(&(owner, report.storage));
-        self.storages.push(Storage {
-            uuid: report.storage,
-            node,
-            report: report.clone(),
-            reported: false,
-            content_stale: true,
-            has_unknown: false,
-            session: None,
-            digest: None,
-            last_report: None,
-            scheduled: 0,
-            scheduled_blocks: 0,
-            lost: false,
-            unreadable_since: None,
-            remembered,
-        });
-        self.node_mut(node).storages.push(storage);
-        storage
-    }
-
     /// Records an image's storage list, in image order.
     pub(crate) fn remember(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
         self.remembered = storages.into_iter().zip(0..).collect();
@@ -470,15 +443,6 @@ impl Registry {
         core::mem::take(&mut self.remembered)
             .into_values()
             .collect()
-    }
-
-    /// Updates a storage's statistics from a heartbeat or registration.
-    pub(crate) fn refresh_storage(&mut self, storage: u32, report: &StorageReport) {
-        self.seen_types[report.storage_type as usize] = true;
-        let entry = self.storage_mut(storage);
-        entry.report = report.clone();
-        entry.scheduled = 0;
-        entry.scheduled_blocks = 0;
     }
 
     /// Removes a DataNode from the name and UUID lookups after another node has taken its name. Its
@@ -502,27 +466,54 @@ impl Registry {
         self.find(self.node(node).uuid) == Some(node)
     }
 
-    /// Reserves space for a block that was placed on a storage.
-    pub(crate) fn note_scheduled(&mut self, storage: u32, bytes: u64) {
-        let entry = self.storage_mut(storage);
-        entry.scheduled = entry.scheduled.saturating_add(bytes);
-        entry.scheduled_blocks += 1;
+    /// All DataNodes by index, including dead and forgotten ones.
+    pub(crate) fn all(&self) -> &[Datanode] {
+        &self.nodes
     }
 
-    /// Releases one block's share of the reserved space. Call this when a block that was placed on
-    /// this storage arrives. Each block reserves the full block size, although most are smaller. If
-    /// reservations were held until the next heartbeat, many small files would make the storage
-    /// look full.
-    pub(crate) fn note_received(&mut self, storage: u32) {
-        let entry = self.storage_mut(storage);
-        if let Some(average) = entry.scheduled.checked_div(entry.scheduled_blocks) {
-            entry.scheduled -= average;
-            entry.scheduled_blocks -= 1;
-        }
+    pub(crate) fn storages(&self) -> &[Storage] {
+        &self.storages
     }
-}
 
-/// Returns the block ID for a key.
-pub(crate) fn id_of(key: u64) -> BlockId {
-    hadal_types::unmix(key)
+    pub(crate) fn alive(&self) -> &[u32] {
+        &self.alive
+    }
+
+    pub(crate) fn isolated(&self) -> &BTreeSet<u32> {
+        &self.isolated
+    }
+
+    pub(crate) fn leaving(&self) -> usize {
+        self.leaving
+    }
+
+    pub(crate) fn maintained(&self) -> usize {
+        self.maintained
+    }
+
+    /// Returns the DataNode for each of the given storages.
+    pub(crate) fn nodes_of<T: FromIterator<u32>>(&self, storages: &[u32]) -> T {
+        let node_of = |storage: &u32| self.node_of(*storage);
+        storages.iter().map(node_of).collect()
+    }
+
+    pub(crate) fn dead_nodes(&self) -> Vec<&str> {
+        let dead = self.known().filter(|(_, node)| !node.alive);
+        dead.map(|(_, node)| node.name.as_str()).collect()
+    }
+
+    /// See [`crate::BlockManager::expects_datanodes`].
+    pub(crate) fn expects_datanodes(&self, status: &Status) -> bool {
+        let since = status.active_since().max(self.last_joined_at);
+        status.now().ms_since(since) < status.config().dead_interval_ms
+    }
+
+    /// Iterates over the DataNodes that are part of the cluster, live or dead, with their indices.
+    pub(crate) fn known(&self) -> impl Iterator<Item = (u32, &Datanode)> {
+        (0..).zip(&self.nodes).filter(|(at, _)| self.is_known(*at))
+    }
+
+    pub(crate) fn live(&self) -> impl Iterator<Item = &Datanode> + Clone {
+        self.alive.iter().map(|node| self.node(*node))
+    }
 }

@@ -1,9 +1,13 @@
-//! Incrementally removes the replicas of lost DataNodes and storages (see [`crate::steps`]).
+//! Declares silent DataNodes dead, and incrementally removes the replicas of lost DataNodes and
+//! storages.
 
-use crate::partition::Partition;
-use crate::steps::{Budget, partition_at};
-use crate::view::{Effect, View};
-use crate::{BlockEvent, BlockManager};
+use crate::api::BlockEvent;
+use crate::datanodes::{AdminState, Registry};
+use crate::editor::Editor;
+use crate::map::partition_at;
+use crate::reports::Reports;
+use crate::schedule::Budget;
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 /// The kind of loss that requires replicas to be removed from the block map.
@@ -19,7 +23,7 @@ pub(crate) enum DepartureKind {
 
 /// A dead DataNode or failed storages whose replicas are being removed.
 #[derive(Debug)]
-pub(crate) struct Departure {
+struct Departure {
     node: u32,
     kind: DepartureKind,
     storages: Vec<u32>,
@@ -29,37 +33,61 @@ pub(crate) struct Departure {
     replicas: u64,
 }
 
-impl Partition {
-    /// Removes a block's good replicas from the given storages.
-    fn remove_replicas_on(
-        &mut self,
-        key: u64,
-        storages: &[u32],
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        for storage in self.table.replicas(key) {
-            if storages.contains(&storage) {
-                self.remove_replica(key, storage, view, out);
+/// Dead DataNodes and storages whose replicas are being removed.
+#[derive(Debug, Default)]
+pub(crate) struct Departures {
+    queue: VecDeque<Departure>,
+}
+
+impl Departures {
+    pub(crate) fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead.
+    pub(crate) fn check_heartbeats(&mut self, editor: &mut Editor<'_>, reports: &mut Reports) {
+        for node in editor.nodes.alive().to_vec() {
+            let entry = editor.nodes.node(node);
+            let silent_ms = editor.now().ms_since(entry.last_heartbeat);
+            if silent_ms < editor.config().dead_interval_ms {
+                let is_stale = silent_ms >= editor.config().stale_interval_ms;
+                editor.nodes.set_stale(node, is_stale);
+            } else if matches!(entry.admin_state, AdminState::InMaintenance { .. }) {
+                // The node is in maintenance, so it is expected to return with its replicas.
+                mark_dead_in_maintenance(editor, reports, node);
+                let entry = editor.nodes.node(node);
+                let event = BlockEvent::Dead {
+                    datanode: entry.uuid,
+                    name: entry.name.clone(),
+                    replicas: 0,
+                };
+                editor.events.push(event);
+            } else {
+                self.begin(editor, reports, node, DepartureKind::Datanode);
             }
         }
     }
-}
 
-impl BlockManager {
     /// Marks a DataNode as dead. Each of its replicas still counts until
-    /// [`Self::continue_departures`] removes it, but readers are no longer sent to the node.
-    pub(crate) fn begin_departure(&mut self, node: u32, kind: DepartureKind) {
-        let storages = self.mark_dead(node);
+    /// [`Self::step`] removes it, but readers are no longer sent to the node.
+    pub(crate) fn begin(
+        &mut self,
+        editor: &mut Editor<'_>,
+        reports: &mut Reports,
+        node: u32,
+        kind: DepartureKind,
+    ) {
+        let storages = mark_dead(editor, reports, node);
         let is_same_departure =
             |it: &Departure| it.node == node && it.kind != DepartureKind::Storages;
-        if self.departures.iter().any(is_same_departure) {
+        if self.queue.iter().any(is_same_departure) {
             return;
         }
         for storage in &storages {
-            self.mark_storage_lost(*storage);
+            reports.reset(*storage);
+            editor.nodes.mark_storage_lost(*storage);
         }
-        self.departures.push_back(Departure {
+        self.queue.push_back(Departure {
             node,
             kind,
             storages,
@@ -69,20 +97,26 @@ impl BlockManager {
     }
 
     /// Starts removing the replicas of a storage that has failed or is no longer in use.
-    pub(crate) fn remove_storage(&mut self, storage: u32) {
-        self.mark_storage_lost(storage);
-        let node = self.nodes.node_of(storage);
+    pub(crate) fn remove_storage(
+        &mut self,
+        nodes: &mut Registry,
+        reports: &mut Reports,
+        storage: u32,
+    ) {
+        reports.reset(storage);
+        nodes.mark_storage_lost(storage);
+        let node = nodes.node_of(storage);
         // If the storage returns, its excess replicas count as live again. Repeating an old
         // deletion could then remove the last replica of a block.
-        self.nodes.node_mut(node).deletions.forget_storage(storage);
+        nodes.deletions_mut(node).forget_storage(storage);
         // Storages that fail together are removed in one pass.
-        if let Some(last) = self.departures.back_mut()
+        if let Some(last) = self.queue.back_mut()
             && (last.node, last.kind, last.next) == (node, DepartureKind::Storages, 0)
         {
             last.storages.push(storage);
             return;
         }
-        self.departures.push_back(Departure {
+        self.queue.push_back(Departure {
             node,
             kind: DepartureKind::Storages,
             storages: alloc::vec![storage],
@@ -91,69 +125,88 @@ impl BlockManager {
         });
     }
 
-    /// Returns whether a storage's replicas are still being removed. No new replicas are accepted
-    /// from the storage until removal finishes.
-    pub(crate) fn is_departing(&self, storage: u32) -> bool {
-        let mut departures = self.departures.iter();
-        departures.any(|it| it.storages.contains(&storage))
-    }
-
     /// Removes the next batch of replicas.
-    pub(crate) fn continue_departures(&mut self, budget: &mut Budget) {
+    pub(crate) fn step(&mut self, editor: &mut Editor<'_>, budget: &mut Budget) {
         while !budget.is_spent()
-            && let Some(mut departure) = self.departures.pop_front()
+            && let Some(mut departure) = self.queue.pop_front()
         {
-            match self.remove_batch(&mut departure, budget) {
+            match remove_batch(editor, &mut departure, budget) {
                 Some(next) => {
                     departure.next = next;
-                    self.departures.push_front(departure);
+                    self.queue.push_front(departure);
                 }
-                None => self.end_departure(&departure),
+                None => end_departure(editor, &departure),
             }
         }
     }
+}
 
-    /// Removes replicas from one partition and returns the key at which to resume.
-    fn remove_batch(&mut self, departure: &mut Departure, budget: &mut Budget) -> Option<u64> {
-        let at = partition_at(departure.next);
-        let storages = &departure.storages;
-        let (removed, next) = self.with_partition(at, |partition, view, out| {
-            let (keys, next) = partition.scan_storages(storages, departure.next, budget);
-            for key in &keys {
-                partition.remove_replicas_on(*key, storages, view, out);
-            }
-            if next.is_none_or(|next| partition_at(next) > at) {
-                for storage in storages {
-                    partition.forget_storage(*storage, view, out);
-                }
-                if departure.kind != DepartureKind::Storages {
-                    partition.expire_pending(Some(departure.node), view, out);
-                }
-            }
-            (keys.len(), next)
-        });
-        departure.replicas += removed as u64;
-        next
+/// Removes a DataNode from the live list and returns its storages.
+fn mark_dead(editor: &mut Editor<'_>, reports: &mut Reports, node: u32) -> Vec<u32> {
+    editor.abandon_jobs(|job, _| job.involves(node));
+    reports.stop_recording(node);
+    let had_multiple_racks = editor.nodes.has_multiple_racks();
+    editor.nodes.set_dead(node);
+    if had_multiple_racks && !editor.nodes.has_multiple_racks() {
+        // No group counts as badly distributed anymore.
+        editor.groups.review_all();
     }
+    editor.nodes.node(node).storages.clone()
+}
 
-    fn end_departure(&mut self, departure: &Departure) {
-        for storage in &departure.storages {
-            self.drop_remembered_storage(*storage);
+/// Marks a DataNode in maintenance as dead. Its replicas stay in the map because the node is
+/// expected to return with them.
+fn mark_dead_in_maintenance(editor: &mut Editor<'_>, reports: &mut Reports, node: u32) {
+    for storage in mark_dead(editor, reports, node) {
+        reports.reset(storage);
+        editor.nodes.await_report(storage, true);
+    }
+    editor.abandon_transfers(node);
+}
+
+/// Removes replicas from one partition and returns the key at which to resume.
+fn remove_batch(
+    editor: &mut Editor<'_>,
+    departure: &mut Departure,
+    budget: &mut Budget,
+) -> Option<u64> {
+    let at = partition_at(departure.next);
+    let storages = &departure.storages;
+    let (removed, next) = editor.with_partition(at, |partition, view, out| {
+        let (keys, next) = partition.scan_storages(storages, departure.next, budget);
+        for key in &keys {
+            partition.remove_replicas_on(*key, storages, view, out);
         }
-        if departure.kind == DepartureKind::Storages {
-            return;
+        if next.is_none_or(|next| partition_at(next) > at) {
+            for storage in storages {
+                partition.forget_storage(*storage, view, out);
+            }
+            if departure.kind != DepartureKind::Storages {
+                partition.expire_pending(Some(departure.node), view, out);
+            }
         }
-        let entry = self.nodes.node_mut(departure.node);
-        // The node may already have returned with different storages.
-        entry.has_replicas = entry.alive;
-        let event = BlockEvent::Dead {
-            datanode: entry.uuid,
-            name: entry.name.clone(),
-            replicas: departure.replicas,
-        };
-        self.nodes.index();
-        if departure.kind == DepartureKind::Datanode {
-            self.event(event);
-        }
+        (keys.len(), next)
+    });
+    departure.replicas += removed as u64;
+    next
+}
+
+fn end_departure(editor: &mut Editor<'_>, departure: &Departure) {
+    for storage in &departure.storages {
+        editor.drop_remembered_storage(*storage);
+        editor.nodes.note_departed(*storage);
+    }
+    if departure.kind == DepartureKind::Storages {
+        return;
+    }
+    editor.nodes.note_replicas_removed(departure.node);
+    let entry = editor.nodes.node(departure.node);
+    let event = BlockEvent::Dead {
+        datanode: entry.uuid,
+        name: entry.name.clone(),
+        replicas: departure.replicas,
+    };
+    if departure.kind == DepartureKind::Datanode {
+        editor.events.push(event);
     }
 }

@@ -1,43 +1,24 @@
-//! Erasure coding groups.
+//! The table of erasure coding groups.
 //!
 //! Every member of a group has an ordinary entry in its partition, so reports, digests and
 //! deletions need no special cases. A member's entry has no replication factor, though, and its
 //! partition makes no decisions about it. The partition only reports that the member has changed.
-//! [`review`] then looks at the whole group, and [`repair`] schedules the work that it needs.
+//! The editor then updates the group, and requests a review.
 
-#[path = "editor/groups.rs"]
-mod edits;
-#[path = "group_table/imported.rs"]
 mod imported;
-#[path = "locations/groups.rs"]
-mod locate;
-#[path = "groups/placement.rs"]
-mod placement;
-#[path = "groups/racks.rs"]
-mod racks;
-#[path = "recovery/striped.rs"]
-mod recovery;
-#[path = "groups/repair.rs"]
-mod repair;
-#[path = "groups/restore.rs"]
-mod restore;
-#[path = "groups/review.rs"]
-mod review;
-#[path = "groups/survey.rs"]
-mod survey;
-#[path = "groups/verification.rs"]
-mod verification;
+mod work;
 
-pub use racks::Topology;
+pub(crate) use work::Job;
 
-use crate::BlockManager;
-use crate::failed_copies::FailedCopies;
-use crate::partition::Counters;
+use crate::api::StoredBlock;
+use crate::map::Counters;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use hadal_proto::erasure::{BlockGroup, Fingerprint, GroupHealth, GroupStats, Verification};
 use hadal_proto::wire_enum;
-use hadal_types::{Block, BlockId, Planted, Tick};
+use hadal_types::{Block, BlockId, Planted};
+use work::GroupProgress;
 
 wire_enum! {
     /// The phase of a converted group, which determines how its data blocks are protected.
@@ -54,22 +35,22 @@ wire_enum! {
 
 /// A set of member indices.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Indices(u16);
+pub(crate) struct Indices(u16);
 
 impl Indices {
-    fn contains(self, index: u8) -> bool {
+    pub(crate) fn contains(self, index: u8) -> bool {
         self.0 & 1 << index != 0
     }
 
-    fn set(&mut self, index: u8, is_included: bool) {
+    pub(crate) fn set(&mut self, index: u8, is_included: bool) {
         self.0 = self.0 & !(1 << index) | u16::from(is_included) << index;
     }
 
-    fn is_within(self, other: Self) -> bool {
+    pub(crate) fn is_within(self, other: Self) -> bool {
         self.0 & !other.0 == 0
     }
 
-    fn len(self) -> usize {
+    pub(crate) fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 }
@@ -81,7 +62,7 @@ impl FromIterator<u8> for Indices {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+pub(crate) enum Kind {
     Striped {
         is_complete: bool,
     },
@@ -94,21 +75,22 @@ enum Kind {
     },
 }
 
+/// A group changes only through [`Groups::update`], which keeps the counters correct.
 #[derive(Debug)]
-struct Group {
-    layout: BlockGroup,
-    kind: Kind,
+pub(crate) struct Group {
+    pub(crate) layout: BlockGroup,
+    pub(crate) kind: Kind,
     /// The nonempty members that have a live replica. Data blocks that are replicated do not report
     /// their changes, so this is accurate only if [`Self::relies_on_parity`].
-    live: Indices,
+    pub(crate) live: Indices,
     /// The members from which a rebuild failed, if the group is [`GroupHealth::Inconsistent`].
-    contradicting: Option<Indices>,
-    has_corrupt: bool,
-    is_badly_distributed: bool,
+    pub(crate) contradicting: Option<Indices>,
+    pub(crate) has_corrupt: bool,
+    pub(crate) is_badly_distributed: bool,
     /// Whether the group is in the queue of badly distributed blocks.
-    is_spreading: bool,
+    pub(crate) is_spreading: bool,
     /// The journaled fingerprints, and the version of the group that they describe.
-    recorded: Option<(Block, Arc<Verification>)>,
+    pub(crate) recorded: Option<(Block, Arc<Verification>)>,
 }
 
 impl Group {
@@ -125,31 +107,31 @@ impl Group {
         }
     }
 
-    fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         !matches!(self.kind, Kind::Striped { is_complete: false })
     }
 
-    fn phase(&self) -> Option<ConversionPhase> {
+    pub(crate) fn phase(&self) -> Option<ConversionPhase> {
         match self.kind {
             Kind::Striped { .. } => None,
             Kind::Converted { phase, .. } => Some(phase),
         }
     }
 
-    fn is_converting(&self) -> bool {
+    pub(crate) fn is_converting(&self) -> bool {
         self.phase()
             .is_some_and(|phase| phase != ConversionPhase::Encoded)
     }
 
     /// Returns whether the group counts as a block in place of its members.
-    fn relies_on_parity(&self) -> bool {
+    pub(crate) fn relies_on_parity(&self) -> bool {
         self.is_complete()
             && self.phase() != Some(ConversionPhase::Encoding)
             && self.layout.block.length > 0
     }
 
     /// Returns the replication factor that the data blocks must reach, if they are being restored.
-    fn restores_to(&self) -> Option<usize> {
+    pub(crate) fn restores_to(&self) -> Option<usize> {
         match self.kind {
             Kind::Converted {
                 phase: ConversionPhase::Restoring,
@@ -161,7 +143,7 @@ impl Group {
     }
 
     /// Returns the converted data blocks that a file still needs.
-    fn owned(&self) -> Indices {
+    pub(crate) fn owned(&self) -> Indices {
         let Kind::Converted { orphans, .. } = self.kind else {
             return Indices::default();
         };
@@ -170,41 +152,41 @@ impl Group {
     }
 
     /// Returns whether enough members are live to read or decode all data that a file needs.
-    fn is_safe(&self) -> bool {
+    pub(crate) fn is_safe(&self) -> bool {
         self.live.len() >= self.layout.needed()
             || (!self.layout.is_striped() && self.owned().is_within(self.live))
     }
 
     /// Returns the member that represents the group in the replication queues.
-    fn representative(&self) -> BlockId {
+    pub(crate) fn representative(&self) -> BlockId {
         self.layout.block.id.internal(self.layout.policy.data())
     }
 
     /// Iterates over the internal blocks that have an entry. Empty members lose theirs when the
     /// group becomes complete, unless the whole group is empty.
-    fn internal_blocks(&self) -> impl Iterator<Item = Block> {
+    pub(crate) fn internal_blocks(&self) -> impl Iterator<Item = Block> {
         let keeps_empty = !self.is_complete() || self.layout.block.length == 0;
         let all = (0..self.layout.policy.width()).map(|index| self.layout.member(index));
         all.skip(self.layout.converted.len())
             .filter(move |it| keeps_empty || it.length > 0)
     }
 
-    fn verification(&self) -> Option<&Verification> {
+    pub(crate) fn verification(&self) -> Option<&Verification> {
         let (version, verification) = self.recorded.as_ref()?;
         (*version == self.layout.block).then_some(verification)
     }
 
-    fn fingerprint(&self, index: u8) -> Option<Fingerprint> {
+    pub(crate) fn fingerprint(&self, index: u8) -> Option<Fingerprint> {
         self.verification()?.of(index)
     }
 
-    fn is_verified(&self) -> bool {
+    pub(crate) fn is_verified(&self) -> bool {
         self.verification()
             .is_some_and(|it| it.covers(&self.layout))
     }
 
     /// Returns the group's condition if only the `available` members can be read.
-    fn health(&self, available: Indices) -> GroupHealth {
+    pub(crate) fn health(&self, available: Indices) -> GroupHealth {
         let needed = self.layout.needed();
         let mut data = self.layout.members().take(needed);
         let lacks_unknown_data =
@@ -224,20 +206,6 @@ impl Group {
     }
 }
 
-/// What the active NameNode remembers about a group until the group needs no more work.
-#[derive(Debug, Default)]
-struct Progress {
-    /// When to try again after a failure.
-    retry_at: Tick,
-    /// The earliest time for the parity check.
-    check_at: Tick,
-    failed: FailedCopies,
-    /// The DataNode that the balancer has copied a member away from.
-    hint: Option<u32>,
-    /// Fingerprints that have not been journaled yet, by index, with the replicas they describe.
-    learned: BTreeMap<u8, (Block, Fingerprint)>,
-}
-
 /// All groups. Each collection has at most one element per group or member.
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
@@ -245,10 +213,12 @@ pub(crate) struct Groups {
     /// The group of each converted data block.
     of_converted: BTreeMap<BlockId, BlockId>,
     stats: GroupStats,
+    /// The groups' contribution to the block counters.
+    totals: Counters,
     /// The number of entries in the block map that are not blocks of a file.
-    pub(crate) hidden_entries: u64,
+    hidden_entries: u64,
     /// The number of groups in the queue of badly distributed blocks.
-    pub(crate) spreading: u64,
+    spreading: u64,
     /// The groups to review.
     changed: BTreeSet<BlockId>,
     /// The next group to visit in a full scan.
@@ -257,20 +227,20 @@ pub(crate) struct Groups {
     next_imported: BlockId,
     /// The groups that may need an edit.
     to_journal: BTreeSet<BlockId>,
-    progress: BTreeMap<BlockId, Progress>,
-    jobs: BTreeMap<BlockId, repair::Job>,
+    progress: BTreeMap<BlockId, GroupProgress>,
+    jobs: BTreeMap<BlockId, Job>,
     attempts: u64,
 }
 
 impl Groups {
     /// Returns the group that has this ID or a member with this ID.
-    fn containing(&self, block: BlockId) -> Option<&Group> {
+    pub(crate) fn containing(&self, block: BlockId) -> Option<&Group> {
         let converted = self.of_converted.get(&block).copied();
         self.table
             .get(&converted.or_else(|| Some(block.split()?.0))?)
     }
 
-    fn striped(&self, id: BlockId) -> Option<&Group> {
+    pub(crate) fn striped(&self, id: BlockId) -> Option<&Group> {
         let group = id.is_grouped().then(|| self.table.get(&id))?;
         group.filter(|group| group.layout.is_striped())
     }
@@ -290,7 +260,7 @@ impl Groups {
     }
 
     /// Adds a group to the counters if `sign` is 1, or subtracts it if `sign` is -1.
-    fn count(&mut self, id: BlockId, sign: i64, totals: &mut Counters) {
+    fn count(&mut self, id: BlockId, sign: i64) {
         let Some(group) = self.table.get(&id) else {
             return;
         };
@@ -299,10 +269,10 @@ impl Groups {
         let is_degraded = counts && group.live.len() < layout.members().count();
         let is_safe = group.is_safe() && !(is_degraded && Planted::AwaitEveryMember.is_on());
         for (counter, applies) in [
-            (&mut totals.complete, counts),
-            (&mut totals.safe, counts && is_safe),
-            (&mut totals.under, is_degraded),
-            (&mut totals.missing, is_missing),
+            (&mut self.totals.complete, counts),
+            (&mut self.totals.safe, counts && is_safe),
+            (&mut self.totals.under, is_degraded),
+            (&mut self.totals.missing, is_missing),
             (&mut stats.striped, layout.is_striped()),
             (&mut stats.converted, !layout.is_striped()),
             (&mut stats.converting, group.is_converting()),
@@ -325,47 +295,116 @@ impl Groups {
         };
         self.hidden_entries = self.hidden_entries.strict_add_signed(sign * hidden as i64);
     }
-}
 
-impl BlockManager {
-    /// Changes a group, if it exists, and keeps the counters correct.
-    fn update_group(&mut self, id: BlockId, change: impl FnOnce(&mut Group)) {
-        self.groups.count(id, -1, &mut self.totals);
-        if let Some(group) = self.groups.table.get_mut(&id) {
-            change(group);
-        }
-        self.groups.count(id, 1, &mut self.totals);
+    /// Adds a group and returns the internal blocks that need entries.
+    pub(crate) fn insert(&mut self, layout: BlockGroup, kind: Kind) -> Vec<Block> {
+        let id = layout.block.id;
+        self.of_converted
+            .extend(layout.converted.iter().map(|block| (block.id, id)));
+        // As with blocks, a duplicate in an image counts once.
+        self.count(id, -1);
+        self.table.insert(id, Group::new(layout, kind));
+        self.count(id, 1);
+        self.internal_blocks(id)
     }
 
-    /// Returns the counters for erasure coding. As with blocks, damage is counted only on an active
-    /// NameNode that has left startup safe mode.
-    #[must_use]
-    pub fn group_stats(&self) -> GroupStats {
-        let all = self.groups.stats;
-        if !self.redundancy_is_known() {
-            let GroupStats {
-                striped,
-                converted,
-                converting,
-                unverified,
-                ..
-            } = all;
-            return GroupStats {
-                striped,
-                converted,
-                converting,
-                unverified,
-                ..GroupStats::default()
-            };
+    /// Changes a group, if it exists, and keeps the counters correct.
+    pub(crate) fn update(&mut self, id: BlockId, change: impl FnOnce(&mut Group)) {
+        self.count(id, -1);
+        if let Some(group) = self.table.get_mut(&id) {
+            change(group);
         }
-        let deletions = self
-            .nodes
-            .nodes
+        self.count(id, 1);
+    }
+
+    pub(crate) fn internal_blocks(&self, id: BlockId) -> Vec<Block> {
+        self.table
+            .get(&id)
+            .into_iter()
+            .flat_map(Group::internal_blocks)
+            .collect()
+    }
+
+    /// Returns the IDs of a block's entries. A striped group has one per member.
+    pub(crate) fn entries_of(&self, block: BlockId) -> impl Iterator<Item = BlockId> {
+        let width = self.striped(block).map_or(1, |it| it.layout.policy.width());
+        (0..width).map(move |index| block.internal(index))
+    }
+
+    /// Returns the number of parity blocks if `id` is a striped group, and otherwise 0.
+    pub(crate) fn parity_of(&self, id: BlockId) -> usize {
+        let group = self.striped(id);
+        group.map_or(0, |it| it.layout.policy.parity().into())
+    }
+
+    /// Turns the record of a striped group's first member, which shares the group's ID, into a
+    /// record for the whole group.
+    pub(crate) fn as_stored_group(&self, stored: StoredBlock) -> StoredBlock {
+        self.striped(stored.block.id)
+            .map_or(stored, |group| StoredBlock {
+                block: group.layout.block,
+                replication: group.internal_blocks().count() as u16,
+                live: group.live.len() as u16,
+                ..stored
+            })
+    }
+
+    pub(crate) fn is_in_missing_group(&self, member: BlockId) -> bool {
+        self.containing(member).is_some_and(|it| it.is_missing())
+    }
+
+    /// Returns whether a member's entry should be listed as a missing block.
+    pub(crate) fn is_missing_member(&self, block: BlockId) -> bool {
+        let group = self.containing(block).filter(|it| it.is_missing());
+        group.is_some_and(|group| match (group.kind, group.layout.index_of(block)) {
+            (Kind::Converted { .. }, Some(index)) => {
+                group.owned().contains(index) && !group.live.contains(index)
+            }
+            (_, index) => index == Some(0),
+        })
+    }
+
+    pub(crate) fn remove(&mut self, id: BlockId) {
+        debug_assert!(!self.jobs.contains_key(&id), "{id} still has a job");
+        self.progress.remove(&id);
+        self.count(id, -1);
+        for block in self
+            .table
+            .remove(&id)
             .iter()
-            .map(|node| node.deletions.internal_blocks());
-        GroupStats {
-            pending_deletion: deletions.sum(),
-            ..all
+            .flat_map(|it| &it.layout.converted)
+        {
+            self.of_converted.remove(&block.id);
         }
+    }
+
+    pub(crate) fn get(&self, id: BlockId) -> Option<&Group> {
+        self.table.get(&id)
+    }
+
+    /// Returns a group that is known to exist.
+    pub(crate) fn group(&self, id: BlockId) -> &Group {
+        &self.table[&id]
+    }
+
+    /// Returns the group of a converted data block.
+    pub(crate) fn of_converted(&self, block: BlockId) -> Option<BlockId> {
+        self.of_converted.get(&block).copied()
+    }
+
+    pub(crate) fn totals(&self) -> Counters {
+        self.totals
+    }
+
+    pub(crate) fn stats(&self) -> GroupStats {
+        self.stats
+    }
+
+    pub(crate) fn hidden_entries(&self) -> u64 {
+        self.hidden_entries
+    }
+
+    pub(crate) fn spreading(&self) -> u64 {
+        self.spreading
     }
 }

@@ -24,103 +24,65 @@
 //! 5. After each DataNode message, check [`BlockManager::datanodes_report_newer_metadata`]. If it returns
 //!    true, the metadata is stale, and the namesystem must record that in the journal.
 //! 6. On role changes, call [`BlockManager::become_active`] or [`BlockManager::become_standby`].
+//!
+//! # Layers
+//!
+//! Each module imports only the modules listed after it.
+//!
+//! * `manager`: the public API, the routing of calls, and the scheduler for background work.
+//! * `decommission`: recounts and checks the blocks of DataNodes that leave service.
+//! * `departures`: removes the replicas of dead DataNodes and failed storages.
+//! * `replication`: works through the replication queues.
+//! * `groups`: reviews, repairs and restores erasure coding groups.
+//! * `transfers`: starts a transfer within the DataNodes' windows.
+//! * `recovery`: plans and starts block recoveries.
+//! * `reports`: the protocols for incremental, full and digest reports.
+//! * `backlog`: the deferred parts of large edits.
+//! * `editor`: changes blocks, and applies the effects to the layers below.
+//! * `locations`: where readers find a block.
+//! * `reader`: queries that combine the layers below.
+//! * `placement`: chooses storages for new replicas.
+//! * `group_table`: erasure coding groups and their counters.
+//! * `map`: blocks, replicas, digests and replication queues.
+//! * `datanodes`: DataNodes, storages, racks and queued commands.
+//! * `status`: the role, the applied edits, safe mode, upgrades and other histories.
+//! * `schedule`: timers, requests for background work, and its budget.
+//! * `events`: the queue of events for the driver.
+//! * `api`: arguments, results and events.
+//! * `config`: settings.
+
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
 
 mod api;
 mod backlog;
-#[path = "manager/balance.rs"]
-mod balance;
-#[path = "datanodes/commands.rs"]
-mod commands;
 mod config;
-#[path = "manager/requests.rs"]
 mod datanodes;
 mod decommission;
 mod departures;
-#[path = "reports/digest.rs"]
-mod digest_reports;
-#[path = "map/digests.rs"]
-mod digests;
-#[path = "map/entry.rs"]
-mod entry;
-#[path = "map/failed_copies.rs"]
-mod failed_copies;
-#[path = "group_table.rs"]
+mod editor;
+mod events;
+mod group_table;
 mod groups;
-#[path = "map/helpers.rs"]
-mod helpers;
-#[path = "datanodes/impairments.rs"]
-mod impairments;
-#[path = "status/import.rs"]
-mod import;
-#[path = "status/lineage.rs"]
-mod lineage;
-#[path = "map/loading.rs"]
-mod loading;
+mod locations;
 mod manager;
-#[path = "map/merge.rs"]
-mod merge;
-#[path = "manager/metasave.rs"]
-mod metasave;
-#[path = "replication/moves.rs"]
-mod moves;
-#[path = "map/partition.rs"]
-mod partition;
-#[path = "datanodes/pipeline.rs"]
-mod pipeline;
+mod map;
 mod placement;
-#[path = "placement/error.rs"]
-mod placement_error;
+mod reader;
 mod recovery;
-#[path = "map/redundancy.rs"]
-mod redundancy;
-#[path = "datanodes/refusals.rs"]
-mod refused_datanodes;
-#[path = "datanodes/registration.rs"]
-mod registration;
-#[path = "datanodes.rs"]
-mod registry;
-#[path = "map/remembered.rs"]
-mod remembered;
-#[path = "map/replicas.rs"]
-mod replicas;
+mod replication;
 mod reports;
-#[path = "replication.rs"]
-mod rounds;
-#[path = "status/safe_mode.rs"]
-mod safe_mode;
-#[path = "reports/session.rs"]
-mod session;
-#[path = "datanodes/slow_nodes.rs"]
-mod slow_nodes;
-#[path = "status/stale_metadata.rs"]
-mod stale_metadata;
-#[path = "manager/stats.rs"]
-mod stats;
-#[path = "manager/jobs.rs"]
-mod steps;
-#[path = "placement/demand.rs"]
-mod storage_types;
-#[path = "map/table.rs"]
-mod table;
-#[path = "map/under_construction.rs"]
-mod under_construction;
-#[path = "status/upgrade.rs"]
-mod upgrade;
-#[path = "map/view.rs"]
-mod view;
+mod schedule;
+mod status;
+mod transfers;
 
 pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock};
 pub use config::BlockConfig;
-pub use decommission::{BlockingBlock, HostLists};
-pub use entry::REPLICAS_MAX;
-pub use groups::{ConversionPhase, Topology};
-pub use helpers::{Helpers, Piece};
-pub use lineage::Lineage;
-pub use loading::{Sorted, Sorting, Staged};
+pub use datanodes::{HostLists, PIPELINE_MAX, Pipeline, Topology};
+pub use decommission::BlockingBlock;
+pub use group_table::ConversionPhase;
 pub use manager::BlockManager;
-pub use pipeline::{PIPELINE_MAX, Pipeline};
-pub use placement_error::{NotEnoughTargets, Reason, SkippedNodes};
-pub use stale_metadata::DiscardedMetadata;
+pub use map::{Helpers, Piece, REPLICAS_MAX, Sorted, Sorting, Staged};
+pub use placement::{NotEnoughTargets, Reason, SkippedNodes};
+pub use status::{DiscardedMetadata, Lineage};

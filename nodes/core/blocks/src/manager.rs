@@ -1,162 +1,111 @@
-//! The block manager, a single facade over the partitions, DataNodes, safe mode and replication
-//! work.
+//! The block manager, which owns the parts and lends each one what it needs for a call.
 
+/// Like [`BlockManager::editor`], but leaves the other parts free to be borrowed.
+macro_rules! editor {
+    ($manager:ident) => {
+        crate::editor::Editor::new(
+            &mut $manager.status,
+            &mut $manager.map,
+            &mut $manager.nodes,
+            &mut $manager.groups,
+            &mut $manager.schedule,
+            &mut $manager.events,
+        )
+    };
+}
+
+mod balance;
+mod edits;
+mod files;
+mod hosts;
+mod jobs;
+mod metasave;
+mod modes;
+mod requests;
+mod stats;
+
+use crate::api::BlockEvent;
 use crate::backlog::Backlog;
-use crate::decommission::HostLists;
-use crate::departures::Departure;
-use crate::entry::Entry;
-use crate::groups::Groups;
-use crate::helpers::Helpers;
-use crate::import::Import;
-use crate::partition::{Counters, Partition, PartitionCommand};
-use crate::refused_datanodes::Refusals;
-use crate::registry::Registry;
-use crate::rounds::ReplicationCursor;
-use crate::safe_mode::{Progress, SafeMode};
-use crate::session::Admission;
-use crate::stale_metadata::Newer;
-use crate::upgrade::Upgrades;
-use crate::view::{Effect, View};
-use crate::{BlockConfig, BlockEvent};
-use alloc::collections::VecDeque;
+use crate::config::BlockConfig;
+use crate::datanodes::{Refusals, Registry};
+use crate::decommission::Decommission;
+use crate::departures::Departures;
+use crate::editor::Editor;
+use crate::events::Events;
+use crate::group_table::{Groups, Kind};
+use crate::map::{BlockMap, Helpers, MEMBER, Sorted, Sorting, Staged};
+use crate::placement::Placement;
+use crate::reader::Reader;
+use crate::replication::Replication;
+use crate::reports::Reports;
+use crate::schedule::{Schedule, Timer};
+use crate::status::Status;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::cell::RefCell;
 use hadal_proto::datanode::Claim;
-use hadal_proto::import::ImportPhase;
+use hadal_proto::erasure::{BlockGroup, EcPolicy};
 use hadal_types::{
-    Block, BlockId, DigestKey, Epoch, FormatVersion, GenerationStamp, HaState, InodeId,
-    NamespaceInfo, PARTITION_COUNT, Random, Tick, TxId, mix, partition_of, unmix,
+    Block, BlockId, DatanodeUuid, DigestKey, Epoch, HaState, InodeId, NamespaceInfo,
+    PARTITION_COUNT, StorageUuid, Tick, TxId, unmix,
 };
-
-/// Maximum number of events queued for the driver. The oldest are dropped first.
-const EVENTS_MAX: usize = 8_192;
 
 /// Everything the NameNode knows about blocks and DataNodes.
 #[derive(Debug)]
 pub struct BlockManager {
-    pub(crate) config: BlockConfig,
-    pub(crate) info: NamespaceInfo,
-    pub(crate) partitions: Vec<Partition>,
-    /// The number of partitions currently taken out for sorting; see [`Self::take_sorting`].
-    pub(crate) partitions_out: usize,
-    /// Threads that help with large reports.
-    pub(crate) helpers: Option<Arc<dyn Helpers>>,
-    /// Counters summed over all partitions and groups.
-    pub(crate) totals: Counters,
-    pub(crate) groups: Groups,
-    pub(crate) nodes: Registry,
-    /// The include, exclude and maintenance lists.
-    pub(crate) hosts: HostLists,
-    /// When `hosts` was last set.
-    pub(crate) hosts_loaded_at: Tick,
-    pub(crate) refusals: Refusals,
-    pub(crate) safe_mode: SafeMode,
-    pub(crate) admission: Admission,
-    /// Dead DataNodes and storages whose replicas are being removed.
-    pub(crate) departures: VecDeque<Departure>,
-    /// DataNodes whose replicas are being recounted.
-    pub(crate) recounts: VecDeque<u32>,
-    /// DataNodes that are leaving service and still need to be checked in this round.
-    pub(crate) checks: VecDeque<u32>,
-    pub(crate) backlog: Backlog,
-    pub(crate) replication: ReplicationCursor,
-    /// This is a `RefCell` because placement and [`Self::locate`] draw random numbers through
-    /// `&self`.
-    pub(crate) random: RefCell<Random>,
-    /// The average number of open block streams per live DataNode, as of the last round.
-    pub(crate) average_streams: f64,
-    pub(crate) role: HaState,
-    pub(crate) epoch: Epoch,
-    /// The last applied edit, which is recorded as the cause of any decision made now.
-    pub(crate) txid: TxId,
-    pub(crate) next_block: BlockId,
-    pub(crate) stamp: GenerationStamp,
-    /// When to stop waiting for storages that are listed in the image but have not registered.
-    pub(crate) registration_deadline: Tick,
-    /// When this NameNode last became active.
-    pub(crate) active_since: Tick,
-    /// The time of the most recent input.
-    pub(crate) now: Tick,
-    /// When the next round of checks and replication work starts.
-    pub(crate) round: Tick,
-    /// The position (partition and key) of the scan that fills the replication queues, or `None` if
-    /// the scan is finished.
-    pub(crate) scan: Option<(usize, u64)>,
-    /// Set when a storage reports to this active NameNode or becomes readable again, which means
-    /// that postponed blocks must be rechecked.
-    pub(crate) recheck: bool,
-    /// See [`Self::pause_moves`].
-    pub(crate) moves_paused: bool,
-    /// The number of reports waiting for edits, across all partitions.
-    pub(crate) queued: u64,
-    pub(crate) newer: Newer,
-    pub(crate) upgrades: Upgrades,
-    pub(crate) import: Option<Import>,
-    /// DataNodes whose latest report overflowed the queue of reports waiting for edits.
-    overflow: Vec<u32>,
-    events: VecDeque<BlockEvent>,
-    effects: Vec<Effect>,
+    events: Events,
+    schedule: Schedule,
+    status: Status,
+    nodes: Registry,
+    refusals: Refusals,
+    placement: Placement,
+    map: BlockMap,
+    groups: Groups,
+    backlog: Backlog,
+    reports: Reports,
+    replication: Replication,
+    departures: Departures,
+    decommission: Decommission,
 }
 
-/// Startup, progress and role changes.
+impl BlockManager {
+    fn reader(&self) -> Reader<'_> {
+        Reader {
+            status: &self.status,
+            nodes: &self.nodes,
+            map: &self.map,
+            groups: &self.groups,
+        }
+    }
+
+    fn editor(&mut self) -> Editor<'_> {
+        editor!(self)
+    }
+}
+
+/// Startup and role changes.
 impl BlockManager {
     /// Creates an empty block map that is in startup safe mode and not active. `seed` randomizes
     /// placement.
     #[must_use]
     pub fn new(mut config: BlockConfig, info: NamespaceInfo, seed: u64) -> Self {
         config.min_replication = config.min_replication.max(1);
-        let key = DigestKey::new(&info);
+        let mut schedule = Schedule::default();
+        schedule.set(Timer::Round, Tick(0));
         Self {
-            config,
-            info,
-            partitions: (0..PARTITION_COUNT)
-                .map(|index| Partition::new(index, key))
-                .collect(),
-            partitions_out: 0,
-            helpers: None,
-            totals: Counters::default(),
-            groups: Groups::default(),
+            placement: Placement::new(&config, seed),
+            map: BlockMap::new(DigestKey::new(&info)),
+            status: Status::new(config, info),
+            schedule,
+            events: Events::default(),
             nodes: Registry::default(),
-            hosts: HostLists::default(),
-            hosts_loaded_at: Tick(0),
             refusals: Refusals::default(),
-            safe_mode: SafeMode::new(),
-            admission: Admission::default(),
-            departures: VecDeque::new(),
-            recounts: VecDeque::new(),
-            checks: VecDeque::new(),
+            groups: Groups::default(),
             backlog: Backlog::default(),
-            replication: ReplicationCursor::default(),
-            random: RefCell::new(Random::new(seed)),
-            average_streams: 0.0,
-            role: HaState::Initializing,
-            epoch: Epoch(0),
-            txid: TxId(0),
-            next_block: BlockId(0),
-            stamp: GenerationStamp(0),
-            registration_deadline: Tick::NEVER,
-            active_since: Tick(0),
-            now: Tick(0),
-            round: Tick(0),
-            scan: None,
-            recheck: false,
-            moves_paused: false,
-            queued: 0,
-            newer: Newer::default(),
-            upgrades: Upgrades::new(),
-            import: None,
-            overflow: Vec::new(),
-            events: VecDeque::new(),
-            effects: Vec::new(),
+            reports: Reports::default(),
+            replication: Replication::default(),
+            departures: Departures::default(),
+            decommission: Decommission::default(),
         }
-    }
-
-    /// Loads a block from the image. `open` is true for the last block of an open file, and all
-    /// other blocks are COMPLETE. Loading is cheapest if it finishes before the first edit or
-    /// DataNode message, because a partition sorts its blocks on first use.
-    pub fn load(&mut self, block: Block, inode: InodeId, replication: u16, open: bool) {
-        self.load_remembered(block, inode, replication, open, &[]);
     }
 
     /// Calls [`Self::begin`] and [`Self::start_counting`]. Use this once both the image and the
@@ -169,39 +118,23 @@ impl BlockManager {
     /// Starts counting blocks for safe mode. Call this once all edits known to be committed have
     /// been applied. If there are no blocks, safe mode ends immediately.
     pub fn start_counting(&mut self, now: Tick) {
-        self.advance(now);
-        self.safe_mode.start();
-        self.check_safe_mode();
+        self.status.advance(now);
+        self.status.safe_mode_mut().start();
+        self.editor().check_safe_mode();
     }
 
     /// Marks the image as loaded, so that DataNodes can report. Safe mode does not count blocks
     /// until [`Self::start_counting`] is called, because most blocks may be in edits that have not
     /// been applied yet.
     pub fn begin(&mut self, now: Tick) {
-        self.advance(now);
-        for at in 0..self.partitions.len() {
-            self.with_partition(at, |_, _, _| {});
+        self.status.advance(now);
+        for at in 0..PARTITION_COUNT {
+            self.editor().with_partition(at, |_, _, _| {});
         }
-        self.registration_deadline = now.after_ms(self.config.dead_interval_ms);
-        self.round = now.after_ms(self.config.replication_interval_ms);
-    }
-
-    /// Records that all edits up to `txid` have been applied. Those edits allocated block IDs below
-    /// `next_block` and generation stamps up to `stamp`. A standby queues reports about newer
-    /// blocks or generation stamps until the corresponding edits arrive. Call this after each edit
-    /// or batch, before handling DataNode messages.
-    pub fn applied(&mut self, txid: TxId, next_block: BlockId, stamp: GenerationStamp) {
-        self.txid = self.txid.max(txid);
-        self.next_block = next_block;
-        self.stamp = stamp;
-    }
-
-    /// The newest format version that all live DataNodes support.
-    #[must_use]
-    pub fn newest_format(&self) -> FormatVersion {
-        let alive = self.nodes.alive.iter();
-        let newest = alive.map(|node| self.nodes.node(*node).newest_format);
-        newest.min().unwrap_or(FormatVersion::NEWEST)
+        let deadline = now.after_ms(self.status.config().dead_interval_ms);
+        self.schedule.set(Timer::Registration, deadline);
+        let next_round = now.after_ms(self.status.config().replication_interval_ms);
+        self.schedule.set(Timer::Round, next_round);
     }
 
     /// Becomes active in `epoch`, without blocking. This applies queued reports, restarts command
@@ -210,17 +143,16 @@ impl BlockManager {
     /// NameNode does not know about.
     pub fn become_active(&mut self, now: Tick, epoch: Epoch) {
         self.change_role(now, HaState::Active, epoch);
-        self.active_since = now;
-        for at in 0..self.partitions.len() {
-            let keys: Vec<u64> = self.partitions[at].queued.keys().copied().collect();
+        for at in 0..PARTITION_COUNT {
+            let keys: Vec<u64> = self.map.partition(at).queued().keys().copied().collect();
             for key in keys {
-                self.with(unmix(key), |partition, view, out| {
+                self.editor().with(unmix(key), |partition, view, out| {
                     partition.replay_queued(key, view, out);
                 });
             }
         }
-        self.populate();
-        self.check_safe_mode();
+        self.editor().populate();
+        self.editor().check_safe_mode();
     }
 
     /// Switches to `state`, which can be any role except active. Replication queues, commands and
@@ -235,410 +167,130 @@ impl BlockManager {
     }
 
     fn change_role(&mut self, now: Tick, role: HaState, epoch: Epoch) {
-        self.advance(now);
-        self.role = role;
-        self.epoch = epoch;
-        self.scan = None;
-        self.replication.round = None;
-        self.forget_group_decisions();
-        for at in 0..self.partitions.len() {
-            self.with_partition(at, |partition, view, out| {
+        self.status.set_role(now, role, epoch);
+        self.schedule.set_scan(None);
+        self.replication.cancel();
+        self.editor().abandon_jobs(|_, _| true);
+        self.groups.forget_decisions();
+        for at in 0..PARTITION_COUNT {
+            self.editor().with_partition(at, |partition, view, out| {
                 partition.forget_decisions(view, out);
             });
         }
-        for node in &mut self.nodes.nodes {
-            node.outbox.restart(epoch);
-            node.suspects.clear();
-            node.deletions.clear();
-            node.report_requested = false;
-        }
-        for storage in &mut self.nodes.storages {
-            storage.content_stale = true;
-        }
+        self.nodes.restart_commands(epoch);
     }
 
     /// Returns whether every live DataNode has fully reported all of its storages, so that no block
     /// would be missing after a promotion.
     #[must_use]
     pub fn ready_to_become_active(&self) -> bool {
-        self.unreported() == 0
+        self.nodes.unreported() == 0
     }
 
     /// Returns the claim to send to DataNodes: the role, the epoch and the last txid known to be
     /// committed.
     #[must_use]
     pub fn claim(&self, committed: TxId) -> Claim {
-        if self.newer.has_stale_metadata {
-            // Claim to be a standby, because this NameNode issues no commands while its metadata is
-            // stale. DataNodes must not acknowledge the current epoch: the newer metadata may have
-            // a lower epoch, and they would then reject that metadata when an operator restores it.
-            return Claim {
-                state: HaState::Standby,
-                epoch: Epoch(0),
-                txid: committed,
-            };
-        }
-        Claim {
-            state: self.role,
-            epoch: self.epoch,
-            txid: committed,
-        }
+        self.status.claim(committed)
     }
 
     /// Returns the next event to log or act on.
     pub fn poll_event(&mut self) -> Option<BlockEvent> {
-        self.events.pop_front()
+        self.events.pop()
+    }
+
+    /// Sets the threads that help process large reports.
+    pub fn set_helpers(&mut self, helpers: Arc<dyn Helpers>) {
+        self.map.set_helpers(helpers);
     }
 }
 
-/// Handlers for applied edits. `txid` identifies the edit, and any resulting DataNode commands are
-/// held until that edit is committed. Unknown blocks are ignored, because the namespace tree
-/// decides which blocks exist.
+/// Loading and saving images.
 impl BlockManager {
-    /// Adds an UNDER_CONSTRUCTION block that was allocated to an open file (AddBlock).
-    pub fn allocated(&mut self, txid: TxId, block: Block, inode: InodeId, replication: u16) {
-        self.command(
-            txid,
-            PartitionCommand::Allocate {
-                block,
-                inode,
-                replication,
-            },
-        );
+    /// Sets the image's storage list. The indices passed to [`Self::load_remembered`] and
+    /// [`Staged::push`] refer to this list. Call this before loading any blocks.
+    pub fn remember_storages(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
+        self.nodes.remember(storages);
     }
 
-    /// Records a block's final length and generation stamp (from AddBlock's `previous`, or from
-    /// complete() before its Close edit). The block becomes COMMITTED, then COMPLETE once it
-    /// reaches minimum replication. On a standby it becomes COMPLETE immediately, because only the
-    /// active waits for replicas.
-    pub fn committed(&mut self, txid: TxId, block: Block) {
-        self.command(txid, PartitionCommand::Commit { block });
+    /// Reserves capacity for `blocks` blocks to be added with [`Self::load`].
+    pub fn reserve(&mut self, blocks: u64) {
+        self.map.reserve(blocks);
     }
 
-    /// Forces a block to COMPLETE with the given generation stamp and length (Close, or replay).
-    pub fn completed(&mut self, txid: TxId, block: Block) {
-        self.command(txid, PartitionCommand::Complete { block });
+    /// Loads a block from the image. `open` is true for the last block of an open file, and all
+    /// other blocks are COMPLETE. Loading is cheapest if it finishes before the first edit or
+    /// DataNode message, because a partition sorts its blocks on first use.
+    pub fn load(&mut self, block: Block, inode: InodeId, replication: u16, open: bool) {
+        self.map
+            .load_remembered(block, inode, replication, open, &[]);
     }
 
-    /// Updates an open block's generation stamp or length (UpdatePipeline, UpdateLength).
-    pub fn updated(&mut self, txid: TxId, block: Block) {
-        self.command(txid, PartitionCommand::Update { block });
-    }
-
-    /// Reopens the last block of a closed file (Append, Truncate) with the given generation stamp
-    /// and length. Pass the old generation stamp here, because replicas with a lower stamp than the
-    /// block's are treated as stale. Call [`Self::updated`] with the new stamp once a pipeline or
-    /// recovery is using it.
-    pub fn reopened(&mut self, txid: TxId, block: Block) {
-        self.command(txid, PartitionCommand::Reopen { block });
-    }
-
-    /// Removes blocks (Delete, overwrite, AbandonBlock, Truncate). An active NameNode also deletes
-    /// all of their known replicas.
-    pub fn removed(&mut self, txid: TxId, blocks: &[BlockId]) {
-        for block in blocks {
-            self.run_or_defer(txid, PartitionCommand::Remove { block: *block });
-        }
-    }
-
-    /// Changes the replication factor of the given blocks.
-    pub fn replication_changed(&mut self, txid: TxId, blocks: &[BlockId], replication: u16) {
-        for block in blocks {
-            self.run_or_defer(
-                txid,
-                PartitionCommand::SetReplication {
-                    block: *block,
-                    replication,
-                },
-            );
-        }
-    }
-
-    /// Moves blocks to another file (Concat).
-    pub fn moved(&mut self, txid: TxId, blocks: &[BlockId], inode: InodeId) {
-        for block in blocks {
-            self.command(
-                txid,
-                PartitionCommand::Move {
-                    block: *block,
-                    inode,
-                },
-            );
-        }
-    }
-
-    pub(crate) fn command(&mut self, txid: TxId, command: PartitionCommand) {
-        self.txid = self.txid.max(txid);
-        let id = command.id();
-        if let PartitionCommand::Allocate { block, .. } = &command {
-            // The edit has already allocated this ID and generation stamp, even if `applied` is not
-            // called until later.
-            self.next_block = self
-                .next_block
-                .max(BlockId(id.serial().0.saturating_add(1)));
-            self.stamp = self.stamp.max(block.generation_stamp);
-        }
-        if !self.apply_to_group(command) {
-            self.apply_to_entry(command);
-        }
-        self.check_safe_mode();
-    }
-
-    pub(crate) fn apply_to_entry(&mut self, command: PartitionCommand) {
-        self.with(command.id(), |partition, view, out| {
-            partition.apply(command, view, out);
-        });
-    }
-}
-
-/// Partition access and effect handling.
-impl BlockManager {
-    pub(crate) fn is_active(&self) -> bool {
-        self.role == HaState::Active
-    }
-
-    /// Returns whether replication and deletion are allowed.
-    pub(crate) fn is_populated(&self) -> bool {
-        self.is_active() && !self.in_safe_mode()
-    }
-
-    pub(crate) fn advance(&mut self, now: Tick) {
-        self.now = self.now.max(now);
-    }
-
-    pub(crate) fn entry(&self, block: BlockId) -> Option<&Entry> {
-        self.partitions[partition_of(block)].table.get(mix(block))
-    }
-
-    /// Modifies one block in its partition.
-    pub(crate) fn with<R>(
+    /// Like [`Self::load`], but also takes the storages that held a replica when the image was
+    /// written, as indices into the list passed to [`Self::remember_storages`]. These locations are
+    /// not used until a digest from the storage confirms them.
+    pub fn load_remembered(
         &mut self,
-        block: BlockId,
-        f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
-    ) -> R {
-        self.with_partition(partition_of(block), |partition, view, out| {
-            partition.change_block(mix(block), |partition| f(partition, view, out))
-        })
+        block: Block,
+        inode: InodeId,
+        replication: u16,
+        open: bool,
+        image_indices: &[u32],
+    ) {
+        self.map
+            .load_remembered(block, inode, replication, open, image_indices);
     }
 
-    /// Returns the read-only view through which partitions access the rest of the NameNode.
-    pub(crate) fn view(&self) -> View<'_> {
-        View {
-            active: self.is_active(),
-            populated: self.is_populated(),
-            moves_paused: self.moves_paused,
-            nodes: &self.nodes,
-            config: &self.config,
-            now: self.now,
-            next_block: self.next_block.0,
-            stamp: self.stamp.0,
-            newer: &self.newer,
+    /// Like [`Self::load`], but for a block of a striped file.
+    pub fn load_striped(&mut self, block: Block, policy: EcPolicy, inode: InodeId, open: bool) {
+        let kind = Kind::Striped { is_complete: !open };
+        for member in self.groups.insert(BlockGroup::striped(block, policy), kind) {
+            self.load(member, inode, MEMBER, open);
         }
     }
 
-    /// Runs `f` on a partition, updates the totals, and applies the resulting effects. Any change
-    /// to a block's generation stamp, length, state or replicas must go through
-    /// [`Partition::change_block`] to keep the digests correct. [`Self::with`] takes care of that.
-    pub(crate) fn with_partition<R>(
-        &mut self,
-        at: usize,
-        f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
-    ) -> R {
-        assert!(
-            self.partitions_out == 0,
-            "partitions are still being sorted"
-        );
-        let mut out = core::mem::take(&mut self.effects);
-        // Move the partitions out, because the view borrows the rest of `self`.
-        let mut partitions = core::mem::take(&mut self.partitions);
-        let partition = &mut partitions[at];
-        let before = partition.counters;
-        partition.unstage();
-        let result = f(partition, &self.view(), &mut out);
-        let after = partition.counters;
-        self.partitions = partitions;
-        self.settle(before, after, &mut out);
-        self.effects = out;
-        result
+    /// Loads a batch of blocks, with the same effect as calling [`Self::load_remembered`] for each.
+    pub fn stage(&mut self, staged: Staged) {
+        self.map.stage(staged);
     }
 
-    /// Updates the totals and applies the resulting effects after a partition has changed.
-    pub(crate) fn settle(&mut self, before: Counters, after: Counters, effects: &mut Vec<Effect>) {
-        self.totals.replace(before, after);
-        for effect in effects.drain(..) {
-            self.apply_effect(effect);
-        }
-        while let Some(node) = self.overflow.pop() {
-            self.drop_queued(node);
-        }
+    /// Takes the unsorted partitions out of the map. Each must be returned with
+    /// [`Self::handle_sorted`] before the map is used again.
+    pub fn take_sorting(&mut self) -> Vec<Sorting> {
+        self.map.take_sorting(&self.status)
     }
 
-    pub(crate) fn apply_effect(&mut self, effect: Effect) {
-        match effect {
-            Effect::Delete { storage, block } => self.delete(storage, block),
-            Effect::Keep { storage, block } => {
-                let (node, key) = (self.nodes.node_of(storage), mix(block.id));
-                if self.nodes.node_mut(node).deletions.revoke(key) {
-                    self.with(block.id, |partition, view, out| {
-                        let before = partition.counters_of(key, view);
-                        partition.drop_excess(key, storage);
-                        partition.block_changed(key, before, view, out);
-                    });
-                }
-            }
-            Effect::Unknown { storage, block } => {
-                if self.is_populated() {
-                    self.delete(storage, block);
-                } else {
-                    self.nodes.storage_mut(storage).has_unknown = true;
-                }
-            }
-            Effect::Newer { storage, block } => {
-                let is_first_report = !self.nodes.storage(storage).reported;
-                self.newer.note_replica(storage, &block, is_first_report);
-            }
-            Effect::Completed { block, inode } => self.event(BlockEvent::Completed {
-                block: block.id,
-                inode,
-            }),
-            Effect::ReleaseSource { node, parts } => {
-                let node = self.nodes.node_mut(node);
-                node.sending = node.sending.saturating_sub(parts);
-            }
-            Effect::ReleaseTarget { node, parts, bytes } => {
-                let node = self.nodes.node_mut(node);
-                node.receiving = node.receiving.saturating_sub(parts);
-                node.incoming.end(bytes);
-            }
-            Effect::MemberChanged { block, hint } => self.member_changed(block, hint),
-            Effect::Copied => self.replication.refill_soon(self.now),
-            Effect::Queued { node } => {
-                self.queued += 1;
-                if self.queued > self.config.queued_reports_max as u64 {
-                    self.overflow.push(node);
-                }
-            }
-            Effect::Dequeued { count } => self.queued -= count as u64,
-        }
+    /// Returns a sorted partition to the map.
+    ///
+    /// # Panics
+    /// Panics if no partition was taken out.
+    pub fn handle_sorted(&mut self, sorted: Sorted) {
+        self.map.handle_sorted(sorted);
     }
 
-    fn delete(&mut self, storage: u32, block: Block) {
-        let node = self.nodes.node_of(storage);
-        if !self.is_active() || !self.nodes.node(node).alive || self.newer.is_kept(&block) {
-            return;
-        }
-        let (cause, max) = (self.txid, self.config.deletions_max);
-        let entry = self.nodes.node_mut(node);
-        if entry.deletions.len() < max {
-            entry.deletions.add(mix(block.id), block, storage, cause);
-        } else {
-            self.nodes.storage_mut(storage).has_unknown = true;
-        }
-    }
-
-    /// Handles an overflow of the report queue. Drops the DataNode's queued reports, and makes the
-    /// node re-register and send full reports.
-    fn drop_queued(&mut self, node: u32) {
-        if self.nodes.node(node).must_reregister {
-            return;
-        }
-        self.nodes.node_mut(node).must_reregister = true;
-        let name = self.nodes.node(node).name.clone();
-        self.event(BlockEvent::ReportsDropped { name });
-        self.forget_queued(node);
-    }
-
-    pub(crate) fn forget_queued(&mut self, node: u32) {
-        let mut dropped = 0;
-        for partition in &mut self.partitions {
-            dropped += partition.forget_queued(|storage| self.nodes.node_of(storage) == node);
-        }
-        self.queued -= dropped as u64;
-    }
-
-    pub(crate) fn event(&mut self, event: BlockEvent) {
-        if self.events.len() >= EVENTS_MAX {
-            self.events.pop_front();
-        }
-        self.events.push_back(event);
-    }
-
-    pub(crate) fn progress(&self) -> Progress {
-        Progress {
-            safe: self.totals.safe,
-            total: self.totals.complete,
-            live: self.nodes.alive.len() as u64,
-        }
-    }
-
-    /// Returns whether a block counts against the safe mode threshold.
+    /// Returns all storages, indexed by the storage numbers that [`Self::for_each_replica`] yields.
+    /// Lost storages are `None`.
     #[must_use]
-    pub fn is_awaited(&self, block: BlockId) -> bool {
-        if self.entry(block).is_some_and(Entry::is_member) {
-            return self.is_in_missing_group(block);
-        }
-        let counters = self.partitions[partition_of(block)].counters_of(mix(block), &self.view());
-        counters.safe < counters.complete
-    }
-
-    /// Lets startup safe mode end without the `unconfirmed` blocks, which writers have committed
-    /// but may never have written. Call this periodically. The blocks are examined only if safe
-    /// mode is waiting although every live DataNode has reported.
-    pub fn excuse_from_safe_mode(&mut self, unconfirmed: impl Iterator<Item = BlockId>) {
-        let mut progress = self.progress();
-        if self.safe_mode.is_startup()
-            && progress.safe < progress.total
-            && progress.live > 0
-            && self.unreported() == 0
-        {
-            progress.safe += unconfirmed.filter(|it| self.is_awaited(*it)).count() as u64;
-            self.advance_safe_mode(progress);
-        }
-    }
-
-    pub(crate) fn check_safe_mode(&mut self) {
-        if self.safe_mode.is_startup() {
-            self.advance_safe_mode(self.progress());
-        }
-    }
-
-    fn advance_safe_mode(&mut self, progress: Progress) {
-        // The extension lets late DataNodes report before their replicas are replaced. After an
-        // import, it would be most of the downtime, so skip it if there is nothing to wait for.
-        self.safe_mode.skips_extension = self.import_is(ImportPhase::Open)
-            && progress.is_complete(self.totals.under, &self.config)
-            && self.unreported() == 0;
-        if self.safe_mode.check(self.now, progress, &self.config) {
-            self.event(BlockEvent::LeftSafeMode {
-                safe: progress.safe,
-                total: progress.total,
-            });
-            self.populate();
-        }
-    }
-
-    /// Enables replication and deletion. The replication queues are filled incrementally, because a
-    /// single pass over all blocks would stall every other call. Storages that had unknown replicas
-    /// are asked to report again.
-    pub(crate) fn populate(&mut self) {
-        if self.is_populated() {
-            self.scan = Some((0, 0));
-            self.review_all_groups();
-            for node in &mut self.nodes.nodes {
-                node.report_requested = false;
-            }
-        }
-    }
-
-    /// Returns the number of live storages that have not sent a full report since their DataNode
-    /// registered.
-    pub(crate) fn unreported(&self) -> u64 {
+    pub fn storages(&self) -> Vec<Option<(DatanodeUuid, StorageUuid)>> {
         self.nodes
-            .storages
+            .storages()
             .iter()
-            .filter(|storage| {
-                !storage.reported && !storage.lost && self.nodes.node(storage.node).alive
+            .map(|storage| {
+                let known = !storage.lost && self.nodes.is_known(storage.node);
+                known.then(|| (self.nodes.node(storage.node).uuid, storage.uuid))
             })
-            .count() as u64
+            .collect()
+    }
+
+    /// Calls `f` with the storage of each good FINALIZED replica of a block. Unconfirmed locations
+    /// are skipped.
+    pub fn for_each_replica(&self, block: BlockId, f: impl FnMut(u32)) {
+        self.map.replicas(block).into_iter().for_each(f);
+    }
+
+    /// Returns the number of remembered locations that have not been confirmed yet.
+    #[must_use]
+    pub fn unconfirmed(&self) -> u64 {
+        self.map.unconfirmed()
     }
 }

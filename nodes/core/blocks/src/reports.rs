@@ -1,52 +1,144 @@
 //! Sequencing and admission for full and incremental block reports, and the bookkeeping around
 //! merging them into the map.
 
-use crate::merge::{Reported, entries_below, key_at};
-use crate::session::{MergeTally, ReportSession};
-use crate::{BlockEvent, BlockManager};
+mod digest;
+mod session;
+
+use crate::api::BlockEvent;
+use crate::datanodes::{NODE_STORAGES_MAX, Registry};
+use crate::editor::Editor;
+use crate::map::{MergeTally, View, entries_below, key_at};
+use crate::status::Status;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{
-    BlockReport, ChangeKind, IncrementalReport, OpenReplica, REPORT_PART_MAX, ReportEntries,
-    Response,
+    BlockReport, ChangeKind, Heartbeat, IncrementalReport, OpenReplica, REPORT_PART_MAX,
+    ReportEntries, Response,
 };
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Epoch, PARTITION_COUNT, ReplicaState, TxId, mix};
+use hadal_types::{BlockId, PARTITION_COUNT, StorageUuid, TxId, mix};
+use session::{Admission, DigestSession, RecentChanges, ReportSession, Summary};
 
-impl BlockManager {
+/// The incremental reports of one DataNode.
+#[derive(Debug, Default)]
+struct Sender {
+    /// Sequence number of the last incremental report applied.
+    incremental: u64,
+    recent_changes: RecentChanges,
+}
+
+/// The full and digest reports of one storage.
+#[derive(Debug, Default)]
+struct Sessions {
+    session: Option<ReportSession>,
+    digest: Option<DigestSession>,
+    /// The ID of the last report processed. If that report is resent, it is acknowledged but not
+    /// processed again.
+    last_report: Option<u64>,
+}
+
+/// The state of the report protocols.
+#[derive(Debug, Default)]
+pub(crate) struct Reports {
+    admission: Admission,
+    /// Indexed by DataNode.
+    senders: Vec<Sender>,
+    /// Indexed by storage, and extended on demand.
+    sessions: Vec<Sessions>,
+}
+
+impl Reports {
+    /// Restarts the sequence of a DataNode's incremental reports.
+    pub(crate) fn registered(&mut self, node: u32) {
+        *slot(&mut self.senders, node) = Sender::default();
+        self.sender_mut(node).recent_changes.start(0);
+    }
+
+    /// Drops a DataNode's log of recent changes, because no report is in flight.
+    pub(crate) fn stop_recording(&mut self, node: u32) {
+        self.sender_mut(node).recent_changes.stop();
+    }
+
+    /// Forgets a storage's reports, and frees its slot.
+    pub(crate) fn reset(&mut self, storage: u32) {
+        self.admission.release(storage);
+        *self.sessions_mut(storage) = Sessions::default();
+    }
+
+    fn sender(&self, node: u32) -> &Sender {
+        &self.senders[node as usize]
+    }
+
+    fn sender_mut(&mut self, node: u32) -> &mut Sender {
+        &mut self.senders[node as usize]
+    }
+
+    fn sessions_mut(&mut self, storage: u32) -> &mut Sessions {
+        slot(&mut self.sessions, storage)
+    }
+
+    pub(crate) fn offer_slot(
+        &mut self,
+        status: &Status,
+        nodes: &Registry,
+        node: u32,
+        heartbeat: &Heartbeat,
+    ) -> Option<StorageUuid> {
+        for wanted in heartbeat.wants_report.iter().take(NODE_STORAGES_MAX) {
+            let Some(storage) = nodes.find_storage(node, *wanted) else {
+                continue;
+            };
+            // The DataNode keeps requesting a report slot, so the storage will be reported as soon
+            // as it is usable again.
+            if nodes.storage(storage).lost {
+                continue;
+            }
+            let (slots, length) = (status.config().report_slots, status.config().report_slot_ms);
+            // A DataNode that requests a slot is not sending a report, so any report it had started
+            // was aborted.
+            let entry = self.sessions_mut(storage);
+            entry.session = None;
+            entry.digest = None;
+            if self.admission.grant(status.now(), storage, slots, length) {
+                let entry = self.sender_mut(node);
+                entry.recent_changes.start(entry.incremental);
+                return Some(*wanted);
+            }
+        }
+        None
+    }
+
     /// Applies the next incremental report. A duplicate is acknowledged but not applied. A gap in
     /// the sequence means that a change was lost, so the DataNode must re-register.
     pub(crate) fn incremental_report(
         &mut self,
+        editor: &mut Editor<'_>,
         from: &str,
         report: &IncrementalReport,
         committed: TxId,
     ) -> Result<Response, Fault> {
-        let node = self.caller(from, report.uuid)?;
-        let claim = self.claim(committed);
-        let applied = self.nodes.node(node).incremental;
-        if self.nodes.node(node).must_reregister || report.sequence > applied + 1 {
-            return Ok(Response::Reported {
-                sequence: applied,
-                claim,
-                commands: alloc::vec![self.register_command()],
-            });
-        }
-        if report.sequence == applied + 1 {
+        let node = editor.nodes.caller(from, report.uuid)?;
+        let claim = editor.status().claim(committed);
+        let applied = self.sender(node).incremental;
+        let mut commands = Vec::new();
+        if editor.nodes.node(node).must_reregister || report.sequence > applied + 1 {
+            commands.push(editor.status().register_command());
+        } else if report.sequence == applied + 1 {
             for change in &report.changes {
-                let storage = self.storage_for(node, change.storage)?;
-                if self.nodes.storage(storage).lost {
+                let storage = editor.nodes.storage_for(node, change.storage)?;
+                if editor.nodes.storage(storage).lost {
                     // This change was in flight when the volume failed.
                     continue;
                 }
                 let key = mix(change.block.id);
-                let hint = self.nodes.find(change.delete_hint);
-                let entry = self.nodes.node_mut(node);
-                entry.recent_changes.record(report.sequence, storage, key);
+                let hint = editor.nodes.find(change.delete_hint);
+                let recent_changes = &mut self.sender_mut(node).recent_changes;
+                recent_changes.record(report.sequence, storage, key);
+                let deletions = editor.nodes.deletions_mut(node);
                 // A replica that moved to another volume is also reported as deleted from the old
                 // one, which does not confirm a deletion.
-                let listed = entry
-                    .deletions
+                let listed = deletions
                     .get(key)
                     .filter(|it| change.kind != ChangeKind::Deleted || it.storage == storage)
                     .map(|deletion| deletion.block.generation_stamp);
@@ -54,34 +146,22 @@ impl BlockManager {
                 if listed.is_some() && same == (change.kind == ChangeKind::Deleted) {
                     // Either the replica is gone, or the DataNode now has a different version that
                     // must not be deleted.
-                    entry.deletions.done(key);
+                    deletions.done(key);
                 }
                 if change.kind == ChangeKind::Received {
-                    self.nodes.note_received(storage);
+                    editor.nodes.note_received(storage);
                 }
-                self.with(change.block.id, |partition, view, out| {
-                    partition.hint = hint;
-                    match change.kind {
-                        ChangeKind::Receiving => {
-                            let state = ReplicaState::Rbw;
-                            partition.reported(storage, change.block, state, view, out);
-                        }
-                        ChangeKind::Received => {
-                            let state = ReplicaState::Finalized;
-                            partition.reported(storage, change.block, state, view, out);
-                        }
-                        ChangeKind::Deleted => partition.deleted(storage, change.block, view, out),
-                    }
-                    partition.hint = None;
+                editor.with(change.block.id, |partition, view, out| {
+                    partition.changed(storage, change, hint, view, out);
                 });
             }
-            self.nodes.node_mut(node).incremental = report.sequence;
-            self.check_safe_mode();
+            self.sender_mut(node).incremental = report.sequence;
+            editor.check_safe_mode();
         }
         Ok(Response::Reported {
-            sequence: self.nodes.node(node).incremental,
+            sequence: self.sender(node).incremental,
             claim,
-            commands: Vec::new(),
+            commands,
         })
     }
 
@@ -92,44 +172,46 @@ impl BlockManager {
     /// If an aborted report is resent, it is processed from the start.
     pub(crate) fn block_report(
         &mut self,
+        editor: &mut Editor<'_>,
         from: &str,
         report: BlockReport,
         committed: TxId,
     ) -> Result<Response, Fault> {
-        let node = self.caller(from, report.uuid)?;
-        let storage = self.storage_for(node, report.storage)?;
-        let response = Response::Reported {
-            sequence: self.nodes.node(node).incremental,
-            claim: self.claim(committed),
-            commands: Vec::new(),
+        let node = editor.nodes.caller(from, report.uuid)?;
+        let storage = editor.nodes.storage_for(node, report.storage)?;
+        let (sequence, claim) = (
+            self.sender(node).incremental,
+            editor.status().claim(committed),
+        );
+        let respond = |commands| Response::Reported {
+            sequence,
+            claim,
+            commands,
         };
-        if self.nodes.node(node).must_reregister {
-            return Ok(Response::Reported {
-                sequence: self.nodes.node(node).incremental,
-                claim: self.claim(committed),
-                commands: alloc::vec![self.register_command()],
-            });
+        if editor.nodes.node(node).must_reregister {
+            return Ok(respond(alloc::vec![editor.status().register_command()]));
         }
         check_part(&report)?;
-        if self.nodes.storage(storage).last_report == Some(report.report_id) {
-            return Ok(response);
+        if self.sessions_mut(storage).last_report == Some(report.report_id) {
+            return Ok(respond(Vec::new()));
         }
-        let session = self.nodes.storage_mut(storage).session.take();
-        let mut session = match session.filter(|session| session.report_id == report.report_id) {
-            Some(session) if report.part < session.next_part => {
-                self.nodes.storage_mut(storage).session = Some(session);
-                return Ok(response);
-            }
-            Some(session) => session,
-            None => self.open_session(node, storage, &report)?,
-        };
-        self.check_session(node, storage, &session, &report)?;
-        session.acknowledged = session.acknowledged.min(report.acknowledged);
+        let session = self.sessions_mut(storage).session.take();
+        let mut session =
+            match session.filter(|session| session.summary.report_id == report.report_id) {
+                Some(session) if report.part < session.next_part => {
+                    self.sessions_mut(storage).session = Some(session);
+                    return Ok(respond(Vec::new()));
+                }
+                Some(session) => session,
+                None => self.open_session(editor, node, storage, &report)?,
+            };
+        self.check_session(&editor.view(), node, storage, &session, &report)?;
+        session.summary.acknowledged = session.summary.acknowledged.min(report.acknowledged);
         session.next_part += 1;
         let last = session.next_part == session.parts;
-        let recent_changes = &self.nodes.node(node).recent_changes;
+        let recent_changes = &self.sender(node).recent_changes;
         let newer = recent_changes.keys(storage, session.includes);
-        if let Err(block) = self.merge_part(node, storage, &mut session, &report, &newer, last) {
+        if let Err(block) = merge_part(editor, storage, &mut session, &report, &newer, last) {
             self.admission.release(storage);
             return Err(Fault::new(
                 FaultClass::BadRequest,
@@ -140,70 +222,44 @@ impl BlockManager {
             ));
         }
         if last {
-            self.apply_open_replicas(storage, &report.open, &newer);
-            let ReportSession {
-                report_id,
-                acknowledged,
-                tally,
-                ..
-            } = session;
-            self.conclude_report(storage, report_id, acknowledged, tally);
+            apply_open_replicas(editor, storage, &report.open, &newer);
+            self.conclude_report(editor, storage, session.summary);
         } else {
-            self.nodes.storage_mut(storage).session = Some(session);
+            self.sessions_mut(storage).session = Some(session);
         }
-        self.check_safe_mode();
-        Ok(response)
+        editor.check_safe_mode();
+        Ok(respond(Vec::new()))
     }
 
     /// Checks that a part is the next one in its report, and that the log of recent changes still
     /// holds every change made since the report was generated.
     fn check_session(
         &self,
+        view: &View<'_>,
         node: u32,
         storage: u32,
         session: &ReportSession,
         report: &BlockReport,
     ) -> Result<(), Fault> {
         if report.part != session.next_part || report.parts != session.parts {
-            return Err(self.retry_fault(
-                storage,
-                format!(
-                    "received part {} of {}, but expected part {} of {}",
-                    report.part, report.parts, session.next_part, session.parts
-                ),
-            ));
+            let reason = format!(
+                "received part {} of {}, but expected part {} of {}",
+                report.part, report.parts, session.next_part, session.parts
+            );
+            return Err(retry_fault(view, storage, reason));
         }
-        let entry = self.nodes.node(node);
+        let entry = self.sender(node);
         if !entry
             .recent_changes
             .covers(session.includes, entry.incremental)
         {
-            return Err(self.retry_fault(
-                storage,
-                format!(
-                    "too many changes have arrived since incremental report {}",
-                    session.includes
-                ),
-            ));
+            let reason = format!(
+                "too many changes have arrived since incremental report {}",
+                session.includes
+            );
+            return Err(retry_fault(view, storage, reason));
         }
         Ok(())
-    }
-
-    /// Applies the report's non-FINALIZED replicas, except those that changed after the report was
-    /// generated.
-    pub(crate) fn apply_open_replicas(
-        &mut self,
-        storage: u32,
-        open: &[OpenReplica],
-        newer: &[u64],
-    ) {
-        for open in open {
-            if newer.binary_search(&mix(open.block.id)).is_err() {
-                self.with(open.block.id, |partition, view, out| {
-                    partition.reported(storage, open.block, open.state, view, out);
-                });
-            }
-        }
     }
 
     /// Starts a session for the first part of a report. This requires a free report slot. In
@@ -211,193 +267,176 @@ impl BlockManager {
     /// generated.
     fn open_session(
         &mut self,
+        editor: &mut Editor<'_>,
         node: u32,
         storage: u32,
         report: &BlockReport,
     ) -> Result<ReportSession, Fault> {
-        let entry = self.nodes.node(node);
+        let (sender, includes) = (self.sender(node), report.includes);
         if report.part != 0 {
-            return Err(self.retry_fault(
-                storage,
-                format!(
-                    "part {} belongs to an unknown report, which must start with part 0",
-                    report.part
-                ),
-            ));
+            let reason = format!(
+                "part {} belongs to an unknown report, which must start with part 0",
+                report.part
+            );
+            return Err(retry_fault(&editor.view(), storage, reason));
         }
-        if !entry
-            .recent_changes
-            .covers(report.includes, entry.incremental)
-        {
-            let applied = entry.incremental;
-            return Err(self.sequence_fault(storage, report.includes, applied));
+        if !sender.recent_changes.covers(includes, sender.incremental) {
+            let applied = sender.incremental;
+            return Err(sequence_fault(&editor.view(), storage, includes, applied));
         }
-        self.admit_report(storage)?;
-        let entry = self.nodes.storage_mut(storage);
-        entry.has_unknown = false;
-        entry.digest = None;
+        self.admit_report(&editor.view(), storage)?;
+        editor.nodes.set_has_unknown(storage, false);
+        self.sessions_mut(storage).digest = None;
         Ok(ReportSession {
-            report_id: report.report_id,
+            summary: Summary {
+                report_id: report.report_id,
+                acknowledged: report.acknowledged,
+                tally: MergeTally::default(),
+            },
             parts: report.parts,
             next_part: 0,
-            includes: report.includes,
-            acknowledged: report.acknowledged,
+            includes,
             partition: 0,
             carry: Vec::new(),
-            tally: MergeTally::default(),
         })
     }
 
-    /// Returns the fault that tells a DataNode to regenerate its report, because changes were lost
-    /// or arrived while the report was in flight.
-    pub(crate) fn sequence_fault(&self, storage: u32, includes: u64, applied: u64) -> Fault {
-        let description = format!(
-            "it includes incremental report {includes}, but the last one applied is {applied}"
-        );
-        self.retry_fault(storage, description)
-    }
-
     /// Acquires a report slot for this storage and starts recording incremental changes.
-    pub(crate) fn admit_report(&mut self, storage: u32) -> Result<(), Fault> {
-        if self.is_departing(storage) {
+    fn admit_report(&mut self, view: &View<'_>, storage: u32) -> Result<(), Fault> {
+        if view.nodes.is_departing(storage) {
             let reason = "its previous replicas are still being removed";
-            return Err(self.retry_fault(storage, reason.into()));
+            return Err(retry_fault(view, storage, reason.into()));
         }
-        if self.nodes.storage(storage).lost && self.nodes.is_unreadable(storage) {
-            return Err(self.retry_fault(storage, "its disk is hung".into()));
+        if view.nodes.storage(storage).lost && view.nodes.is_unreadable(storage) {
+            return Err(retry_fault(view, storage, "its disk is hung".into()));
         }
-        let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
-        if !self.admission.grant(self.now, storage, slots, length) {
+        let (slots, length) = (view.config.report_slots, view.config.report_slot_ms);
+        if !self.admission.grant(view.now, storage, slots, length) {
             return Err(Fault::new(
                 FaultClass::Busy,
                 format!(
                     "{slots} block reports are already being processed; request a slot again later"
                 ),
             )
-            .with_value(self.config.heartbeat_interval_ms));
+            .with_value(view.config.heartbeat_interval_ms));
         }
-        let node = self.nodes.node_of(storage);
-        let entry = self.nodes.node_mut(node);
+        let node = view.nodes.node_of(storage);
+        let entry = self.sender_mut(node);
         entry.recent_changes.start(entry.incremental);
         Ok(())
     }
 
-    /// Returns a fault that requests a new report. The storage keeps its slot for the retry.
-    pub(crate) fn retry_fault(&self, storage: u32, reason: alloc::string::String) -> Fault {
-        Fault::new(
-            FaultClass::Retry,
-            format!(
-                "block report of storage {}: {reason}; send a new one",
-                self.nodes.storage(storage).uuid
-            ),
-        )
-        .with_value(self.config.heartbeat_interval_ms)
-    }
-
-    /// Merges each partition for which all entries have now arrived. The entries of the last,
-    /// incomplete partition are carried over to the next part.
-    fn merge_part(
-        &mut self,
-        node: u32,
-        storage: u32,
-        session: &mut ReportSession,
-        report: &BlockReport,
-        newer: &[u64],
-        last: bool,
-    ) -> Result<(), hadal_types::BlockId> {
-        let bytes = &report.finalized;
-        let entries = bytes.len() / ReportEntries::ENTRY_LEN;
-        let slice = |from: usize, to: usize| {
-            bytes.slice(from * ReportEntries::ENTRY_LEN..to * ReportEntries::ENTRY_LEN)
-        };
-        let end = match entries {
-            _ if last => PARTITION_COUNT,
-            0 => session.partition,
-            _ => ((key_at(bytes, entries - 1) >> 56) as usize).max(session.partition),
-        };
-        let mut at = 0;
-        let mut lists = Vec::with_capacity(end - session.partition);
-        for index in session.partition..end {
-            let to = if index + 1 == PARTITION_COUNT {
-                entries
-            } else {
-                entries_below(bytes, (index as u64 + 1) << 56).max(at)
-            };
-            let mut chunks = core::mem::take(&mut session.carry);
-            if to > at {
-                chunks.push(slice(at, to));
-            }
-            at = to;
-            lists.push(chunks);
-        }
-        let tally = self.merge_partitions((node, storage), session.partition, &lists, newer)?;
-        session.tally.add(tally);
-        session.partition = end;
-        if at < entries {
-            session.carry.push(slice(at, entries));
-        }
-        Ok(())
-    }
-
-    /// Marks pending deletions as done if the report no longer lists the replica, or lists it with
-    /// a different generation stamp.
-    pub(crate) fn confirm_deletions(&mut self, node: u32, report: Reported<'_>) {
-        let deletions = &mut self.nodes.node_mut(node).deletions;
-        if deletions.len() == 0 {
-            return;
-        }
-        for key in deletions.between(report.keys, report.storage) {
-            let listed = report.find(key).map(|block| block.generation_stamp);
-            let scheduled = deletions.get(key).map(|it| it.block.generation_stamp);
-            if !report.is_newer(key) && listed != scheduled {
-                deletions.done(key);
-            }
-        }
-    }
-
     /// Finishes processing a storage's full or digest report.
-    pub(crate) fn conclude_report(
-        &mut self,
-        storage: u32,
-        report_id: u64,
-        acknowledged: Epoch,
-        tally: MergeTally,
-    ) {
+    fn conclude_report(&mut self, editor: &mut Editor<'_>, storage: u32, summary: Summary) {
         self.admission.release(storage);
-        let node = self.nodes.node_of(storage);
-        let is_current_epoch = self.is_active() && acknowledged == self.epoch;
-        self.drop_remembered_storage(storage);
-        let entry = self.nodes.storage_mut(storage);
-        entry.reported = true;
-        entry.last_report = Some(report_id);
+        let node = editor.nodes.node_of(storage);
+        let is_current_epoch =
+            editor.status().is_active() && summary.acknowledged == editor.status().epoch();
+        editor.drop_remembered_storage(storage);
+        let entry = self.sessions_mut(storage);
+        entry.last_report = Some(summary.report_id);
         entry.digest = None;
-        if is_current_epoch && entry.content_stale {
-            // The entire report was generated after the DataNode acknowledged this epoch. The node
-            // has ignored deletions from previous actives since then, so the reported replicas can
-            // be relied on.
-            entry.content_stale = false;
-            self.recheck = true;
+        if editor.nodes.note_reported(storage, is_current_epoch) {
+            editor.schedule.request_recheck();
         }
-        let storages = &self.nodes.node(node).storages;
+        let storages = &editor.nodes.node(node).storages;
         let busy = storages.iter().any(|storage| {
-            let entry = self.nodes.storage(*storage);
-            entry.session.is_some()
-                || entry.digest.is_some()
+            let entry = editor.nodes.storage(*storage);
+            let sessions = self.sessions_mut(*storage);
+            sessions.session.is_some()
+                || sessions.digest.is_some()
                 || self.admission.has(*storage)
                 || (!entry.reported && !entry.lost)
         });
         if !busy {
-            self.nodes.node_mut(node).recent_changes.stop();
+            self.stop_recording(node);
         }
         let event = BlockEvent::Reported {
-            name: self.nodes.node(node).name.clone(),
-            replicas: tally.replicas,
-            added: tally.added,
-            removed: tally.removed,
-            unknown: tally.unknown,
+            name: editor.nodes.node(node).name.clone(),
+            replicas: summary.tally.replicas,
+            added: summary.tally.added,
+            removed: summary.tally.removed,
+            unknown: summary.tally.unknown,
         };
-        self.event(event);
+        editor.events.push(event);
     }
+}
+
+/// Applies the report's non-FINALIZED replicas, except those that changed after the report was
+/// generated.
+fn apply_open_replicas(editor: &mut Editor<'_>, storage: u32, open: &[OpenReplica], newer: &[u64]) {
+    for open in open {
+        if newer.binary_search(&mix(open.block.id)).is_err() {
+            editor.with(open.block.id, |partition, view, out| {
+                partition.reported(storage, open.block, open.state, view, out);
+            });
+        }
+    }
+}
+
+/// Returns the fault that tells a DataNode to regenerate its report, because changes were lost
+/// or arrived while the report was in flight.
+fn sequence_fault(view: &View<'_>, storage: u32, includes: u64, applied: u64) -> Fault {
+    let description =
+        format!("it includes incremental report {includes}, but the last one applied is {applied}");
+    retry_fault(view, storage, description)
+}
+
+/// Returns a fault that requests a new report. The storage keeps its slot for the retry.
+fn retry_fault(view: &View<'_>, storage: u32, reason: String) -> Fault {
+    Fault::new(
+        FaultClass::Retry,
+        format!(
+            "block report of storage {}: {reason}; send a new one",
+            view.nodes.storage(storage).uuid
+        ),
+    )
+    .with_value(view.config.heartbeat_interval_ms)
+}
+
+/// Merges each partition for which all entries have now arrived. The entries of the last,
+/// incomplete partition are carried over to the next part.
+fn merge_part(
+    editor: &mut Editor<'_>,
+
+    storage: u32,
+    session: &mut ReportSession,
+    report: &BlockReport,
+    newer: &[u64],
+    last: bool,
+) -> Result<(), BlockId> {
+    let bytes = &report.finalized;
+    let entries = bytes.len() / ReportEntries::ENTRY_LEN;
+    let slice = |from: usize, to: usize| {
+        bytes.slice(from * ReportEntries::ENTRY_LEN..to * ReportEntries::ENTRY_LEN)
+    };
+    let end = match entries {
+        _ if last => PARTITION_COUNT,
+        0 => session.partition,
+        _ => ((key_at(bytes, entries - 1) >> 56) as usize).max(session.partition),
+    };
+    let mut at = 0;
+    let mut lists = Vec::with_capacity(end - session.partition);
+    for index in session.partition..end {
+        let to = if index + 1 == PARTITION_COUNT {
+            entries
+        } else {
+            entries_below(bytes, (index as u64 + 1) << 56).max(at)
+        };
+        let mut chunks = core::mem::take(&mut session.carry);
+        if to > at {
+            chunks.push(slice(at, to));
+        }
+        at = to;
+        lists.push(chunks);
+    }
+    let tally = editor.merge_partitions(storage, session.partition, &lists, newer)?;
+    session.summary.tally.add(tally);
+    session.partition = end;
+    if at < entries {
+        session.carry.push(slice(at, entries));
+    }
+    Ok(())
 }
 
 /// Rejects a malformed part before it is processed.
@@ -416,4 +455,11 @@ fn check_part(report: &BlockReport) -> Result<(), Fault> {
             report.part, report.parts
         ),
     ))
+}
+
+/// Returns an element of `list`, extending the list if necessary.
+fn slot<T: Default>(list: &mut Vec<T>, index: u32) -> &mut T {
+    let index = index as usize;
+    list.resize_with(list.len().max(index + 1), T::default);
+    &mut list[index]
 }

@@ -1,8 +1,9 @@
 //! Tracks DataNodes that send heartbeats but cannot do all of their work, and gives each DataNode a
 //! list of peers to probe for connectivity.
 
-use crate::BlockManager;
-use crate::registry::{Datanode, Registry};
+use super::{Datanode, Registry};
+use crate::schedule::Schedule;
+use crate::status::Status;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{Heartbeat, Impairment, PROBED_PEERS_MAX, Peer, StorageReport};
 use hadal_proto::edit::PipelineMember;
@@ -48,48 +49,51 @@ impl Registry {
             .flat_map(|node| &node.storages);
         storages.any(|storage| self.storage(*storage).lost && self.is_unreadable(*storage))
     }
-}
 
-impl BlockManager {
     /// Records the impairments in a heartbeat, and returns the heartbeat's storage reports. A
     /// storage that has been unreadable for the dead interval is marked as failed, so that its
     /// blocks are re-replicated. The storage is used again as soon as it recovers.
     pub(crate) fn note_impairments(
         &mut self,
+        status: &Status,
+        schedule: &mut Schedule,
         node: u32,
         heartbeat: &Heartbeat,
     ) -> Vec<StorageReport> {
-        let entry = self.nodes.node_mut(node);
+        let entry = self.node_mut(node);
         entry.impairments.clone_from(&heartbeat.impairments);
         if entry.is_isolated() {
-            self.nodes.isolated.insert(node);
+            self.isolated.insert(node);
         } else {
-            self.nodes.isolated.remove(&node);
+            self.isolated.remove(&node);
         }
         let mut reports = heartbeat.storages.clone();
         for report in &mut reports {
-            let Some(storage) = self.nodes.find_storage(node, report.storage) else {
+            let Some(storage) = self.find_storage(node, report.storage) else {
                 continue;
             };
             let reads_hang = heartbeat.impairments.iter().any(|it| {
                 matches!(it, Impairment::HungVolume { storage, reads_hang: true, .. } if *storage == report.storage)
             });
-            self.recheck |= !reads_hang && self.nodes.is_unreadable(storage);
-            let since = &mut self.nodes.storage_mut(storage).unreadable_since;
-            *since = reads_hang.then(|| since.unwrap_or(self.now));
-            report.failed |=
-                since.is_some_and(|since| self.now.ms_since(since) >= self.config.dead_interval_ms);
+            if !reads_hang && self.is_unreadable(storage) {
+                schedule.request_recheck();
+            }
+            let since = &mut self.storage_mut(storage).unreadable_since;
+            *since = reads_hang.then(|| since.unwrap_or(status.now()));
+            report.failed |= since.is_some_and(|since| {
+                status.now().ms_since(since) >= status.config().dead_interval_ms
+            });
         }
         reports
     }
 
     /// Returns the peers for a heartbeat response to `node`. The sample is spread over the whole
     /// cluster, so that one unreachable rack does not make the node believe that it is isolated.
-    pub(crate) fn peers_for(&self, node: u32) -> Vec<Peer> {
-        let alive = &self.nodes.alive;
+    pub(crate) fn peers_for(&self, status: &Status, node: u32) -> Vec<Peer> {
+        let alive = &self.alive;
         let own = alive.binary_search(&node).unwrap_or_default();
         let is_peer = |other: &u32| {
-            let entry = self.nodes.node(*other);
+            let entry = self.node(*other);
             // Omit nodes that have stopped. A DataNode that cannot reach its peers stalls its
             // failed pipelines while it waits to see whether those peers still send heartbeats.
             *other != node && entry.alive && !entry.stale && !entry.disconnected
@@ -99,19 +103,19 @@ impl BlockManager {
             let start = own + 1 + part * alive.len() / PROBED_PEERS_MAX;
             let candidates = start..start + CANDIDATES_MAX.min(alive.len());
             let found = candidates.map(|at| alive[at % alive.len()]).find(|other| {
-                is_peer(other) && !self.nodes.isolated.contains(other) && !chosen.contains(other)
+                is_peer(other) && !self.isolated.contains(other) && !chosen.contains(other)
             });
             chosen.extend(found);
         }
-        let isolated = self.nodes.isolated.iter().copied().filter(is_peer);
+        let isolated = self.isolated.iter().copied().filter(is_peer);
         chosen.extend(isolated.take(ISOLATED_LISTED_MAX));
         let describe = |other: u32| {
-            let entry = self.nodes.node(other);
+            let entry = self.node(other);
             Peer {
                 uuid: entry.uuid,
                 name: entry.name.clone(),
                 address: entry.address,
-                silent_ms: self.now.ms_since(entry.last_heartbeat),
+                silent_ms: status.now().ms_since(entry.last_heartbeat),
                 is_isolated: entry.is_isolated(),
                 has_hung_volume: entry.has_hung_volume(),
             }

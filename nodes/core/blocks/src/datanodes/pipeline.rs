@@ -4,15 +4,13 @@
 //! the recorded members. This tells a newly started NameNode which DataNodes to query and wait for,
 //! even before any of them has registered.
 
-use crate::BlockManager;
-use crate::decommission::AdminState;
-use crate::registry::Registry;
+use super::Registry;
+use super::admin::AdminState;
 use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use hadal_proto::client::{NAME_LEN_MAX, ReplicaTarget};
 use hadal_proto::edit::PipelineMember;
-use hadal_types::{BlockId, BlockState, mix, partition_of};
+use hadal_proto::erasure::LocatedMember;
 
 /// Maximum number of members in a pipeline (`dfs.replication.max`).
 pub const PIPELINE_MAX: usize = 512;
@@ -47,27 +45,10 @@ impl Registry {
             index: 0,
         }
     }
-}
-
-impl BlockManager {
-    /// Converts targets to the pipeline members to record in an edit. The targets may come from a
-    /// client, so this drops duplicates and limits both the number of members and the length of
-    /// their names.
-    #[must_use]
-    pub fn pipeline_members(&self, targets: &[ReplicaTarget]) -> Vec<PipelineMember> {
-        let mut members: Vec<PipelineMember> = Vec::new();
-        for target in targets.iter().take(PIPELINE_MAX) {
-            if members.iter().any(|it| it.datanode == target.datanode) {
-                continue;
-            }
-            members.push(self.pipeline_member(target));
-        }
-        members
-    }
 
     pub(crate) fn pipeline_member(&self, target: &ReplicaTarget) -> PipelineMember {
-        let node = self.nodes.find(target.datanode);
-        let name = node.map_or(&target.name, |node| &self.nodes.node(node).name);
+        let node = self.find(target.datanode);
+        let name = node.map_or(&target.name, |node| &self.node(node).name);
         PipelineMember {
             datanode: target.datanode,
             storage: target.storage,
@@ -76,83 +57,21 @@ impl BlockManager {
         }
     }
 
-    /// Sets the pipeline of an open block.
-    pub fn set_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
-        if !self.set_group_pipeline(block, &pipeline) {
-            self.set_entry_pipeline(block, pipeline);
+    pub(crate) fn located_member(&self, index: u8, storage: u32) -> LocatedMember {
+        LocatedMember {
+            index,
+            target: self.target(storage),
         }
-    }
-
-    pub(crate) fn set_entry_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
-        self.with(block, |partition, _, _| {
-            let key = mix(block);
-            let entry = partition.table.get(key);
-            if entry.is_some_and(|entry| !entry.is_complete()) {
-                partition.open.entry(key).or_default().pipeline = pipeline;
-            }
-        });
-    }
-
-    /// Returns the currently usable members of an open block's pipeline, in order.
-    #[must_use]
-    pub fn usable_pipeline(&self, block: BlockId) -> Vec<ReplicaTarget> {
-        let open = self.partitions[partition_of(block)].open.get(&mix(block));
-        let expected = open.into_iter().flat_map(|open| open.expected(&self.nodes));
-        expected
-            .filter(|storage| self.nodes.is_usable(*storage))
-            .map(|storage| self.nodes.target(storage))
-            .collect()
-    }
-
-    /// Returns whether a block is under construction and has no recorded length or reported
-    /// replica.
-    #[must_use]
-    pub fn looks_unwritten(&self, block: BlockId) -> bool {
-        let mut open = self
-            .entries_of(block)
-            .filter_map(|id| self.partitions[partition_of(id)].open.get(&mix(id)));
-        let stored = self.stored(block);
-        stored.is_some_and(|it| it.state == BlockState::UnderConstruction && it.block.length == 0)
-            && open.all(|open| open.replicas(0).next().is_none())
-    }
-
-    /// Returns the DataNodes that were in a complete block's last pipeline and are still expected
-    /// to report their replicas.
-    #[must_use]
-    pub fn unreported_replicas(&self, block: BlockId) -> Vec<ReplicaTarget> {
-        self.nodes.targets(&self.unreported_storages(block))
-    }
-
-    /// Like [`Self::unreported_replicas`], but returns storage indices.
-    pub(crate) fn unreported_storages(&self, block: BlockId) -> Vec<u32> {
-        let pending = self.partitions[partition_of(block)]
-            .pending
-            .get(&mix(block));
-        // A DataNode reports a finalized replica immediately. If the report has not arrived within
-        // one heartbeat interval, the DataNode may be down.
-        let pending = pending.filter(|pending| {
-            pending.source.is_none()
-                && self.now.ms_since(pending.since) < self.config.heartbeat_interval_ms
-        });
-        let nodes = pending.into_iter().flat_map(|pending| &pending.targets);
-        nodes
-            .filter_map(|node| {
-                // Any storage will do, because the DataNode locates the replica itself.
-                let mut storages = self.nodes.node(*node).storages.iter();
-                storages.find(|storage| self.nodes.is_usable(**storage))
-            })
-            .copied()
-            .collect()
     }
 
     /// Returns whether a member is permanently lost, either because the operator removed it from
     /// the cluster or because another DataNode has taken its name.
     pub(crate) fn is_permanently_lost(&self, member: &PipelineMember) -> bool {
-        let Some(node) = self.nodes.find(member.datanode) else {
+        let Some(node) = self.find(member.datanode) else {
             return self.hosts.exclude.contains(&member.name)
-                || self.nodes.find_name(&member.name).is_some();
+                || self.find_name(&member.name).is_some();
         };
-        let node = self.nodes.node(node);
+        let node = self.node(node);
         !node.alive
             && (node.admin_state == AdminState::Decommissioned
                 || !self.hosts.admits(&node.name, node.address))

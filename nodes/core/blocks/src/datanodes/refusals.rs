@@ -1,6 +1,6 @@
 //! Tracks DataNodes whose registration was rejected, so that operators can see them.
 
-use crate::BlockEvent;
+use crate::api::BlockEvent;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

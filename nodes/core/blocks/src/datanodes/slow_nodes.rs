@@ -2,7 +2,7 @@
 //! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`). Slow nodes are reported so that an
 //! operator can replace a cable or a disk. No other action is taken.
 
-use crate::BlockManager;
+use super::Registry;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -17,6 +17,94 @@ const NETWORK_FLOOR_US: u32 = 5_000;
 /// Disk latencies below this many microseconds are never considered slow
 /// (`dfs.datanode.slowdisk.low.threshold.ms`).
 const DISK_FLOOR_US: u32 = 20_000;
+
+/// A running summary of one DataNode's connections to its peers.
+#[derive(Clone, Copy)]
+struct Links {
+    /// The fastest round trip, in microseconds.
+    best_us: u32,
+    /// The first peer seen.
+    to: u32,
+    /// Whether more than one peer has been seen.
+    has_multiple_peers: bool,
+}
+
+impl Registry {
+    /// Converts a DataNode's round-trip measurements to pairs of peer index and microseconds.
+    pub(super) fn links_of(&self, round_trips: &[RoundTrip]) -> Vec<(u32, u32)> {
+        let measured = round_trips.iter().take(ROUND_TRIPS_MAX);
+        measured
+            .filter_map(|link| Some((self.find_name(&link.to)?, link.us)))
+            .collect()
+    }
+
+    /// Returns each live DataNode's fastest round trip to any peer, in microseconds. DataNodes with
+    /// only one peer are omitted, because a single slow connection does not show which end is at
+    /// fault.
+    fn fastest_round_trips(&self) -> BTreeMap<u32, u32> {
+        let mut all: BTreeMap<u32, Links> = BTreeMap::new();
+        let mut note = |source: u32, to: u32, us: u32| {
+            let links = all.entry(source).or_insert(Links {
+                best_us: us,
+                to,
+                has_multiple_peers: false,
+            });
+            links.best_us = links.best_us.min(us);
+            links.has_multiple_peers |= links.to != to;
+        };
+        for node in &self.alive {
+            for (peer, us) in &self.node(*node).round_trips {
+                if self.node(*peer).alive {
+                    note(*node, *peer, *us);
+                    note(*peer, *node, *us);
+                }
+            }
+        }
+        let comparable = all
+            .into_iter()
+            .filter(|(_, links)| links.has_multiple_peers);
+        comparable
+            .map(|(node, links)| (node, links.best_us))
+            .collect()
+    }
+
+    /// Returns the indices of the live DataNodes that are much slower than the others, along with
+    /// the reasons why each is considered slow.
+    pub(crate) fn slow_nodes(&self) -> BTreeMap<u32, Vec<String>> {
+        let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+        let round_trips = self.fastest_round_trips();
+        if let Some((median, threshold)) =
+            median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
+        {
+            for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > threshold) {
+                let (us, median) = (ms(us), ms(median));
+                let reason = format!(
+                    "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
+                );
+                slow.entry(node).or_default().push(reason);
+            }
+        }
+        let alive = self.alive.iter();
+        let disks: Vec<(u32, u32)> = alive
+            .flat_map(|node| self.node(*node).storages.iter().map(move |at| (*node, *at)))
+            .filter(|(_, at)| !self.storage(*at).lost)
+            .filter(|(_, at)| self.storage(*at).report.sync_us > 0)
+            .collect();
+        let sync_us = |storage: u32| self.storage(storage).report.sync_us;
+        let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
+        if let Some((median, threshold)) = median_and_threshold(all, DISK_FLOOR_US) {
+            for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > threshold) {
+                let (us, median) = (ms(sync_us(at)), ms(median));
+                let uuid = self.storage(at).uuid;
+                let reason = format!(
+                    "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
+                );
+                slow.entry(node).or_default().push(reason);
+            }
+        }
+        slow
+    }
+}
 
 /// Returns the median and the outlier threshold, or `None` if there are too few values.
 ///
@@ -48,100 +136,6 @@ fn median(values: &mut [u32]) -> u32 {
 
 fn ms(us: u32) -> f64 {
     f64::from(us / 100) / 10.0
-}
-
-/// A running summary of one DataNode's connections to its peers.
-#[derive(Clone, Copy)]
-struct Links {
-    /// The fastest round trip, in microseconds.
-    best_us: u32,
-    /// The first peer seen.
-    to: u32,
-    /// Whether more than one peer has been seen.
-    has_multiple_peers: bool,
-}
-
-impl BlockManager {
-    /// Converts a DataNode's round-trip measurements to pairs of peer index and microseconds.
-    pub(crate) fn links_of(&self, round_trips: &[RoundTrip]) -> Vec<(u32, u32)> {
-        let measured = round_trips.iter().take(ROUND_TRIPS_MAX);
-        measured
-            .filter_map(|link| Some((self.nodes.find_name(&link.to)?, link.us)))
-            .collect()
-    }
-
-    /// Returns each live DataNode's fastest round trip to any peer, in microseconds. DataNodes with
-    /// only one peer are omitted, because a single slow connection does not show which end is at
-    /// fault.
-    fn fastest_round_trips(&self) -> BTreeMap<u32, u32> {
-        let mut all: BTreeMap<u32, Links> = BTreeMap::new();
-        let mut note = |source: u32, to: u32, us: u32| {
-            let links = all.entry(source).or_insert(Links {
-                best_us: us,
-                to,
-                has_multiple_peers: false,
-            });
-            links.best_us = links.best_us.min(us);
-            links.has_multiple_peers |= links.to != to;
-        };
-        for node in &self.nodes.alive {
-            for (peer, us) in &self.nodes.node(*node).round_trips {
-                if self.nodes.node(*peer).alive {
-                    note(*node, *peer, *us);
-                    note(*peer, *node, *us);
-                }
-            }
-        }
-        let comparable = all
-            .into_iter()
-            .filter(|(_, links)| links.has_multiple_peers);
-        comparable
-            .map(|(node, links)| (node, links.best_us))
-            .collect()
-    }
-
-    /// Returns the indices of the live DataNodes that are much slower than the others, along with
-    /// the reasons why each is considered slow.
-    pub(crate) fn slow_nodes(&self) -> BTreeMap<u32, Vec<String>> {
-        let mut slow: BTreeMap<u32, Vec<String>> = BTreeMap::new();
-        let round_trips = self.fastest_round_trips();
-        if let Some((median, threshold)) =
-            median_and_threshold(round_trips.values().copied().collect(), NETWORK_FLOOR_US)
-        {
-            for (node, us) in round_trips.into_iter().filter(|(_, us)| *us > threshold) {
-                let (us, median) = (ms(us), ms(median));
-                let reason = format!(
-                    "network: the fastest round trip to another datanode is {us} ms, compared with a median of {median} ms"
-                );
-                slow.entry(node).or_default().push(reason);
-            }
-        }
-        let alive = self.nodes.alive.iter();
-        let disks: Vec<(u32, u32)> = alive
-            .flat_map(|node| {
-                self.nodes
-                    .node(*node)
-                    .storages
-                    .iter()
-                    .map(move |at| (*node, *at))
-            })
-            .filter(|(_, at)| !self.nodes.storage(*at).lost)
-            .filter(|(_, at)| self.nodes.storage(*at).report.sync_us > 0)
-            .collect();
-        let sync_us = |storage: u32| self.nodes.storage(storage).report.sync_us;
-        let all = disks.iter().map(|(_, at)| sync_us(*at)).collect();
-        if let Some((median, threshold)) = median_and_threshold(all, DISK_FLOOR_US) {
-            for (node, at) in disks.into_iter().filter(|(_, at)| sync_us(*at) > threshold) {
-                let (us, median) = (ms(sync_us(at)), ms(median));
-                let uuid = self.nodes.storage(at).uuid;
-                let reason = format!(
-                    "disk: {uuid} takes {us} ms to close a replica, compared with a median of {median} ms"
-                );
-                slow.entry(node).or_default().push(reason);
-            }
-        }
-        slow
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@
 //! the import, and would delay the checks of new groups. They are instead admitted to the queue a
 //! few at a time, in ID order. Repairs never wait for this.
 
-use crate::BlockManager;
+use super::Groups;
+use crate::datanodes::Registry;
+use crate::status::Status;
 use hadal_types::BlockId;
 
 /// Each round admits one group per this many DataNodes. With full RS-6-3 groups and the default
@@ -13,31 +15,26 @@ const DATANODES_PER_CHECK: usize = 30;
 /// The maximum number of groups examined per round, most of which may already be verified.
 const EXAMINED_MAX: usize = 4_096;
 
-impl BlockManager {
+impl Groups {
     /// Returns whether this is an imported group whose turn for a parity check has not come yet.
-    pub(super) fn is_check_deferred(&self, id: BlockId) -> bool {
-        id >= self.groups.next_imported && self.import.is_some_and(|it| it.info.has_block(id))
+    pub(crate) fn is_check_deferred(&self, status: &Status, id: BlockId) -> bool {
+        id >= self.next_imported && status.import().is_some_and(|it| it.info.has_block(id))
     }
 
     /// Admits the next imported groups, unless DataNodes are still busy with other groups.
-    pub(crate) fn admit_imported_groups(&mut self) {
-        let Some(import) = self.import else {
+    pub(crate) fn admit_imported_groups(&mut self, status: &Status, nodes: &Registry) {
+        let Some(import) = status.import() else {
             return;
         };
-        let groups = &mut self.groups;
-        let limit = self.nodes.alive.len().div_ceil(DATANODES_PER_CHECK);
-        let mut room = limit.saturating_sub(groups.jobs.len());
-        for (id, group) in groups
-            .table
-            .range(groups.next_imported..)
-            .take(EXAMINED_MAX)
-        {
+        let limit = nodes.alive().len().div_ceil(DATANODES_PER_CHECK);
+        let mut room = limit.saturating_sub(self.jobs.len());
+        for (id, group) in self.table.range(self.next_imported..).take(EXAMINED_MAX) {
             if room == 0 || !import.info.has_block(*id) {
                 break;
             }
-            groups.next_imported = id.internal(1);
+            self.next_imported = id.internal(1);
             if !group.is_verified() {
-                groups.changed.insert(*id);
+                self.changed.insert(*id);
                 room -= 1;
             }
         }

@@ -4,55 +4,12 @@
 //! remedy is to move a member. If no other rack has a free DataNode, the member gets a *spare*
 //! instead: a second replica on another rack, next to one of its siblings.
 
-use super::survey::{Member, Survey};
-use crate::BlockManager;
-use crate::decommission::Standing;
-use crate::registry::Registry;
+use super::survey::{Member, Survey, survey_group};
+use crate::datanodes::Registry;
+use crate::map::View;
+use crate::reader::Reader;
 use alloc::vec::Vec;
-use hadal_proto::erasure::BlockGroup;
 use hadal_types::{BlockId, Planted};
-
-/// The live DataNodes that are in service.
-#[derive(Clone, Debug, Default)]
-pub struct Topology {
-    /// The number of such DataNodes on each rack that has any.
-    pub(crate) rack_sizes: Vec<usize>,
-}
-
-impl Topology {
-    /// Returns the number of DataNodes.
-    #[must_use]
-    pub fn datanodes(&self) -> usize {
-        self.rack_sizes.iter().sum()
-    }
-
-    /// Returns the number of racks.
-    #[must_use]
-    pub fn racks(&self) -> usize {
-        self.rack_sizes.len()
-    }
-
-    /// Returns the width of the widest group that can survive the loss of any rack with `parity`
-    /// parity blocks.
-    #[must_use]
-    pub fn tolerant_width(&self, parity: u8) -> usize {
-        let sizes = self.rack_sizes.iter();
-        sizes.map(|size| usize::from(parity).min(*size)).sum()
-    }
-}
-
-impl Registry {
-    /// Returns whether a storage's DataNode is in service or expected to return from maintenance.
-    pub(super) fn is_staying(&self, storage: u32) -> bool {
-        self.owner(storage).admin_state.standing() != Standing::Leaving
-    }
-
-    /// Returns the rack that has all of `storages`, if there is one.
-    pub(super) fn sole_rack(&self, storages: impl IntoIterator<Item = u32>) -> Option<u32> {
-        let mut racks = storages.into_iter().map(|it| self.rack_of(it));
-        racks.next().filter(|first| racks.all(|it| it == *first))
-    }
-}
 
 impl Survey {
     /// Lists each overloaded rack once for every member that it has too many. Considers only the
@@ -94,91 +51,74 @@ impl Survey {
     /// Returns whether a rack is overloaded, even if nothing can be done about it. As in HDFS, this
     /// does not apply to a cluster with a single rack.
     pub(super) fn is_badly_distributed(&self, nodes: &Registry) -> bool {
-        nodes.has_multiple_racks && !self.lasting_overload(nodes).is_empty()
+        nodes.has_multiple_racks() && !self.lasting_overload(nodes).is_empty()
     }
 }
 
-impl BlockManager {
-    /// Returns the DataNodes that new groups can use.
-    #[must_use]
-    pub fn topology(&self) -> &Topology {
-        &self.nodes.topology
-    }
+/// A converted group must be as safe as replicas would be. A striped group only keeps the
+/// tolerance that it has, because its writer chose the layout.
+fn may_have_spares(view: &View<'_>, survey: &Survey) -> bool {
+    view.config.keep_rack_tolerance
+        && view.nodes.racks().len() > 1
+        && (!survey.is_striped || survey.survives_any_rack(view.nodes))
+}
 
-    /// Returns whether a conversion must be refused because its group, unlike replicas, could not
-    /// survive the loss of a rack.
-    #[must_use]
-    pub fn lacks_racks_for(&self, group: &BlockGroup) -> bool {
-        self.config.keep_rack_tolerance
-            && self.nodes.has_multiple_racks
-            && self.topology().tolerant_width(group.policy.parity()) < group.members().count()
-    }
-
-    /// A converted group must be as safe as replicas would be. A striped group only keeps the
-    /// tolerance that it has, because its writer chose the layout.
-    fn may_have_spares(&self, survey: &Survey) -> bool {
-        self.config.keep_rack_tolerance
-            && self.nodes.racks.len() > 1
-            && (!survey.is_striped || survey.survives_any_rack(&self.nodes))
-    }
-
-    /// Returns whether a member needs a replica on another rack, even next to a sibling.
-    pub(super) fn needs_spare(&self, survey: &Survey, member: &Member) -> bool {
-        let nodes = &self.nodes;
-        let staying = member
-            .replicas
-            .iter()
-            .copied()
-            .filter(|it| nodes.is_staying(*it));
-        nodes.topology.racks() > 1
-            && nodes.sole_rack(staying).is_some_and(|rack| {
-                // If only missing members cause the overload, rebuilding them is the better remedy.
-                let cannot_rebuild = nodes.topology.datanodes() < survey.members.len();
-                (cannot_rebuild || survey.crowding(member.index, rack, nodes) > 0)
-                    && survey.lasting_overload(nodes).contains(&rack)
-            })
-            && self.may_have_spares(survey)
-    }
-
-    /// Removes the spares from a list of replicas to delete. Returns whether fewer spares may
-    /// suffice once all storages are dependable.
-    pub(super) fn withhold_spares(
-        &self,
-        survey: &Survey,
-        excess: &mut Vec<(BlockId, u32)>,
-    ) -> bool {
-        if !self.may_have_spares(survey) || Planted::DropRackSpares.is_on() {
-            return false;
-        }
-        let nodes = &self.nodes;
-        let before = survey.lasting_overload(nodes).len();
-        let candidates = core::mem::take(excess);
-        for &(block, storage) in &candidates {
-            excess.push((block, storage));
-            let remains = |block, it| nodes.is_dependable(it) && !excess.contains(&(block, it));
-            // Finishing a move leaves the group as safe as it was before the balancer's copy.
-            let is_moved = survey.is_striped && survey.hint == Some(nodes.node_of(storage));
-            if !is_moved && survey.overload(nodes, remains).len() > before {
-                excess.pop();
-            }
-        }
-        excess.len() < candidates.len() && !candidates.iter().all(|it| nodes.is_dependable(it.1))
-    }
-
-    /// Returns whether a member's group survives the loss of a rack only because of DataNodes that
-    /// are being decommissioned, and a spare would change that.
-    pub(crate) fn awaits_spare(&self, member: BlockId) -> bool {
-        let group = self
-            .groups
-            .containing(member)
-            .filter(|it| it.relies_on_parity());
-        group.is_some_and(|group| {
-            let survey = self.survey(group);
-            survey.survives_any_rack(&self.nodes)
-                && survey
-                    .members
-                    .iter()
-                    .any(|it| self.needs_spare(&survey, it))
+/// Returns whether a member needs a replica on another rack, even next to a sibling.
+pub(super) fn needs_spare(view: &View<'_>, survey: &Survey, member: &Member) -> bool {
+    let nodes = view.nodes;
+    let staying = member
+        .replicas
+        .iter()
+        .copied()
+        .filter(|it| nodes.is_staying(*it));
+    nodes.topology().racks() > 1
+        && nodes.sole_rack(staying).is_some_and(|rack| {
+            // If only missing members cause the overload, rebuilding them is the better remedy.
+            let cannot_rebuild = nodes.topology().datanodes() < survey.members.len();
+            (cannot_rebuild || survey.crowding(member.index, rack, nodes) > 0)
+                && survey.lasting_overload(nodes).contains(&rack)
         })
+        && may_have_spares(view, survey)
+}
+
+/// Removes the spares from a list of replicas to delete. Returns whether fewer spares may
+/// suffice once all storages are dependable.
+pub(super) fn withhold_spares(
+    view: &View<'_>,
+    survey: &Survey,
+    excess: &mut Vec<(BlockId, u32)>,
+) -> bool {
+    if !may_have_spares(view, survey) || Planted::DropRackSpares.is_on() {
+        return false;
     }
+    let nodes = view.nodes;
+    let before = survey.lasting_overload(nodes).len();
+    let candidates = core::mem::take(excess);
+    for &(block, storage) in &candidates {
+        excess.push((block, storage));
+        let remains = |block, it| nodes.is_dependable(it) && !excess.contains(&(block, it));
+        // Finishing a move leaves the group as safe as it was before the balancer's copy.
+        let is_moved = survey.is_striped && survey.hint == Some(nodes.node_of(storage));
+        if !is_moved && survey.overload(nodes, remains).len() > before {
+            excess.pop();
+        }
+    }
+    excess.len() < candidates.len() && !candidates.iter().all(|it| nodes.is_dependable(it.1))
+}
+
+/// Returns whether a member's group survives the loss of a rack only because of DataNodes that
+/// are being decommissioned, and a spare would change that.
+pub(crate) fn awaits_spare(reader: Reader<'_>, member: BlockId) -> bool {
+    let group = reader
+        .groups
+        .containing(member)
+        .filter(|it| it.relies_on_parity());
+    group.is_some_and(|group| {
+        let survey = survey_group(reader, group);
+        survey.survives_any_rack(reader.nodes)
+            && survey
+                .members
+                .iter()
+                .any(|it| needs_spare(&reader.view(), &survey, it))
+    })
 }

@@ -1,334 +1,301 @@
 //! Schedules the work that groups need: rebuilding members, copying them and checking parity.
 
-use super::Indices;
-use super::review::CopyReason;
+use super::placement::{copy_target, interim_target, member_target};
+use super::restore::{is_silent, schedule_restore};
+use super::review::{CopyReason, copy_reason, review_group};
 use super::survey::Survey;
-use crate::redundancy::Pending;
-use crate::storage_types::{Demand, Purpose};
-use crate::view::View;
-use crate::{BlockEvent, BlockManager};
+use crate::api::BlockEvent;
+use crate::editor::Editor;
+use crate::group_table::{Indices, Job};
+use crate::map::{Pending, View};
+use crate::placement::{Demand, Placement, Purpose};
+use crate::reader::Reader;
+use crate::transfers::{choose_source, free_sources, reserve_windows, start_transfer};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::Action;
-use hadal_proto::erasure::{GroupHealth, GroupOutcome, GroupWork, LocatedGroup, Verification};
-use hadal_types::{BlockId, mix, partition_of};
+use hadal_proto::erasure::{GroupHealth, GroupOutcome, GroupWork, LocatedGroup};
+use hadal_types::{BlockId, mix};
 
-/// A rebuild or a parity check that a DataNode is working on.
-#[derive(Debug)]
-pub(super) struct Job {
-    attempt: u64,
-    /// The job's share of the transfer windows. The worker counts as the source.
-    pub(super) pending: Pending,
-    sources: Indices,
-    /// What the worker was told to verify against.
-    verification: Option<Verification>,
-    /// The index and the new storage of each member that is being rebuilt.
-    targets: Vec<(u8, u32)>,
+/// Starts the most useful work for a queued group. Returns `false` if none is possible now.
+pub(crate) fn schedule_group(
+    editor: &mut Editor<'_>,
+    placement: &Placement,
+    level: usize,
+    representative: BlockId,
+) -> bool {
+    let Some((id, _)) = representative.split() else {
+        return false;
+    };
+    let Some(survey) = review_group(editor, id) else {
+        return false;
+    };
+    let restores_to = editor.groups.group(id).restores_to();
+    if restores_to.is_some_and(|it| schedule_restore(editor, placement, level, id, &survey, it)) {
+        return true;
+    }
+    // Run one job at a time, so that two members are never sent to the same DataNode.
+    let mut entries = survey
+        .members
+        .iter()
+        .filter_map(|it| editor.entry(it.block.id));
+    if !editor.groups.may_start_job(editor.status(), id)
+        || entries.any(|it| it.is_member() && it.has_pending())
+    {
+        return false;
+    }
+    let progress = editor.groups.progress(id);
+    let is_check_due =
+        progress.is_none_or(|it| it.check_at <= editor.now() && it.learned.is_empty());
+    schedule_rebuild(editor, placement, level, id, &survey)
+        || (is_check_due && schedule_check(editor, level, id, &survey))
+        || schedule_copy(editor, placement, level, id, &survey)
 }
 
-impl BlockManager {
-    /// Starts the most useful work for a queued group. Returns `false` if none is possible now.
-    pub(crate) fn schedule_group(&mut self, level: usize, representative: BlockId) -> bool {
-        let Some((id, _)) = representative.split() else {
-            return false;
-        };
-        let Some(survey) = self.review_group(id) else {
-            return false;
-        };
-        let restores_to = self.groups.table[&id].restores_to();
-        if restores_to.is_some_and(|it| self.schedule_restore(level, id, &survey, it)) {
-            return true;
-        }
-        // Run one job at a time, so that two members are never sent to the same DataNode.
-        let mut entries = survey
-            .members
-            .iter()
-            .filter_map(|it| self.entry(it.block.id));
-        if !self.may_start_job(id) || entries.any(|it| it.is_member() && it.has_pending()) {
-            return false;
-        }
-        let progress = self.groups.progress.get(&id);
-        let is_check_due =
-            progress.is_none_or(|it| it.check_at <= self.now && it.learned.is_empty());
-        self.schedule_rebuild(level, id, &survey)
-            || (is_check_due && self.schedule_check(level, id, &survey))
-            || self.schedule_copy(level, id, &survey)
-    }
+pub(super) fn is_source(view: &View<'_>, storage: u32) -> bool {
+    view.nodes.is_usable(storage) && view.nodes.can_be_source(storage) && !is_silent(view, storage)
+}
 
-    pub(super) fn may_start_job(&self, id: BlockId) -> bool {
-        let progress = self.groups.progress.get(&id);
-        !self.groups.jobs.contains_key(&id) && progress.is_none_or(|it| it.retry_at <= self.now)
-    }
+pub(super) fn readable_members(view: &View<'_>, survey: &Survey) -> Indices {
+    survey.having(|it| is_source(view, it))
+}
 
-    pub(super) fn is_source(&self, storage: u32) -> bool {
-        self.nodes.is_usable(storage)
-            && self.nodes.can_be_source(storage)
-            && !self.is_silent(storage)
-    }
+/// Returns the members that can be read now, if they suffice to verify a decoded block.
+pub(super) fn verifiable_sources(
+    reader: Reader<'_>,
+    id: BlockId,
+    survey: &Survey,
+) -> Option<Indices> {
+    let sources = readable_members(&reader.view(), survey);
+    let health = reader.groups.group(id).health(sources);
+    matches!(health, GroupHealth::Verified | GroupHealth::Unverified).then_some(sources)
+}
 
-    pub(super) fn sources(&self, survey: &Survey) -> Indices {
-        survey.having(|it| self.is_source(it))
+fn schedule_rebuild(
+    editor: &mut Editor<'_>,
+    placement: &Placement,
+    level: usize,
+    id: BlockId,
+    survey: &Survey,
+) -> bool {
+    if verifiable_sources(editor.reader(), id, survey).is_none() {
+        return false;
     }
-
-    /// Returns the members that can be read now, if they suffice to verify a decoded block.
-    pub(super) fn verifiable_sources(&self, id: BlockId, survey: &Survey) -> Option<Indices> {
-        let sources = self.sources(survey);
-        let health = self.groups.table[&id].health(sources);
-        matches!(health, GroupHealth::Verified | GroupHealth::Unverified).then_some(sources)
-    }
-
-    fn schedule_rebuild(&mut self, level: usize, id: BlockId, survey: &Survey) -> bool {
-        if self.verifiable_sources(id, survey).is_none() {
-            return false;
-        }
-        let mut targets: Vec<(u8, u32)> = Vec::new();
-        for member in survey.members.iter().filter(|it| it.replicas.is_empty()) {
-            let block = member.block;
-            let demand = Demand::single(block.length, survey.policy, Purpose::Repair);
-            let chosen: Vec<u32> = targets.iter().map(|(_, storage)| *storage).collect();
-            let taken: Vec<u32> = survey
-                .siblings(member.index)
-                .chain(chosen.iter().copied())
-                .collect();
-            let target = self
-                .member_target(id, block.id, demand, &taken)
-                .or_else(|| self.interim_target(id, member, demand, &chosen));
-            targets.extend(target.map(|storage| (member.index, storage)));
-        }
-        self.start_rebuild(level, id, survey, targets)
-    }
-
-    /// Has members decoded onto the given storages. Returns `false` if nothing was started.
-    pub(super) fn start_rebuild(
-        &mut self,
-        level: usize,
-        id: BlockId,
-        survey: &Survey,
-        mut targets: Vec<(u8, u32)>,
-    ) -> bool {
-        // The first target does the work, which saves a transfer.
-        targets.sort_by_key(|(_, storage)| self.nodes.owner(*storage).sending);
-        let worker = targets
-            .first()
-            .and_then(|(_, storage)| self.free_sources(&[*storage], level).pop());
-        worker.is_some_and(|worker| self.start_job(level, id, survey, worker, targets))
-    }
-
-    fn schedule_check(&mut self, level: usize, id: BlockId, survey: &Survey) -> bool {
-        let Some(sources) = self.verifiable_sources(id, survey) else {
-            return false;
-        };
-        let (data, parity) = survey.members.split_at(survey.needed);
-        let group = &self.groups.table[&id];
-        let unchecked = parity
-            .iter()
-            .filter(|it| group.fingerprint(it.index).is_none());
-        let holders: Vec<u32> = unchecked
-            .flat_map(|it| it.replicas.iter().copied())
+    let mut targets: Vec<(u8, u32)> = Vec::new();
+    for member in survey.members.iter().filter(|it| it.replicas.is_empty()) {
+        let block = member.block;
+        let demand = Demand::single(block.length, survey.policy, Purpose::Repair);
+        let chosen: Vec<u32> = targets.iter().map(|(_, storage)| *storage).collect();
+        let taken: Vec<u32> = survey
+            .siblings(member.index)
+            .chain(chosen.iter().copied())
             .collect();
-        let mut workers = self.free_sources(&holders, level);
-        if let Some(progress) = self.groups.progress.get(&id) {
-            workers = progress.failed.best(&workers);
-        }
-        let worker = workers
-            .into_iter()
-            .min_by_key(|node| self.nodes.node(*node).sending);
-        data.iter().all(|it| sources.contains(it.index))
-            && worker.is_some_and(|worker| self.start_job(level, id, survey, worker, Vec::new()))
+        let target = member_target(editor.reader(), placement, id, block.id, demand, &taken)
+            .or_else(|| interim_target(editor.reader(), placement, id, member, demand, &chosen));
+        targets.extend(target.map(|storage| (member.index, storage)));
     }
+    start_rebuild(editor, level, id, survey, targets)
+}
 
-    fn schedule_copy(&mut self, level: usize, id: BlockId, survey: &Survey) -> bool {
-        let health = self.groups.table[&id].health(survey.live());
-        let copy = survey.members.iter().find_map(|member| {
-            let reason = self.copy_reason(survey, health, member)?;
-            let replicas = match reason {
-                // The target may be another volume of the keeper's DataNode.
-                CopyReason::StorageType => member.keeper.as_slice(),
-                _ => &member.replicas,
-            };
-            let sources = Some(self.free_sources(replicas, level)).filter(|it| !it.is_empty())?;
-            let source = self.choose_source(
-                partition_of(member.block.id),
-                mix(member.block.id),
-                &sources,
-            );
-            Some((
-                member.block,
-                source,
-                self.copy_target(id, survey, member, reason)?,
-            ))
-        });
-        copy.is_some_and(|(block, source, target)| {
-            self.start_transfer(level, block, source, &[target])
-        })
+/// Has members decoded onto the given storages. Returns `false` if nothing was started.
+pub(super) fn start_rebuild(
+    editor: &mut Editor<'_>,
+    level: usize,
+    id: BlockId,
+    survey: &Survey,
+    mut targets: Vec<(u8, u32)>,
+) -> bool {
+    // The first target does the work, which saves a transfer.
+    targets.sort_by_key(|(_, storage)| editor.nodes.owner(*storage).sending);
+    let worker = targets
+        .first()
+        .and_then(|(_, storage)| free_sources(&editor.view(), &[*storage], level).pop());
+    worker.is_some_and(|worker| start_job(editor, level, id, survey, worker, targets))
+}
+
+fn schedule_check(editor: &mut Editor<'_>, level: usize, id: BlockId, survey: &Survey) -> bool {
+    let Some(sources) = verifiable_sources(editor.reader(), id, survey) else {
+        return false;
+    };
+    let (data, parity) = survey.members.split_at(survey.needed);
+    let group = editor.groups.group(id);
+    let unchecked = parity
+        .iter()
+        .filter(|it| group.fingerprint(it.index).is_none());
+    let holders: Vec<u32> = unchecked
+        .flat_map(|it| it.replicas.iter().copied())
+        .collect();
+    let mut workers = free_sources(&editor.view(), &holders, level);
+    if let Some(progress) = editor.groups.progress(id) {
+        workers = progress.failed.best(&workers);
     }
+    let worker = workers
+        .into_iter()
+        .min_by_key(|node| editor.nodes.node(*node).sending);
+    data.iter().all(|it| sources.contains(it.index))
+        && worker.is_some_and(|worker| start_job(editor, level, id, survey, worker, Vec::new()))
+}
 
-    /// Sends a job to `worker`. Returns `false` if a target is busy.
-    fn start_job(
-        &mut self,
-        level: usize,
-        id: BlockId,
-        survey: &Survey,
-        worker: u32,
-        targets: Vec<(u8, u32)>,
-    ) -> bool {
-        let storages: Vec<u32> = targets.iter().map(|(_, storage)| *storage).collect();
-        let longest = survey.members[survey.needed].block.length;
-        let Some(pending) = self.reserve_windows(level, longest, worker, &storages) else {
-            return false;
+fn schedule_copy(
+    editor: &mut Editor<'_>,
+    placement: &Placement,
+    level: usize,
+    id: BlockId,
+    survey: &Survey,
+) -> bool {
+    let health = editor.groups.group(id).health(survey.live());
+    let copy = survey.members.iter().find_map(|member| {
+        let reason = copy_reason(&editor.view(), survey, health, member)?;
+        let replicas = match reason {
+            // The target may be another volume of the keeper's DataNode.
+            CopyReason::StorageType => member.keeper.as_slice(),
+            _ => &member.replicas,
         };
-        let mut members = Vec::new();
-        for member in &survey.members {
-            let mut sources = member.replicas.clone();
-            sources.retain(|it| self.is_source(*it));
-            // A conversion reads the replica that will remain, which proves that it is intact.
-            sources.sort_by_key(|it| Some(*it) != member.keeper);
-            members.extend(
-                sources
-                    .into_iter()
-                    .map(|it| self.located_member(member.index, it)),
-            );
-        }
-        // The result of an attempt in an earlier epoch may still arrive.
-        self.groups.attempts = self.groups.attempts.max(self.epoch.0 << 32) + 1;
-        let (attempt, group) = (self.groups.attempts, &self.groups.table[&id]);
-        let verification = group.verification().cloned();
-        let work = Box::new(GroupWork {
-            attempt,
-            sources: LocatedGroup {
-                group: group.layout.clone(),
-                members,
-                health: group.health(survey.live()),
-            },
-            verification: verification.clone().unwrap_or_default(),
-            targets: targets
-                .iter()
-                .map(|(index, it)| self.located_member(*index, *it))
-                .collect(),
-        });
-        self.nodes
-            .node_mut(worker)
-            .outbox
-            .push(self.txid, Action::ProcessGroup { work });
-        self.groups.jobs.insert(
-            id,
-            Job {
-                attempt,
-                pending,
-                sources: self.sources(survey),
-                verification,
-                targets,
-            },
+        let sources =
+            Some(free_sources(&editor.view(), replicas, level)).filter(|it| !it.is_empty())?;
+        let source = choose_source(editor.map(), placement, member.block.id, &sources);
+        Some((
+            member.block,
+            source,
+            copy_target(editor.reader(), placement, id, survey, member, reason)?,
+        ))
+    });
+    copy.is_some_and(|(block, source, target)| {
+        start_transfer(editor, level, block, source, &[target])
+    })
+}
+
+/// Sends a job to `worker`. Returns `false` if a target is busy.
+fn start_job(
+    editor: &mut Editor<'_>,
+    level: usize,
+    id: BlockId,
+    survey: &Survey,
+    worker: u32,
+    targets: Vec<(u8, u32)>,
+) -> bool {
+    let storages: Vec<u32> = targets.iter().map(|(_, storage)| *storage).collect();
+    let longest = survey.members[survey.needed].block.length;
+    let Some(pending) = reserve_windows(editor, level, longest, worker, &storages) else {
+        return false;
+    };
+    let mut members = Vec::new();
+    for member in &survey.members {
+        let mut sources = member.replicas.clone();
+        sources.retain(|it| is_source(&editor.view(), *it));
+        // A conversion reads the replica that will remain, which proves that it is intact.
+        sources.sort_by_key(|it| Some(*it) != member.keeper);
+        members.extend(
+            sources
+                .into_iter()
+                .map(|it| editor.nodes.located_member(member.index, it)),
         );
-        true
     }
-
-    /// Releases the transfer windows that a group's job uses, and returns its targets.
-    pub(super) fn end_job(&mut self, id: BlockId) -> Vec<(u8, u32)> {
-        let Some(job) = self.groups.jobs.remove(&id) else {
-            return Vec::new();
-        };
-        for effect in job.pending.release() {
-            self.apply_effect(effect);
-        }
-        job.targets
-    }
-
-    /// Abandons the matching jobs. Their groups are still queued, so a later round tries again.
-    pub(crate) fn abandon_jobs(&mut self, is_abandoned: impl Fn(&Pending, &View<'_>) -> bool) {
-        let view = self.view();
-        let jobs = self
-            .groups
-            .jobs
+    let attempt = editor.groups.next_attempt(editor.status().epoch());
+    let group = editor.groups.group(id);
+    let verification = group.verification().cloned();
+    let work = Box::new(GroupWork {
+        attempt,
+        sources: LocatedGroup {
+            group: group.layout.clone(),
+            members,
+            health: group.health(survey.live()),
+        },
+        verification: verification.clone().unwrap_or_default(),
+        targets: targets
             .iter()
-            .filter(|(_, job)| is_abandoned(&job.pending, &view));
-        for id in jobs.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.end_job(id);
-        }
-    }
+            .map(|(index, it)| editor.nodes.located_member(*index, *it))
+            .collect(),
+    });
+    editor.send(worker, Action::ProcessGroup { work });
+    let job = Job {
+        attempt,
+        pending,
+        sources: readable_members(&editor.view(), survey),
+        verification,
+        targets,
+    };
+    editor.groups.add_job(id, job);
+    true
+}
 
-    /// Handles the result of a job, unless the job has been abandoned.
-    pub(crate) fn group_processed(
-        &mut self,
-        worker: u32,
-        id: BlockId,
-        attempt: u64,
-        outcome: GroupOutcome,
-        mut corrupt: Vec<BadReplica>,
-    ) {
-        let job = self.groups.jobs.get(&id);
-        let Some(job) =
-            job.filter(|job| job.attempt == attempt && job.pending.source == Some(worker))
-        else {
-            return;
-        };
-        let sources = job.sources;
-        let knew_fingerprints = job.verification.as_ref() == self.groups.table[&id].verification();
-        let (targets, layout) = (self.end_job(id), self.groups.table[&id].layout.clone());
-        corrupt.retain(|bad| layout.index_of(bad.block.id).is_some());
-        self.report_bad_blocks(self.now, &corrupt);
-        let has_progressed = match outcome {
-            GroupOutcome::Rebuilt => {
-                for (index, storage) in targets {
-                    self.expect_report(layout.member(index).id, storage);
-                }
-                true
+/// Handles the result of a job, unless the job has been abandoned.
+pub(crate) fn group_processed(
+    editor: &mut Editor<'_>,
+    worker: u32,
+    id: BlockId,
+    attempt: u64,
+    outcome: GroupOutcome,
+    mut corrupt: Vec<BadReplica>,
+) {
+    let job = editor.groups.job(id);
+    let Some(job) = job.filter(|job| job.attempt == attempt && job.pending.source == Some(worker))
+    else {
+        return;
+    };
+    let sources = job.sources;
+    let knew_fingerprints = job.verification.as_ref() == editor.groups.group(id).verification();
+    let (targets, layout) = (editor.end_job(id), editor.groups.group(id).layout.clone());
+    corrupt.retain(|bad| layout.index_of(bad.block.id).is_some());
+    editor.mark_corrupt(&corrupt);
+    let has_progressed = match outcome {
+        GroupOutcome::Rebuilt => {
+            for (index, storage) in targets {
+                expect_report(editor, layout.member(index).id, storage);
             }
-            GroupOutcome::Checked { verification } => {
-                let checked = layout
-                    .members()
-                    .filter_map(|(index, member)| Some((index, member, verification.of(index)?)));
-                checked
-                    .filter(|&(index, member, it)| self.learn_fingerprint(id, index, member, it))
-                    .count()
-                    > 0
-            }
-            GroupOutcome::Inconsistent => {
-                if knew_fingerprints {
-                    self.update_group(id, |group| group.contradicting = Some(sources));
-                    self.event(BlockEvent::Inconsistent {
-                        group: layout.block,
-                    });
-                }
-                false
-            }
-            GroupOutcome::Failed { culprit } => {
-                let culprit = culprit.and_then(|it| self.nodes.find(it));
-                let failed = &mut self.groups.progress.entry(id).or_default().failed;
-                failed.note_source(worker);
-                failed.note_target(culprit.unwrap_or(worker));
-                false
-            }
-        };
-        if !has_progressed {
-            self.groups.progress.entry(id).or_default().retry_at =
-                self.now.after_ms(self.config.replication_interval_ms);
+            true
         }
-        self.continue_soon(id);
+        GroupOutcome::Checked { verification } => {
+            let checked = layout
+                .members()
+                .filter_map(|(index, member)| Some((index, member, verification.of(index)?)));
+            checked
+                .filter(|&(index, member, it)| {
+                    editor.groups.learn_fingerprint(id, index, member, it)
+                })
+                .count()
+                > 0
+        }
+        GroupOutcome::Inconsistent => {
+            if knew_fingerprints {
+                editor
+                    .groups
+                    .update(id, |group| group.contradicting = Some(sources));
+                editor.events.push(BlockEvent::Inconsistent {
+                    group: layout.block,
+                });
+            }
+            false
+        }
+        GroupOutcome::Failed { culprit } => {
+            let culprit = culprit.and_then(|it| editor.nodes.find(it));
+            let failed = &mut editor.groups.progress_mut(id).failed;
+            failed.note_source(worker);
+            failed.note_target(culprit.unwrap_or(worker));
+            false
+        }
+    };
+    if !has_progressed {
+        editor.groups.progress_mut(id).retry_at = editor
+            .now()
+            .after_ms(editor.config().replication_interval_ms);
     }
+    editor.continue_soon(id);
+}
 
-    /// Keeps a member from being rebuilt again while its target's report is in flight.
-    fn expect_report(&mut self, block: BlockId, storage: u32) {
-        let replicas = self.partitions[partition_of(block)]
-            .table
-            .replicas(mix(block));
-        let holders: Vec<u32> = self.nodes_of(&replicas);
-        if !holders.contains(&self.nodes.node_of(storage))
-            && self
-                .entry(block)
-                .is_some_and(|entry| entry.is_member() && !entry.has_pending())
-        {
-            let pending = Pending {
-                targets: self.nodes_of(&[storage]),
-                source: None,
-                parts: 0,
-                bytes: 0,
-                since: self.now,
-            };
-            self.with(block, |partition, _, _| {
-                partition.add_pending(mix(block), pending)
-            });
-        }
+/// Keeps a member from being rebuilt again while its target's report is in flight.
+fn expect_report(editor: &mut Editor<'_>, block: BlockId, storage: u32) {
+    let replicas = editor.map().replicas(block);
+    let holders: Vec<u32> = editor.nodes.nodes_of(&replicas);
+    if !holders.contains(&editor.nodes.node_of(storage))
+        && editor
+            .entry(block)
+            .is_some_and(|entry| entry.is_member() && !entry.has_pending())
+    {
+        let pending = Pending::unreported(editor.nodes.nodes_of(&[storage]), editor.now());
+        editor.with(block, |partition, _, _| {
+            partition.add_pending(mix(block), pending)
+        });
     }
 }

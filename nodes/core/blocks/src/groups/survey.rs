@@ -1,11 +1,11 @@
 //! Determines which replica of each member a group relies on.
 
-use super::{Group, Indices};
-use crate::BlockManager;
-use crate::registry::Registry;
+use crate::datanodes::Registry;
+use crate::group_table::{Group, Indices};
+use crate::reader::Reader;
 use alloc::vec::Vec;
 use hadal_proto::storage::StoragePolicy;
-use hadal_types::{Block, mix, partition_of};
+use hadal_types::{Block, mix};
 
 /// A nonempty member and its replicas.
 #[derive(Debug)]
@@ -31,13 +31,13 @@ pub(super) struct Survey {
     /// Whether members move to satisfy `policy`. Otherwise, it applies only to repairs.
     follows_policy: bool,
     pub(super) is_striped: bool,
-    /// See [`super::Progress::hint`].
+    /// The DataNode that the balancer has copied a member away from.
     pub(super) hint: Option<u32>,
 }
 
 impl Survey {
     /// Returns how many members the group can lose when none is missing.
-    pub(super) fn parity(&self) -> usize {
+    pub(crate) fn parity(&self) -> usize {
         self.members.len() - self.needed
     }
 
@@ -50,7 +50,7 @@ impl Survey {
         members.map(|it| it.index).collect()
     }
 
-    pub(super) fn live(&self) -> Indices {
+    pub(crate) fn live(&self) -> Indices {
         self.having(|_| true)
     }
 
@@ -80,7 +80,7 @@ impl Survey {
             |node: &u32| !nodes.node(*node).is_leaving() && self.keeping_on(*node, nodes).is_none();
         current > 0
             && (0..)
-                .zip(&nodes.rack_nodes)
+                .zip(nodes.rack_nodes())
                 .any(|(rack, on_rack)| crowding(rack) < current && on_rack.iter().any(is_free))
     }
 
@@ -140,73 +140,56 @@ impl Survey {
     }
 }
 
-impl Registry {
-    /// Returns whether a storage is readable and in service.
-    pub(super) fn is_serving(&self, storage: u32) -> bool {
-        self.is_usable(storage) && !self.is_unreadable(storage) && !self.owner(storage).is_leaving()
-    }
-
-    /// Returns whether a storage is reliable enough that other copies of its replicas can be
-    /// deleted.
-    pub(super) fn is_dependable(&self, storage: u32) -> bool {
-        self.is_serving(storage)
-            && !self.storage(storage).content_stale
-            && !self.owner(storage).stale
-    }
-}
-
-impl BlockManager {
-    pub(super) fn survey(&self, group: &Group) -> Survey {
-        let (layout, nodes) = (&group.layout, &self.nodes);
-        let members = layout.members().map(|(index, block)| {
-            let key = mix(block.id);
-            let mut replicas = self.partitions[partition_of(block.id)].live_replicas(key);
-            replicas.retain(|&storage| {
-                // A replica can be finalized after its deletion has been sent.
-                let deletion = nodes.owner(storage).deletions.get(key);
-                let is_doomed =
-                    deletion.is_some_and(|it| it.block.generation_stamp == block.generation_stamp);
-                !is_doomed && !nodes.storage(storage).lost
-            });
-            let is_managed = !group.is_converting() || !group.owned().contains(index);
-            Member {
-                index,
-                block,
-                is_managed,
-                replicas,
-                keeper: None,
-            }
+pub(super) fn survey_group(reader: Reader<'_>, group: &Group) -> Survey {
+    let (layout, nodes) = (&group.layout, reader.nodes);
+    let members = layout.members().map(|(index, block)| {
+        let key = mix(block.id);
+        let mut replicas = reader.map.partition_of(block.id).live_replicas(key);
+        replicas.retain(|&storage| {
+            // A replica can be finalized after its deletion has been sent.
+            let deletion = nodes.owner(storage).deletions.get(key);
+            let is_doomed =
+                deletion.is_some_and(|it| it.block.generation_stamp == block.generation_stamp);
+            !is_doomed && !nodes.storage(storage).lost
         });
-        let members: Vec<Member> = members.collect();
-        let policy = self
-            .entry(layout.member(0).id)
-            .and_then(|entry| entry.policy);
-        let storages = members.iter().flat_map(|it| &it.replicas).copied();
-        let mut survey = Survey {
-            policy: match policy {
-                Some(policy) => policy.for_groups().unwrap_or_default(),
-                None => nodes.fallback_policy(storages),
-            },
-            follows_policy: policy.is_some(),
-            members,
-            needed: layout.needed(),
-            is_striped: layout.is_striped(),
-            hint: self
-                .groups
-                .progress
-                .get(&layout.block.id)
-                .and_then(|it| it.hint),
-        };
-        for at in 0..survey.members.len() {
-            survey.assign(at, nodes, &mut Vec::new());
+        let is_managed = !group.is_converting() || !group.owned().contains(index);
+        Member {
+            index,
+            block,
+            is_managed,
+            replicas,
+            keeper: None,
         }
-        // The second pass lets members take the DataNodes that later ones freed in the first.
-        let positions = 0..survey.members.len();
-        for at in positions.clone().chain(positions) {
-            if survey.members[at].replicas.len() > 1 {
-                survey.improve(at, nodes);
-            }
-        }
-        survey
+    });
+    let members: Vec<Member> = members.collect();
+    let policy = reader
+        .map
+        .entry(layout.member(0).id)
+        .and_then(|entry| entry.policy);
+    let storages = members.iter().flat_map(|it| &it.replicas).copied();
+    let mut survey = Survey {
+        policy: match policy {
+            Some(policy) => policy.for_groups().unwrap_or_default(),
+            None => nodes.fallback_policy(storages),
+        },
+        follows_policy: policy.is_some(),
+        members,
+        needed: layout.needed(),
+        is_striped: layout.is_striped(),
+        hint: reader
+            .groups
+            .progress(layout.block.id)
+            .and_then(|it| it.hint),
+    };
+    for at in 0..survey.members.len() {
+        survey.assign(at, nodes, &mut Vec::new());
     }
+    // The second pass lets members take the DataNodes that later ones freed in the first.
+    let positions = 0..survey.members.len();
+    for at in positions.clone().chain(positions) {
+        if survey.members[at].replicas.len() > 1 {
+            survey.improve(at, nodes);
+        }
+    }
+    survey
 }

@@ -6,12 +6,11 @@
 //! over-replicated, and the NameNode deletes the hinted replica if the rack placement policy allows
 //! it.
 
-use crate::BlockManager;
-use crate::partition::Partition;
-use crate::steps::{Budget, partition_at};
-use crate::view::View;
+use super::BlockManager;
+use crate::groups::settled_siblings;
+use crate::map::partition_at;
+use crate::schedule::Budget;
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 use hadal_proto::admin::{BlockHolders, BlocksPage};
 use hadal_proto::datanode::Action;
 use hadal_types::DatanodeUuid;
@@ -22,30 +21,6 @@ const PAGE_MAX: usize = 1_000;
 const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of the DataNode's blocks examined per page. This also takes about a millisecond.
 const CANDIDATES_MAX: usize = 5_000;
-
-impl Partition {
-    /// Returns a block's storages if one of its replicas can be moved. The block must be COMPLETE,
-    /// have exactly its target number of replicas, and have no transfer or deletion in progress. In
-    /// addition, its storages must all be in service and must not be content stale.
-    fn movable(&self, key: u64, min_bytes: u64, view: &View<'_>) -> Option<Vec<u32>> {
-        let entry = self.table.get(key)?;
-        if !entry.is_complete()
-            || entry.block().length < min_bytes
-            || entry.has_pending()
-            || entry.has_excess()
-            || entry.has_corrupt()
-        {
-            return None;
-        }
-        let replicas = self.live_replicas(key);
-        let is_stable = |storage: &u32| {
-            view.nodes.is_usable(*storage)
-                && !view.nodes.storage(*storage).content_stale
-                && !view.nodes.owner(*storage).is_leaving()
-        };
-        (replicas.len() == entry.target() && replicas.iter().all(is_stable)).then_some(replicas)
-    }
-}
 
 impl BlockManager {
     /// Returns a page of blocks that can be moved off a DataNode, or `None` if the DataNode is
@@ -62,7 +37,7 @@ impl BlockManager {
     ) -> Option<BlocksPage> {
         let node = self.nodes.find(datanode);
         let node = node.filter(|node| self.nodes.node(*node).alive)?;
-        let (storages, view) = (&self.nodes.node(node).storages, self.view());
+        let (storages, view) = (&self.nodes.node(node).storages, self.reader().view());
         let limit = limit.clamp(1, PAGE_MAX);
         let mut page = BlocksPage::default();
         let mut holder_indices: BTreeMap<u32, u32> = BTreeMap::new();
@@ -73,16 +48,16 @@ impl BlockManager {
                 page.next = Some(first - 1);
                 break;
             }
-            let partition = &self.partitions[partition_at(first)];
+            let partition = self.map.partition(partition_at(first));
             let (keys, next) = partition.scan_storages(storages, first, &mut budget);
             for key in keys {
                 let Some(replicas) = partition.movable(key, min_bytes, &view) else {
                     continue;
                 };
-                let Some(entry) = partition.table.get(key) else {
+                let Some(entry) = partition.table().get(key) else {
                     continue;
                 };
-                let Some(siblings) = self.settled_siblings(entry.block().id) else {
+                let Some(siblings) = settled_siblings(self.reader(), entry.block().id) else {
                     continue;
                 };
                 let mut index_of = |storage| {
@@ -111,10 +86,9 @@ impl BlockManager {
     /// Sets the balancing bandwidth of every live DataNode, in bytes per second. As in HDFS, a
     /// DataNode that registers later or restarts uses its own configured value.
     pub fn set_balancer_bandwidth(&mut self, bytes_per_s: u64) {
-        let cause = self.txid;
-        for node in self.nodes.alive.clone() {
+        for node in self.nodes.alive().to_vec() {
             let action = Action::BalancerBandwidth { bytes_per_s };
-            self.nodes.node_mut(node).outbox.push(cause, action);
+            self.editor().send(node, action);
         }
     }
 }

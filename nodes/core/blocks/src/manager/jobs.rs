@@ -1,151 +1,165 @@
-//! Splits work on many blocks into short steps. One DataNode can hold millions of blocks, and
-//! clients must not have to wait until all of them are processed.
+//! The scheduler for all background work.
+//!
+//! One DataNode can hold millions of blocks, and clients must not have to wait until all of them
+//! are processed. Every [`Job`] therefore runs in short steps. The parts own their queues and
+//! cursors; only this module decides which of them runs next.
 
-use crate::BlockManager;
-use crate::entry::{Entry, INLINE};
-use crate::partition::Partition;
-use crate::registry::Registry;
-use crate::table::BlockTable;
-use alloc::vec::Vec;
-use core::ops::Bound;
-use hadal_types::PARTITION_COUNT;
+use super::BlockManager;
+use crate::groups::continue_reviews;
+use crate::map::Pending;
+use crate::replication::{recheck_postponed, scan_step};
+use crate::schedule::{Budget, Timer};
+use hadal_types::{PARTITION_COUNT, Planted, Tick};
 
-/// Maximum number of map entries that one step examines. This takes about a millisecond.
-const ENTRIES_MAX: usize = 50_000;
-/// Maximum number of blocks that one step updates or checks. This also takes about a millisecond.
-const BLOCKS_MAX: usize = 1_000;
+/// The jobs that run before the timers, each limited by `scan_batch` instead of the budget.
+const SCANS: [Job; 2] = [Job::Scan, Job::Postponed];
+/// The jobs that share the budget of a step, by priority. Replication goes first because data may
+/// be at risk. The other work runs during the pause between rounds.
+const STEPS: [Job; 6] = [
+    Job::Replication,
+    Job::Backlog,
+    Job::Reviews,
+    Job::Departures,
+    Job::Recounts,
+    Job::Checks,
+];
 
-/// The work that a step is still allowed to do.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    visits: usize,
-    blocks: usize,
-}
-
-impl Budget {
-    pub(crate) fn new(visits: usize, blocks: usize) -> Self {
-        Self { visits, blocks }
-    }
-
-    pub(crate) fn is_spent(&self) -> bool {
-        self.visits == 0 || self.blocks == 0
-    }
-
-    /// Deducts the cost of updating `blocks` blocks from the budget.
-    pub(crate) fn spend(&mut self, blocks: usize) {
-        self.blocks = self.blocks.saturating_sub(blocks);
-    }
-}
-
-/// Returns the partition that a key belongs to.
-pub(crate) fn partition_at(key: u64) -> usize {
-    (key >> 56) as usize
-}
-
-impl BlockTable {
-    fn is_on(&self, entry: &Entry, storages: &[u32]) -> bool {
-        let is_listed = |storage: &u32| storages.contains(storage);
-        entry.inline().iter().any(is_listed)
-            || (usize::from(entry.count) > INLINE
-                && self
-                    .spill
-                    .get(&entry.key)
-                    .is_some_and(|more| more.iter().any(is_listed)))
-    }
-}
-
-impl Partition {
-    /// Scans from key `from` and returns the keys of blocks that have a good replica on any of
-    /// `storages`. Also returns the key at which to resume, or `None` if the scan is finished. The
-    /// resume key may be in the next partition.
-    pub(crate) fn scan_storages(
-        &self,
-        storages: &[u32],
-        from: u64,
-        budget: &mut Budget,
-    ) -> (Vec<u64>, Option<u64>) {
-        let (table, mut keys) = (&self.table, Vec::new());
-        if storages.iter().any(|storage| table.count(*storage) > 0) {
-            let entries = table.buckets[table.bucket_of(from)..].iter().flatten();
-            for entry in entries.filter(|entry| entry.key >= from) {
-                if budget.is_spent() {
-                    return (keys, Some(entry.key));
-                }
-                budget.visits -= 1;
-                if table.is_on(entry, storages) {
-                    budget.blocks -= 1;
-                    keys.push(entry.key);
-                }
-            }
-        }
-        budget.visits = budget.visits.saturating_sub(1);
-        let next_partition = self.index + 1;
-        let next = (next_partition < PARTITION_COUNT).then_some((next_partition as u64) << 56);
-        (keys, next)
-    }
-
-    /// Like [`Self::scan_storages`], but also includes open blocks that these storages have or are
-    /// expected to have.
-    pub(crate) fn scan_storages_with_open(
-        &self,
-        nodes: &Registry,
-        storages: &[u32],
-        from: u64,
-        budget: &mut Budget,
-    ) -> (Vec<u64>, Option<u64>) {
-        let (mut keys, next) = self.scan_storages(storages, from, budget);
-        let to = next.map_or(Bound::Unbounded, Bound::Excluded);
-        let open = self.open.range((Bound::Included(from), to));
-        keys.extend(open.filter_map(|(key, open)| {
-            let reported = open.reported.iter().map(|replica| replica.storage);
-            let mut holders = open.expected(nodes).chain(reported);
-            holders
-                .any(|storage| storages.contains(&storage))
-                .then_some(*key)
-        }));
-        keys.sort_unstable();
-        keys.dedup();
-        (keys, next)
-    }
+#[derive(Clone, Copy, Debug)]
+enum Job {
+    Scan,
+    Postponed,
+    Replication,
+    Backlog,
+    Reviews,
+    Departures,
+    Recounts,
+    Checks,
 }
 
 impl BlockManager {
+    /// Runs periodic work. This marks silent DataNodes as stale or dead, schedules replication,
+    /// handles timeouts, continues background scans and ends safe mode. Call it at the time
+    /// returned by [`Self::poll_timeout`].
+    pub fn handle_timeout(&mut self, now: Tick) {
+        self.status.advance(now);
+        self.step(&SCANS);
+        if self.schedule.is_due(Timer::Round, now) {
+            self.begin_round(now);
+        }
+        if !self.replication.is_running() && self.schedule.is_due(Timer::Refill, now) {
+            self.replication.begin_refill(&mut self.schedule);
+        }
+        self.step(&STEPS);
+        self.editor().check_safe_mode();
+    }
+
+    /// Returns when to call [`Self::handle_timeout`] next.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Tick> {
+        let has_work = |job: &Job| self.has_work(*job);
+        if SCANS.iter().any(has_work) || STEPS.iter().any(has_work) {
+            return Some(self.status.now());
+        }
+        // If the safe mode extension has expired but the safe block count has fallen below the
+        // threshold again, check again in the next round.
+        let safe_mode = self.status.safe_mode().deadline(self.status.config());
+        let safe_mode = safe_mode.filter(|deadline| *deadline > self.status.now());
+        let [round, refill] = [Timer::Round, Timer::Refill].map(|it| self.schedule.get(it));
+        [round, safe_mode, refill].into_iter().flatten().min()
+    }
+
+    fn has_work(&self, job: Job) -> bool {
+        match job {
+            Job::Scan => self.schedule.scan().is_some() && self.status.is_populated(),
+            Job::Postponed => self.schedule.wants_recheck() && self.status.is_populated(),
+            Job::Replication => self.replication.is_running(),
+            Job::Backlog => self.has_backlog(),
+            Job::Reviews => self.groups.has_reviews(&self.status),
+            Job::Departures => self.departures.len() > 0,
+            Job::Recounts => self.decommission.recounts() > 0,
+            Job::Checks => self.decommission.has_checks(),
+        }
+    }
+
+    /// Runs one step of each of the `jobs` that has work, as far as the budget allows.
+    fn step(&mut self, jobs: &[Job]) {
+        let budget = &mut Budget::for_step();
+        for &job in jobs {
+            if !self.has_work(job) {
+                continue;
+            }
+            let editor = &mut editor!(self);
+            match job {
+                Job::Scan => scan_step(editor),
+                Job::Postponed => recheck_postponed(editor),
+                Job::Replication => self.replication.step(editor, &self.placement, budget),
+                Job::Backlog => self.backlog.step(editor, budget),
+                Job::Reviews => continue_reviews(editor, budget),
+                Job::Departures => self.departures.step(editor, budget),
+                Job::Recounts => self.decommission.continue_recounts(
+                    editor,
+                    &mut self.reports,
+                    &mut self.departures,
+                    budget,
+                ),
+                Job::Checks => self.decommission.continue_checks(editor, budget),
+            }
+        }
+    }
+
+    /// Checks the DataNodes, expires what has timed out, and starts the periodic jobs.
+    fn begin_round(&mut self, now: Tick) {
+        let editor = &mut editor!(self);
+        self.departures.check_heartbeats(editor, &mut self.reports);
+        self.placement.measure_load(&self.nodes);
+        if self.status.is_populated() {
+            for at in 0..PARTITION_COUNT {
+                if !self.map.partition(at).pending().is_empty() {
+                    self.editor().with_partition(at, |partition, view, out| {
+                        partition.expire_pending(None, view, out);
+                    });
+                }
+            }
+            self.editor().abandon_jobs(Pending::has_timed_out);
+            self.groups.admit_imported_groups(&self.status, &self.nodes);
+            if !Planted::SkipReplication.is_on() {
+                self.replication.begin_periodic(&mut self.schedule);
+            }
+        }
+        if self.schedule.is_due(Timer::Registration, now) {
+            self.schedule.stop(Timer::Registration);
+            self.drop_unregistered_storages();
+        }
+        let editor = &mut editor!(self);
+        self.decommission
+            .end_maintenance(editor, &mut self.reports, &mut self.departures);
+        self.decommission.begin_checks(&self.nodes);
+        let next_round = now.after_ms(self.status.config().replication_interval_ms);
+        self.schedule.set(Timer::Round, next_round);
+    }
+
+    /// Drops the remembered locations of storages that still have not registered. Some never will,
+    /// such as those on decommissioned nodes.
+    fn drop_unregistered_storages(&mut self) {
+        for image_index in self.nodes.forget_absent() {
+            self.map.forget_image_index(image_index);
+        }
+    }
+
     /// Returns the number of jobs in progress that remove lost replicas or recount a DataNode's
     /// replicas.
     fn in_progress(&self) -> usize {
-        self.departures.len() + self.recounts.len()
-    }
-
-    /// Returns whether [`Self::step`] has work to do.
-    pub(crate) fn has_steps(&self) -> bool {
-        self.in_progress() > 0
-            || !self.checks.is_empty()
-            || self.replication.round.is_some()
-            || self.has_backlog()
-            || self.has_reviews()
+        self.departures.len() + self.decommission.recounts()
     }
 
     /// Runs `begin`, then runs the first step of any work that `begin` started. If there are few
     /// blocks, this single step finishes the work.
-    pub(crate) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
+    pub(super) fn with_first_step<R>(&mut self, begin: impl FnOnce(&mut Self) -> R) -> R {
         let before = self.in_progress();
         let result = begin(self);
         if self.in_progress() > before {
-            self.step();
+            self.step(&STEPS);
         }
         result
-    }
-
-    /// Runs one step of the work in progress.
-    pub(crate) fn step(&mut self) {
-        let mut budget = Budget::new(ENTRIES_MAX, BLOCKS_MAX);
-        // Replication goes first because data may be at risk. The other work runs during the pause
-        // between rounds.
-        self.continue_replication(&mut budget);
-        self.continue_backlog(&mut budget);
-        self.continue_reviews(&mut budget);
-        self.continue_departures(&mut budget);
-        self.continue_recounts(&mut budget);
-        self.continue_checks(&mut budget);
     }
 }

@@ -5,11 +5,10 @@
 //! in between. It is therefore not a consistent snapshot: a block can appear in two sections or in
 //! none.
 
-use crate::decommission::AdminState;
-use crate::merge::partition_keys;
-use crate::partition::{CorruptReason, Partition};
-use crate::redundancy::{LEVELS, MISPLACED};
-use crate::{BlockManager, BlockStats};
+use super::BlockManager;
+use crate::api::BlockStats;
+use crate::datanodes::AdminState;
+use crate::map::{CorruptReason, LEVELS, MISPLACED, Partition, partition_keys};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,18 +18,6 @@ use hadal_types::{Block, InodeId, PARTITION_COUNT};
 
 /// The number of parts per section: one for the title and one for each partition.
 const PARTS: usize = 1 + PARTITION_COUNT;
-
-/// The output sections, in order.
-#[derive(Clone, Copy)]
-enum Section {
-    Waiting,
-    Missing,
-    Postponed,
-    Reconstructing,
-    PendingDeletion,
-    Corrupt,
-    Datanodes,
-}
 
 const SECTIONS: [Section; 7] = [
     Section::Waiting,
@@ -42,9 +29,16 @@ const SECTIONS: [Section; 7] = [
     Section::Datanodes,
 ];
 
-/// Formats a block the way HDFS does, without its length.
-fn name(block: &Block) -> String {
-    format!("{}_{}", block.id, block.generation_stamp)
+/// The output sections, in order.
+#[derive(Clone, Copy)]
+enum Section {
+    Waiting,
+    Missing,
+    Postponed,
+    Reconstructing,
+    PendingDeletion,
+    Corrupt,
+    Datanodes,
 }
 
 impl BlockManager {
@@ -59,7 +53,7 @@ impl BlockManager {
         let mut text = String::new();
         let written = match part % PARTS {
             0 => self.write_title(section, &mut text),
-            at => self.write_blocks(section, &self.partitions[at - 1], &path_of, &mut text),
+            at => self.write_blocks(section, self.map.partition(at - 1), &path_of, &mut text),
         };
         written.expect("writing to a String cannot fail");
         Some(text)
@@ -73,13 +67,10 @@ impl BlockManager {
             pending_deletion,
             ..
         } = self.stats();
-        let in_level = |level: usize| -> usize {
-            let partitions = self.partitions.iter();
-            partitions.map(|it| it.levels.0[level].len()).sum()
-        };
+        let in_level = |level| self.map.level_len(level);
         match section {
             Section::Waiting => {
-                let waiting: usize = (0..MISPLACED).map(in_level).sum();
+                let waiting: u64 = (0..MISPLACED).map(in_level).sum();
                 writeln!(out, "Live Datanodes: {live_datanodes}")?;
                 writeln!(out, "Dead Datanodes: {dead_datanodes}")?;
                 writeln!(
@@ -99,7 +90,7 @@ impl BlockManager {
                 "Metasave: Blocks being reconstructed: {pending_replication}"
             ),
             Section::PendingDeletion => {
-                let nodes = self.nodes.alive.iter();
+                let nodes = self.nodes.alive().iter();
                 let nodes = nodes.filter(|node| self.nodes.node(**node).deletions.len() > 0);
                 writeln!(
                     out,
@@ -121,21 +112,21 @@ impl BlockManager {
     ) -> core::fmt::Result {
         match section {
             Section::Waiting => {
-                let levels = partition.levels.0[..MISPLACED].iter().flatten();
+                let levels = partition.levels()[..MISPLACED].iter().flatten();
                 self.write_block_list(partition, levels, path_of, out)
             }
             Section::Missing => {
-                let level = partition.levels.0[LEVELS - 1].iter();
+                let level = partition.levels()[LEVELS - 1].iter();
                 self.write_block_list(partition, level, path_of, out)
             }
             Section::Postponed => {
-                self.write_block_list(partition, partition.postponed.iter(), path_of, out)
+                self.write_block_list(partition, partition.postponed().iter(), path_of, out)
             }
             Section::Reconstructing => {
-                for (key, pending) in &partition.pending {
-                    if let Some(entry) = partition.table.get(*key) {
+                for (key, pending) in partition.pending() {
+                    if let Some(entry) = partition.table().get(*key) {
                         let (block, copies) = (entry.block(), pending.targets.len());
-                        let age_s = self.now.ms_since(pending.since) / 1_000;
+                        let age_s = self.status.now().ms_since(pending.since) / 1_000;
                         writeln!(
                             out,
                             "{} StartTime: {age_s} s ago NumReconstructInProgress: {copies}",
@@ -146,12 +137,12 @@ impl BlockManager {
                 Ok(())
             }
             Section::PendingDeletion => {
-                for node in &self.nodes.alive {
+                for node in self.nodes.alive() {
                     let node = self.nodes.node(*node);
                     for storage in &node.storages {
                         let keys = node
                             .deletions
-                            .between(partition_keys(partition.index), *storage);
+                            .between(partition_keys(partition.index()), *storage);
                         for deletion in keys.iter().filter_map(|key| node.deletions.get(*key)) {
                             writeln!(out, "{} {}", node.address, name(&deletion.block))?;
                         }
@@ -160,8 +151,8 @@ impl BlockManager {
                 Ok(())
             }
             Section::Corrupt => {
-                for (key, replicas) in &partition.corrupt {
-                    let replica_count = partition.table.replicas(*key).len();
+                for (key, replicas) in partition.corrupt() {
+                    let replica_count = partition.table().replicas(*key).len();
                     for replica in replicas {
                         let storage = self.nodes.storage(replica.storage);
                         let state = if storage.lost { "FAILED" } else { "NORMAL" };
@@ -194,13 +185,16 @@ impl BlockManager {
         out: &mut String,
     ) -> core::fmt::Result {
         for key in keys {
-            let Some(entry) = partition.table.get(*key) else {
+            let Some(entry) = partition.table().get(*key) else {
                 continue;
             };
             let good = partition.live_replicas(*key);
-            let corrupt: Vec<u32> = partition.corrupt.get(key).map_or_else(Vec::new, |corrupt| {
-                corrupt.iter().map(|replica| replica.storage).collect()
-            });
+            let corrupt: Vec<u32> = partition
+                .corrupt()
+                .get(key)
+                .map_or_else(Vec::new, |corrupt| {
+                    corrupt.iter().map(|replica| replica.storage).collect()
+                });
             let (mut live, mut decommissioned, mut maintained) = (0, 0, 0);
             for storage in &good {
                 match self.nodes.owner(*storage).admin_state {
@@ -210,7 +204,7 @@ impl BlockManager {
                 }
             }
             let missing = if good.is_empty() { " MISSING" } else { "" };
-            let excess = partition.table.replicas(*key).len() - good.len();
+            let excess = partition.table().replicas(*key).len() - good.len();
             write!(
                 out,
                 "{}: {}{missing} (replicas: live: {live} decommissioning and decommissioned: {decommissioned} corrupt: {} in excess: {excess} maintenance mode: {maintained}) ",
@@ -243,7 +237,7 @@ impl BlockManager {
     /// rack and state, the capacity, used space and free space in bytes, and the time since the
     /// last heartbeat.
     fn datanodes(&self, out: &mut String) -> core::fmt::Result {
-        let nodes = self.datanode_report(self.now);
+        let nodes = self.datanode_report(self.status.now());
         let nodes: Vec<_> = nodes
             .iter()
             .filter(|it| it.state != DatanodeState::Refused)
@@ -274,4 +268,9 @@ impl BlockManager {
         }
         Ok(())
     }
+}
+
+/// Formats a block the way HDFS does, without its length.
+fn name(block: &Block) -> String {
+    format!("{}_{}", block.id, block.generation_stamp)
 }

@@ -1,25 +1,18 @@
-//! The NameNode's view of a DataNode's lifecycle: heartbeats, storages, staleness and death. The
-//! first step, registration, is in `registration.rs`.
+//! Routes the calls of DataNodes to the parts that they concern.
 
-use crate::decommission::AdminState;
+use super::BlockManager;
+use crate::api::BlockEvent;
 use crate::departures::DepartureKind;
-use crate::entry::STORAGES_MAX;
-use crate::storage_types::Incoming;
-use crate::upgrade::deletions;
-use crate::{BlockEvent, BlockManager};
+use crate::groups::{fingerprint_reported, group_processed};
+use crate::locations::group_for_decoding;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{Action, Command, Heartbeat, Request, Response, StorageReport};
+use hadal_proto::datanode::{Heartbeat, Registration, Request, Response, StorageReport};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, DatanodeUuid, Planted, Tick, TxId, mix, partition_of};
-
-/// Maximum number of storages per DataNode.
-pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
-/// Maximum number of suspect replicas that a DataNode is told to verify at a time.
-const SUSPECTS_MAX: usize = 1_024;
+use hadal_types::{Block, DIGEST_LEAVES, DatanodeUuid, Planted, Tick, TxId, mix};
 
 impl BlockManager {
     /// Handles a DatanodeProtocol call. Calls that create edits are handled by the namesystem, so
@@ -39,48 +32,59 @@ impl BlockManager {
         request: Request,
         committed: TxId,
     ) -> Result<Response, Fault> {
-        self.advance(now);
+        self.status.advance(now);
         if !matches!(request, Request::VersionRequest | Request::Register { .. }) {
-            self.check_origin(from, origin)?;
+            self.nodes.check_origin(from, origin)?;
         }
         match request {
             Request::VersionRequest => Ok(Response::Version {
-                info: self.info.clone(),
+                info: self.status.info().clone(),
                 software: env!("CARGO_PKG_VERSION").to_string(),
-                claim: self.claim(committed),
-                rolled_back: self.upgrades.rolled_back.clone(),
+                claim: self.status.claim(committed),
+                rolled_back: self.status.upgrades().rolled_back.clone(),
             }),
             Request::Register { registration } => {
                 let outcome = self.register(from, origin, &registration, committed);
                 let fault = outcome.as_ref().err();
                 let refusal = fault.filter(|fault| fault.class != FaultClass::Retry);
-                if let Some(event) = self.refusals.note(self.now, from, &registration, refusal) {
-                    self.event(event);
+                let now = self.status.now();
+                if let Some(event) = self.refusals.note(now, from, &registration, refusal) {
+                    self.events.push(event);
                 }
                 outcome
             }
             Request::Heartbeat { heartbeat } => self.heartbeat(from, &heartbeat, committed),
-            Request::BlockReport { report } => self.block_report(from, report, committed),
-            Request::DigestReport { report } => self.digest_report(from, &report, committed),
+            Request::BlockReport { report } => {
+                let editor = &mut editor!(self);
+                self.reports.block_report(editor, from, report, committed)
+            }
+            Request::DigestReport { report } => {
+                let editor = &mut editor!(self);
+                self.reports.digest_report(editor, from, &report, committed)
+            }
             Request::IncrementalReport { report } => {
-                self.incremental_report(from, &report, committed)
+                let editor = &mut editor!(self);
+                self.reports
+                    .incremental_report(editor, from, &report, committed)
             }
             Request::ReportBadBlocks { .. }
             | Request::ReportFingerprints { .. }
             | Request::LocateGroup { .. }
-                if !self.is_active() =>
+                if !self.status.is_active() =>
             {
-                let (name, role) = (request.name(), self.role);
+                let (name, role) = (request.name(), self.status.role());
                 Err(Fault::new(
                     FaultClass::Standby,
                     format!("{name} must be sent to the active NameNode, but this one is {role}"),
                 ))
             }
-            Request::LocateGroup { member } => Ok(self.group_for_decoding(member)),
+            Request::LocateGroup { member } => {
+                Ok(group_for_decoding(self.reader(), &self.placement, member))
+            }
             Request::ReportFingerprints { uuid, replicas } => {
-                self.caller(from, uuid)?;
+                self.nodes.caller(from, uuid)?;
                 for replica in &replicas {
-                    self.fingerprint_reported(uuid, replica);
+                    fingerprint_reported(&mut self.editor(), uuid, replica);
                 }
                 Ok(Response::Done)
             }
@@ -91,7 +95,8 @@ impl BlockManager {
                 outcome,
                 corrupt,
             } => {
-                self.group_processed(self.caller(from, uuid)?, group, attempt, outcome, corrupt);
+                let worker = self.nodes.caller(from, uuid)?;
+                group_processed(&mut self.editor(), worker, group, attempt, outcome, corrupt);
                 Ok(Response::Done)
             }
             Request::ReportBadBlocks { blocks } => {
@@ -110,13 +115,13 @@ impl BlockManager {
                 block,
                 target,
             } => {
-                let source = self.caller(from, uuid)?;
+                let source = self.nodes.caller(from, uuid)?;
                 // If the target is no longer known, record the source as the failed target instead.
                 // An unknown target cannot be chosen again anyway, and blaming the source is
                 // harmless, because a node that already has the block is never chosen as a target.
                 let blamed = self.nodes.find(target).unwrap_or(source);
                 let target = (target != DatanodeUuid::default()).then_some(blamed);
-                self.with(block.id, |partition, view, out| {
+                self.editor().with(block.id, |partition, view, out| {
                     partition.copy_failed(mix(block.id), source, target, view, out);
                 });
                 Ok(Response::Done)
@@ -136,30 +141,20 @@ impl BlockManager {
     /// deleted. The DataNode that holds the replica is therefore asked to verify it and to report
     /// any corruption itself. Unknown blocks, DataNodes and replicas are ignored.
     pub fn suspect_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
-        self.advance(now);
+        self.status.advance(now);
         for bad in blocks {
-            let key = mix(bad.block.id);
-            let partition = &self.partitions[partition_of(bad.block.id)];
             let Some(node) = self.nodes.find(bad.datanode) else {
                 continue;
             };
-            let mut replicas = partition.table.replicas(key).into_iter();
-            let has_replica = partition
-                .table
-                .get(key)
+            let mut replicas = self.map.replicas(bad.block.id).into_iter();
+            let has_replica = self
+                .map
+                .entry(bad.block.id)
                 .is_some_and(|entry| entry.stamp() == bad.block.generation_stamp.0)
                 && replicas.any(|storage| self.nodes.node_of(storage) == node);
             if has_replica {
-                self.request_scan(node, bad.block);
+                self.nodes.request_scan(node, bad.block);
             }
-        }
-    }
-
-    /// Tells a DataNode to verify its replica of a block, unless too many scans are pending.
-    pub(crate) fn request_scan(&mut self, node: u32, block: Block) {
-        let suspects = &mut self.nodes.node_mut(node).suspects;
-        if suspects.len() < SUSPECTS_MAX {
-            suspects.insert(mix(block.id), block);
         }
     }
 
@@ -167,35 +162,11 @@ impl BlockManager {
     /// replicas are no longer returned to readers, and they are deleted once there are enough good
     /// replicas. Unknown blocks, DataNodes and replicas are ignored.
     pub fn report_bad_blocks(&mut self, now: Tick, blocks: &[BadReplica]) {
-        self.advance(now);
-        for bad in blocks {
-            let Some(node) = self.nodes.find(bad.datanode) else {
-                continue;
-            };
-            let storages: Vec<u32> = match self.nodes.find_storage(node, bad.storage) {
-                Some(storage) => alloc::vec![storage],
-                None => self.nodes.node(node).storages.clone(),
-            };
-            let is_new = self.with(bad.block.id, |partition, view, out| {
-                let mut is_new = false;
-                for storage in storages {
-                    is_new |= partition.report_bad(storage, bad.block, view, out);
-                }
-                is_new
-            });
-            if is_new {
-                let (name, block) = (self.nodes.node(node).name.clone(), bad.block);
-                self.event(BlockEvent::Corrupt { name, block });
-            }
-        }
-        self.check_safe_mode();
+        self.status.advance(now);
+        self.editor().mark_corrupt(blocks);
     }
 
-    pub(crate) fn note_storages(
-        &mut self,
-        node: u32,
-        reports: &[StorageReport],
-    ) -> Result<(), Fault> {
+    fn note_storages(&mut self, node: u32, reports: &[StorageReport]) -> Result<(), Fault> {
         let mut reports = reports.iter();
         reports.try_for_each(|report| self.note_storage(node, report))
     }
@@ -203,130 +174,23 @@ impl BlockManager {
     /// Updates a storage's statistics from a heartbeat or registration. If the storage has failed,
     /// its replicas are removed.
     fn note_storage(&mut self, node: u32, report: &StorageReport) -> Result<(), Fault> {
-        if self.nodes.find_storage(node, report.storage).is_none() {
-            let name = &self.nodes.node(node).name;
-            if self.nodes.node(node).storages.len() >= NODE_STORAGES_MAX {
-                return Err(too_many_storages(name));
-            }
-            if !self.nodes.has_room() {
-                return Err(storage_limit_reached(name));
-            }
-        }
-        let storage = self.nodes.find_or_add_storage(node, report);
+        let storage = self.nodes.admit_storage(node, report)?;
         if self.nodes.type_of(storage) != report.storage_type {
             // The operator changed the type, so the replicas may now violate their policies.
-            self.populate();
+            self.editor().populate();
         }
         self.nodes.refresh_storage(storage, report);
         match (report.failed, self.nodes.storage(storage).lost) {
-            (true, false) => self.remove_storage(storage),
-            (false, true) if !self.is_departing(storage) => {
-                let entry = self.nodes.storage_mut(storage);
-                entry.lost = false;
-                entry.reported = false;
-                entry.content_stale = true;
+            (true, false) => {
+                self.departures
+                    .remove_storage(&mut self.nodes, &mut self.reports, storage)
+            }
+            (false, true) if !self.nodes.is_departing(storage) => {
+                self.nodes.revive_storage(storage)
             }
             _ => {}
         }
         Ok(())
-    }
-
-    /// Returns the index of a storage named in an incremental or full report, adding the storage if
-    /// it is new.
-    pub(crate) fn storage_for(
-        &mut self,
-        node: u32,
-        storage: hadal_types::StorageUuid,
-    ) -> Result<u32, Fault> {
-        if let Some(known) = self.nodes.find_storage(node, storage) {
-            return Ok(known);
-        }
-        let report = StorageReport {
-            storage,
-            ..StorageReport::default()
-        };
-        self.note_storage(node, &report)?;
-        Ok(self.nodes.find_or_add_storage(node, &report))
-    }
-
-    /// Marks a storage as lost. Its replicas stay in the map until they are removed separately.
-    pub(crate) fn mark_storage_lost(&mut self, storage: u32) {
-        self.admission.release(storage);
-        let entry = self.nodes.storage_mut(storage);
-        entry.lost = true;
-        entry.session = None;
-        entry.digest = None;
-        entry.last_report = None;
-        entry.reported = false;
-        entry.has_unknown = false;
-        entry.content_stale = true;
-    }
-
-    /// Marks a DataNode in maintenance as dead. Its replicas stay in the map because the node is
-    /// expected to return with them.
-    fn mark_dead_in_maintenance(&mut self, node: u32) {
-        for storage in self.mark_dead(node) {
-            self.admission.release(storage);
-            let entry = self.nodes.storage_mut(storage);
-            entry.session = None;
-            entry.last_report = None;
-            entry.reported = false;
-            entry.content_stale = true;
-        }
-        self.abandon_transfers(node);
-    }
-
-    /// Removes a DataNode from the live list and returns its storages.
-    pub(crate) fn mark_dead(&mut self, node: u32) -> Vec<u32> {
-        self.abandon_jobs(|job, _| job.involves(node));
-        let entry = self.nodes.node_mut(node);
-        entry.alive = false;
-        entry.stale = false;
-        entry.sending = 0;
-        entry.receiving = 0;
-        entry.incoming = Incoming::default();
-        entry.suspects.clear();
-        entry.deletions.clear();
-        entry.recent_changes.stop();
-        let storages = entry.storages.clone();
-        let had_multiple_racks = self.nodes.has_multiple_racks;
-        self.nodes.index();
-        if had_multiple_racks && !self.nodes.has_multiple_racks {
-            // No group counts as badly distributed anymore.
-            self.review_all_groups();
-        }
-        storages
-    }
-
-    /// Returns the index of the calling DataNode, after checking that it is registered, is alive
-    /// and matches the name in its certificate.
-    pub(crate) fn caller(&self, from: &str, uuid: DatanodeUuid) -> Result<u32, Fault> {
-        let node = self
-            .nodes
-            .find(uuid)
-            .filter(|node| self.nodes.node(*node).alive);
-        let Some(node) = node else {
-            return Err(Fault::new(
-                FaultClass::UnregisteredNode,
-                format!("datanode {from} is not registered with this NameNode; register first"),
-            ));
-        };
-        let name = &self.nodes.node(node).name;
-        if name != from {
-            return Err(Fault::new(
-                FaultClass::Forbidden,
-                format!("{from} is not allowed to act on behalf of datanode {name}"),
-            ));
-        }
-        Ok(node)
-    }
-
-    pub(crate) fn register_command(&self) -> Command {
-        Command {
-            epoch: self.epoch,
-            sequence: 0,
-            action: Action::Register,
-        }
     }
 
     fn heartbeat(
@@ -335,11 +199,11 @@ impl BlockManager {
         heartbeat: &Heartbeat,
         committed: TxId,
     ) -> Result<Response, Fault> {
-        let claim = self.claim(committed);
-        let node = match self.caller(from, heartbeat.uuid) {
+        let claim = self.status.claim(committed);
+        let node = match self.nodes.caller(from, heartbeat.uuid) {
             Ok(node)
                 if !self.nodes.node(node).must_reregister
-                    && !self.upgrades.must_restore_replicas(heartbeat) =>
+                    && !self.status.upgrades().must_restore_replicas(heartbeat) =>
             {
                 node
             }
@@ -349,190 +213,148 @@ impl BlockManager {
             _ => {
                 return Ok(Response::Heartbeat {
                     claim,
-                    commands: alloc::vec![self.register_command()],
+                    commands: alloc::vec![self.status.register_command()],
                     report_slot: None,
                     keys: Vec::new(),
-                    format: self.upgrades.format_at(committed),
+                    format: self.status.upgrades().format_at(committed),
                     peers: Vec::new(),
                 });
             }
         };
-        let now = self.now;
-        let round_trips = self.links_of(&heartbeat.round_trips);
-        let entry = self.nodes.node_mut(node);
-        entry.round_trips = round_trips;
-        entry.last_heartbeat = now;
-        entry.disconnected = false;
-        entry.stale = false;
-        entry.streams = heartbeat.streams;
-        entry.is_transferring = heartbeat.transfers > 0;
-        entry.incoming.note_heartbeat();
-        entry.failed_volumes = heartbeat.failed_volumes;
-        entry.adopted = heartbeat.adopted;
-        entry.acknowledged = heartbeat.acknowledged;
-        entry.registered_epoch = heartbeat.registered_epoch;
-        entry
-            .outbox
-            .acknowledge(heartbeat.acknowledged, heartbeat.executed);
-        self.newer.note(&heartbeat.newest);
-        let storages = self.note_impairments(node, heartbeat);
+        let (status, nodes) = (&mut self.status, &mut self.nodes);
+        nodes.note_heartbeat(status.now(), node, heartbeat);
+        status.newer_mut().note(&heartbeat.newest);
+        let storages = nodes.note_impairments(status, &mut self.schedule, node, heartbeat);
         self.with_first_step(|this| this.note_storages(node, &storages))?;
-        let trash_command = self.trash_command(node, heartbeat, committed);
-        let commands = self.commands(node, committed, trash_command);
-        let report_slot = self.offer_slot(node, heartbeat);
-        self.check_safe_mode();
+        // A replica is spare if its block still exists and other replicas with the same
+        // generation stamp remain.
+        let is_spare = |block: &Block| {
+            let entry = self.map.entry(block.id);
+            entry.is_some_and(|entry| entry.stamp() == block.generation_stamp.0)
+        };
+        let (status, nodes) = (&self.status, &mut self.nodes);
+        let commands = nodes.commands(status, node, heartbeat, committed, is_spare);
+        let report_slot = self.reports.offer_slot(status, nodes, node, heartbeat);
+        self.editor().check_safe_mode();
         Ok(Response::Heartbeat {
             claim,
             commands,
             report_slot,
             keys: Vec::new(),
-            format: self.upgrades.format_at(committed),
-            peers: self.peers_for(node),
+            format: self.status.upgrades().format_at(committed),
+            peers: self.nodes.peers_for(&self.status, node),
         })
     }
 
-    /// Returns the commands for a DataNode. There are none unless this NameNode is active and out
-    /// of safe mode.
-    fn commands(
+    /// Registers or re-registers a DataNode, which then reports all of its storages.
+    fn register(
         &mut self,
-        node: u32,
+        from: &str,
+        origin: SocketAddr,
+        registration: &Registration,
         committed: TxId,
-        trash_command: Option<Action>,
-    ) -> Vec<Command> {
-        if !self.is_populated() {
-            // The trash may hold the very replicas that startup safe mode is waiting for.
-            let is_starting =
-                self.is_active() && self.safe_mode.ends_automatically() && !self.is_read_only();
-            let outbox = &mut self.nodes.node_mut(node).outbox;
-            return match trash_command {
-                Some(action @ Action::RestoreTrash { .. }) if is_starting => {
-                    if outbox.has_room() {
-                        outbox.send(action);
-                    }
-                    outbox.take(committed)
-                }
-                _ => Vec::new(),
-            };
-        }
-        let (now, epoch, cause) = (self.now, self.epoch, self.txid);
-        let committed = if Planted::CommandBeforeCommit.is_on() {
-            cause
-        } else {
-            committed
+    ) -> Result<Response, Fault> {
+        self.nodes
+            .check_admission(&self.status, from, origin, registration)?;
+        let newer = self.status.newer_mut();
+        newer.note(&registration.newest);
+        let is_new = |report: &StorageReport| {
+            let known = self.nodes.storage_of(registration.uuid, report.storage);
+            known.is_none()
         };
-        let wants_report = self.nodes.node(node).storages.iter().any(|storage| {
-            let storage = self.nodes.storage(*storage);
-            storage.reported && !storage.lost && (storage.content_stale || storage.has_unknown)
-        });
-        let upgrade = self.upgrades.upgrade_at(committed);
-        let must_finalize_import = self.must_finalize_import(node, committed);
-        let (config, partitions) = (&self.config, &self.partitions);
-        let entry = &mut self.nodes.nodes[node as usize];
-        // Request the report only after the DataNode has acknowledged this epoch. An earlier report
-        // would not clear `content_stale`, because the DataNode could still execute deletions from
-        // the previous active.
-        if wants_report && !entry.report_requested && entry.acknowledged == epoch {
-            entry.report_requested = true;
-            entry.outbox.push(cause, Action::ReportNow);
+        if registration.storages.iter().any(is_new) {
+            newer.note_at_registration(&registration.newest);
         }
-        if entry.outbox.has_room() {
-            let blocks = entry.deletions.take(
-                now,
-                committed,
-                config.deletion_timeout_ms,
-                config.invalidate_limit,
-            );
-            // A replica is spare if its block still exists and other replicas with the same
-            // generation stamp remain.
-            let is_spare = |block: &Block| {
-                let entry = partitions[partition_of(block.id)].table.get(mix(block.id));
-                entry.is_some_and(|entry| entry.stamp() == block.generation_stamp.0)
-            };
-            for action in deletions(upgrade, blocks, is_spare) {
-                entry.outbox.send(action);
-            }
+        self.replace_previous(registration);
+        let known = self.nodes.find(registration.uuid);
+        if let Some(node) = known {
+            self.nodes.check_departed(node, registration)?;
         }
-        if let Some(action) = trash_command.filter(|_| entry.outbox.has_room()) {
-            entry.outbox.send(action);
+        let again = known.is_some();
+        let was_alive = known.is_some_and(|node| self.nodes.node(node).alive);
+        let has_moved =
+            known.is_some_and(|node| self.nodes.node(node).address != registration.address);
+        let old_rack = known
+            .filter(|_| was_alive)
+            .map(|node| self.nodes.node(node).rack);
+        let node = self.nodes.enter(self.status.now(), origin, registration);
+        if old_rack != Some(self.nodes.node(node).rack) && self.nodes.racks().len() > 1 {
+            // Groups that crowd a rack are not queued while they have nowhere better to go.
+            self.groups.review_all();
         }
-        if must_finalize_import && entry.outbox.has_room() {
-            entry.outbox.send(Action::FinalizeImport);
+        self.nodes
+            .resume(node, self.status.epoch(), again, was_alive);
+        self.reports.registered(node);
+        let storages = self.nodes.node(node).storages.clone();
+        self.map.forget_queued(&self.nodes, node);
+        if self.nodes.node(node).sending > 0 {
+            // A node that has restarted has forgotten its transfers. Abandon them, or they would
+            // count against its transfer limit until they timed out.
+            self.editor().abandon_transfers(node);
         }
-        if entry.outbox.has_room() && !entry.suspects.is_empty() {
-            let suspects = core::mem::take(&mut entry.suspects);
-            let blocks = suspects.into_values().collect();
-            entry.outbox.send(Action::Verify { blocks });
-        }
-        entry.outbox.take(committed)
-    }
-
-    fn offer_slot(&mut self, node: u32, heartbeat: &Heartbeat) -> Option<hadal_types::StorageUuid> {
-        for wanted in heartbeat.wants_report.iter().take(NODE_STORAGES_MAX) {
-            let Some(storage) = self.nodes.find_storage(node, *wanted) else {
-                continue;
-            };
-            // The DataNode keeps requesting a report slot, so the storage will be reported as soon
-            // as it is usable again.
-            if self.nodes.storage(storage).lost {
-                continue;
-            }
-            let (slots, length) = (self.config.report_slots, self.config.report_slot_ms);
-            // A DataNode that requests a slot is not sending a report, so any report it had started
-            // was aborted.
-            let entry = self.nodes.storage_mut(storage);
-            entry.session = None;
-            entry.digest = None;
-            if self.admission.grant(self.now, storage, slots, length) {
-                let entry = self.nodes.node_mut(node);
-                entry.recent_changes.start(entry.incremental);
-                return Some(*wanted);
-            }
-        }
-        None
-    }
-
-    /// Marks DataNodes that have stopped sending heartbeats as stale, and later as dead.
-    pub(crate) fn check_heartbeats(&mut self) {
-        for node in self.nodes.alive.clone() {
-            let silent_ms = self.now.ms_since(self.nodes.node(node).last_heartbeat);
-            if silent_ms >= self.config.dead_interval_ms {
-                if !matches!(
-                    self.nodes.node(node).admin_state,
-                    AdminState::InMaintenance { .. }
-                ) {
-                    self.begin_departure(node, DepartureKind::Datanode);
-                    continue;
+        self.with_first_step(|this| {
+            for storage in storages {
+                this.reports.reset(storage);
+                // A node that has moved may be a clone that lacks some of the original's replicas.
+                this.nodes.await_report(storage, has_moved);
+                let entry = this.nodes.storage(storage);
+                let listed = registration
+                    .storages
+                    .iter()
+                    .any(|report| report.storage == entry.uuid);
+                if !listed && !entry.lost {
+                    this.departures
+                        .remove_storage(&mut this.nodes, &mut this.reports, storage);
                 }
-                // The node is in maintenance, so it is expected to return with its replicas.
-                self.mark_dead_in_maintenance(node);
-                let entry = self.nodes.node(node);
-                let event = BlockEvent::Dead {
-                    datanode: entry.uuid,
-                    name: entry.name.clone(),
-                    replicas: 0,
-                };
-                self.event(event);
-            } else {
-                self.nodes.node_mut(node).stale = silent_ms >= self.config.stale_interval_ms;
+            }
+            this.note_storages(node, &registration.storages)
+        })?;
+        if Planted::TrustRememberedLocations.is_on() {
+            for storage in self.nodes.node(node).storages.clone() {
+                self.editor().confirm_leaves(storage, 0, DIGEST_LEAVES - 1);
             }
         }
+        self.with_first_step(|this| {
+            let editor = &mut editor!(this);
+            this.decommission
+                .apply_exclusion(editor, &mut this.reports, &mut this.departures, node)
+        });
+        self.events.push(BlockEvent::Registered {
+            datanode: registration.uuid,
+            name: registration.name.clone(),
+            again,
+        });
+        self.nodes.note_duplicate_address(&mut self.events, node);
+        self.editor().check_safe_mode();
+        Ok(Response::Registered {
+            info: self.status.info().clone(),
+            keys: Vec::new(),
+            format: self.status.upgrades().format_at(committed),
+        })
     }
-}
 
-pub(crate) fn too_many_storages(name: &str) -> Fault {
-    Fault::new(
-        FaultClass::BadRequest,
-        format!("datanode {name} has more than {NODE_STORAGES_MAX} storages"),
-    )
-}
+    /// Removes the replicas of any previous DataNode that had the same name or storage as this one.
+    fn replace_previous(&mut self, registration: &Registration) {
+        if let Some(other) = self.nodes.find_name(&registration.name)
+            && self.nodes.node(other).uuid != registration.uuid
+        {
+            // This is the same machine with wiped storage, so the old identity's replicas are gone.
+            self.with_first_step(|this| this.depart(other, DepartureKind::Replaced));
+            self.nodes.forget(other);
+        }
+        if let Some(copy) = self.nodes.find(registration.uuid)
+            && self.nodes.node(copy).name != registration.name
+            && self.nodes.node(copy).has_replicas
+        {
+            // A different machine is registering with a copy of this storage. The replicas reported
+            // so far are on the old machine.
+            self.with_first_step(|this| this.depart(copy, DepartureKind::Replaced));
+        }
+    }
 
-fn storage_limit_reached(name: &str) -> Fault {
-    Fault::new(
-        FaultClass::BadRequest,
-        format!(
-            "cannot add a storage for datanode {name}: this namenode has reached its limit of \
-             {STORAGES_MAX} storages since startup; restart it to clear the storages that no \
-             longer exist"
-        ),
-    )
+    /// Records that DataNode `name`, which was connected from `origin`, has disconnected. The
+    /// DataNode can then register from a new address without waiting.
+    pub fn handle_disconnected(&mut self, name: &str, origin: SocketAddr) {
+        self.nodes.handle_disconnected(name, origin);
+    }
 }

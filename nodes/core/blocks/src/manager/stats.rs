@@ -1,165 +1,24 @@
-//! Per-block queries, manual safe mode, and statistics and listings for operators.
+//! Statistics and listings for operators.
 
-use crate::decommission::AdminState;
-use crate::entry::Entry;
-use crate::import::ABANDONED;
-use crate::partition::Partition;
-use crate::redundancy::{MISPLACED, UPKEEP};
-use crate::{BlockManager, BlockStats, StoredBlock};
+use super::BlockManager;
+use crate::api::{BlockStats, StoredBlock};
+use crate::datanodes::AdminState;
+use crate::map::{BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP};
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_proto::admin::{DatanodeState, DatanodeStatus, NamenodeStats};
 use hadal_proto::client::FsStats;
-use hadal_proto::import::ImportPhase;
-use hadal_types::{BlockId, BlockState, InodeId, PARTITION_COUNT, Tick, mix, partition_of, unmix};
+use hadal_proto::erasure::GroupStats;
+use hadal_types::{
+    BlockId, DatanodeUuid, Digest, PARTITION_COUNT, StorageUuid, Tick, mix, partition_of, unmix,
+};
 
-/// The number of example blocks in the safe mode message.
-const EXAMPLES: usize = 5;
-
-/// Per-block queries.
 impl BlockManager {
-    /// Returns the block map's record of a block.
-    #[must_use]
-    pub fn stored(&self, block: BlockId) -> Option<StoredBlock> {
-        stored(&self.partitions[partition_of(block)], mix(block)).map(|it| self.as_stored_group(it))
-    }
-
-    /// Returns whether a block is COMPLETE.
-    #[must_use]
-    pub fn is_complete(&self, block: BlockId) -> bool {
-        self.stored(block)
-            .is_some_and(|stored| stored.state == BlockState::Complete)
-    }
-
-    /// Returns whether enough FINALIZED replicas with the block's final generation stamp and length
-    /// have been reported for its file to be closed. This is always false until the block is
-    /// COMMITTED.
-    #[must_use]
-    pub fn is_min_replicated(&self, block: BlockId) -> bool {
-        self.stored(block)
-            .is_some_and(|stored| stored.live >= self.config.min_replication)
-    }
-}
-
-fn stored(partition: &Partition, key: u64) -> Option<StoredBlock> {
-    let entry = partition.table.get(key)?;
-    Some(StoredBlock {
-        block: entry.block(),
-        inode: entry.inode(),
-        replication: entry.target() as u16,
-        state: entry.state(),
-        live: u16::try_from(partition.live(entry)).unwrap_or(u16::MAX),
-    })
-}
-
-/// Safe mode.
-impl BlockManager {
-    /// Returns whether startup or manual safe mode is on.
-    #[must_use]
-    pub fn in_safe_mode(&self) -> bool {
-        self.safe_mode.is_on() || self.is_read_only()
-    }
-
-    /// Returns whether journaled state forbids changes, which leaving safe mode cannot override.
-    #[must_use]
-    pub fn is_read_only(&self) -> bool {
-        self.newer.has_stale_metadata || self.import_is(ImportPhase::Abandoned)
-    }
-
-    /// Returns whether safe mode is on and will end automatically once enough blocks are reported.
-    #[must_use]
-    pub fn safe_mode_ends_automatically(&self) -> bool {
-        self.safe_mode.ends_automatically() && !self.is_read_only()
-    }
-
-    /// Explains why safe mode is on, using the HDFS wording plus examples of what is missing.
-    /// Returns an empty string if safe mode is off.
-    #[must_use]
-    pub fn safe_mode_message(&self) -> String {
-        if self.is_read_only() {
-            return self.safe_mode_summary();
-        }
-        if !self.safe_mode.is_on() {
-            return String::new();
-        }
-        let mut missing: Vec<(BlockId, InodeId)> = Vec::new();
-        for partition in &self.partitions {
-            let remaining_examples = EXAMPLES - missing.len();
-            let blocks = partition.unsafe_blocks(self.config.min_replication);
-            missing.extend(
-                blocks
-                    .filter(|it| self.is_awaited(it.0))
-                    .take(remaining_examples),
-            );
-            if missing.len() >= EXAMPLES {
-                break;
-            }
-        }
-        let mut examples = String::new();
-        if !missing.is_empty() {
-            let list: Vec<String> = missing
-                .iter()
-                .map(|(block, inode)| format!("{block} (inode {inode})"))
-                .collect();
-            examples = format!("Unreported blocks include: {}. ", list.join(", "));
-        }
-        let silent = self.unreported();
-        if silent > 0 {
-            examples += &format!("{silent} storages on live datanodes have not reported yet. ");
-        }
-        let dead = self.dead_nodes();
-        if !dead.is_empty() {
-            examples += &format!("Dead datanodes: {}. ", dead.join(", "));
-        }
-        self.safe_mode
-            .message(self.now, self.progress(), &self.config, &examples)
-    }
-
-    /// Like [`Self::safe_mode_message`], but omits the examples to avoid searching the map.
-    #[must_use]
-    pub fn safe_mode_summary(&self) -> String {
-        if self.import_is(ImportPhase::Abandoned) {
-            return ABANDONED.into();
-        }
-        if self.newer.has_stale_metadata {
-            return self.stale_metadata_message();
-        }
-        self.safe_mode
-            .message(self.now, self.progress(), &self.config, "")
-    }
-
-    /// Enters safe mode manually. Only [`Self::leave_safe_mode`] can end it.
-    pub fn enter_safe_mode(&mut self, now: Tick) {
-        self.advance(now);
-        self.safe_mode.enter();
-        self.scan = None;
-    }
-
-    /// Leaves safe mode, even if blocks are still missing.
-    pub fn leave_safe_mode(&mut self, now: Tick) {
-        self.advance(now);
-        if self.safe_mode.is_on() {
-            self.safe_mode.leave();
-            self.populate();
-        }
-    }
-}
-
-/// Statistics and listings.
-impl BlockManager {
-    /// Returns whether missing and under-replicated blocks can be counted. A standby does not
-    /// evaluate them, and during startup safe mode most replicas have not been reported yet.
-    pub(crate) fn redundancy_is_known(&self) -> bool {
-        self.is_active() && !self.safe_mode.is_startup()
-    }
-
     /// Returns the number of live DataNodes that are not stale.
     #[must_use]
     pub fn responsive_datanodes(&self) -> u64 {
-        let live = self.nodes.alive.iter();
-        live.filter(|node| !self.nodes.node(**node).stale).count() as u64
+        self.nodes.live().filter(|node| !node.stale).count() as u64
     }
 
     /// Returns the number of known DataNodes if every one of them is stale or dead, and 0 otherwise.
@@ -169,13 +28,13 @@ impl BlockManager {
         // yield to it. The active therefore waits one extra heartbeat interval, because the standby
         // may have received a heartbeat up to that much later. The `stale` flags cannot be used
         // here, because each NameNode updates them on its own schedule.
-        let mut limit_ms = self.config.stale_interval_ms;
-        if self.is_active() {
-            limit_ms = limit_ms.saturating_add(self.config.heartbeat_interval_ms);
+        let mut limit_ms = self.status.config().stale_interval_ms;
+        if self.status.is_active() {
+            limit_ms = limit_ms.saturating_add(self.status.config().heartbeat_interval_ms);
         }
-        let mut live = self.nodes.alive.iter();
+        let mut live = self.nodes.alive().iter();
         if live.all(|node| now.ms_since(self.nodes.node(*node).last_heartbeat) >= limit_ms) {
-            self.nodes.alive.len() + self.dead_nodes().len()
+            self.nodes.alive().len() + self.nodes.dead_nodes().len()
         } else {
             0
         }
@@ -185,58 +44,45 @@ impl BlockManager {
     #[must_use]
     pub fn stats(&self) -> BlockStats {
         let sum = |count_in: fn(&Partition) -> usize| {
-            self.partitions
+            self.map
+                .partitions()
                 .iter()
                 .map(|p| count_in(p) as u64)
                 .sum::<u64>()
         };
-        let if_known = |count: u64| if self.redundancy_is_known() { count } else { 0 };
-        let live = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
+        let totals = self.reader().totals();
+        let if_known = |count: u64| {
+            if self.status.redundancy_is_known() {
+                count
+            } else {
+                0
+            }
+        };
+        let live = self.nodes.live();
         BlockStats {
-            blocks: sum(|p| p.table.len()).saturating_sub(self.groups.hidden_entries),
-            complete: self.totals.complete,
-            safe: self.totals.safe,
-            under_replicated: if_known(self.totals.under),
-            missing: if_known(self.totals.missing),
-            corrupt: sum(|p| p.corrupt.len()),
-            pending_replication: sum(|p| p.pending.len()) + self.groups.running_jobs(),
-            postponed: sum(|p| p.postponed.len()),
+            blocks: sum(|p| p.table().len()).saturating_sub(self.groups.hidden_entries()),
+            complete: totals.complete,
+            safe: totals.safe,
+            under_replicated: if_known(totals.under),
+            missing: if_known(totals.missing),
+            corrupt: sum(|p| p.corrupt().len()),
+            pending_replication: sum(|p| p.pending().len()) + self.groups.running_jobs(),
+            postponed: sum(|p| p.postponed().len()),
             pending_deletion: live.clone().map(|node| node.deletions.len() as u64).sum(),
-            queued_reports: self.queued,
-            future: self.newer.count(),
-            live_datanodes: self.nodes.alive.len() as u64,
+            queued_reports: self.map.queued(),
+            future: self.status.newer().count(),
+            live_datanodes: self.nodes.alive().len() as u64,
             stale_datanodes: live.clone().filter(|node| node.stale).count() as u64,
-            dead_datanodes: self.dead_nodes().len() as u64,
-            unreported_storages: self.unreported(),
-            content_stale_storages: self.content_stale(),
+            dead_datanodes: self.nodes.dead_nodes().len() as u64,
+            unreported_storages: self.nodes.unreported(),
+            content_stale_storages: self.nodes.content_stale(),
         }
-    }
-
-    /// Returns the number of storages on live DataNodes that have not reported since this NameNode
-    /// became active.
-    fn content_stale(&self) -> u64 {
-        let live = self.nodes.alive.iter().map(|node| self.nodes.node(*node));
-        let storages = live.flat_map(|node| &node.storages);
-        storages
-            .map(|storage| self.nodes.storage(*storage))
-            .filter(|storage| storage.content_stale && !storage.lost)
-            .count() as u64
     }
 
     /// The number of live DataNodes.
     #[must_use]
     pub fn live_datanodes(&self) -> u64 {
-        self.nodes.alive.len() as u64
-    }
-
-    fn dead_nodes(&self) -> Vec<&str> {
-        let known = |at: &usize| {
-            !self.nodes.nodes[*at].alive && self.nodes.is_known(u32::try_from(*at).unwrap_or(0))
-        };
-        (0..self.nodes.nodes.len())
-            .filter(known)
-            .map(|at| self.nodes.nodes[at].name.as_str())
-            .collect()
+        self.nodes.alive().len() as u64
     }
 
     /// Returns cluster statistics. Byte counts cover only live DataNodes. The caller fills in
@@ -244,21 +90,15 @@ impl BlockManager {
     #[must_use]
     pub fn fs_stats(&self) -> FsStats {
         let counts = self.stats();
-        let queued = |level: usize| -> u64 {
-            let partitions = self.partitions.iter();
-            partitions
-                .map(|partition| partition.levels.0[level].len() as u64)
-                .sum()
-        };
+        let queued = |level| self.map.level_len(level);
         let groups = self.group_stats();
         // A badly distributed group is queued only if it can be improved.
-        let badly_replicated =
-            queued(crate::redundancy::BADLY_DISTRIBUTED).saturating_sub(self.groups.spreading);
+        let badly_replicated = queued(BADLY_DISTRIBUTED).saturating_sub(self.groups.spreading());
         let mut stats = FsStats {
             under_replicated: counts.under_replicated,
             corrupt_blocks: counts.corrupt,
             missing_blocks: counts.missing,
-            endangered_blocks: queued(crate::redundancy::HIGHEST),
+            endangered_blocks: queued(HIGHEST),
             badly_distributed_blocks: badly_replicated + groups.badly_distributed,
             pending_deletion: counts.pending_deletion,
             future_replicas: counts.future,
@@ -268,7 +108,7 @@ impl BlockManager {
             import: self.import_summary().map(Box::new),
             ..FsStats::default()
         };
-        for storage in &self.nodes.storages {
+        for storage in self.nodes.storages() {
             if self.nodes.node(storage.node).alive && !storage.lost {
                 stats.capacity = stats.capacity.saturating_add(storage.report.capacity);
                 stats.used = stats.used.saturating_add(storage.report.pool_used);
@@ -283,10 +123,10 @@ impl BlockManager {
     pub fn fill_namenode_stats(&self, stats: &mut NamenodeStats) {
         let counts = self.stats();
         stats.misplaced_blocks = self.misplaced_blocks();
-        stats.is_checking_policies = self.scan.is_some() || !self.is_populated();
-        stats.epoch = self.epoch;
+        stats.is_checking_policies = self.schedule.scan().is_some() || !self.status.is_populated();
+        stats.epoch = self.status.epoch();
         stats.groups = self.group_stats();
-        stats.safe_mode = self.in_safe_mode();
+        stats.safe_mode = self.status.in_safe_mode();
         stats.safe_blocks = counts.safe;
         stats.total_blocks = counts.complete;
         stats.under_replicated = counts.under_replicated;
@@ -297,7 +137,7 @@ impl BlockManager {
         stats.pending_deletion = counts.pending_deletion;
         stats.pending_datanode_messages = counts.queued_reports;
         stats.live_datanodes = counts.live_datanodes;
-        stats.refused_datanodes = self.refusals.count(self.now);
+        stats.refused_datanodes = self.refusals.count(self.status.now());
         stats.newer_replicas = counts.future;
     }
 
@@ -305,17 +145,16 @@ impl BlockManager {
     /// name.
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
-        let mut slow = self.slow_nodes();
-        let mut replicas = alloc::vec![0_u64; self.nodes.storages.len()];
-        for partition in self.partitions.iter() {
-            for (sum, count) in replicas.iter_mut().zip(partition.table.counts()) {
+        let mut slow = self.nodes.slow_nodes();
+        let mut replicas = alloc::vec![0_u64; self.nodes.storages().len()];
+        for partition in self.map.partitions().iter() {
+            for (sum, count) in replicas.iter_mut().zip(partition.table().counts()) {
                 *sum += u64::from(*count);
             }
         }
-        let mut report: Vec<DatanodeStatus> = (0..self.nodes.nodes.len() as u32)
-            .filter(|node| self.nodes.is_known(*node))
-            .map(|at| {
-                let node = self.nodes.node(at);
+        let known = self.nodes.known();
+        let mut report: Vec<DatanodeStatus> = known
+            .map(|(at, node)| {
                 let state = match (node.alive, node.admin_state) {
                     (false, AdminState::InMaintenance { .. }) => DatanodeState::DeadInMaintenance,
                     (false, _) => DatanodeState::Dead,
@@ -334,7 +173,7 @@ impl BlockManager {
                     name: node.name.clone(),
                     address: node.address,
                     http_address: node.http_address,
-                    rack: self.nodes.racks[node.rack as usize].clone(),
+                    rack: self.nodes.racks()[node.rack as usize].clone(),
                     state,
                     last_contact_ms: now.ms_since(node.last_heartbeat),
                     streams: node.streams,
@@ -368,12 +207,13 @@ impl BlockManager {
     /// Returns up to `limit` blocks that are waiting for replication, highest priority first.
     #[must_use]
     pub fn under_replicated(&self, limit: usize) -> Vec<StoredBlock> {
-        (0..crate::redundancy::LEVELS)
+        (0..LEVELS)
             .filter(|level| ![MISPLACED, UPKEEP].contains(level))
             .flat_map(|level| {
-                self.partitions
+                self.map
+                    .partitions()
                     .iter()
-                    .flat_map(move |p| p.levels.0[level].iter().filter_map(|key| stored(p, *key)))
+                    .flat_map(move |p| p.levels()[level].iter().filter_map(|key| p.stored(*key)))
             })
             .take(limit)
             .collect()
@@ -382,9 +222,10 @@ impl BlockManager {
     /// Returns up to `limit` blocks that have a corrupt replica.
     #[must_use]
     pub fn corrupt(&self, limit: usize) -> Vec<StoredBlock> {
-        self.partitions
+        self.map
+            .partitions()
             .iter()
-            .flat_map(|p| p.corrupt.keys().filter_map(|key| stored(p, *key)))
+            .flat_map(|p| p.corrupt().keys().filter_map(|key| p.stored(*key)))
             .take(limit)
             .collect()
     }
@@ -402,25 +243,25 @@ impl BlockManager {
     ) -> (Vec<StoredBlock>, Option<BlockId>) {
         let (mut found, mut scan_limit) = (Vec::new(), scan_limit);
         let first = after.map_or(0, partition_of);
-        if !self.redundancy_is_known() {
+        if !self.status.redundancy_is_known() {
             return (found, None);
         }
-        for (at, partition) in self.partitions.iter().enumerate().skip(first) {
-            if partition.counters.missing == 0 && !self.groups.has_missing() {
+        for (at, partition) in self.map.partitions().iter().enumerate().skip(first) {
+            if partition.counters().missing == 0 && !self.groups.has_missing() {
                 continue;
             }
-            let table = &partition.table;
+            let table = partition.table();
             let entries: Box<dyn Iterator<Item = &Entry>> = match after {
                 Some(after) if at == first => Box::new(table.after(mix(after))),
                 _ => Box::new(table.iter()),
             };
             for entry in entries {
                 let is_missing = match entry.is_member() {
-                    true => self.is_missing_member(unmix(entry.key)),
+                    true => self.groups.is_missing_member(unmix(entry.key)),
                     false => entry.is_complete() && partition.live(entry) == 0,
                 };
                 if is_missing {
-                    found.extend(self.stored(unmix(entry.key)));
+                    found.extend(self.reader().stored(unmix(entry.key)));
                 }
                 scan_limit = scan_limit.saturating_sub(1);
                 if scan_limit == 0 || found.len() >= limit {
@@ -440,12 +281,70 @@ impl BlockManager {
     pub fn map_bytes(&self) -> u64 {
         const SAMPLE_SIZE: usize = 16;
         let sample = self
-            .partitions
+            .map
+            .partitions()
             .iter()
             .step_by(PARTITION_COUNT / SAMPLE_SIZE);
-        let bytes: usize = sample
-            .map(|p| p.table.allocated() + p.digests.allocated() + p.remembered.allocated())
-            .sum();
+        let bytes: usize = sample.map(Partition::allocated).sum();
         (bytes * PARTITION_COUNT / SAMPLE_SIZE + self.groups.allocated()) as u64
+    }
+
+    /// Returns the counters for erasure coding. As with blocks, damage is counted only on an active
+    /// NameNode that has left startup safe mode.
+    #[must_use]
+    pub fn group_stats(&self) -> GroupStats {
+        let all = self.groups.stats();
+        if !self.status.redundancy_is_known() {
+            return GroupStats {
+                striped: all.striped,
+                converted: all.converted,
+                converting: all.converting,
+                unverified: all.unverified,
+                ..GroupStats::default()
+            };
+        }
+        let deletions = self
+            .nodes
+            .all()
+            .iter()
+            .map(|node| node.deletions.internal_blocks());
+        GroupStats {
+            pending_deletion: deletions.sum(),
+            ..all
+        }
+    }
+
+    /// Returns the number of blocks with a replica that must move to another storage type.
+    #[must_use]
+    pub fn misplaced_blocks(&self) -> u64 {
+        self.map.level_len(MISPLACED)
+    }
+
+    /// Returns the digest of what a storage is believed to hold, or `None` if the storage is
+    /// unknown. Intended for diagnostics and tests.
+    #[must_use]
+    pub fn storage_digest(&self, datanode: DatanodeUuid, storage: StorageUuid) -> Option<Digest> {
+        let storage = self.nodes.storage_of(datanode, storage)?;
+        Some(
+            self.map
+                .leaves_of(&self.nodes, storage)
+                .iter()
+                .copied()
+                .sum(),
+        )
+    }
+
+    /// Describes everything known about a block's replicas, one per line. Intended for diagnostics
+    /// and tests.
+    #[must_use]
+    pub fn replica_lines(&self, block: BlockId) -> Vec<String> {
+        self.map.replica_lines(&self.nodes, block)
+    }
+
+    /// Returns whether the digests match the block map. This scans the whole map and is intended
+    /// for tests.
+    #[must_use]
+    pub fn digests_are_consistent(&self) -> bool {
+        self.map.digests_are_consistent()
     }
 }

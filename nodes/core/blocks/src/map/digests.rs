@@ -10,11 +10,14 @@
 //! mismatch, or the NameNode would never discover and delete them. Orphans that are already
 //! scheduled for deletion are added when the digests are compared.
 
-use crate::partition::Partition;
+use super::BlockMap;
+use super::partition::Partition;
+use crate::datanodes::Registry;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use hadal_types::{
     Block, DIGEST_LEAVES, Digest, DigestKey, PARTITION_COUNT, ReplicaState, digest_leaf,
+    partition_of,
 };
 use smallvec::SmallVec;
 
@@ -187,5 +190,35 @@ impl Partition {
         }
         let storages = recomputed.leaves.len().max(self.digests.leaves.len()) as u32;
         (0..storages).all(|storage| recomputed.of(storage) == self.digests.of(storage))
+    }
+}
+
+impl BlockMap {
+    /// Returns the per-leaf digests of what this NameNode believes a storage holds. They combine
+    /// the partitions' digests with any orphaned replicas whose deletion has not been confirmed
+    /// yet.
+    pub(crate) fn leaves_of(&self, nodes: &Registry, storage: u32) -> Box<[Digest]> {
+        let mut leaves: Vec<Digest> = Vec::with_capacity(DIGEST_LEAVES);
+        for partition in &self.partitions {
+            leaves.extend(partition.digests.of(storage));
+        }
+        for (key, block) in nodes.owner(storage).deletions.of(storage) {
+            let partition = &self.partitions[partition_of(block.id)];
+            if partition.table.get(key).is_none()
+                && partition.believed_replica(key, storage).is_none()
+            {
+                leaves[digest_leaf(key)].add(partition.digests.hash(block));
+            }
+        }
+        leaves.into()
+    }
+
+    /// See [`crate::BlockManager::digests_are_consistent`].
+    pub(crate) fn digests_are_consistent(&self) -> bool {
+        self.partitions.len() == PARTITION_COUNT
+            && self
+                .partitions
+                .iter()
+                .all(|partition| partition.digests_are_consistent())
     }
 }

@@ -1,6 +1,7 @@
 //! A block map entry. There can be hundreds of millions of them, so an entry with up to three
 //! replicas takes only 40 bytes.
 
+use crate::datanodes::{Registry, STORAGES_MAX};
 use core::ops::Deref;
 use hadal_proto::storage::StoragePolicy;
 use hadal_types::{Block, BlockState, GenerationStamp, InodeId, U48, unmix};
@@ -10,14 +11,10 @@ pub(crate) const INLINE: usize = 3;
 /// Maximum number of replicas recorded for one block.
 pub const REPLICAS_MAX: u8 = 250;
 
-/// Maximum number of storages. An entry stores each storage index in three bytes.
-pub(crate) const STORAGES_MAX: usize = NO_IMAGE_INDEX as usize;
-
 /// A sentinel replication factor for blocks whose replicas are managed by an erasure coding group.
 pub(crate) const MEMBER: u16 = 0;
 /// Marks an unused slot in the list stored by [`Entry::set_image_indices`].
-const NO_IMAGE_INDEX: u32 = 0xff_ffff;
-
+const NO_IMAGE_INDEX: u32 = STORAGES_MAX as u32;
 const STATE: u8 = 0b0000_0011;
 const LEVEL: u8 = 0b0001_1100;
 const LEVEL_SHIFT: u8 = 2;
@@ -250,10 +247,12 @@ impl Entry {
     pub(crate) fn matches(&self, block: &Block) -> bool {
         self.stamp() == block.generation_stamp.0 && self.length.get() == block.length
     }
-}
 
-fn unpack([a, b, c]: [u8; 3]) -> u32 {
-    u32::from_le_bytes([a, b, c, 0])
+    /// Returns the policy for repairing or trimming a block that has replicas on `storages`.
+    pub(crate) fn repair_policy(&self, nodes: &Registry, storages: &[u32]) -> StoragePolicy {
+        self.policy
+            .unwrap_or_else(|| nodes.fallback_policy(storages.iter().copied()))
+    }
 }
 
 /// The storages that hold an entry's inline replicas.
@@ -269,4 +268,8 @@ impl Deref for Inline {
     fn deref(&self) -> &[u32] {
         &self.storages[..self.count]
     }
+}
+
+fn unpack([a, b, c]: [u8; 3]) -> u32 {
+    u32::from_le_bytes([a, b, c, 0])
 }

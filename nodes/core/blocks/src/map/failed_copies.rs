@@ -1,8 +1,6 @@
 //! Tracks the DataNodes involved in a block's failed transfers, so that the next attempt uses
 //! different ones.
 
-use crate::partition::Partition;
-use crate::view::{Effect, View};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 
@@ -62,34 +60,6 @@ impl FailedCopies {
     /// DataNodes to avoid as targets if there are alternatives.
     pub(crate) fn targets(&self) -> &[u32] {
         &self.targets
-    }
-}
-
-impl Partition {
-    /// Handles a failed transfer from DataNode `source` and requeues the block. The failure is
-    /// blamed on `target` if there is one, and otherwise on the source's own replica. Reports from
-    /// any node other than the current source are ignored.
-    pub(crate) fn copy_failed(
-        &mut self,
-        key: u64,
-        source: u32,
-        target: Option<u32>,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let pending = self.pending.get(&key);
-        if pending.is_none_or(|pending| pending.source != Some(source)) {
-            return;
-        }
-        let failed = self.failed.entry(key).or_default();
-        match target {
-            Some(target) => failed.note_target(target),
-            None => failed.note_source(source),
-        }
-        self.drop_pending(key, out);
-        if view.populated {
-            self.evaluate(key, view, out);
-        }
     }
 }
 

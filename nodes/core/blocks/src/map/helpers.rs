@@ -1,17 +1,15 @@
 //! Compares large reports with the block map on several threads. The thread that owns the block map
 //! waits for the helpers to finish, so a partially applied report is never visible.
 
-use crate::BlockManager;
-use crate::merge::{Reported, Unsorted, partition_keys};
-use crate::partition::{Counters, Partition};
-use crate::session::MergeTally;
-use crate::view::{Effect, View};
+use super::BlockMap;
+use super::merge::{MergeTally, Reported, Unsorted, partition_keys};
+use super::partition::{Counters, Partition};
+use super::view::{Effect, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::fmt::Debug;
-use hadal_types::BlockId;
 
 /// Minimum number of replicas in a report before helper threads are used. Waking them costs about
 /// as much as comparing a few thousand replicas.
@@ -45,32 +43,27 @@ impl Merge<'_, '_> {
     }
 }
 
-impl BlockManager {
-    /// Sets the threads that help process large reports.
-    pub fn set_helpers(&mut self, helpers: Arc<dyn Helpers>) {
+impl BlockMap {
+    /// See [`crate::BlockManager::set_helpers`].
+    pub(crate) fn set_helpers(&mut self, helpers: Arc<dyn Helpers>) {
         self.helpers = Some(helpers);
     }
 
-    /// Merges reported entries into consecutive partitions, starting at `first`. See [`Reported`]
-    /// for the meaning of `newer`.
-    ///
-    /// # Errors
-    /// Returns the first block that is out of order. Partitions whose entries are correctly sorted
-    /// are still merged.
-    pub(crate) fn merge_partitions(
+    /// Merges a storage's entries into consecutive partitions, starting at `first`. Returns each
+    /// partition's effects, which the caller must apply, its part of the report, and the outcome.
+    pub(crate) fn merge<'r>(
         &mut self,
-        (node, storage): (u32, u32),
+        view: &View<'_>,
+        storage: u32,
         first: usize,
-        entries: &[Vec<Bytes>],
-        newer: &[u64],
-    ) -> Result<MergeTally, BlockId> {
+        entries: &'r [Vec<Bytes>],
+        newer: &'r [u64],
+    ) -> Vec<(Vec<Effect>, Reported<'r>, Result<MergeTally, Unsorted>)> {
         assert!(
             self.partitions_out == 0,
             "partitions are still being sorted"
         );
-        let mut partitions = core::mem::take(&mut self.partitions);
-        let view = &self.view();
-        let merges = partitions[first..].iter_mut().zip(entries).enumerate();
+        let merges = self.partitions[first..].iter_mut().zip(entries).enumerate();
         let mut merges: Vec<Merge<'_, '_>> = merges
             .map(|(at, (partition, chunks))| Merge {
                 before: partition.counters,
@@ -96,26 +89,10 @@ impl BlockManager {
             }
             _ => merges.iter_mut().for_each(|merge| merge.run(view)),
         }
-        let merged: Vec<_> = merges
-            .into_iter()
-            .map(|merge| {
-                let counters = (merge.before, merge.partition.counters);
-                (counters, merge.effects, merge.report, merge.outcome)
-            })
-            .collect();
-        self.partitions = partitions;
-        let mut tally = Ok(MergeTally::default());
-        for ((before, after), mut effects, report, outcome) in merged {
-            self.settle(before, after, &mut effects);
-            match (&mut tally, outcome) {
-                (Ok(tally), Ok(merged)) => {
-                    tally.add(merged);
-                    self.confirm_deletions(node, report);
-                }
-                (Ok(_), Err(unsorted)) => tally = Err(unsorted.block),
-                (Err(_), _) => {}
-            }
-        }
-        tally
+        let merged = merges.into_iter().map(|merge| {
+            self.totals.replace(merge.before, merge.partition.counters);
+            (merge.effects, merge.report, merge.outcome)
+        });
+        merged.collect()
     }
 }

@@ -2,14 +2,13 @@
 //! for a subset of the files, and [`Sorting`] sorts the blocks in one partition. Neither type
 //! shares state with the map. Any partition that is not sorted up front is sorted on first use.
 
-use crate::entry::{Entry, INLINE};
-use crate::manager::BlockManager;
-use crate::partition::{Counters, Partition};
+use super::BlockMap;
+use super::entry::{Entry, INLINE};
+use super::partition::{Counters, Partition};
+use crate::status::Status;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use hadal_types::{
-    Block, BlockId, BlockState, DatanodeUuid, DigestKey, InodeId, PARTITION_COUNT, StorageUuid, mix,
-};
+use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, PARTITION_COUNT, mix};
 
 /// Unsorted entries for one partition.
 #[derive(Debug, Default)]
@@ -106,7 +105,7 @@ impl Staged {
         }
     }
 
-    /// Adds a block. The arguments are the same as for [`BlockManager::load_remembered`].
+    /// Adds a block. The arguments are the same as for [`crate::BlockManager::load_remembered`].
     pub fn push(
         &mut self,
         block: Block,
@@ -151,16 +150,9 @@ impl Sorting {
     }
 }
 
-/// Image loading.
-impl BlockManager {
-    /// Sets the image's storage list. The indices passed to [`Self::load_remembered`] and
-    /// [`Staged::push`] refer to this list. Call this before loading any blocks.
-    pub fn remember_storages(&mut self, storages: Vec<(DatanodeUuid, StorageUuid)>) {
-        self.nodes.remember(storages);
-    }
-
-    /// Reserves capacity for `blocks` blocks to be added with [`Self::load`].
-    pub fn reserve(&mut self, blocks: u64) {
+impl BlockMap {
+    /// See [`crate::BlockManager::reserve`].
+    pub(crate) fn reserve(&mut self, blocks: u64) {
         // Keys are evenly distributed, so few partitions exceed the average size by more than a few
         // percent.
         let per_partition = blocks as usize / PARTITION_COUNT;
@@ -172,10 +164,8 @@ impl BlockManager {
         }
     }
 
-    /// Like [`Self::load`], but also takes the storages that held a replica when the image was
-    /// written, as indices into the list passed to [`Self::remember_storages`]. These locations are
-    /// not used until a digest from the storage confirms them.
-    pub fn load_remembered(
+    /// See [`crate::BlockManager::load_remembered`].
+    pub(crate) fn load_remembered(
         &mut self,
         block: Block,
         inode: InodeId,
@@ -195,8 +185,8 @@ impl BlockManager {
         self.totals.add(added.counters);
     }
 
-    /// Loads a batch of blocks, with the same effect as calling [`Self::load_remembered`] for each.
-    pub fn stage(&mut self, staged: Staged) {
+    /// See [`crate::BlockManager::stage`].
+    pub(crate) fn stage(&mut self, staged: Staged) {
         for (partition, part) in self.partitions.iter_mut().zip(staged.parts) {
             if part.piece.entries.is_empty() {
                 continue;
@@ -207,10 +197,9 @@ impl BlockManager {
         }
     }
 
-    /// Takes the unsorted partitions out of the map. Each must be returned with
-    /// [`Self::handle_sorted`] before the map is used again.
-    pub fn take_sorting(&mut self) -> Vec<Sorting> {
-        let key = DigestKey::new(&self.info);
+    /// See [`crate::BlockManager::take_sorting`].
+    pub(crate) fn take_sorting(&mut self, status: &Status) -> Vec<Sorting> {
+        let key = DigestKey::new(status.info());
         let staged = self.partitions.iter_mut().enumerate();
         let sorting: Vec<Sorting> = staged
             .filter(|(_, partition)| partition.table.is_staged())
@@ -225,11 +214,8 @@ impl BlockManager {
         sorting
     }
 
-    /// Returns a sorted partition to the map.
-    ///
-    /// # Panics
-    /// Panics if no partition was taken out.
-    pub fn handle_sorted(&mut self, sorted: Sorted) {
+    /// See [`crate::BlockManager::handle_sorted`].
+    pub(crate) fn handle_sorted(&mut self, sorted: Sorted) {
         let partition = *sorted.partition;
         self.partitions_out = self
             .partitions_out

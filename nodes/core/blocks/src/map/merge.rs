@@ -1,16 +1,33 @@
 //! Merges a full report into a partition. Both are sorted by the same key, so a single pass is
 //! enough.
 
-use crate::digests::Leaves;
-use crate::entry::{Entry, INLINE};
-use crate::partition::{Counters, Partition};
-use crate::session::MergeTally;
-use crate::view::{Effect, View};
+use super::digests::Leaves;
+use super::entry::{Entry, INLINE};
+use super::partition::{Counters, Partition};
+use super::view::{Effect, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::datanode::ReportEntries;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
+
+/// Counts to log when a report finishes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MergeTally {
+    pub(crate) replicas: u64,
+    pub(crate) added: u64,
+    pub(crate) removed: u64,
+    pub(crate) unknown: u64,
+}
+
+impl MergeTally {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.replicas += other.replicas;
+        self.added += other.added;
+        self.removed += other.removed;
+        self.unknown += other.unknown;
+    }
+}
 
 /// The report is not sorted by key, or lists a block twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,7 +149,7 @@ impl FastPath {
         let wanted = usize::from(entry.replication);
         let is_eligible = self.allowed
             && entry.is_plain()
-            && view.nodes.leaving == 0
+            && view.nodes.leaving() == 0
             && count < INLINE
             && count < wanted
             && !entry
@@ -288,7 +305,7 @@ impl Partition {
     /// lists them with their current generation stamps and lengths. `keys` must be sorted, and
     /// `sums` holds their combined digests, if known. Returns the number of replicas added and the
     /// keys that need the general path.
-    pub(crate) fn merge_keys(
+    pub(super) fn merge_keys(
         &mut self,
         storage: u32,
         keys: &[u64],

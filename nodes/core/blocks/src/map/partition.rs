@@ -5,65 +5,48 @@
 //! rest of the block manager through a [`View`] and requests actions through [`Effect`]s.
 //! Partitions therefore share no state and could run on separate shards.
 
-use crate::digests::PartitionDigests;
-use crate::entry::{Entry, MEMBER};
-use crate::failed_copies::FailedCopies;
-use crate::merge::partition_keys;
-use crate::redundancy::{Levels, MISPLACED, Pending};
-use crate::registry::id_of;
-use crate::remembered::Remembered;
-use crate::table::BlockTable;
-use crate::under_construction::{ObsoleteReplicas, Open};
-use crate::view::{Effect, View};
+use super::digests::PartitionDigests;
+use super::entry::{Entry, MEMBER};
+use super::failed_copies::FailedCopies;
+use super::redundancy::{LEVELS, Levels, MISPLACED, Pending};
+use super::remembered::Remembered;
+use super::table::BlockTable;
+use super::under_construction::{ObsoleteReplicas, Open};
+use super::view::{Effect, View};
+use crate::api::StoredBlock;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, Planted, ReplicaState, mix};
+use hadal_types::{
+    Block, BlockId, BlockState, DigestKey, InodeId, Planted, ReplicaState, mix, unmix,
+};
 use smallvec::SmallVec;
+
+/// Maximum number of reports queued per block. Beyond this limit, the oldest is dropped.
+const QUEUED_PER_BLOCK_MAX: usize = 64;
 
 /// An edit's effect on one block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PartitionCommand {
-    Allocate {
-        block: Block,
-        inode: InodeId,
-        replication: u16,
-    },
-    Commit {
-        block: Block,
-    },
-    Complete {
-        block: Block,
-    },
-    Update {
-        block: Block,
-    },
-    Reopen {
-        block: Block,
-    },
-    Remove {
-        block: BlockId,
-    },
-    SetReplication {
-        block: BlockId,
-        replication: u16,
-    },
-    Move {
-        block: BlockId,
-        inode: InodeId,
-    },
+    /// Adds a block to a file, with the given replication factor.
+    Allocate(Block, InodeId, u16),
+    Commit(Block),
+    Complete(Block),
+    Update(Block),
+    Reopen(Block),
+    Remove(BlockId),
+    SetReplication(BlockId, u16),
+    Move(BlockId, InodeId),
 }
 
 impl PartitionCommand {
     pub(crate) fn id(&self) -> BlockId {
         match self {
-            Self::Allocate { block, .. }
-            | Self::Commit { block }
-            | Self::Complete { block }
-            | Self::Update { block }
-            | Self::Reopen { block } => block.id,
-            Self::Remove { block }
-            | Self::SetReplication { block, .. }
-            | Self::Move { block, .. } => *block,
+            Self::Allocate(block, ..)
+            | Self::Commit(block)
+            | Self::Complete(block)
+            | Self::Update(block)
+            | Self::Reopen(block) => block.id,
+            Self::Remove(block) | Self::SetReplication(block, _) | Self::Move(block, _) => *block,
         }
     }
 }
@@ -155,40 +138,37 @@ pub(crate) struct QueuedReport {
     pub(crate) state: Option<ReplicaState>,
 }
 
-/// Maximum number of reports queued per block. Beyond this limit, the oldest is dropped.
-const QUEUED_PER_BLOCK_MAX: usize = 64;
-
 #[derive(Debug)]
 pub(crate) struct Partition {
-    pub(crate) index: usize,
-    pub(crate) table: BlockTable,
-    pub(crate) counters: Counters,
+    pub(super) index: usize,
+    pub(super) table: BlockTable,
+    pub(super) counters: Counters,
     /// Blocks that are not COMPLETE.
-    pub(crate) open: BTreeMap<u64, Open>,
-    pub(crate) corrupt: BTreeMap<u64, SmallVec<[CorruptReplica; 1]>>,
+    pub(super) open: BTreeMap<u64, Open>,
+    pub(super) corrupt: BTreeMap<u64, SmallVec<[CorruptReplica; 1]>>,
     /// Replicas that are still in the table but scheduled for deletion.
-    pub(crate) excess: BTreeMap<u64, SmallVec<[u32; 2]>>,
-    pub(crate) queued: BTreeMap<u64, Vec<QueuedReport>>,
+    pub(super) excess: BTreeMap<u64, SmallVec<[u32; 2]>>,
+    pub(super) queued: BTreeMap<u64, Vec<QueuedReport>>,
     /// Locations from the image that no digest has confirmed yet.
-    pub(crate) remembered: Remembered,
+    pub(super) remembered: Remembered,
     /// Digests of what each storage is believed to hold.
-    pub(crate) digests: PartitionDigests,
+    pub(super) digests: PartitionDigests,
     /// Blocks whose deletions are postponed until their content-stale storages report, or their
     /// unreadable storages recover.
-    pub(crate) postponed: BTreeSet<u64>,
-    pub(crate) levels: Levels,
-    pub(crate) pending: BTreeMap<u64, Pending>,
+    pub(super) postponed: BTreeSet<u64>,
+    pub(super) levels: Levels,
+    pub(super) pending: BTreeMap<u64, Pending>,
     /// Failed transfers for blocks that still need more replicas.
-    pub(crate) failed: BTreeMap<u64, FailedCopies>,
+    pub(super) failed: BTreeMap<u64, FailedCopies>,
     /// The balancer's hint about which DataNode's replica to delete first. Set only while a report
     /// is being handled.
-    pub(crate) hint: Option<u32>,
+    pub(super) hint: Option<u32>,
     /// Whether any block has had a storage policy other than the default.
-    pub(crate) has_policies: bool,
+    pub(super) has_policies: bool,
 }
 
 impl Partition {
-    pub(crate) fn new(index: usize, key: DigestKey) -> Self {
+    pub(super) fn new(index: usize, key: DigestKey) -> Self {
         Self {
             index,
             table: BlockTable::new(),
@@ -210,7 +190,7 @@ impl Partition {
 
     /// Accounts for blocks that were loaded from the image but are not sorted yet. The arguments
     /// are the blocks' counters, the keys of the open blocks, and the highest block ID.
-    pub(crate) fn note_staged(
+    pub(super) fn note_staged(
         &mut self,
         added: Counters,
         open: impl IntoIterator<Item = u64>,
@@ -224,7 +204,7 @@ impl Partition {
     }
 
     /// Sorts any blocks staged from the image into the table.
-    pub(crate) fn unstage(&mut self) {
+    pub(super) fn unstage(&mut self) {
         if !self.table.is_staged() {
             return;
         }
@@ -256,17 +236,15 @@ impl Partition {
     ) {
         let key = mix(command.id());
         match command {
-            PartitionCommand::Allocate {
-                block,
-                inode,
-                replication,
-            } => self.allocate(block, inode, replication),
-            PartitionCommand::Commit { block } => self.commit(key, block, view, out),
-            PartitionCommand::Complete { block } => self.complete(key, block, view, out),
-            PartitionCommand::Update { block } => self.update(key, block),
-            PartitionCommand::Reopen { block } => self.reopen(key, block, view, out),
-            PartitionCommand::Remove { .. } => self.remove(key, view, out),
-            PartitionCommand::SetReplication { replication, .. } => {
+            PartitionCommand::Allocate(block, inode, replication) => {
+                self.allocate(block, inode, replication)
+            }
+            PartitionCommand::Commit(block) => self.commit(key, block, view, out),
+            PartitionCommand::Complete(block) => self.complete(key, block, view, out),
+            PartitionCommand::Update(block) => self.update(key, block),
+            PartitionCommand::Reopen(block) => self.reopen(key, block, view, out),
+            PartitionCommand::Remove(_) => self.remove(key, view, out),
+            PartitionCommand::SetReplication(_, replication) => {
                 let before = self.counters_of(key, view);
                 if let Some(entry) = self.table.get_mut(key) {
                     entry.replication = replication;
@@ -276,7 +254,7 @@ impl Partition {
                 }
                 self.block_changed(key, before, view, out);
             }
-            PartitionCommand::Move { inode, .. } => {
+            PartitionCommand::Move(_, inode) => {
                 if let Some(entry) = self.table.get_mut(key) {
                     entry.set_inode(inode);
                 }
@@ -321,7 +299,7 @@ impl Partition {
 
     /// Updates the counters, completes a COMMITTED block that has enough replicas, and decides what
     /// to replicate or delete. Call this after every change to a block.
-    pub(crate) fn block_changed(
+    pub(super) fn block_changed(
         &mut self,
         key: u64,
         before: Counters,
@@ -354,7 +332,7 @@ impl Partition {
     }
 
     /// Adds a good FINALIZED replica.
-    pub(crate) fn add_replica(
+    pub(super) fn add_replica(
         &mut self,
         key: u64,
         storage: u32,
@@ -387,7 +365,7 @@ impl Partition {
     }
 
     /// Removes a good or excess replica.
-    pub(crate) fn remove_replica(
+    pub(super) fn remove_replica(
         &mut self,
         key: u64,
         storage: u32,
@@ -400,7 +378,7 @@ impl Partition {
         self.block_changed(key, before, view, out);
     }
 
-    pub(crate) fn drop_excess(&mut self, key: u64, storage: u32) {
+    pub(super) fn drop_excess(&mut self, key: u64, storage: u32) {
         if let Some(excess) = self.excess.get_mut(&key) {
             excess.retain(|other| *other != storage);
             if excess.is_empty() {
@@ -413,7 +391,7 @@ impl Partition {
     }
 
     /// Keeps only the corrupt replicas for which `keep` returns true.
-    pub(crate) fn drop_corrupt(&mut self, key: u64, mut keep: impl FnMut(&CorruptReplica) -> bool) {
+    pub(super) fn drop_corrupt(&mut self, key: u64, mut keep: impl FnMut(&CorruptReplica) -> bool) {
         if let Some(corrupt) = self.corrupt.get_mut(&key) {
             corrupt.retain(|replica| keep(replica));
             if corrupt.is_empty() {
@@ -470,38 +448,9 @@ impl Partition {
         }
     }
 
-    /// Drops a lost storage's corrupt replicas, open replicas, queued reports and digests. Its good
-    /// replicas are removed separately.
-    pub(crate) fn forget_storage(&mut self, storage: u32, view: &View<'_>, out: &mut Vec<Effect>) {
-        let corrupt: Vec<u64> = self
-            .corrupt
-            .iter()
-            .filter(|(_, replicas)| replicas.iter().any(|replica| replica.storage == storage))
-            .map(|(key, _)| *key)
-            .collect();
-        for key in corrupt {
-            self.drop_corrupt(key, |replica| replica.storage != storage);
-        }
-        for open in self.open.values_mut() {
-            open.lose(storage);
-        }
-        self.queued.retain(|_, reports| {
-            let before = reports.len();
-            reports.retain(|report| report.storage != storage);
-            if before > reports.len() {
-                out.push(Effect::Dequeued {
-                    count: before - reports.len(),
-                });
-            }
-            !reports.is_empty()
-        });
-        self.digests.forget(storage);
-        self.forget_remembered(storage, partition_keys(self.index), view);
-    }
-
     /// Drops the queued reports from storages that match the given predicate, and returns the
     /// number dropped.
-    pub(crate) fn forget_queued(&mut self, of: impl Fn(u32) -> bool) -> usize {
+    pub(super) fn forget_queued(&mut self, of: impl Fn(u32) -> bool) -> usize {
         let keys: Vec<u64> = self
             .queued
             .iter()
@@ -527,7 +476,7 @@ impl Partition {
 
     /// Queues a report until an edit changes its block. Reports from the same storage stay in
     /// order.
-    pub(crate) fn queue(&mut self, report: QueuedReport, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(super) fn queue(&mut self, report: QueuedReport, view: &View<'_>, out: &mut Vec<Effect>) {
         let queue = self.queued.entry(mix(report.block.id)).or_default();
         let mut earlier = queue.iter().rev();
         if earlier.find(|it| it.storage == report.storage) == Some(&report) {
@@ -546,7 +495,7 @@ impl Partition {
 
     /// Returns whether a report for this block from this storage is queued. If so, later reports
     /// must be queued after it.
-    pub(crate) fn is_queued(&self, key: u64, storage: u32) -> bool {
+    pub(super) fn is_queued(&self, key: u64, storage: u32) -> bool {
         !self.queued.is_empty()
             && self
                 .queued
@@ -582,6 +531,58 @@ impl Partition {
             .into_iter()
             .flatten()
             .filter(move |entry| entry.is_complete() && self.live(entry) < entry.minimum(min))
-            .map(|entry| (id_of(entry.key), entry.inode()))
+            .map(|entry| (unmix(entry.key), entry.inode()))
+    }
+
+    pub(crate) fn stored(&self, key: u64) -> Option<StoredBlock> {
+        let entry = self.table.get(key)?;
+        Some(StoredBlock {
+            block: entry.block(),
+            inode: entry.inode(),
+            replication: entry.target() as u16,
+            state: entry.state(),
+            live: u16::try_from(self.live(entry)).unwrap_or(u16::MAX),
+        })
+    }
+
+    /// Returns the size in bytes of everything but the small side tables.
+    pub(crate) fn allocated(&self) -> usize {
+        self.table.allocated() + self.digests.allocated() + self.remembered.allocated()
+    }
+
+    pub(crate) fn levels(&self) -> &[BTreeSet<u64>; LEVELS] {
+        &self.levels.0
+    }
+
+    pub(crate) fn index(&self) -> usize {
+        self.index
+    }
+
+    pub(crate) fn table(&self) -> &BlockTable {
+        &self.table
+    }
+
+    pub(crate) fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    pub(crate) fn corrupt(&self) -> &BTreeMap<u64, SmallVec<[CorruptReplica; 1]>> {
+        &self.corrupt
+    }
+
+    pub(crate) fn queued(&self) -> &BTreeMap<u64, Vec<QueuedReport>> {
+        &self.queued
+    }
+
+    pub(crate) fn postponed(&self) -> &BTreeSet<u64> {
+        &self.postponed
+    }
+
+    pub(crate) fn pending(&self) -> &BTreeMap<u64, Pending> {
+        &self.pending
+    }
+
+    pub(crate) fn failed(&self) -> &BTreeMap<u64, FailedCopies> {
+        &self.failed
     }
 }

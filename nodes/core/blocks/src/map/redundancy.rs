@@ -1,9 +1,9 @@
 //! Handles under-replicated and over-replicated blocks: the replication queues, pending transfers
 //! and excess replicas.
 
-use crate::entry::Entry;
-use crate::partition::Partition;
-use crate::view::{Effect, View};
+use super::entry::Entry;
+use super::partition::Partition;
+use super::view::{Effect, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
@@ -83,21 +83,23 @@ impl Pending {
         };
         view.now.ms_since(self.since) / factor >= view.config.pending_timeout_ms
     }
-}
 
-fn level_of(live: usize, wanted: usize) -> usize {
-    match live {
-        0 => NO_LIVE,
-        1 => HIGHEST,
-        _ if live * 3 < wanted => VERY_LOW,
-        _ => LOW,
+    /// Describes replicas that have been written already, but not reported yet.
+    pub(crate) fn unreported(targets: SmallVec<[u32; 3]>, since: Tick) -> Self {
+        Self {
+            targets,
+            source: None,
+            parts: 0,
+            bytes: 0,
+            since,
+        }
     }
 }
 
 impl Partition {
     /// Reevaluates a block, updating its replication queue and handling any excess or corrupt
     /// replicas.
-    pub(crate) fn evaluate(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(super) fn evaluate(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
@@ -157,7 +159,8 @@ impl Partition {
         }
         // The choice depends on the block's policy, which may be unknown while moves are paused.
         // Resuming them starts a scan that finds the block again.
-        if live > replication_factor && !view.moves_paused && !self.is_moving_locally(key) {
+        if live > replication_factor && !view.status.moves_paused() && !self.is_moving_locally(key)
+        {
             self.choose_excess(key, replication_factor, view, out);
         }
         if has_corrupt {
@@ -166,7 +169,7 @@ impl Partition {
     }
 
     fn is_on_one_rack(&self, key: u64, view: &View<'_>) -> bool {
-        if !view.nodes.has_multiple_racks {
+        if !view.nodes.has_multiple_racks() {
             return false;
         }
         let replicas = self.spread(key, view);
@@ -199,7 +202,7 @@ impl Partition {
         }
     }
 
-    pub(crate) fn leave_level(&mut self, key: u64) {
+    pub(super) fn leave_level(&mut self, key: u64) {
         if let Some(entry) = self.table.get_mut(key)
             && let Some(level) = entry.level()
         {
@@ -225,7 +228,7 @@ impl Partition {
         let Some(policy) = self
             .table
             .get(key)
-            .map(|it| view.nodes.policy_of(it, &candidates))
+            .map(|it| it.repair_policy(view.nodes, &candidates))
         else {
             return;
         };
@@ -263,7 +266,7 @@ impl Partition {
     }
 
     /// Records that a pending replica has arrived on `node`.
-    pub(crate) fn copy_arrived(&mut self, key: u64, node: u32, out: &mut Vec<Effect>) {
+    pub(super) fn copy_arrived(&mut self, key: u64, node: u32, out: &mut Vec<Effect>) {
         let Some(pending) = self.pending.get_mut(&key) else {
             return;
         };
@@ -365,11 +368,112 @@ impl Partition {
 
     /// Returns whether the scan that fills the replication queues must examine every block in this
     /// partition.
-    pub(crate) fn needs_scan(&self, view: &View<'_>) -> bool {
+    fn needs_scan(&self, view: &View<'_>) -> bool {
         self.counters.under + self.counters.over > 0
             || !self.corrupt.is_empty()
-            || view.nodes.has_multiple_racks
+            || view.nodes.has_multiple_racks()
             || self.may_violate_policies(view)
+    }
+
+    /// Handles a failed transfer from DataNode `source` and requeues the block. The failure is
+    /// blamed on `target` if there is one, and otherwise on the source's own replica. Reports from
+    /// any node other than the current source are ignored.
+    pub(crate) fn copy_failed(
+        &mut self,
+        key: u64,
+        source: u32,
+        target: Option<u32>,
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) {
+        let pending = self.pending.get(&key);
+        if pending.is_none_or(|pending| pending.source != Some(source)) {
+            return;
+        }
+        let failed = self.failed.entry(key).or_default();
+        match target {
+            Some(target) => failed.note_target(target),
+            None => failed.note_source(source),
+        }
+        self.drop_pending(key, out);
+        if view.populated {
+            self.evaluate(key, view, out);
+        }
+    }
+
+    /// Counts an excess replica as live again, after its deletion has been revoked.
+    pub(crate) fn reinstate(
+        &mut self,
+        key: u64,
+        storage: u32,
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) {
+        let before = self.counters_of(key, view);
+        self.drop_excess(key, storage);
+        self.block_changed(key, before, view, out);
+    }
+
+    /// Evaluates up to `budget` blocks after key `after`. Returns their number and the last key, or
+    /// `None` if the partition is finished.
+    pub(crate) fn scan(
+        &mut self,
+        after: u64,
+        budget: usize,
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) -> Option<(usize, u64)> {
+        if after == 0 && !self.needs_scan(view) {
+            return None;
+        }
+        let keys: Vec<u64> = self
+            .table
+            .after(after)
+            .take(budget)
+            .map(|entry| entry.key)
+            .collect();
+        // Groups have their own scan, which visits each group once.
+        for key in &keys {
+            if self.table.get(*key).is_some_and(|entry| !entry.is_member()) {
+                self.evaluate(*key, view, out);
+            }
+        }
+        keys.last().map(|last| (keys.len(), *last))
+    }
+
+    /// Evaluates up to `budget` postponed blocks, and returns their number.
+    pub(crate) fn recheck(
+        &mut self,
+        budget: usize,
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) -> usize {
+        // Skip blocks that would only be postponed again.
+        let keys: Vec<u64> = self
+            .postponed
+            .iter()
+            .copied()
+            .filter(|key| {
+                self.live_replicas(*key).iter().all(|storage| {
+                    !view.nodes.storage(*storage).content_stale
+                        && !view.nodes.is_unreadable(*storage)
+                })
+            })
+            .take(budget)
+            .collect();
+        for key in &keys {
+            self.evaluate(*key, view, out);
+        }
+        keys.len()
+    }
+}
+
+fn level_of(live: usize, wanted: usize) -> usize {
+    match live {
+        0 => NO_LIVE,
+        1 => HIGHEST,
+        _ if live * 3 < wanted => VERY_LOW,
+        _ => LOW,
     }
 }
 

@@ -19,19 +19,17 @@
 //! and the first digest report. Their old versions are recorded so that each comparison can adjust
 //! the sums. [`Partition::change_block`] does the recording, so every change must go through it.
 
-use crate::digests::{Leaves, PARTITION_LEAVES};
-use crate::entry::Entry;
-use crate::manager::BlockManager;
-use crate::merge::partition_keys;
-use crate::partition::Partition;
-use crate::view::{Effect, View};
+use super::BlockMap;
+use super::digests::{Leaves, PARTITION_LEAVES};
+use super::entry::Entry;
+use super::merge::partition_keys;
+use super::partition::Partition;
+use super::view::{Effect, View};
+use crate::datanodes::Registry;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use hadal_types::{
-    Block, BlockId, DatanodeUuid, Digest, ReplicaState, StorageUuid, digest_leaf, digest_leaf_keys,
-    mix, partition_of, unmix,
-};
+use hadal_types::{Block, BlockId, Digest, ReplicaState, digest_leaf, unmix};
 
 /// Maximum number of changed blocks tracked per partition. Beyond this limit, the digests are
 /// recomputed for each storage.
@@ -229,7 +227,7 @@ impl Partition {
     }
 
     /// Records that a block is about to change.
-    pub(crate) fn note_change(&mut self, key: u64) {
+    pub(super) fn note_change(&mut self, key: u64) {
         if !self.remembered.is_empty() {
             let table = &self.table;
             self.remembered.note_change(key, || {
@@ -241,7 +239,7 @@ impl Partition {
 
     /// Adds the remembered replicas in a range whose digests match, as if the DataNode had reported
     /// them. Returns the number of replicas added.
-    fn confirm(
+    pub(crate) fn confirm(
         &mut self,
         (image_index, storage): (u32, u32),
         keys: (u64, u64),
@@ -269,7 +267,7 @@ impl Partition {
 
     /// Returns whether the cached digest sums match the key lists as of load time. This does a full
     /// scan and is intended for tests.
-    pub(crate) fn sums_are_consistent(&self) -> bool {
+    pub(super) fn sums_are_consistent(&self) -> bool {
         let remembered = &self.remembered;
         let closed = |key: &u64| match remembered.changed.get(key) {
             Some(original) => *original,
@@ -303,15 +301,6 @@ impl Partition {
         changed.is_none().then_some(*sums)
     }
 
-    /// Drops a remembered location because the DataNode has reported the block itself.
-    pub(crate) fn drop_remembered_location(&mut self, key: u64, storage: u32, view: &View<'_>) {
-        if !self.remembered.is_empty()
-            && let Some(image_index) = view.nodes.storage(storage).remembered
-        {
-            self.remembered.take(image_index, (key, key));
-        }
-    }
-
     /// Drops a storage's remembered locations in a range, because the DataNode has fully reported
     /// that range or the storage was lost.
     pub(crate) fn forget_remembered(&mut self, storage: u32, keys: (u64, u64), view: &View<'_>) {
@@ -322,44 +311,26 @@ impl Partition {
         }
     }
 
+    pub(crate) fn has_remembered(&self) -> bool {
+        !self.remembered.is_empty()
+    }
+}
+
+impl BlockMap {
     /// Drops all remembered locations for an image index.
-    fn forget_image_index(&mut self, image_index: u32) {
-        self.remembered
-            .take(image_index, partition_keys(self.index));
-    }
-}
-
-/// Saving locations to an image.
-impl BlockManager {
-    /// Returns all storages, indexed by the storage numbers that [`Self::for_each_replica`] yields.
-    /// Lost storages are `None`.
-    #[must_use]
-    pub fn storages(&self) -> Vec<Option<(DatanodeUuid, StorageUuid)>> {
-        self.nodes
-            .storages
-            .iter()
-            .map(|storage| {
-                let known = !storage.lost && self.nodes.is_known(storage.node);
-                known.then(|| (self.nodes.node(storage.node).uuid, storage.uuid))
-            })
-            .collect()
+    pub(crate) fn forget_image_index(&mut self, image_index: u32) {
+        for partition in &mut self.partitions {
+            partition
+                .remembered
+                .take(image_index, partition_keys(partition.index));
+        }
     }
 
-    /// Calls `f` with the storage of each good FINALIZED replica of a block. Unconfirmed locations
-    /// are skipped.
-    pub fn for_each_replica(&self, block: BlockId, f: impl FnMut(u32)) {
-        let table = &self.partitions[partition_of(block)].table;
-        table.replicas(mix(block)).into_iter().for_each(f);
-    }
-}
-
-/// Comparing remembered locations with digest reports.
-impl BlockManager {
     /// Returns the leaf digests that a storage should have if both its known and its remembered
     /// replicas are correct.
-    pub(crate) fn expected_leaves(&self, storage: u32) -> Box<[Digest]> {
-        let mut leaves = self.leaves_of(storage);
-        if let Some(image_index) = self.nodes.storage(storage).remembered {
+    pub(crate) fn expected_leaves(&self, nodes: &Registry, storage: u32) -> Box<[Digest]> {
+        let mut leaves = self.leaves_of(nodes, storage);
+        if let Some(image_index) = nodes.storage(storage).remembered {
             let (chunks, _) = leaves.as_chunks_mut::<PARTITION_LEAVES>();
             for (partition, leaves) in self.partitions.iter().zip(chunks) {
                 partition.add_remembered_digests(image_index, storage, leaves);
@@ -368,66 +339,19 @@ impl BlockManager {
         leaves
     }
 
-    /// Adds the remembered locations in leaves `first` through `last` to the block map, after their
-    /// digests have matched. Returns the number of locations added.
-    pub(crate) fn confirm_leaves(&mut self, storage: u32, first: usize, last: usize) -> u64 {
-        let Some(image_index) = self.nodes.storage(storage).remembered else {
-            return 0;
-        };
-        let keys = (digest_leaf_keys(first).0, digest_leaf_keys(last).1);
-        let mut replicas = 0;
-        for at in (keys.0 >> 56) as usize..=(keys.1 >> 56) as usize {
-            let whole_partition = partition_keys(at);
-            let keys = (keys.0.max(whole_partition.0), keys.1.min(whole_partition.1));
-            if !self.partitions[at].remembered.is_empty() {
-                replicas += self.with_partition(at, |partition, view, out| {
-                    partition.confirm((image_index, storage), keys, view, out)
-                });
-            }
-        }
-        replicas
-    }
-
-    /// Drops all of a storage's remembered locations, because its digest comparison has finished or
-    /// the storage was lost.
-    pub(crate) fn drop_remembered_storage(&mut self, storage: u32) {
-        if let Some(image_index) = self.nodes.forget_remembered(storage) {
-            for partition in &mut self.partitions {
-                partition.forget_image_index(image_index);
-            }
-        }
-    }
-
-    /// Drops the remembered locations of storages that still have not registered. Some never will,
-    /// such as those on decommissioned nodes.
-    pub(crate) fn drop_unregistered_storages(&mut self) {
-        for image_index in self.nodes.forget_absent() {
-            for partition in &mut self.partitions {
-                partition.forget_image_index(image_index);
-            }
-        }
-    }
-
-    /// Returns the number of remembered locations that have not been confirmed yet.
-    #[must_use]
-    pub fn unconfirmed(&self) -> u64 {
+    /// See [`crate::BlockManager::unconfirmed`].
+    pub(crate) fn unconfirmed(&self) -> u64 {
         self.partitions
             .iter()
-            .map(|partition| partition.unconfirmed() as u64)
+            .map(|it| (it.remembered.key_count + it.table.staged_locations()) as u64)
             .sum()
-    }
-}
-
-impl Partition {
-    fn unconfirmed(&self) -> usize {
-        self.remembered.key_count + self.table.staged_locations()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_types::GenerationStamp;
+    use hadal_types::{GenerationStamp, mix};
 
     #[test]
     fn sums_match_their_lists_or_are_dropped() {

@@ -1,8 +1,9 @@
 //! Applies a single replica report to its block, and handles corrupt replicas.
 
-use crate::partition::{CorruptReason, CorruptReplica, Partition, QueuedReport};
-use crate::view::{Effect, View};
+use super::partition::{CorruptReason, CorruptReplica, Partition, QueuedReport};
+use super::view::{Effect, View};
 use alloc::vec::Vec;
+use hadal_proto::datanode::{ChangeKind, ReplicaChange};
 use hadal_types::{Block, Planted, ReplicaState, mix};
 
 impl Partition {
@@ -16,13 +17,13 @@ impl Partition {
         out: &mut Vec<Effect>,
     ) {
         let key = mix(block.id);
-        self.drop_remembered_location(key, storage, view);
+        self.forget_remembered(storage, (key, key), view);
         let report = QueuedReport {
             storage,
             block,
             state: Some(state),
         };
-        let future = view.is_future(&block);
+        let future = view.status.is_future(&block);
         if !view.active && (future || self.is_queued(key, storage)) {
             if self.is_queued(key, storage) || !self.is_already_recorded(key, &report) {
                 self.queue(report, view, out);
@@ -30,14 +31,19 @@ impl Partition {
             return;
         }
         let Some(entry) = self.table.get(key) else {
-            out.push(if future || view.newer.is_kept(&block) {
+            out.push(if future || view.status.newer().is_kept(&block) {
                 Effect::Newer { storage, block }
             } else {
                 Effect::Unknown { storage, block }
             });
             return;
         };
-        if future || view.newer.lineage.awaits_decision(block.generation_stamp) {
+        if future
+            || view
+                .status
+                .lineage()
+                .awaits_decision(block.generation_stamp)
+        {
             out.push(Effect::Newer { storage, block });
         }
         if !entry.is_final() {
@@ -80,7 +86,7 @@ impl Partition {
     }
 
     /// Handles a DataNode's report that a replica was deleted.
-    pub(crate) fn deleted(
+    pub(super) fn deleted(
         &mut self,
         storage: u32,
         block: Block,
@@ -88,8 +94,8 @@ impl Partition {
         out: &mut Vec<Effect>,
     ) {
         let key = mix(block.id);
-        self.drop_remembered_location(key, storage, view);
-        let future = view.is_future(&block);
+        self.forget_remembered(storage, (key, key), view);
+        let future = view.status.is_future(&block);
         if !view.active && (future || self.is_queued(key, storage)) {
             let report = QueuedReport {
                 storage,
@@ -122,7 +128,7 @@ impl Partition {
     /// Handles a replica whose generation stamp, length or state contradicts its block. An active
     /// NameNode marks it corrupt. A standby queues the report, because it may just be missing the
     /// edit that explains the difference.
-    pub(crate) fn mark_stale(
+    pub(super) fn mark_stale(
         &mut self,
         key: u64,
         report: QueuedReport,
@@ -146,7 +152,7 @@ impl Partition {
     /// Returns whether this NameNode already recorded the replica while it was active, either as a
     /// corrupt replica or as a replica of an open block. If so, the report does not need to be
     /// queued, because [`Partition::commit`] rechecks the replica when the edit arrives.
-    pub(crate) fn is_already_recorded(&self, key: u64, report: &QueuedReport) -> bool {
+    pub(super) fn is_already_recorded(&self, key: u64, report: &QueuedReport) -> bool {
         let finalized = report.state == Some(ReplicaState::Finalized);
         let mut corrupt = self.corrupt.get(&key).into_iter().flatten();
         let open = self.open.get(&key);
@@ -288,7 +294,7 @@ impl Partition {
         };
         let is_older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
         // A node that is leaving cannot be a target. Stop counting once there are clearly enough.
-        let alive = view.nodes.alive.iter();
+        let alive = view.nodes.alive().iter();
         let staying = alive.filter(|node| !view.nodes.node(**node).is_leaving());
         let nodes = staying.take(live + corrupt.len() + 1).count();
         let mut kept = corrupt
@@ -296,7 +302,7 @@ impl Partition {
             .filter(|replica| !replica.deleting && !is_older(replica))
             .count();
         let is_deletable = |replica: &&mut CorruptReplica| {
-            !replica.deleting && !view.newer.is_kept(&replica.block)
+            !replica.deleting && !view.status.newer().is_kept(&replica.block)
         };
         for replica in corrupt.iter_mut().filter(is_deletable) {
             // A DataNode with an unreadable replica cannot be a target either.
@@ -312,5 +318,41 @@ impl Partition {
                 });
             }
         }
+    }
+
+    /// Returns the replicas of a block that were rejected for their foreign stamps, by storage.
+    pub(crate) fn foreign_replicas(&self, key: u64, view: &View<'_>) -> Vec<(u32, Block)> {
+        let corrupt = self.corrupt.get(&key).into_iter().flatten();
+        let queued = self.queued.get(&key).into_iter().flatten();
+        let queued = queued.filter(|it| it.state.is_some());
+        corrupt
+            .map(|it| (it.storage, it.block))
+            .chain(queued.map(|it| (it.storage, it.block)))
+            .filter(|(_, block)| view.status.is_foreign(block))
+            .collect()
+    }
+
+    /// Handles one change from an incremental report.
+    pub(crate) fn changed(
+        &mut self,
+        storage: u32,
+        change: &ReplicaChange,
+        hint: Option<u32>,
+        view: &View<'_>,
+        out: &mut Vec<Effect>,
+    ) {
+        self.hint = hint;
+        match change.kind {
+            ChangeKind::Receiving => {
+                let state = ReplicaState::Rbw;
+                self.reported(storage, change.block, state, view, out);
+            }
+            ChangeKind::Received => {
+                let state = ReplicaState::Finalized;
+                self.reported(storage, change.block, state, view, out);
+            }
+            ChangeKind::Deleted => self.deleted(storage, change.block, view, out),
+        }
+        self.hint = None;
     }
 }

@@ -4,11 +4,11 @@
 //! A lookup reads a single bucket. A full report is sorted by the same key, so it can be compared
 //! with all buckets in one pass.
 
-use crate::digests::PartitionDigests;
-use crate::entry::{Entry, INLINE, REPLICAS_MAX};
-use crate::loading::Piece;
-use crate::merge::has;
-use crate::remembered::Remembered;
+use super::digests::PartitionDigests;
+use super::entry::{Entry, INLINE, REPLICAS_MAX};
+use super::loading::Piece;
+use super::merge::has;
+use super::remembered::Remembered;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
@@ -21,22 +21,22 @@ const BUCKET_STEP: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct BlockTable {
-    pub(crate) buckets: Vec<Vec<Entry>>,
+    pub(super) buckets: Vec<Vec<Entry>>,
     bits: u32,
     len: usize,
     /// The replicas that do not fit inline in their block's entry.
-    pub(crate) spill: BTreeMap<u64, Vec<u32>>,
+    pub(super) spill: BTreeMap<u64, Vec<u32>>,
     /// The number of replicas in this table, indexed by storage. If the number of known replicas in
     /// a storage's report equals this count, no replica is missing and the table does not need to
     /// be searched.
-    pub(crate) counts: Vec<u32>,
+    pub(super) counts: Vec<u32>,
     /// Unsorted entries loaded from an image. They are sorted when the table is first used, which
     /// is ten times faster than inserting them one by one.
     staged: Vec<Piece>,
 }
 
 impl BlockTable {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             buckets: alloc::vec![Vec::new()],
             bits: 0,
@@ -53,12 +53,12 @@ impl BlockTable {
     }
 
     /// Adds unsorted entries from an image.
-    pub(crate) fn add_piece(&mut self, piece: Piece) {
+    pub(super) fn add_piece(&mut self, piece: Piece) {
         self.staged.push(piece);
     }
 
     /// Returns the unsorted batch that collects entries loaded one at a time.
-    pub(crate) fn open_piece(&mut self) -> &mut Piece {
+    pub(super) fn open_piece(&mut self) -> &mut Piece {
         if self.staged.is_empty() {
             self.staged.push(Piece::default());
         }
@@ -67,18 +67,18 @@ impl BlockTable {
             .expect("at least one piece is staged")
     }
 
-    pub(crate) fn is_staged(&self) -> bool {
+    pub(super) fn is_staged(&self) -> bool {
         self.staged.iter().any(|piece| !piece.entries.is_empty())
     }
 
     /// Returns the number of replica locations that the image supplied for the unsorted entries.
-    pub(crate) fn staged_locations(&self) -> usize {
+    pub(super) fn staged_locations(&self) -> usize {
         self.staged.iter().map(Piece::image_indices).sum()
     }
 
     /// Sorts the staged entries into the table and moves the replica locations loaded from the
     /// image to `remembered`. Returns the entries that were dropped as duplicates.
-    pub(crate) fn unstage(
+    pub(super) fn unstage(
         &mut self,
         remembered: &mut Remembered,
         digests: &PartitionDigests,
@@ -169,7 +169,7 @@ impl BlockTable {
     }
 
     /// Returns a key's bucket, which is selected by the bits that follow the eight partition bits.
-    pub(crate) fn bucket_of(&self, key: u64) -> usize {
+    pub(super) fn bucket_of(&self, key: u64) -> usize {
         ((key << 8).checked_shr(64 - self.bits).unwrap_or(0)) as usize
     }
 
@@ -187,7 +187,7 @@ impl BlockTable {
 
     /// Returns the entries for `keys`, skipping any that do not exist. `keys` must be sorted,
     /// because this makes a single pass over the buckets.
-    pub(crate) fn walk<'a>(&'a self, keys: &'a [u64]) -> impl Iterator<Item = &'a Entry> {
+    pub(super) fn walk<'a>(&'a self, keys: &'a [u64]) -> impl Iterator<Item = &'a Entry> {
         let (mut bucket, mut at) = (usize::MAX, 0);
         keys.iter().filter_map(move |key| {
             let key_bucket = self.bucket_of(*key);
@@ -275,7 +275,7 @@ impl BlockTable {
     }
 
     /// Grows `counts` to cover all storage indices below `storages`.
-    pub(crate) fn ensure_storages(&mut self, storages: usize) {
+    pub(super) fn ensure_storages(&mut self, storages: usize) {
         if self.counts.len() < storages {
             self.counts.resize(storages, 0);
         }
@@ -301,7 +301,7 @@ impl BlockTable {
 
     /// Adds a replica, which must not already be present. Returns `false` if the block is unknown
     /// or has the maximum number of replicas.
-    pub(crate) fn add_replica(&mut self, key: u64, storage: u32) -> bool {
+    pub(super) fn add_replica(&mut self, key: u64, storage: u32) -> bool {
         self.ensure_storages(storage as usize + 1);
         let Some(entry) = self.get_mut(key) else {
             return false;
@@ -321,7 +321,7 @@ impl BlockTable {
     }
 
     /// Removes a replica. Returns `false` if it was not present.
-    pub(crate) fn remove_replica(&mut self, key: u64, storage: u32) -> bool {
+    pub(super) fn remove_replica(&mut self, key: u64, storage: u32) -> bool {
         let mut all = self.replicas(key);
         let Some(at) = all.iter().position(|other| *other == storage) else {
             return false;
@@ -353,21 +353,6 @@ impl BlockTable {
             .iter()
             .flatten()
             .filter(move |entry| entry.key > key)
-    }
-
-    /// Returns the sorted keys, from `first` through `last`, of blocks that have a replica on
-    /// `storage`. Both bounds must be keys in this partition, except that 0 and `u64::MAX` select
-    /// the whole partition.
-    pub(crate) fn keys_between(&self, storage: u32, first: u64, last: u64) -> Vec<u64> {
-        if self.count(storage) == 0 {
-            return Vec::new();
-        }
-        self.buckets[self.bucket_of(first)..=self.bucket_of(last)]
-            .iter()
-            .flatten()
-            .filter(|entry| (first..=last).contains(&entry.key) && self.contains(entry, storage))
-            .map(|entry| entry.key)
-            .collect()
     }
 }
 

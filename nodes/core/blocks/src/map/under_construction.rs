@@ -1,10 +1,10 @@
 //! Tracks the pipeline, reported replicas and recovery state of blocks that are not COMPLETE.
 
-use crate::partition::{CorruptReason, Partition, QueuedReport};
-use crate::pipeline::Pipeline;
-use crate::redundancy::Pending;
-use crate::registry::Registry;
-use crate::view::{Effect, View};
+use super::partition::{CorruptReason, Partition, QueuedReport};
+use super::redundancy::Pending;
+use super::view::{Effect, View};
+use crate::datanodes::{Pipeline, Registry};
+use alloc::vec::Vec;
 use hadal_types::{Block, BlockState, GenerationStamp, ReplicaState, Tick};
 use smallvec::SmallVec;
 
@@ -46,7 +46,7 @@ pub(crate) struct Open {
 
 impl Open {
     /// Records a report, replacing any earlier report from the same storage.
-    pub(crate) fn note(&mut self, storage: u32, block: Block, state: ReplicaState) {
+    pub(super) fn note(&mut self, storage: u32, block: Block, state: ReplicaState) {
         let new = OpenReported {
             storage,
             block,
@@ -60,7 +60,7 @@ impl Open {
     }
 
     /// Drops a storage's replica if `predicate` returns true for it.
-    pub(crate) fn forget(&mut self, storage: u32, predicate: impl Fn(&Block) -> bool) {
+    pub(super) fn forget(&mut self, storage: u32, predicate: impl Fn(&Block) -> bool) {
         let should_keep = |it: &mut OpenReported| it.storage != storage || !predicate(&it.block);
         self.reported.retain(should_keep);
         self.outdated.retain(should_keep);
@@ -80,7 +80,7 @@ impl Open {
     }
 
     /// Marks a lost storage's replica as unavailable.
-    pub(crate) fn lose(&mut self, storage: u32) {
+    pub(super) fn lose(&mut self, storage: u32) {
         self.outdated.retain(|old| old.storage != storage);
         let Some(at) = self.reported.iter().position(|it| it.storage == storage) else {
             return;
@@ -127,12 +127,12 @@ impl Partition {
 
     /// Sets the block's final length and generation stamp. Replicas that were reported as FINALIZED
     /// with matching values become good replicas.
-    pub(crate) fn commit(
+    pub(super) fn commit(
         &mut self,
         key: u64,
         block: Block,
         view: &View<'_>,
-        out: &mut alloc::vec::Vec<Effect>,
+        out: &mut Vec<Effect>,
     ) {
         // A writer's `complete` call can complete a block without an edit. If this NameNode was then
         // deposed, its successor may have recovered the block with another stamp and length.
@@ -216,12 +216,12 @@ impl Partition {
     }
 
     /// Commits the block and makes it COMPLETE, whether or not any replicas have been reported.
-    pub(crate) fn complete(
+    pub(super) fn complete(
         &mut self,
         key: u64,
         block: Block,
         view: &View<'_>,
-        out: &mut alloc::vec::Vec<Effect>,
+        out: &mut Vec<Effect>,
     ) {
         self.commit(key, block, view, out);
         if self
@@ -243,7 +243,7 @@ impl Partition {
     /// Returns the replicas that are now obsolete. The caller must pass them to
     /// [`Self::reevaluate_reports`], because their DataNodes will not report them again soon. A
     /// DataNode cannot receive a good replica until its obsolete one is deleted.
-    pub(crate) fn make_complete(&mut self, key: u64, view: &View<'_>) -> ObsoleteReplicas {
+    pub(super) fn make_complete(&mut self, key: u64, view: &View<'_>) -> ObsoleteReplicas {
         let open = self.open.remove(&key).unwrap_or_default();
         let Some(entry) = self.table.get_mut(key) else {
             return ObsoleteReplicas::new();
@@ -290,16 +290,8 @@ impl Partition {
             .map(|storage| view.nodes.node_of(storage))
             .collect();
         if !targets.is_empty() {
-            self.pending.insert(
-                key,
-                Pending {
-                    targets,
-                    source: None,
-                    parts: 0,
-                    bytes: 0,
-                    since: view.now,
-                },
-            );
+            let pending = Pending::unreported(targets, view.now);
+            self.pending.insert(key, pending);
             if let Some(entry) = self.table.get_mut(key) {
                 entry.set_pending(true);
             }
@@ -309,25 +301,20 @@ impl Partition {
 
     /// Replays reports that were received while the block was open, so that they are evaluated
     /// against the completed block.
-    pub(crate) fn reevaluate_reports(
+    pub(super) fn reevaluate_reports(
         &mut self,
         replicas: ObsoleteReplicas,
         view: &View<'_>,
-        out: &mut alloc::vec::Vec<Effect>,
+        out: &mut Vec<Effect>,
     ) {
-        for OpenReported {
-            storage,
-            block,
-            state,
-        } in replicas
-        {
-            self.reported(storage, block, state, view, out);
+        for it in replicas {
+            self.reported(it.storage, it.block, it.state, view, out);
         }
     }
 
     /// Updates an open block's generation stamp or length. Replicas with an older generation stamp
     /// no longer count.
-    pub(crate) fn update(&mut self, key: u64, block: Block) {
+    pub(super) fn update(&mut self, key: u64, block: Block) {
         let Some(entry) = self.table.get_mut(key) else {
             return;
         };
@@ -341,12 +328,12 @@ impl Partition {
     }
 
     /// Reopens a COMPLETE block. Its good replicas become the expected pipeline.
-    pub(crate) fn reopen(
+    pub(super) fn reopen(
         &mut self,
         key: u64,
         block: Block,
         view: &View<'_>,
-        out: &mut alloc::vec::Vec<Effect>,
+        out: &mut Vec<Effect>,
     ) {
         let before = self.counters_of(key, view);
         let live = self.live_replicas(key);
@@ -377,20 +364,23 @@ impl Partition {
     }
 
     /// Records or queues a report for a block whose length and generation stamp are not final yet.
-    pub(crate) fn reported_open(
+    pub(super) fn reported_open(
         &mut self,
         key: u64,
         report: QueuedReport,
         state: ReplicaState,
         view: &View<'_>,
-        out: &mut alloc::vec::Vec<Effect>,
+        out: &mut Vec<Effect>,
     ) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
         let (reported_stamp, current_stamp) = (report.block.generation_stamp.0, entry.stamp());
-        let is_foreign = view.is_foreign(&report.block)
-            && !view.newer.lineage.continues(&entry.block(), &report.block);
+        let is_foreign = view.status.is_foreign(&report.block)
+            && !view
+                .status
+                .lineage()
+                .continues(&entry.block(), &report.block);
         if !view.active && reported_stamp > current_stamp {
             if !self.is_already_recorded(key, &report) {
                 self.queue(report, view, out);
@@ -402,7 +392,7 @@ impl Partition {
             // The DataNode may have replaced a foreign replica with this one from its trash.
             let node = view.nodes.node_of(report.storage);
             self.drop_corrupt(key, |it| {
-                view.nodes.node_of(it.storage) != node || !view.is_foreign(&it.block)
+                view.nodes.node_of(it.storage) != node || !view.status.is_foreign(&it.block)
             });
             let open = self.open.entry(key).or_default();
             if view.nodes.has_tiers() {
@@ -412,6 +402,22 @@ impl Partition {
                 }
             }
             open.note(report.storage, report.block, state);
+        }
+    }
+
+    pub(crate) fn set_pipeline(&mut self, key: u64, pipeline: Pipeline) {
+        let entry = self.table.get(key);
+        if entry.is_some_and(|entry| !entry.is_complete()) {
+            self.open.entry(key).or_default().pipeline = pipeline;
+        }
+    }
+
+    pub(crate) fn begin_recovery(&mut self, key: u64, recovery: Recovery) {
+        self.open.entry(key).or_default().recovery = Some(recovery);
+        if let Some(entry) = self.table.get_mut(key)
+            && !entry.is_final()
+        {
+            entry.set_state(BlockState::UnderRecovery);
         }
     }
 }

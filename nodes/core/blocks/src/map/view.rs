@@ -1,9 +1,13 @@
 //! The interface between a partition and the rest of the block manager.
 
-use crate::BlockConfig;
-use crate::registry::Registry;
-use crate::stale_metadata::Newer;
+use crate::config::BlockConfig;
+use crate::datanodes::Registry;
+use crate::status::Status;
 use hadal_types::{Block, BlockId, InodeId, Tick};
+
+/// A DataNode is silent after this many missed heartbeats, or the stale interval divided by this,
+/// whichever is longer.
+const SILENCE_FACTOR: u64 = 3;
 
 /// A partition's read-only view of the block manager for the duration of one call.
 #[derive(Clone, Copy, Debug)]
@@ -16,29 +20,28 @@ pub(crate) struct View<'a> {
     pub(crate) active: bool,
     /// Whether this NameNode is active and out of safe mode, which allows replication and deletion.
     pub(crate) populated: bool,
-    /// See [`crate::BlockManager::pause_moves`].
-    pub(crate) moves_paused: bool,
-    /// The first block ID that no applied edit has allocated.
-    pub(crate) next_block: u64,
-    /// The last generation stamp allocated by an applied edit.
-    pub(crate) stamp: u64,
-    /// What is known about other histories.
-    pub(crate) newer: &'a Newer,
+    pub(crate) status: &'a Status,
 }
 
-impl View<'_> {
-    /// Returns whether the block's ID or generation stamp has not yet been allocated by an applied
-    /// edit.
-    pub(crate) fn is_future(&self, block: &Block) -> bool {
-        block.id.serial().0 >= self.next_block || block.generation_stamp.0 > self.stamp
+impl<'a> View<'a> {
+    pub(crate) fn new(status: &'a Status, nodes: &'a Registry) -> Self {
+        Self {
+            nodes,
+            config: status.config(),
+            now: status.now(),
+            active: status.is_active(),
+            populated: status.is_populated(),
+            status,
+        }
     }
 
-    /// Returns whether a replica is from another history. On a standby, a stamp from the future
-    /// usually just means that an edit is on its way.
-    pub(crate) fn is_foreign(&self, replica: &Block) -> bool {
-        let stamp = replica.generation_stamp;
-        let is_up_to_date = self.active || self.newer.has_stale_metadata;
-        self.newer.lineage.is_foreign(stamp) || (is_up_to_date && stamp.0 > self.stamp)
+    /// Returns whether group work should do without a DataNode. Waiting until the node is stale
+    /// would use up most of the time for which an append can be held.
+    pub(crate) fn is_silent(&self, node: u32) -> bool {
+        let (node, config) = (self.nodes.node(node), self.config);
+        let missed_ms = config.heartbeat_interval_ms.saturating_mul(SILENCE_FACTOR);
+        let limit_ms = missed_ms.max(config.stale_interval_ms / SILENCE_FACTOR);
+        node.stale || self.now.ms_since(node.last_heartbeat) > limit_ms
     }
 }
 

@@ -1,9 +1,8 @@
 //! Determines which storage types a block's next replica may use.
 
-use crate::BlockManager;
-use crate::entry::Entry;
-use crate::registry::{Registry, Storage};
-use alloc::vec::Vec;
+use super::Placement;
+use crate::datanodes::{Registry, Storage};
+use crate::map::Entry;
 use hadal_proto::storage::{PolicyFit, StoragePolicy, StorageType};
 use hadal_types::Planted;
 use smallvec::SmallVec;
@@ -84,7 +83,7 @@ impl Demand {
             ),
             Purpose::Move => (&[], &[]),
         };
-        let mut untried = nodes.seen_types;
+        let mut untried = nodes.seen_types();
         [preferred.as_slice(), fallbacks, last_resort].map(|types| {
             let types = types.iter().copied();
             types
@@ -94,98 +93,17 @@ impl Demand {
     }
 }
 
-/// The bytes transferred to a DataNode that its reported free space may not reflect yet.
-#[derive(Debug, Default)]
-pub(crate) struct Incoming {
-    outstanding: u64,
-    /// The transfers that ended in this heartbeat interval and in the previous one. A heartbeat can
-    /// arrive after the report of a replica, even though it was sent earlier.
-    ended: [u64; 2],
-}
-
-impl Incoming {
-    pub(crate) fn start(&mut self, bytes: u64) {
-        self.outstanding += bytes;
-    }
-
-    pub(crate) fn end(&mut self, bytes: u64) {
-        self.outstanding = self.outstanding.saturating_sub(bytes);
-        self.ended[0] += bytes;
-    }
-
-    pub(crate) fn note_heartbeat(&mut self) {
-        self.ended = [0, self.ended[0]];
-    }
-
-    fn bytes(&self) -> u64 {
-        self.outstanding + self.ended[0] + self.ended[1]
-    }
-}
-
-impl Registry {
-    pub(crate) fn type_of(&self, storage: u32) -> StorageType {
-        self.storage(storage).report.storage_type
-    }
-
-    /// Returns whether any storage has had a type other than DISK.
-    pub(crate) fn has_tiers(&self) -> bool {
-        self.seen_types[StorageType::Ssd as usize] || self.seen_types[StorageType::Archive as usize]
-    }
-
-    /// Compares the replicas on `storages` with a policy.
-    pub(crate) fn fit(
-        &self,
-        policy: StoragePolicy,
-        replication: usize,
-        storages: &[u32],
-    ) -> PolicyFit {
-        let types = storages.iter().map(|storage| self.type_of(*storage));
-        PolicyFit::new(policy, replication, types)
-    }
-
-    /// Returns the policy for repairing or trimming a block that has replicas on `storages`.
-    pub(crate) fn policy_of(&self, entry: &Entry, storages: &[u32]) -> StoragePolicy {
-        entry
-            .policy
-            .unwrap_or_else(|| self.fallback_policy(storages.iter().copied()))
-    }
-
-    /// Returns the policy for new replicas of deleted data that is on `storages`. They avoid SSD,
-    /// because no SSD quota would count them.
-    pub(crate) fn fallback_policy(&self, mut storages: impl Iterator<Item = u32>) -> StoragePolicy {
-        let is_archived = storages.any(|it| self.type_of(it) == StorageType::Archive);
-        if is_archived {
-            StoragePolicy::Cold
-        } else {
-            StoragePolicy::Hot
-        }
-    }
-
-    /// Returns the live DataNodes that share a rack with any of `storages`.
-    pub(crate) fn on_racks_of(&self, storages: &[u32]) -> Vec<u32> {
-        let mut racks: Vec<u32> = storages.iter().map(|it| self.rack_of(*it)).collect();
-        racks.sort_unstable();
-        racks.dedup();
-        let nodes = racks
-            .into_iter()
-            .flat_map(|rack| &self.rack_nodes[rack as usize]);
-        nodes.copied().collect()
-    }
-}
-
-impl BlockManager {
-    fn has_room(&self, storage: &Storage, demand: Demand) -> bool {
-        let needed = demand
-            .bytes
-            .saturating_mul(self.config.min_free_blocks.max(1));
+impl Placement {
+    fn has_room(&self, nodes: &Registry, storage: &Storage, demand: Demand) -> bool {
+        let needed = demand.bytes.saturating_mul(self.min_free_blocks.max(1));
         if !matches!(demand.purpose, Purpose::Move | Purpose::Spread) || Planted::FillTiers.is_on()
         {
             return storage.free() >= needed;
         }
         // A move can wait, so it leaves room for writes and repairs, which cannot.
         let reserve =
-            (storage.report.capacity / 100).saturating_mul(self.config.move_reserve_percent.into());
-        let incoming = self.nodes.node(storage.node).incoming.bytes();
+            (storage.report.capacity / 100).saturating_mul(self.move_reserve_percent.into());
+        let incoming = nodes.node(storage.node).incoming.bytes();
         storage.free().saturating_sub(incoming) >= needed.saturating_add(reserve.max(needed))
     }
 
@@ -193,20 +111,21 @@ impl BlockManager {
     /// selects among equally good storages.
     pub(crate) fn storage_with_room(
         &self,
+        nodes: &Registry,
         node: u32,
         types: &[StorageType],
         demand: Demand,
         rotation: usize,
     ) -> Option<u32> {
-        let storages = &self.nodes.node(node).storages;
+        let storages = &nodes.node(node).storages;
         types.iter().find_map(|wanted| {
             (0..storages.len())
                 .map(|at| storages[(rotation + at) % storages.len()])
                 .find(|storage| {
-                    let storage = self.nodes.storage(*storage);
+                    let storage = nodes.storage(*storage);
                     storage.report.storage_type == *wanted
                         && !storage.lost
-                        && self.has_room(storage, demand)
+                        && self.has_room(nodes, storage, demand)
                 })
         })
     }

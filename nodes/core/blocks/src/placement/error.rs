@@ -1,7 +1,8 @@
 //! The error returned when placement fails. It explains why each DataNode was not chosen.
 
-use crate::decommission::AdminState;
-use crate::{BlockManager, PlacementRequest};
+use super::Placement;
+use crate::api::PlacementRequest;
+use crate::datanodes::{AdminState, Registry};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{Display, Formatter, Result};
@@ -152,11 +153,12 @@ impl Display for Size {
     }
 }
 
-impl BlockManager {
+impl Placement {
     /// Builds the error for a failed placement. `chosen` lists the storages that were found. This
     /// examines every DataNode.
-    pub(crate) fn refusal(
+    pub(super) fn refusal(
         &self,
+        nodes: &Registry,
         request: &PlacementRequest<'_>,
         chosen: &[u32],
     ) -> NotEnoughTargets {
@@ -165,14 +167,14 @@ impl BlockManager {
         let mut allowed = request.policy.distinct_types();
         allowed.extend(request.policy.creation_fallbacks());
         let existing = request.existing.iter();
-        let existing = existing.filter(|uuid| self.nodes.find(**uuid).is_some());
-        for (index, node) in (0..).zip(&self.nodes.nodes) {
+        let existing = existing.filter(|uuid| nodes.find(**uuid).is_some());
+        for (index, node) in (0..).zip(nodes.all()) {
             let is_target = request.existing.contains(&node.uuid)
-                || chosen.iter().any(|it| self.nodes.node_of(*it) == index);
-            if is_target || !self.nodes.is_known(index) {
+                || chosen.iter().any(|it| nodes.node_of(*it) == index);
+            if is_target || !nodes.is_known(index) {
                 continue;
             }
-            let volumes = node.storages.iter().map(|it| self.nodes.storage(*it));
+            let volumes = node.storages.iter().map(|it| nodes.storage(*it));
             let has_volume = volumes.clone().any(|it| !it.lost);
             let volumes = volumes.filter(|it| allowed.contains(&it.report.storage_type));
             let emptiest = volumes.filter(|it| !it.lost).max_by_key(|it| it.free());
@@ -219,9 +221,9 @@ impl BlockManager {
         skipped.sort_by_key(|it| it.reason);
         NotEnoughTargets {
             found: existing.count() + chosen.len(),
-            needed: usize::from(self.config.min_replication),
+            needed: usize::from(self.min_replication),
             policy: None,
-            live: self.nodes.alive.len(),
+            live: nodes.alive().len(),
             excluded,
             block_size: request.block_size,
             skipped,

@@ -1,6 +1,7 @@
 //! The state of block reports in progress, and the admission control that lets only a few storages
 //! report at a time.
 
+use crate::map::MergeTally;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -10,59 +11,44 @@ use hadal_types::{Epoch, Tick};
 /// changes arrive, the report must be regenerated.
 const RECENT_CHANGES_MAX: usize = 16_384;
 
+/// What a full or digest report has amounted to so far.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Summary {
+    pub(super) report_id: u64,
+    /// The lowest acknowledged epoch in any part or round of the report.
+    pub(super) acknowledged: Epoch,
+    pub(super) tally: MergeTally,
+}
+
 /// The state of a storage's full report, which arrives in parts.
 #[derive(Debug)]
-pub(crate) struct ReportSession {
-    pub(crate) report_id: u64,
-    pub(crate) parts: u32,
-    pub(crate) next_part: u32,
+pub(super) struct ReportSession {
+    pub(super) summary: Summary,
+    pub(super) parts: u32,
+    pub(super) next_part: u32,
     /// The sequence number of the last incremental report whose changes are included in this
     /// report.
-    pub(crate) includes: u64,
-    /// The lowest acknowledged epoch in any part of the report.
-    pub(crate) acknowledged: Epoch,
+    pub(super) includes: u64,
     /// The first partition that has not been merged yet. `carry` holds its entries from earlier
     /// parts.
-    pub(crate) partition: usize,
-    pub(crate) carry: Vec<Bytes>,
-    pub(crate) tally: MergeTally,
+    pub(super) partition: usize,
+    pub(super) carry: Vec<Bytes>,
 }
 
 /// The state of a storage's digest report, which proceeds in rounds.
 #[derive(Debug)]
-pub(crate) struct DigestSession {
-    pub(crate) report_id: u64,
-    /// The lowest acknowledged epoch in any round of the report.
-    pub(crate) acknowledged: Epoch,
+pub(super) struct DigestSession {
+    pub(super) summary: Summary,
     /// Leaves that differ and whose replicas have not arrived yet.
-    pub(crate) awaited: BTreeSet<u16>,
+    pub(super) awaited: BTreeSet<u16>,
     /// Leaves that differed and were merged.
-    pub(crate) merged: BTreeSet<u16>,
-    pub(crate) tally: MergeTally,
-}
-
-/// Counts to log when a report finishes.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct MergeTally {
-    pub(crate) replicas: u64,
-    pub(crate) added: u64,
-    pub(crate) removed: u64,
-    pub(crate) unknown: u64,
-}
-
-impl MergeTally {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.replicas += other.replicas;
-        self.added += other.added;
-        self.removed += other.removed;
-        self.unknown += other.unknown;
-    }
+    pub(super) merged: BTreeSet<u16>,
 }
 
 /// A log of the replicas that incremental reports have changed while a full report may be in
 /// flight. The full report is out of date for these replicas and must not undo the changes.
 #[derive(Debug, Default)]
-pub(crate) struct RecentChanges {
+pub(super) struct RecentChanges {
     recording: bool,
     /// The log contains all changes from this sequence number onward.
     from: u64,
@@ -83,7 +69,7 @@ impl RecentChanges {
         *self = Self::default();
     }
 
-    pub(crate) fn record(&mut self, sequence: u64, storage: u32, key: u64) {
+    pub(super) fn record(&mut self, sequence: u64, storage: u32, key: u64) {
         if !self.recording {
             return;
         }
@@ -97,7 +83,7 @@ impl RecentChanges {
 
     /// Returns whether the log has every change after sequence number `includes`. `applied` is the
     /// last sequence number applied.
-    pub(crate) fn covers(&self, includes: u64, applied: u64) -> bool {
+    pub(super) fn covers(&self, includes: u64, applied: u64) -> bool {
         includes == applied || (self.recording && includes < applied && includes + 1 >= self.from)
     }
 
@@ -118,14 +104,14 @@ impl RecentChanges {
 /// try to report at once. Without a limit, the NameNode would slow down so much that the DataNodes
 /// would time out and resend everything.
 #[derive(Debug, Default)]
-pub(crate) struct Admission {
+pub(super) struct Admission {
     granted: Vec<(u32, Tick)>,
 }
 
 impl Admission {
     /// Grants or renews a storage's slot. Returns `false` if all `slots` are taken. An unused slot
     /// expires after `expiry_ms`.
-    pub(crate) fn grant(&mut self, now: Tick, storage: u32, slots: usize, expiry_ms: u64) -> bool {
+    pub(super) fn grant(&mut self, now: Tick, storage: u32, slots: usize, expiry_ms: u64) -> bool {
         self.granted
             .retain(|(_, since)| now.ms_since(*since) < expiry_ms);
         if let Some(slot) = self.granted.iter_mut().find(|(owner, _)| *owner == storage) {
@@ -139,11 +125,11 @@ impl Admission {
         true
     }
 
-    pub(crate) fn has(&self, storage: u32) -> bool {
+    pub(super) fn has(&self, storage: u32) -> bool {
         self.granted.iter().any(|(owner, _)| *owner == storage)
     }
 
-    pub(crate) fn release(&mut self, storage: u32) {
+    pub(super) fn release(&mut self, storage: u32) {
         self.granted.retain(|(owner, _)| *owner != storage);
     }
 }

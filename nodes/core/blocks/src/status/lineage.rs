@@ -5,12 +5,10 @@
 //! from ranges of its own. A stamp that this namespace never issued is *foreign*. It says nothing
 //! about a replica's contents, however it compares with the block's stamp.
 
-use crate::partition::Partition;
-use crate::view::View;
-use crate::{BlockManager, DiscardedMetadata};
+use super::stale_metadata::DiscardedMetadata;
 use alloc::vec::Vec;
 use hadal_proto::datanode::StampRange;
-use hadal_types::{Block, BlockId, GenerationStamp, Planted, TxId, mix, partition_of};
+use hadal_types::{Block, GenerationStamp, Planted, TxId};
 
 /// Maximum number of skipped ranges to remember. Each term that writes a block adds one.
 const SKIPPED_MAX: usize = 4_096;
@@ -102,48 +100,5 @@ impl Lineage {
                 open.generation_stamp <= it.after_stamp
                     && it.stamps().contains(replica.generation_stamp)
             })
-    }
-}
-
-impl Partition {
-    /// Returns the replicas of a block that were rejected for their foreign stamps, by storage.
-    fn foreign_replicas(&self, key: u64, view: &View<'_>) -> Vec<(u32, Block)> {
-        let corrupt = self.corrupt.get(&key).into_iter().flatten();
-        let queued = self.queued.get(&key).into_iter().flatten();
-        let queued = queued.filter(|it| it.state.is_some());
-        corrupt
-            .map(|it| (it.storage, it.block))
-            .chain(queued.map(|it| (it.storage, it.block)))
-            .filter(|(_, block)| view.is_foreign(block))
-            .collect()
-    }
-}
-
-impl BlockManager {
-    /// Returns the DataNodes that have a foreign replica of a block. Never send a reader or a
-    /// recovery there, because a DataNode accepts any replica whose stamp is high enough.
-    pub(crate) fn foreign_nodes(&self, block: BlockId) -> Vec<u32> {
-        let partition = &self.partitions[partition_of(block)];
-        let replicas = partition.foreign_replicas(mix(block), &self.view());
-        replicas.iter().map(|it| self.nodes.node_of(it.0)).collect()
-    }
-
-    /// Returns the newest foreign stamp of a block, and the usable storages that have it. Replicas
-    /// with different stamps must not be mixed, because their bytes may differ.
-    pub(crate) fn newest_foreign_version(
-        &self,
-        block: BlockId,
-    ) -> Option<(GenerationStamp, Vec<u32>)> {
-        let partition = &self.partitions[partition_of(block)];
-        let mut replicas = partition.foreign_replicas(mix(block), &self.view());
-        replicas.retain(|(storage, _)| self.nodes.is_usable(*storage));
-        let stamp = replicas.iter().map(|it| it.1.generation_stamp).max()?;
-        replicas.retain(|(_, replica)| replica.generation_stamp == stamp);
-        Some((stamp, replicas.iter().map(|it| it.0).collect()))
-    }
-
-    /// Returns whether another history is known that may have changed a block with this stamp.
-    pub(crate) fn may_have_diverged(&self, stamp: GenerationStamp) -> bool {
-        self.has_stale_metadata() || self.newer.lineage.discarded_since(stamp).next().is_some()
     }
 }

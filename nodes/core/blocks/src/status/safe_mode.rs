@@ -1,7 +1,7 @@
 //! Safe mode, in which the namespace is read-only and nothing is replicated or deleted until enough
 //! blocks have been reported.
 
-use crate::BlockConfig;
+use crate::config::BlockConfig;
 use alloc::format;
 use alloc::string::String;
 use hadal_types::Tick;
@@ -43,7 +43,7 @@ pub(crate) struct SafeMode {
     phase: Phase,
     manual: bool,
     /// Whether startup ends as soon as the thresholds are met.
-    pub(crate) skips_extension: bool,
+    pub(super) skips_extension: bool,
 }
 
 impl SafeMode {

@@ -16,7 +16,8 @@
 //! that detects stale metadata records this in the journal and acts on it only once the edit is
 //! committed. The journal rejects edits from a deposed writer.
 
-use crate::{BlockEvent, BlockManager, Lineage};
+use super::Status;
+use super::lineage::Lineage;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
@@ -83,14 +84,14 @@ pub(crate) struct Newer {
     /// The key and storage of each replica that is newer than the namespace.
     replicas: BTreeSet<(u64, u32)>,
     /// Whether the namespace is known to be stale and is waiting for an operator's decision.
-    pub(crate) has_stale_metadata: bool,
+    pub(super) has_stale_metadata: bool,
     /// The highest epoch recorded in the namespace.
     epoch: Epoch,
     /// The most recently discarded metadata.
     last_discarded: DiscardedMetadata,
     /// Discarded metadata whose replicas are still being kept.
     kept: Vec<DiscardedMetadata>,
-    pub(crate) lineage: Lineage,
+    pub(super) lineage: Lineage,
     /// A reported stamp for which [`Lineage::awaits_decision`] holds.
     foreign: Option<GenerationStamp>,
     /// Whether a storage already had such a stamp when it registered.
@@ -159,13 +160,18 @@ impl Newer {
     }
 }
 
-impl BlockManager {
-    /// Updates the block manager with the namespace's record of newer metadata. Call this after
-    /// loading an image and whenever an edit changes that record.
-    ///
-    /// `epoch` is the highest epoch in the namespace. `stale_metadata` holds the newest known
-    /// values while an operator's decision is pending.
-    pub fn set_history(
+/// Returns the upgrade that was rolled back when this metadata was discarded, if any.
+fn rolled_back(discarded: &DiscardedMetadata) -> Option<RolledBack> {
+    Some(RolledBack {
+        upgrade: discarded.upgrade?,
+        last_stamp: discarded.after_stamp,
+        last_abandoned_stamp: discarded.last_stamp,
+    })
+}
+
+impl Status {
+    /// See [`crate::BlockManager::set_history`].
+    pub(crate) fn set_history(
         &mut self,
         epoch: Epoch,
         stale_metadata: Option<&Newest>,
@@ -190,34 +196,34 @@ impl BlockManager {
             newer.note(newest);
         }
         let was_stale = core::mem::replace(&mut newer.has_stale_metadata, stale_metadata.is_some());
-        if was_stale && !self.newer.has_stale_metadata {
-            self.newer.replicas.clear();
-            self.populate();
-        }
-        if !was_stale && self.newer.has_stale_metadata {
-            self.scan = None;
-            let message = self.stale_metadata_message();
-            self.event(BlockEvent::StaleMetadata { message });
+        if was_stale && !newer.has_stale_metadata {
+            newer.replicas.clear();
         }
     }
 
-    /// Returns whether the metadata is known to be stale. If so, nothing is modified or deleted
-    /// until an operator decides what to do.
-    #[must_use]
-    pub fn has_stale_metadata(&self) -> bool {
+    /// Returns whether the retention period of any discarded metadata has just ended.
+    pub(crate) fn expire_discarded_metadata(&mut self, wall_ms: u64) -> bool {
+        let retention_ms = self.config.discarded_retention_ms;
+        let before = self.newer.kept.len();
+        let is_kept = |discarded: &DiscardedMetadata| {
+            wall_ms < discarded.since_ms.saturating_add(retention_ms)
+        };
+        self.newer.kept.retain(is_kept);
+        self.newer.kept.len() < before
+    }
+
+    /// See [`crate::BlockManager::has_stale_metadata`].
+    pub(crate) fn has_stale_metadata(&self) -> bool {
         self.newer.has_stale_metadata
     }
 
-    /// The lineage that was last passed to [`Self::set_history`].
-    #[must_use]
-    pub fn lineage(&self) -> &Lineage {
+    /// See [`crate::BlockManager::lineage`].
+    pub(crate) fn lineage(&self) -> &Lineage {
         &self.newer.lineage
     }
 
-    /// The newest values that any DataNode has reported. A foreign stamp takes precedence over the
-    /// namespace's own stamps, even if it is lower.
-    #[must_use]
-    pub fn newest(&self) -> Newest {
+    /// See [`crate::BlockManager::newest`].
+    pub(crate) fn newest(&self) -> Newest {
         let mut newest = self.newer.newest;
         if let Some(foreign) = self.newer.foreign
             && newest.generation_stamp <= self.stamp
@@ -227,10 +233,8 @@ impl BlockManager {
         newest
     }
 
-    /// Returns whether this NameNode is active and has learned from DataNodes that its namespace is
-    /// stale, but has not journaled that yet.
-    #[must_use]
-    pub fn datanodes_report_newer_metadata(&self) -> bool {
+    /// See [`crate::BlockManager::datanodes_report_newer_metadata`].
+    pub(crate) fn datanodes_report_newer_metadata(&self) -> bool {
         let newest = &self.newer.newest;
         self.is_active()
             && !self.newer.has_stale_metadata
@@ -244,12 +248,8 @@ impl BlockManager {
                 || self.has_newer_ids(newest))
     }
 
-    /// Returns whether any storage already held replicas newer than the namespace when it first
-    /// registered with this NameNode. This detects a restore from backup. After a restore, the
-    /// NameNode has restarted or reloaded the namespace, so every storage is registering for the
-    /// first time.
-    #[must_use]
-    pub fn registered_with_newer_replicas(&self) -> bool {
+    /// See [`crate::BlockManager::registered_with_newer_replicas`].
+    pub(crate) fn registered_with_newer_replicas(&self) -> bool {
         self.newer.registered_with_foreign || self.has_newer_ids(&self.newer.at_registration)
     }
 
@@ -257,22 +257,9 @@ impl BlockManager {
         newest.block >= self.next_block || newest.generation_stamp > self.stamp
     }
 
-    /// Stops protecting the replicas of discarded metadata once their retention period has expired.
-    /// They then become orphans and are deleted.
-    pub fn expire_discarded_metadata(&mut self, wall_ms: u64) {
-        let retention_ms = self.config.discarded_retention_ms;
-        let before = self.newer.kept.len();
-        let is_kept = |discarded: &DiscardedMetadata| {
-            wall_ms < discarded.since_ms.saturating_add(retention_ms)
-        };
-        self.newer.kept.retain(is_kept);
-        if self.newer.kept.len() < before {
-            // The next block reports will find the orphans.
-            for storage in &mut self.nodes.storages {
-                storage.has_unknown = true;
-            }
-            self.populate();
-        }
+    /// Returns whether another history is known that may have changed a block with this stamp.
+    pub(crate) fn may_have_diverged(&self, stamp: GenerationStamp) -> bool {
+        self.has_stale_metadata() || self.newer.lineage.discarded_since(stamp).next().is_some()
     }
 
     /// Returns a message that explains the problem and the possible remedies to the operator.
@@ -295,13 +282,4 @@ impl BlockManager {
             self.txid,
         )
     }
-}
-
-/// Returns the upgrade that was rolled back when this metadata was discarded, if any.
-fn rolled_back(discarded: &DiscardedMetadata) -> Option<RolledBack> {
-    Some(RolledBack {
-        upgrade: discarded.upgrade?,
-        last_stamp: discarded.after_stamp,
-        last_abandoned_stamp: discarded.last_stamp,
-    })
 }

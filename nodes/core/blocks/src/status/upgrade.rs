@@ -1,36 +1,11 @@
 //! Rolling upgrades. During an upgrade, DataNodes move deleted replicas to the trash so that the
 //! cluster can be rolled back.
 
-use crate::BlockManager;
+use super::Status;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{Action, Heartbeat};
 use hadal_proto::upgrade::{OpenUpgrade, RolledBack};
-use hadal_types::{Block, BlockId, FormatVersion, TxId};
-
-/// Returns the commands that delete these replicas. During an upgrade, replicas of blocks that
-/// existed when the upgrade began are moved to the trash instead. Excess replicas (`is_spare`) are
-/// always deleted. HDFS moves them to the trash too, which prevents its balancer from freeing space
-/// on a DataNode during an upgrade.
-pub(crate) fn deletions(
-    upgrade: Option<OpenUpgrade>,
-    blocks: Vec<Block>,
-    is_spare: impl Fn(&Block) -> bool,
-) -> impl Iterator<Item = Action> {
-    let is_old =
-        |block: &Block| upgrade.is_some_and(|upgrade| block.id.serial() <= upgrade.last_block);
-    let is_needed = |block: &Block| is_old(block) && !is_spare(block);
-    let (needed, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_needed);
-    let set_aside = upgrade.map(|upgrade| Action::SetAside {
-        blocks: needed,
-        upgrade: upgrade.txid,
-    });
-    let invalidate = Action::Invalidate { blocks: others };
-    let has_blocks = |action: &Action| match action {
-        Action::SetAside { blocks, .. } | Action::Invalidate { blocks } => !blocks.is_empty(),
-        _ => true,
-    };
-    set_aside.into_iter().chain([invalidate]).filter(has_blocks)
-}
+use hadal_types::{Block, FormatVersion, TxId};
 
 /// An upgrade that was ended by an edit. If that edit is lost, the next active NameNode continues
 /// the upgrade.
@@ -104,49 +79,34 @@ impl Upgrades {
     }
 }
 
-impl BlockManager {
-    /// Returns a command that disposes of the part of a DataNode's trash that no rollback needs.
-    pub(crate) fn trash_command(
-        &self,
-        node: u32,
-        heartbeat: &Heartbeat,
-        committed: TxId,
-    ) -> Option<Action> {
-        let open = self.upgrades.upgrade_at(committed).map(|it| it.txid);
-        let in_trash = heartbeat.set_aside.iter().copied();
-        let upgrade = in_trash.filter(|it| Some(*it) != open).min()?;
-        let lineage = &self.newer.lineage;
-        let is_finalized = if self.upgrades.format >= FormatVersion::V7 {
-            upgrade == lineage.finalized
-        } else {
-            upgrade <= committed
-        };
-        if is_finalized {
-            return Some(Action::EmptyTrash { upgrade });
-        }
-        // Another history may have set these replicas aside, so get them back, and let the next
-        // report show which are needed. Restoring replaces foreign replicas, so wait until those
-        // have been reported and an operator has discarded their metadata.
-        let may_restore = self.upgrades.format_at(committed) >= FormatVersion::V7
-            && self.nodes.has_reported(node)
-            && !self.datanodes_report_newer_metadata();
-        may_restore.then(|| Action::RestoreTrash {
-            upgrade,
-            foreign: lineage.foreign_ranges(),
-            last_stamp: self.stamp,
-        })
-    }
-
-    /// Sets the namespace's format version and the rolling upgrade in progress. Call this after
-    /// calling [`Self::applied`] for the edit that changed them.
-    pub fn set_format(&mut self, version: FormatVersion, upgrade: Option<OpenUpgrade>) {
+impl Status {
+    /// See [`crate::BlockManager::set_format`].
+    pub(crate) fn set_format(&mut self, version: FormatVersion, upgrade: Option<OpenUpgrade>) {
         self.upgrades.set(self.txid, version, upgrade);
     }
+}
 
-    /// Returns whether rolling back the current upgrade would need this block in its present state.
-    #[must_use]
-    pub fn is_needed_for_rollback(&self, block: BlockId) -> bool {
-        let upgrade = self.upgrades.open.as_ref();
-        upgrade.is_some_and(|upgrade| block.serial() <= upgrade.last_block)
-    }
+/// Returns the commands that delete these replicas. During an upgrade, replicas of blocks that
+/// existed when the upgrade began are moved to the trash instead. Excess replicas (`is_spare`) are
+/// always deleted. HDFS moves them to the trash too, which prevents its balancer from freeing space
+/// on a DataNode during an upgrade.
+pub(crate) fn deletions(
+    upgrade: Option<OpenUpgrade>,
+    blocks: Vec<Block>,
+    is_spare: impl Fn(&Block) -> bool,
+) -> impl Iterator<Item = Action> {
+    let is_old =
+        |block: &Block| upgrade.is_some_and(|upgrade| block.id.serial() <= upgrade.last_block);
+    let is_needed = |block: &Block| is_old(block) && !is_spare(block);
+    let (needed, others): (Vec<_>, Vec<_>) = blocks.into_iter().partition(is_needed);
+    let set_aside = upgrade.map(|upgrade| Action::SetAside {
+        blocks: needed,
+        upgrade: upgrade.txid,
+    });
+    let invalidate = Action::Invalidate { blocks: others };
+    let has_blocks = |action: &Action| match action {
+        Action::SetAside { blocks, .. } | Action::Invalidate { blocks } => !blocks.is_empty(),
+        _ => true,
+    };
+    set_aside.into_iter().chain([invalidate]).filter(has_blocks)
 }

@@ -1,0 +1,232 @@
+//! The operator's host lists, and the states that a DataNode passes through as it leaves service.
+
+use super::Registry;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use hadal_types::{BlockId, Tick};
+
+/// The operator's DataNode lists (`dfs.hosts`, `dfs.hosts.exclude`). Each entry is a node ID, an
+/// address, or `address:port`.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct HostLists {
+    /// DataNodes that are allowed to register. If empty, all are allowed.
+    pub include: BTreeSet<String>,
+    /// DataNodes to decommission.
+    pub exclude: BTreeSet<String>,
+    /// DataNodes in maintenance, each with a duration in milliseconds measured from the call to
+    /// [`crate::BlockManager::set_hosts`]. `None` means until the node is removed from the
+    /// list. `exclude` takes precedence.
+    pub maintenance: BTreeMap<String, Option<u64>>,
+}
+
+impl HostLists {
+    /// Returns the entries that can refer to a DataNode in the lists: its name, its IP address, and
+    /// its address with the port.
+    fn aliases(name: &str, address: SocketAddr) -> [String; 3] {
+        [name.into(), address.ip().to_string(), address.to_string()]
+    }
+
+    /// Returns whether a DataNode is allowed to be part of the cluster.
+    pub(crate) fn admits(&self, name: &str, address: SocketAddr) -> bool {
+        let mut aliases = Self::aliases(name, address).into_iter();
+        self.include.is_empty() || aliases.any(|alias| self.include.contains(&alias))
+    }
+
+    pub(crate) fn wanted(&self, loaded_at: Tick, name: &str, address: SocketAddr) -> WantedState {
+        let aliases = Self::aliases(name, address);
+        if aliases.iter().any(|alias| self.exclude.contains(alias)) {
+            return WantedState::Decommission;
+        }
+        match aliases.iter().find_map(|alias| self.maintenance.get(alias)) {
+            Some(duration_ms) => WantedState::Maintenance {
+                until: duration_ms
+                    .map_or(Tick::NEVER, |duration_ms| loaded_at.after_ms(duration_ms)),
+            },
+            None => WantedState::InService,
+        }
+    }
+}
+
+/// The state that the operator's lists request for a DataNode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum WantedState {
+    InService,
+    Decommission,
+    Maintenance { until: Tick },
+}
+
+/// HDFS's `AdminStates`: in service, leaving, or out of service.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum AdminState {
+    #[default]
+    Normal,
+    /// The node is being decommissioned. The pass over its blocks has reached key `next`, and
+    /// `clean` is true if the pass has not found any block that needs more replicas.
+    Decommissioning {
+        next: u64,
+        clean: bool,
+    },
+    Decommissioned,
+    /// Like `Decommissioning`, except that the node returns to service at `until`.
+    EnteringMaintenance {
+        next: u64,
+        clean: bool,
+        until: Tick,
+    },
+    InMaintenance {
+        until: Tick,
+    },
+}
+
+impl AdminState {
+    pub(crate) fn standing(self) -> Standing {
+        match self {
+            Self::Normal => Standing::InService,
+            Self::Decommissioning { .. } | Self::Decommissioned => Standing::Leaving,
+            Self::EnteringMaintenance { .. } | Self::InMaintenance { .. } => Standing::Maintenance,
+        }
+    }
+
+    /// Returns whether the node is in or entering maintenance.
+    pub(crate) fn is_maintained(self) -> bool {
+        self.standing() == Standing::Maintenance
+    }
+
+    /// Returns the next state on the way to `wanted`, or `None` if nothing changes.
+    fn next_state(self, wanted: WantedState, alive: bool) -> Option<Self> {
+        match (wanted, self) {
+            (WantedState::InService, Self::Normal)
+            | (WantedState::Decommission, Self::Decommissioning { .. } | Self::Decommissioned) => {
+                None
+            }
+            // A dead, decommissioned node was shut down permanently, so leave its state unchanged.
+            // If it does come back, it will register again.
+            (WantedState::InService, Self::Decommissioned) if !alive => None,
+            (WantedState::InService, _) => Some(Self::Normal),
+            // As in HDFS, the operator declares a dead node permanently lost by adding it to the
+            // exclude list.
+            (WantedState::Decommission, _) if !alive => Some(Self::Decommissioned),
+            (WantedState::Decommission, _) => Some(Self::TO_DECOMMISSION),
+            // A dead DataNode has no replicas to wait for.
+            (WantedState::Maintenance { until }, _) if !alive => {
+                Some(Self::InMaintenance { until })
+            }
+            (WantedState::Maintenance { until }, Self::InMaintenance { .. }) => {
+                Some(Self::InMaintenance { until })
+            }
+            (WantedState::Maintenance { until }, Self::EnteringMaintenance { next, clean, .. }) => {
+                Some(Self::EnteringMaintenance { next, clean, until })
+            }
+            (WantedState::Maintenance { until }, _) => Some(Self::EnteringMaintenance {
+                next: 0,
+                clean: true,
+                until,
+            }),
+        }
+    }
+
+    /// The initial decommissioning state.
+    pub(super) const TO_DECOMMISSION: Self = Self::Decommissioning {
+        next: 0,
+        clean: true,
+    };
+
+    /// Returns when maintenance ends.
+    pub(crate) fn until(self) -> Option<Tick> {
+        match self {
+            Self::EnteringMaintenance { until, .. } | Self::InMaintenance { until } => Some(until),
+            _ => None,
+        }
+    }
+}
+
+/// How a DataNode's replicas count toward replication.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    /// The replicas count normally.
+    InService,
+    /// The replicas do not count, because the DataNode is leaving permanently.
+    Leaving,
+    /// The replicas are expected to return, because the DataNode is in maintenance.
+    Maintenance,
+}
+
+/// The progress of recounting a DataNode's replicas, in key order.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Recount {
+    /// Replicas at or above this key have not been recounted yet, so they still count toward
+    /// replication according to `before`.
+    pub(crate) next: u64,
+    pub(crate) before: Standing,
+}
+
+impl Registry {
+    pub(crate) fn hosts(&self) -> &HostLists {
+        &self.hosts
+    }
+
+    pub(crate) fn load_hosts(&mut self, now: Tick, hosts: HostLists) {
+        self.hosts = hosts;
+        self.hosts_loaded_at = now;
+    }
+
+    pub(crate) fn wanted_state(&self, now: Tick, node: u32) -> WantedState {
+        let entry = self.node(node);
+        let wanted = self
+            .hosts
+            .wanted(self.hosts_loaded_at, &entry.name, entry.address);
+        // The list may still name a DataNode whose maintenance has ended.
+        let has_expired = matches!(wanted, WantedState::Maintenance { until } if until <= now);
+        if has_expired {
+            WantedState::InService
+        } else {
+            wanted
+        }
+    }
+
+    /// Moves a DataNode toward the requested state. Returns whether that starts a recount.
+    pub(crate) fn change_admin_state(&mut self, node: u32, wanted: WantedState) -> bool {
+        let entry = self.node_mut(node);
+        if entry.recount.is_some() {
+            // The lists are applied again when the recount finishes.
+            return false;
+        }
+        let (before, alive) = (entry.admin_state, entry.alive);
+        let Some(admin_state) = before.next_state(wanted, alive) else {
+            return false;
+        };
+        entry.admin_state = admin_state;
+        if before.standing() == admin_state.standing() {
+            return false;
+        }
+        entry.blockers.clear();
+        entry.recount = Some(Recount {
+            next: 0,
+            before: before.standing(),
+        });
+        self.index();
+        true
+    }
+
+    /// Records that the replicas below key `next` have been recounted, or all of them if `None`.
+    pub(crate) fn advance_recount(&mut self, node: u32, next: Option<u64>) {
+        let recount = &mut self.node_mut(node).recount;
+        *recount = recount.zip(next).map(|(it, next)| Recount { next, ..it });
+    }
+
+    /// Records the result of checking a batch of blocks on a DataNode that is leaving service.
+    pub(crate) fn note_check(
+        &mut self,
+        node: u32,
+        state: AdminState,
+        blockers: Vec<(BlockId, usize, usize)>,
+    ) {
+        let entry = self.node_mut(node);
+        // Any other change would require a recount.
+        debug_assert_eq!(entry.admin_state.standing(), state.standing());
+        entry.admin_state = state;
+        entry.blockers = blockers;
+    }
+}

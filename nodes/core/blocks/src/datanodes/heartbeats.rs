@@ -1,0 +1,226 @@
+//! What heartbeats say about a DataNode, and the commands that the responses carry.
+
+use super::Registry;
+use super::commands::Deletions;
+use super::storages::Incoming;
+use crate::status::{Status, deletions};
+use alloc::vec::Vec;
+use hadal_proto::datanode::{Action, Command, Heartbeat};
+use hadal_types::{Block, Epoch, FormatVersion, Planted, Tick, TxId, mix};
+
+/// Maximum number of suspect replicas that a DataNode is told to verify at a time.
+const SUSPECTS_MAX: usize = 1_024;
+
+impl Registry {
+    pub(crate) fn note_heartbeat(&mut self, now: Tick, node: u32, heartbeat: &Heartbeat) {
+        let round_trips = self.links_of(&heartbeat.round_trips);
+        let entry = self.node_mut(node);
+        entry.round_trips = round_trips;
+        entry.last_heartbeat = now;
+        entry.disconnected = false;
+        entry.stale = false;
+        entry.streams = heartbeat.streams;
+        entry.is_transferring = heartbeat.transfers > 0;
+        entry.incoming.note_heartbeat();
+        entry.failed_volumes = heartbeat.failed_volumes;
+        entry.adopted = heartbeat.adopted;
+        entry.acknowledged = heartbeat.acknowledged;
+        entry.registered_epoch = heartbeat.registered_epoch;
+        entry
+            .outbox
+            .acknowledge(heartbeat.acknowledged, heartbeat.executed);
+    }
+
+    pub(crate) fn set_stale(&mut self, node: u32, is_stale: bool) {
+        self.node_mut(node).stale = is_stale;
+    }
+
+    pub(crate) fn set_dead(&mut self, node: u32) {
+        let entry = self.node_mut(node);
+        entry.alive = false;
+        entry.stale = false;
+        entry.sending = 0;
+        entry.receiving = 0;
+        entry.incoming = Incoming::default();
+        entry.suspects.clear();
+        entry.deletions.clear();
+        self.index();
+    }
+
+    /// Records that the replicas that a DataNode had when it died are no longer in the map.
+    pub(crate) fn note_replicas_removed(&mut self, node: u32) {
+        let entry = self.node_mut(node);
+        // The node may already have returned with different storages.
+        entry.has_replicas = entry.alive;
+        self.index();
+    }
+
+    pub(crate) fn require_registration(&mut self, node: u32) {
+        self.node_mut(node).must_reregister = true;
+    }
+
+    /// Drops all commands on a role change, and marks every storage as content stale.
+    pub(crate) fn restart_commands(&mut self, epoch: Epoch) {
+        for node in &mut self.nodes {
+            node.outbox.restart(epoch);
+            node.suspects.clear();
+            node.deletions.clear();
+            node.report_requested = false;
+        }
+        for storage in &mut self.storages {
+            storage.content_stale = true;
+        }
+    }
+
+    /// Lets each DataNode be asked for one more report, if any of its storages needs it.
+    pub(crate) fn allow_report_requests(&mut self) {
+        for node in &mut self.nodes {
+            node.report_requested = false;
+        }
+    }
+
+    /// Queues a command, which is sent once the edit `cause` is committed.
+    pub(crate) fn command(&mut self, node: u32, cause: TxId, action: Action) {
+        self.node_mut(node).outbox.push(cause, action);
+    }
+
+    pub(crate) fn deletions_mut(&mut self, node: u32) -> &mut Deletions {
+        &mut self.node_mut(node).deletions
+    }
+
+    /// Schedules the deletion of a replica, if this NameNode may delete it.
+    pub(crate) fn delete(&mut self, status: &Status, storage: u32, block: Block) {
+        let node = self.node_of(storage);
+        if !status.is_active() || !self.node(node).alive || status.newer().is_kept(&block) {
+            return;
+        }
+        let (cause, max) = (status.txid(), status.config().deletions_max);
+        let entry = self.node_mut(node);
+        if entry.deletions.len() < max {
+            entry.deletions.add(mix(block.id), block, storage, cause);
+        } else {
+            self.storage_mut(storage).has_unknown = true;
+        }
+    }
+
+    /// Tells a DataNode to verify its replica of a block, unless too many scans are pending.
+    pub(crate) fn request_scan(&mut self, node: u32, block: Block) {
+        let suspects = &mut self.node_mut(node).suspects;
+        if suspects.len() < SUSPECTS_MAX {
+            suspects.insert(mix(block.id), block);
+        }
+    }
+
+    /// Returns the commands for a DataNode. There are none unless this NameNode is active and out
+    /// of safe mode. For `is_spare`, see [`deletions`].
+    pub(crate) fn commands(
+        &mut self,
+        status: &Status,
+        node: u32,
+        heartbeat: &Heartbeat,
+        committed: TxId,
+        is_spare: impl Fn(&Block) -> bool,
+    ) -> Vec<Command> {
+        let trash_command = self.trash_command(status, node, heartbeat, committed);
+        if !status.is_populated() {
+            // The trash may hold the very replicas that startup safe mode is waiting for.
+            let is_starting = status.is_active()
+                && status.safe_mode().ends_automatically()
+                && !status.is_read_only();
+            let outbox = &mut self.node_mut(node).outbox;
+            return match trash_command {
+                Some(action @ Action::RestoreTrash { .. }) if is_starting => {
+                    if outbox.has_room() {
+                        outbox.send(action);
+                    }
+                    outbox.take(committed)
+                }
+                _ => Vec::new(),
+            };
+        }
+        let (now, epoch, cause) = (status.now(), status.epoch(), status.txid());
+        let committed = if Planted::CommandBeforeCommit.is_on() {
+            cause
+        } else {
+            committed
+        };
+        let wants_report = self.node(node).storages.iter().any(|storage| {
+            let storage = self.storage(*storage);
+            storage.reported && !storage.lost && (storage.content_stale || storage.has_unknown)
+        });
+        let upgrade = status.upgrades().upgrade_at(committed);
+        let must_finalize_import = self.must_finalize_import(status, node, committed);
+        let config = status.config();
+        let entry = &mut self.nodes[node as usize];
+        // Request the report only after the DataNode has acknowledged this epoch. An earlier report
+        // would not clear `content_stale`, because the DataNode could still execute deletions from
+        // the previous active.
+        if wants_report && !entry.report_requested && entry.acknowledged == epoch {
+            entry.report_requested = true;
+            entry.outbox.push(cause, Action::ReportNow);
+        }
+        if entry.outbox.has_room() {
+            let blocks = entry.deletions.take(
+                now,
+                committed,
+                config.deletion_timeout_ms,
+                config.invalidate_limit,
+            );
+            for action in deletions(upgrade, blocks, is_spare) {
+                entry.outbox.send(action);
+            }
+        }
+        if let Some(action) = trash_command.filter(|_| entry.outbox.has_room()) {
+            entry.outbox.send(action);
+        }
+        if must_finalize_import && entry.outbox.has_room() {
+            entry.outbox.send(Action::FinalizeImport);
+        }
+        if entry.outbox.has_room() && !entry.suspects.is_empty() {
+            let suspects = core::mem::take(&mut entry.suspects);
+            let blocks = suspects.into_values().collect();
+            entry.outbox.send(Action::Verify { blocks });
+        }
+        entry.outbox.take(committed)
+    }
+
+    /// Returns a command that disposes of the part of a DataNode's trash that no rollback needs.
+    fn trash_command(
+        &self,
+        status: &Status,
+        node: u32,
+        heartbeat: &Heartbeat,
+        committed: TxId,
+    ) -> Option<Action> {
+        let open = status.upgrades().upgrade_at(committed).map(|it| it.txid);
+        let in_trash = heartbeat.set_aside.iter().copied();
+        let upgrade = in_trash.filter(|it| Some(*it) != open).min()?;
+        let lineage = status.lineage();
+        let is_finalized = if status.upgrades().format >= FormatVersion::V7 {
+            upgrade == lineage.finalized
+        } else {
+            upgrade <= committed
+        };
+        if is_finalized {
+            return Some(Action::EmptyTrash { upgrade });
+        }
+        // Another history may have set these replicas aside, so get them back, and let the next
+        // report show which are needed. Restoring replaces foreign replicas, so wait until those
+        // have been reported and an operator has discarded their metadata.
+        let may_restore = status.upgrades().format_at(committed) >= FormatVersion::V7
+            && self.has_reported(node)
+            && !status.datanodes_report_newer_metadata();
+        may_restore.then(|| Action::RestoreTrash {
+            upgrade,
+            foreign: lineage.foreign_ranges(),
+            last_stamp: status.stamp(),
+        })
+    }
+
+    /// Returns whether a DataNode still has to learn that the import is finalized. Its heartbeats
+    /// decide this, so a DataNode or volume that was away is told whenever it returns.
+    fn must_finalize_import(&self, status: &Status, node: u32, committed: TxId) -> bool {
+        let adopted = self.node(node).adopted;
+        status.is_import_finalized(committed) && adopted.is_some_and(|it| !it.is_finalized)
+    }
+}

@@ -1,0 +1,355 @@
+//! Changes blocks, and applies the consequences.
+//!
+//! A change to one block can schedule a deletion, free a transfer window, or complete a group and
+//! thereby change other blocks. The parts above this layer can change the map only through an
+//! [`Editor`], which applies all of these effects in order before it returns.
+
+mod groups;
+
+use crate::api::BlockEvent;
+use crate::config::BlockConfig;
+use crate::datanodes::{Pipeline, Registry};
+use crate::events::Events;
+use crate::group_table::Groups;
+use crate::map::{
+    BlockMap, Effect, Entry, MergeTally, Partition, PartitionCommand, Reported, View,
+    partition_keys,
+};
+use crate::reader::Reader;
+use crate::schedule::Schedule;
+use crate::status::{Progress, Status};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use hadal_proto::client::BadReplica;
+use hadal_proto::datanode::Action;
+use hadal_proto::import::ImportPhase;
+use hadal_types::{BlockId, PARTITION_COUNT, Tick, TxId, digest_leaf_keys, mix, partition_of};
+
+/// Borrows the parts that a change to a block can affect, for the duration of one call.
+pub(crate) struct Editor<'a> {
+    status: &'a mut Status,
+    map: &'a mut BlockMap,
+    pub(crate) nodes: &'a mut Registry,
+    pub(crate) groups: &'a mut Groups,
+    pub(crate) schedule: &'a mut Schedule,
+    pub(crate) events: &'a mut Events,
+    /// DataNodes whose latest report overflowed the queue of reports waiting for edits.
+    overflow: Vec<u32>,
+}
+
+impl<'a> Editor<'a> {
+    pub(crate) fn new(
+        status: &'a mut Status,
+        map: &'a mut BlockMap,
+        nodes: &'a mut Registry,
+        groups: &'a mut Groups,
+        schedule: &'a mut Schedule,
+        events: &'a mut Events,
+    ) -> Self {
+        Self {
+            status,
+            map,
+            nodes,
+            groups,
+            schedule,
+            events,
+            overflow: Vec::new(),
+        }
+    }
+
+    pub(crate) fn status(&self) -> &Status {
+        self.status
+    }
+
+    pub(crate) fn map(&self) -> &BlockMap {
+        self.map
+    }
+
+    pub(crate) fn config(&self) -> &BlockConfig {
+        self.status.config()
+    }
+
+    pub(crate) fn now(&self) -> Tick {
+        self.status.now()
+    }
+
+    pub(crate) fn entry(&self, block: BlockId) -> Option<&Entry> {
+        self.map.entry(block)
+    }
+
+    pub(crate) fn view(&self) -> View<'_> {
+        View::new(self.status, self.nodes)
+    }
+
+    pub(crate) fn reader(&self) -> Reader<'_> {
+        Reader {
+            status: self.status,
+            nodes: self.nodes,
+            map: self.map,
+            groups: self.groups,
+        }
+    }
+
+    /// Sends a command to a DataNode once all edits applied so far are committed.
+    pub(crate) fn send(&mut self, node: u32, action: Action) {
+        self.nodes.command(node, self.status.txid(), action);
+    }
+
+    /// Applies an edit's effect on one block or group.
+    pub(crate) fn apply(&mut self, txid: TxId, command: PartitionCommand) {
+        self.status.note_edit(txid);
+        if let PartitionCommand::Allocate(block, ..) = &command {
+            self.status.note_allocated(block);
+        }
+        if !self.apply_to_group(command) {
+            self.apply_to_entry(command);
+        }
+        self.check_safe_mode();
+    }
+
+    fn apply_to_entry(&mut self, command: PartitionCommand) {
+        self.with(command.id(), |partition, view, out| {
+            partition.apply(command, view, out);
+        });
+    }
+
+    /// Modifies one block in its partition.
+    pub(crate) fn with<R>(
+        &mut self,
+        block: BlockId,
+        f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
+    ) -> R {
+        self.with_partition(partition_of(block), |partition, view, out| {
+            partition.change_block(mix(block), |partition| f(partition, view, out))
+        })
+    }
+
+    /// Runs `f` on a partition, updates the totals, and applies the resulting effects. Any change
+    /// to a block's generation stamp, length, state or replicas must go through
+    /// [`Partition::change_block`] to keep the digests correct. [`Self::with`] takes care of that.
+    pub(crate) fn with_partition<R>(
+        &mut self,
+        at: usize,
+        f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
+    ) -> R {
+        let view = View::new(self.status, self.nodes);
+        let (result, mut effects) = self.map.update(at, |it, out| f(it, &view, out));
+        self.settle(&mut effects);
+        self.map.recycle(effects);
+        result
+    }
+
+    /// Merges reported entries into consecutive partitions, starting at `first`. See [`Reported`]
+    /// for the meaning of `newer`.
+    ///
+    /// # Errors
+    /// Returns the first block that is out of order. Partitions whose entries are correctly sorted
+    /// are still merged.
+    pub(crate) fn merge_partitions(
+        &mut self,
+        storage: u32,
+        first: usize,
+        entries: &[Vec<Bytes>],
+        newer: &[u64],
+    ) -> Result<MergeTally, BlockId> {
+        let view = View::new(self.status, self.nodes);
+        let merged = self.map.merge(&view, storage, first, entries, newer);
+        let mut tally = Ok(MergeTally::default());
+        for (mut effects, report, outcome) in merged {
+            self.settle(&mut effects);
+            match (&mut tally, outcome) {
+                (Ok(tally), Ok(merged)) => {
+                    tally.add(merged);
+                    self.confirm_deletions(report);
+                }
+                (Ok(_), Err(unsorted)) => tally = Err(unsorted.block),
+                (Err(_), _) => {}
+            }
+        }
+        tally
+    }
+
+    /// Marks pending deletions as done if the report no longer lists the replica, or lists it with
+    /// a different generation stamp.
+    pub(crate) fn confirm_deletions(&mut self, report: Reported<'_>) {
+        let node = self.nodes.node_of(report.storage);
+        let deletions = self.nodes.deletions_mut(node);
+        if deletions.len() == 0 {
+            return;
+        }
+        for key in deletions.between(report.keys, report.storage) {
+            let listed = report.find(key).map(|block| block.generation_stamp);
+            let scheduled = deletions.get(key).map(|it| it.block.generation_stamp);
+            if !report.is_newer(key) && listed != scheduled {
+                deletions.done(key);
+            }
+        }
+    }
+
+    /// Applies the resulting effects after a partition has changed.
+    fn settle(&mut self, effects: &mut Vec<Effect>) {
+        for effect in effects.drain(..) {
+            self.apply_effect(effect);
+        }
+        while let Some(node) = self.overflow.pop() {
+            self.drop_queued(node);
+        }
+    }
+
+    fn apply_effect(&mut self, effect: Effect) {
+        match effect {
+            Effect::Delete { storage, block } => self.nodes.delete(self.status, storage, block),
+            Effect::Keep { storage, block } => {
+                let (node, key) = (self.nodes.node_of(storage), mix(block.id));
+                if self.nodes.deletions_mut(node).revoke(key) {
+                    self.with(block.id, |partition, view, out| {
+                        partition.reinstate(key, storage, view, out);
+                    });
+                }
+            }
+            Effect::Unknown { storage, block } => {
+                if self.status.is_populated() {
+                    self.nodes.delete(self.status, storage, block);
+                } else {
+                    self.nodes.set_has_unknown(storage, true);
+                }
+            }
+            Effect::Newer { storage, block } => {
+                let is_first_report = !self.nodes.storage(storage).reported;
+                self.status
+                    .newer_mut()
+                    .note_replica(storage, &block, is_first_report);
+            }
+            Effect::Completed { block, inode } => self.events.push(BlockEvent::Completed {
+                block: block.id,
+                inode,
+            }),
+            Effect::ReleaseSource { node, parts } => self.nodes.release_source(node, parts),
+            Effect::ReleaseTarget { node, parts, bytes } => {
+                self.nodes.release_target(node, parts, bytes)
+            }
+            Effect::MemberChanged { block, hint } => self.member_changed(block, hint),
+            Effect::Copied => self.schedule.refill_soon(self.status.now()),
+            Effect::Queued { node } => {
+                self.map.count_queued(1);
+                if self.map.queued() > self.status.config().queued_reports_max as u64 {
+                    self.overflow.push(node);
+                }
+            }
+            Effect::Dequeued { count } => self.map.count_queued(-(count as i64)),
+        }
+    }
+
+    /// Handles an overflow of the report queue. Drops the DataNode's queued reports, and makes the
+    /// node re-register and send full reports.
+    fn drop_queued(&mut self, node: u32) {
+        if self.nodes.node(node).must_reregister {
+            return;
+        }
+        self.nodes.require_registration(node);
+        let name = self.nodes.node(node).name.clone();
+        self.events.push(BlockEvent::ReportsDropped { name });
+        self.map.forget_queued(self.nodes, node);
+    }
+
+    pub(crate) fn set_entry_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
+        self.with(block, |partition, _, _| {
+            partition.set_pipeline(mix(block), pipeline);
+        });
+    }
+
+    /// See [`crate::BlockManager::report_bad_blocks`].
+    pub(crate) fn mark_corrupt(&mut self, blocks: &[BadReplica]) {
+        for bad in blocks {
+            let Some(node) = self.nodes.find(bad.datanode) else {
+                continue;
+            };
+            let storages: Vec<u32> = match self.nodes.find_storage(node, bad.storage) {
+                Some(storage) => alloc::vec![storage],
+                None => self.nodes.node(node).storages.clone(),
+            };
+            let is_new = self.with(bad.block.id, |partition, view, out| {
+                let mut is_new = false;
+                for storage in storages {
+                    is_new |= partition.report_bad(storage, bad.block, view, out);
+                }
+                is_new
+            });
+            if is_new {
+                let (name, block) = (self.nodes.node(node).name.clone(), bad.block);
+                self.events.push(BlockEvent::Corrupt { name, block });
+            }
+        }
+        self.check_safe_mode();
+    }
+
+    /// Abandons the transfers to and from a DataNode, and requeues their blocks.
+    pub(crate) fn abandon_transfers(&mut self, node: u32) {
+        self.abandon_jobs(|job, _| job.involves(node));
+        for at in 0..PARTITION_COUNT {
+            self.with_partition(at, |partition, view, out| {
+                partition.expire_pending(Some(node), view, out);
+            });
+        }
+    }
+
+    /// Adds the remembered locations in leaves `first` through `last` to the block map, after their
+    /// digests have matched. Returns the number of locations added.
+    pub(crate) fn confirm_leaves(&mut self, storage: u32, first: usize, last: usize) -> u64 {
+        let Some(image_index) = self.nodes.storage(storage).remembered else {
+            return 0;
+        };
+        let keys = (digest_leaf_keys(first).0, digest_leaf_keys(last).1);
+        let mut replicas = 0;
+        for at in (keys.0 >> 56) as usize..=(keys.1 >> 56) as usize {
+            let whole_partition = partition_keys(at);
+            let keys = (keys.0.max(whole_partition.0), keys.1.min(whole_partition.1));
+            if self.map.partition(at).has_remembered() {
+                replicas += self.with_partition(at, |partition, view, out| {
+                    partition.confirm((image_index, storage), keys, view, out)
+                });
+            }
+        }
+        replicas
+    }
+
+    /// Drops all of a storage's remembered locations, because its digest comparison has finished or
+    /// the storage was lost.
+    pub(crate) fn drop_remembered_storage(&mut self, storage: u32) {
+        if let Some(image_index) = self.nodes.forget_remembered(storage) {
+            self.map.forget_image_index(image_index);
+        }
+    }
+
+    pub(crate) fn check_safe_mode(&mut self) {
+        if self.status.safe_mode().is_startup() {
+            self.advance_safe_mode(self.reader().progress());
+        }
+    }
+
+    pub(crate) fn advance_safe_mode(&mut self, progress: Progress) {
+        // The extension lets late DataNodes report before their replicas are replaced. After an
+        // import, it would be most of the downtime, so skip it if there is nothing to wait for.
+        let skips_extension = self.status.import_is(ImportPhase::Open)
+            && progress.is_complete(self.reader().totals().under, self.status.config())
+            && self.nodes.unreported() == 0;
+        if self.status.advance_safe_mode(progress, skips_extension) {
+            self.events.push(BlockEvent::LeftSafeMode {
+                safe: progress.safe,
+                total: progress.total,
+            });
+            self.populate();
+        }
+    }
+
+    /// Enables replication and deletion. The replication queues are filled incrementally, because a
+    /// single pass over all blocks would stall every other call. Storages that had unknown replicas
+    /// are asked to report again.
+    pub(crate) fn populate(&mut self) {
+        if self.status.is_populated() {
+            self.schedule.set_scan(Some((0, 0)));
+            self.groups.review_all();
+            self.nodes.allow_report_requests();
+        }
+    }
+}

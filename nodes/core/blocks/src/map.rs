@@ -1,0 +1,194 @@
+//! The block map: every block and its replicas, in 256 partitions.
+//!
+//! The map reads the lower layers through a [`View`], and never changes them. An update returns
+//! [`Effect`]s instead, which the editor applies.
+
+mod by_storage;
+mod digests;
+mod entry;
+mod failed_copies;
+mod helpers;
+mod loading;
+mod merge;
+mod partition;
+mod redundancy;
+mod remembered;
+mod replicas;
+mod standing;
+mod table;
+mod under_construction;
+mod view;
+
+pub use entry::REPLICAS_MAX;
+pub(crate) use entry::{Entry, MEMBER};
+pub(crate) use failed_copies::FailedCopies;
+pub use helpers::{Helpers, Piece};
+pub use loading::{Sorted, Sorting, Staged};
+pub(crate) use merge::{MergeTally, Reported, entries_below, key_at, partition_keys};
+pub(crate) use partition::{CorruptReason, Counters, Partition, PartitionCommand};
+pub(crate) use redundancy::{
+    BADLY_DISTRIBUTED, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP, VERY_LOW,
+};
+pub(crate) use under_construction::{OpenReported, Recovery};
+pub(crate) use view::{Effect, View};
+
+use crate::datanodes::Registry;
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use hadal_types::{BlockId, DigestKey, PARTITION_COUNT, mix, partition_of};
+use partition::CorruptReplica;
+use under_construction::Open;
+
+#[derive(Debug)]
+pub(crate) struct BlockMap {
+    partitions: Vec<Partition>,
+    /// The number of partitions currently taken out for sorting; see [`Self::take_sorting`].
+    partitions_out: usize,
+    /// Threads that help with large reports.
+    helpers: Option<Arc<dyn Helpers>>,
+    /// Counters summed over all partitions.
+    totals: Counters,
+    /// The number of reports waiting for edits, across all partitions.
+    queued: u64,
+    /// An empty buffer, which saves an allocation per update.
+    effects: Vec<Effect>,
+}
+
+impl BlockMap {
+    pub(crate) fn new(key: DigestKey) -> Self {
+        Self {
+            partitions: (0..PARTITION_COUNT)
+                .map(|index| Partition::new(index, key))
+                .collect(),
+            partitions_out: 0,
+            helpers: None,
+            totals: Counters::default(),
+            queued: 0,
+            effects: Vec::new(),
+        }
+    }
+
+    /// Runs `f` on a partition and updates the totals. The caller must apply the returned effects,
+    /// and should then pass their buffer to [`Self::recycle`].
+    #[must_use]
+    pub(crate) fn update<R>(
+        &mut self,
+        at: usize,
+        f: impl FnOnce(&mut Partition, &mut Vec<Effect>) -> R,
+    ) -> (R, Vec<Effect>) {
+        assert!(
+            self.partitions_out == 0,
+            "partitions are still being sorted"
+        );
+        let mut out = core::mem::take(&mut self.effects);
+        let partition = &mut self.partitions[at];
+        let before = partition.counters;
+        partition.unstage();
+        let result = f(partition, &mut out);
+        self.totals.replace(before, partition.counters);
+        (result, out)
+    }
+
+    pub(crate) fn recycle(&mut self, effects: Vec<Effect>) {
+        debug_assert!(effects.is_empty(), "{effects:?} were not applied");
+        self.effects = effects;
+    }
+
+    /// Accounts for [`Effect::Queued`] or [`Effect::Dequeued`].
+    pub(crate) fn count_queued(&mut self, change: i64) {
+        self.queued = self.queued.strict_add_signed(change);
+    }
+
+    /// Drops a DataNode's queued reports.
+    pub(crate) fn forget_queued(&mut self, nodes: &Registry, node: u32) {
+        let mut dropped = 0;
+        for partition in &mut self.partitions {
+            dropped += partition.forget_queued(|storage| nodes.node_of(storage) == node);
+        }
+        self.queued -= dropped as u64;
+    }
+
+    pub(crate) fn totals(&self) -> Counters {
+        self.totals
+    }
+
+    pub(crate) fn queued(&self) -> u64 {
+        self.queued
+    }
+
+    pub(crate) fn partitions(&self) -> &[Partition] {
+        &self.partitions
+    }
+
+    pub(crate) fn partition(&self, at: usize) -> &Partition {
+        &self.partitions[at]
+    }
+
+    pub(crate) fn partition_of(&self, block: BlockId) -> &Partition {
+        &self.partitions[partition_of(block)]
+    }
+
+    pub(crate) fn replicas(&self, block: BlockId) -> Vec<u32> {
+        self.partition_of(block).table.replicas(mix(block))
+    }
+
+    pub(crate) fn live_replicas(&self, block: BlockId) -> Vec<u32> {
+        self.partition_of(block).live_replicas(mix(block))
+    }
+
+    pub(crate) fn open(&self, block: BlockId) -> Option<&Open> {
+        self.partition_of(block).open.get(&mix(block))
+    }
+
+    pub(crate) fn pending(&self, block: BlockId) -> Option<&Pending> {
+        self.partition_of(block).pending.get(&mix(block))
+    }
+
+    pub(crate) fn corrupt(&self, block: BlockId) -> &[CorruptReplica] {
+        let corrupt = self.partition_of(block).corrupt.get(&mix(block));
+        corrupt.map_or(&[], |it| it)
+    }
+
+    /// Returns the number of blocks in a replication queue.
+    pub(crate) fn level_len(&self, level: usize) -> u64 {
+        let partitions = self.partitions.iter();
+        partitions.map(|it| it.levels.0[level].len() as u64).sum()
+    }
+
+    pub(crate) fn entry(&self, block: BlockId) -> Option<&Entry> {
+        self.partitions[partition_of(block)].table.get(mix(block))
+    }
+
+    /// See [`crate::BlockManager::replica_lines`].
+    pub(crate) fn replica_lines(&self, nodes: &Registry, block: BlockId) -> Vec<String> {
+        let (partition, key) = (&self.partitions[partition_of(block)], mix(block));
+        let good = partition.table.replicas(key).into_iter();
+        let excess = partition.excess.get(&key);
+        let mut lines: Vec<String> = good
+            .map(|storage| {
+                let is_excess = excess.is_some_and(|excess| excess.contains(&storage));
+                format!("{storage}: good, excess {is_excess}")
+            })
+            .collect();
+        let open = partition.open.get(&key);
+        let reported = open.into_iter().flat_map(|open| &open.reported);
+        lines.extend(reported.map(|it| format!("{}: {:?} {}", it.storage, it.state, it.block)));
+        let corrupt = partition.corrupt.get(&key).into_iter().flatten();
+        lines.extend(corrupt.map(|it| format!("{}: corrupt {it:?}", it.storage)));
+        lines.sort();
+        let queued = partition.queued.get(&key).into_iter().flatten();
+        lines.extend(queued.map(|it| format!("{}: waits {:?} {}", it.storage, it.state, it.block)));
+        for node in nodes.all() {
+            let deletion = node.deletions.get(key);
+            lines.extend(deletion.map(|it| format!("{}: goes {}", it.storage, it.block)));
+        }
+        lines
+    }
+}
+
+/// Returns the partition that a key belongs to.
+pub(crate) fn partition_at(key: u64) -> usize {
+    (key >> 56) as usize
+}
