@@ -8,7 +8,7 @@ use crate::restart::{DATANODES, REPLICATION, call};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
 use hadal_blocks::BlockConfig;
-use hadal_namesystem::{ImageLoader, LocationSource, Namesystem, NamesystemConfig};
+use hadal_namesystem::{LocationSource, Namesystem, NamesystemConfig};
 use hadal_proto::datanode::{ChangeKind, IncrementalReport, ReplicaChange, Request};
 use hadal_proto::decode;
 use hadal_types::{Block, DatanodeUuid, FormatVersion};
@@ -161,13 +161,13 @@ pub fn grown(files: usize) -> Result<Namesystem> {
 /// Propagates errors from the core.
 pub fn reload_from_image(namesystem: Namesystem, files: usize) -> Result<Namesystem> {
     let mut image = save(&namesystem)?;
-    let mut source = LocationSource::new(namesystem.view(), &namesystem);
-    while let Some(chunk) = source.next_chunk(&namesystem) {
+    let mut source = LocationSource::new(namesystem.view(), namesystem.blocks());
+    while let Some(chunk) = source.next_chunk(namesystem.blocks()) {
         image.push(chunk);
     }
     drop((namesystem, source));
     let config = NamesystemConfig::default();
-    let mut loader = ImageLoader::new(&config);
+    let mut loader = config.image_loader();
     for (section, chunk) in image {
         loader.feed(section, &chunk)?;
     }

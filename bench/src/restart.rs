@@ -188,9 +188,9 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
         }
     }
     let mut image = save(&namesystem)?;
-    let mut source = LocationSource::new(namesystem.view(), &namesystem);
+    let mut source = LocationSource::new(namesystem.view(), namesystem.blocks());
     let mut location_bytes = 0;
-    while let Some((section, chunk)) = source.next_chunk(&namesystem) {
+    while let Some((section, chunk)) = source.next_chunk(namesystem.blocks()) {
         location_bytes += chunk.len();
         image.push((section, chunk));
     }

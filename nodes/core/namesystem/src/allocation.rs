@@ -5,9 +5,7 @@
 //! edit that allocates them implies the skip, so a term that writes no block uses up nothing. The
 //! clock plays no part, because it may have been restored too.
 
-use crate::namesystem::Namesystem;
 use crate::state::State;
-use hadal_proto::datanode::StampRange;
 use hadal_types::{BlockId, FormatVersion, GenerationStamp, Planted, Random};
 
 /// The part of a counter's range that skips may use.
@@ -82,60 +80,26 @@ impl Allocator {
             GenerationStamp(STAMPS.skip_history(stamp.0, &mut self.random)),
         )
     }
-}
 
-impl Namesystem {
     /// Picks the next block ID and generation stamp at random, if the format allows gaps.
-    pub(crate) fn start_id_ranges(&mut self) {
-        if self.state.format.version < FormatVersion::V7 || Planted::ReuseIds.is_on() {
+    pub(crate) fn start_id_ranges(&mut self, state: &State) {
+        if state.format.version < FormatVersion::V7 || Planted::ReuseIds.is_on() {
             return;
         }
-        let (last, allocator) = (self.state.counters, &mut self.allocator);
-        let random = &mut allocator.random;
-        allocator.first_block = BlockId(BLOCKS.skip_from(last.block.0, random));
-        allocator.first_stamp = GenerationStamp(STAMPS.skip_from(last.generation_stamp.0, random));
+        let (last, random) = (state.counters, &mut self.random);
+        self.first_block = BlockId(BLOCKS.skip_from(last.block.0, random));
+        self.first_stamp = GenerationStamp(STAMPS.skip_from(last.generation_stamp.0, random));
     }
 
     /// Returns the next block ID to allocate.
-    pub(crate) fn next_block(&self) -> BlockId {
-        BlockId(self.state.counters.block.0 + 1).max(self.allocator.first_block)
+    pub(crate) fn next_block(&self, state: &State) -> BlockId {
+        BlockId(state.counters.block.0 + 1).max(self.first_block)
     }
 
     /// Returns the next generation stamp to allocate.
-    pub(crate) fn next_stamp(&self) -> GenerationStamp {
-        let next = self.state.counters.generation_stamp.next();
-        next.max(self.allocator.first_stamp)
-    }
-}
-
-impl State {
-    /// Returns whether this namespace has allocated `stamp`.
-    pub(crate) fn has_issued(&self, stamp: GenerationStamp) -> bool {
-        stamp <= self.counters.generation_stamp && !self.history.lineage.is_foreign(stamp)
-    }
-
-    fn may_follow(&self, last: u64, next: u64) -> bool {
-        next == last + 1 || (next > last && self.format.version >= FormatVersion::V7)
-    }
-
-    pub(crate) fn claim_block_id(&mut self, id: BlockId) {
-        let last = core::mem::replace(&mut self.counters.block, id.serial());
-        assert!(
-            self.may_follow(last.0, id.serial().0),
-            "{id} cannot follow {last}"
-        );
-    }
-
-    pub(crate) fn claim_generation_stamp(&mut self, stamp: GenerationStamp) {
-        let after = core::mem::replace(&mut self.counters.generation_stamp, stamp);
-        assert!(
-            self.may_follow(after.0, stamp.0),
-            "generation stamp {stamp} cannot follow {after}"
-        );
-        if stamp > after.next() {
-            let last = GenerationStamp(stamp.0 - 1);
-            self.history.lineage.skip(StampRange { after, last });
-        }
+    pub(crate) fn next_stamp(&self, state: &State) -> GenerationStamp {
+        let next = state.counters.generation_stamp.next();
+        next.max(self.first_stamp)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::snapshot::Snapshot;
 use crate::tree::Tree;
 use alloc::string::String;
 use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
-use hadal_proto::inode_path;
+use hadal_proto::{inode_path, trash};
 use hadal_types::InodeId;
 use smallvec::SmallVec;
 
@@ -141,5 +141,14 @@ impl Tree {
             path.push_str(name);
         }
         true
+    }
+
+    /// Returns whether an inode is in a part of the trash that the emptier deletes.
+    pub(crate) fn is_in_trash(&self, id: InodeId) -> bool {
+        self.self_and_payers(id)
+            .any(|it| self.expect(it).is_named(trash::ROOT_NAME))
+            && self
+                .valid_path_of(id)
+                .is_some_and(|path| trash::split(&path).is_some())
     }
 }

@@ -1,6 +1,8 @@
 //! Namespace settings. The defaults match HDFS.
 
+use crate::image::loader::ImageLoader;
 use crate::impersonation::ProxyUser;
+use crate::retry::RetryCache;
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -188,5 +190,17 @@ impl Default for NamesystemConfig {
             replication: 3,
             inodes_per_step: 1_000,
         }
+    }
+}
+
+impl NamesystemConfig {
+    /// Returns a loader for an image of this namespace.
+    #[must_use]
+    pub fn image_loader(&self) -> ImageLoader {
+        ImageLoader::new(self.formats, self.retry_cache())
+    }
+
+    pub(crate) fn retry_cache(&self) -> RetryCache {
+        RetryCache::new(self.retry_cache_ms, self.retry_cache_max)
     }
 }

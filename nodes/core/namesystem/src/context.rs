@@ -5,13 +5,11 @@ use crate::caller::{Caller, Peer};
 use core::cell::OnceCell;
 use core::net::IpAddr;
 use hadal_proto::client::{ClientCall, ProxiedClient, ProxiedUser};
-use hadal_types::{CallId, ClientId, Tick};
+use hadal_types::{CallId, ClientId};
 
-/// The information every operation needs: the caller, the current time, and the call ID.
+/// The information every operation needs: the caller and the call ID.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
-    pub(crate) now: Tick,
-    pub(crate) wall_ms: u64,
     pub(crate) caller: &'a Caller,
     address: Option<IpAddr>,
     /// The call's name. `None` for the NameNode's own work.
@@ -27,13 +25,7 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     /// Creates the context for one call. `holder` must be an empty cell.
-    pub(crate) fn new(
-        now: Tick,
-        wall_ms: u64,
-        peer: Peer<'a>,
-        call: &ClientCall,
-        holder: &'a OnceCell<ClientId>,
-    ) -> Self {
+    pub(crate) fn new(peer: Peer<'a>, call: &ClientCall, holder: &'a OnceCell<ClientId>) -> Self {
         let actor = Actor::new(peer, call);
         Self {
             address: actor.address,
@@ -41,15 +33,13 @@ impl<'a> Context<'a> {
             holder: Some(holder),
             raw_client_id: call.client,
             call: call.call,
-            ..Self::internal(now, wall_ms, peer.caller)
+            ..Self::internal(peer.caller)
         }
     }
 
     /// Creates the context for the NameNode's own work, to which no access rules apply.
-    pub(crate) fn internal(now: Tick, wall_ms: u64, caller: &'a Caller) -> Self {
+    pub(crate) fn internal(caller: &'a Caller) -> Self {
         Self {
-            now,
-            wall_ms,
             caller,
             address: None,
             operation: None,

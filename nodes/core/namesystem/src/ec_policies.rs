@@ -1,6 +1,5 @@
 //! The namespace's list of erasure coding policies.
 
-use crate::state::View;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use hadal_proto::erasure::{EcPolicy, PolicyInfo, PolicyState};
@@ -64,13 +63,5 @@ impl EcPolicies {
         all.filter(|it| it.state == PolicyState::Enabled)
             .map(|it| it.policy)
             .collect()
-    }
-}
-
-impl View {
-    /// Returns the built-in and user-defined erasure coding policies, sorted by name.
-    #[must_use]
-    pub fn ec_policies(&self) -> Vec<PolicyInfo> {
-        self.tree.ec_policies.sorted()
     }
 }

@@ -1,12 +1,13 @@
 //! The effects of applied edits on the block manager.
 
-use crate::groups::{GroupEffect, Groups};
+use crate::groups::{ConvertedGroup, Groups};
 use crate::inode_page::InodeRef;
 use crate::lease::{Leases, NAMENODE_HOLDER, is_namenode};
 use crate::snapshot::SnapshotId;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
-use hadal_blocks::{BlockManager, Pipeline};
-use hadal_proto::erasure::EcPolicy;
+use hadal_blocks::{BlockManager, ConversionPhase, Pipeline};
+use hadal_proto::erasure::{EcPolicy, Verification};
 use hadal_types::{Block, BlockId, InodeId, TxId};
 
 /// A side effect of an applied edit on state outside the tree.
@@ -92,13 +93,8 @@ impl Cleanup<'_> {
 
 /// Forwards the effects of edit `txid` to the block manager. The block manager holds back any
 /// resulting DataNode commands until the edit is committed. If replicas were deleted sooner and a
-/// failover then undid the edit, the data would be lost. Revoked leases go to `revoked`.
-pub(crate) fn forward(
-    effects: &mut Vec<Effect>,
-    txid: TxId,
-    blocks: &mut BlockManager,
-    mut revoked: impl FnMut(InodeId),
-) {
+/// failover then undid the edit, the data would be lost.
+pub(crate) fn forward(effects: &mut Vec<Effect>, txid: TxId, blocks: &mut BlockManager) {
     let mut removed = Vec::new();
     for effect in effects.drain(..) {
         match effect {
@@ -117,9 +113,8 @@ pub(crate) fn forward(
             Effect::Updated { block } => blocks.updated(txid, block),
             Effect::Pipeline { block, pipeline } => blocks.set_pipeline(block, pipeline),
             Effect::Reopened { block } => blocks.reopened(txid, block),
-            Effect::LeaseRevoked { inode } => revoked(inode),
             // These only queue background work in the namespace.
-            Effect::Reparented { .. } | Effect::Recount { .. } => {}
+            Effect::LeaseRevoked { .. } | Effect::Reparented { .. } | Effect::Recount { .. } => {}
             Effect::Removed { block } => removed.push(block),
             Effect::Group(effect) => effect.forward(txid, blocks),
             Effect::Replication { block, replication } => {
@@ -133,5 +128,46 @@ pub(crate) fn forward(
     }
     if !removed.is_empty() {
         blocks.removed(txid, &removed);
+    }
+}
+
+/// A change to a group that the block manager needs to know about.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum GroupEffect {
+    Added(Arc<ConvertedGroup>),
+    Phase {
+        group: BlockId,
+        phase: ConversionPhase,
+    },
+    Orphaned {
+        group: BlockId,
+        block: BlockId,
+    },
+    Dissolved {
+        group: BlockId,
+    },
+    Verified {
+        group: Block,
+        verification: Arc<Verification>,
+    },
+}
+
+impl GroupEffect {
+    pub(crate) fn forward(self, txid: TxId, blocks: &mut BlockManager) {
+        match self {
+            Self::Added(converted) => {
+                blocks.converted(txid, &converted.group, converted.inode, converted.phase);
+                for orphan in converted.orphans() {
+                    blocks.orphaned(orphan.id);
+                }
+            }
+            Self::Phase { group, phase } => blocks.set_conversion_phase(txid, group, phase),
+            Self::Orphaned { block, .. } => blocks.orphaned(block),
+            Self::Dissolved { group } => blocks.dissolved(txid, group),
+            Self::Verified {
+                group,
+                verification,
+            } => blocks.set_verification(group, verification),
+        }
     }
 }

@@ -1,75 +1,58 @@
-//! The namespace's part of the change feed: it records paths in edits and authorizes consumers.
-//! The driver reads the events from the journal.
+//! Records paths in edits, for the change feed. The driver reads the events from the journal.
 
-use crate::context::Context;
-use crate::namesystem::Namesystem;
 use crate::tree::Tree;
 use alloc::string::String;
-use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX, Response};
+use hadal_proto::client::{PATH_DEPTH_MAX, PATH_LEN_MAX};
 use hadal_proto::edit::EditOp;
-use hadal_proto::feed::{CONCAT_PATHS_MAX, EventPage, Subject};
-use hadal_proto::qjournal::RECORD_CAP;
-use hadal_proto::{Fault, inode_path};
-use hadal_types::{Block, InodeId, TxId};
+use hadal_proto::feed::Subject;
+use hadal_proto::inode_path;
+use hadal_types::{Block, InodeId};
 
-impl Namesystem {
-    /// Returns the last applied txid. The barrier holds the reply until it is committed.
-    pub(crate) fn current_txid(&self, context: Context<'_>) -> Result<Response, Fault> {
-        self.checker(context).superuser()?;
-        let txid = self.applied();
-        Ok(Response::CurrentTxid { txid })
+/// Describes an edit that is about to be applied, or returns `None` if it has no events. The
+/// result takes the buffers of `spare`, and the caller puts them back for the next edit.
+pub(crate) fn subject_of(
+    tree: &Tree,
+    op: &EditOp,
+    option: bool,
+    spare: &mut Subject,
+) -> Option<Subject> {
+    let inode = anchor(op)?;
+    // Consumers have already been told that a detached inode was deleted.
+    if tree.is_detached(inode) {
+        return None;
     }
-
-    /// Returns an empty page for the driver to fill once the applied edits are committed.
-    pub(crate) fn begin_events(&self, context: Context<'_>, from: TxId) -> Result<Response, Fault> {
-        self.checker(context).superuser()?;
-        let page = EventPage::empty(from.max(TxId(1)), self.applied());
-        Ok(Response::Events { page })
-    }
-
-    /// Describes an edit that is about to be applied, or returns `None` if it has no events. The
-    /// result takes the buffers of `self.subject`, and the caller puts them back for the next edit.
-    pub(crate) fn take_subject(&mut self, op: &EditOp) -> Option<Subject> {
-        let option = core::mem::take(&mut self.subject.option);
-        let tree = &self.state.tree;
-        let inode = anchor(op)?;
-        // Consumers have already been told that a detached inode was deleted.
-        if tree.is_detached(inode) {
-            return None;
+    let Subject {
+        mut path,
+        mut others,
+        ..
+    } = core::mem::take(spare);
+    path.clear();
+    others.clear();
+    push_path(tree, inode, &mut path);
+    let mut length = 0;
+    match op {
+        EditOp::Mkdir { name, .. } | EditOp::Create { name, .. } => push_name(name, &mut path),
+        EditOp::Rename {
+            to_parent, to_name, ..
+        } => {
+            push_path(tree, *to_parent, &mut others);
+            push_name(to_name, &mut others);
         }
-        let Subject {
-            mut path,
-            mut others,
-            ..
-        } = core::mem::take(&mut self.subject);
-        path.clear();
-        others.clear();
-        push_path(tree, inode, &mut path);
-        let mut length = 0;
-        match op {
-            EditOp::Mkdir { name, .. } | EditOp::Create { name, .. } => push_name(name, &mut path),
-            EditOp::Rename {
-                to_parent, to_name, ..
-            } => {
-                push_path(tree, *to_parent, &mut others);
-                push_name(to_name, &mut others);
+        EditOp::Concat { sources, .. } => {
+            for source in sources.iter().filter_map(|source| tree.get(*source)) {
+                others.push_str(source.name());
+                others.push('/');
             }
-            EditOp::Concat { sources, .. } => {
-                for source in sources.iter().filter_map(|source| tree.get(*source)) {
-                    others.push_str(source.name());
-                    others.push('/');
-                }
-            }
-            EditOp::Close { last, .. } => length = closed_length(tree, inode, *last),
-            _ => {}
         }
-        Some(Subject {
-            path,
-            others,
-            length,
-            option,
-        })
+        EditOp::Close { last, .. } => length = closed_length(tree, inode, *last),
+        _ => {}
     }
+    Some(Subject {
+        path,
+        others,
+        length,
+        option,
+    })
 }
 
 /// Returns the inode that an edit's events are about, or its parent if the edit creates it. Returns
@@ -118,16 +101,4 @@ fn closed_length(tree: &Tree, inode: InodeId, last: Option<Block>) -> u64 {
         (Some(old), Some(new)) => (length - old.length).saturating_add(new.length),
         _ => length,
     }
-}
-
-/// Returns whether a concat's edit fits in a journal record and its events fit in a response.
-pub(crate) fn concat_fits(sources: &[String]) -> bool {
-    // Leave room for the target's path and the fixed fields.
-    let (mut record_bytes, mut path_bytes) = (2 * PATH_LEN_MAX, 0);
-    for source in sources {
-        let name = source.rsplit('/').find(|name| !name.is_empty());
-        record_bytes += size_of::<InodeId>() + name.map_or(0, str::len) + 1;
-        path_bytes += source.len();
-    }
-    record_bytes <= RECORD_CAP && path_bytes <= CONCAT_PATHS_MAX
 }

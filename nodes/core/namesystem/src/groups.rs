@@ -5,14 +5,10 @@
 //! snapshots.
 
 mod apply;
-mod sync;
 
-pub(crate) use sync::{GroupEffect, GroupSync};
-
-use crate::effect::Effect;
+use crate::effect::{Effect, GroupEffect};
 use crate::inode::FileRef;
 use crate::radix::{Radix, Sparse};
-use crate::state::View;
 use crate::tree::Tree;
 use crate::usage::Amount;
 use alloc::sync::Arc;
@@ -121,7 +117,7 @@ impl VerificationRecord {
 pub(crate) struct Groups {
     // Groups are keyed by `BlockId::serial`, which fills the pages more densely than their IDs.
     converted: Radix<Sparse<Arc<ConvertedGroup>>>,
-    verifications: Radix<Sparse<VerificationRecord>>,
+    pub(crate) verifications: Radix<Sparse<VerificationRecord>>,
 
     // The remaining fields are derived, so images do not store them.
     /// The converted group of each data block.
@@ -158,7 +154,7 @@ impl Groups {
         self.converted.range(0).map(|(_, converted)| converted)
     }
 
-    fn verification(&self, group: BlockId) -> Option<&VerificationRecord> {
+    pub(crate) fn verification(&self, group: BlockId) -> Option<&VerificationRecord> {
         self.verifications.get(group.serial().0)
     }
 
@@ -433,24 +429,5 @@ impl Tree {
     pub(crate) fn has_leaked_verification(&self) -> bool {
         let needed = self.entries().flat_map(|it| self.verifications_of(it.id));
         needed.count() != self.groups.verifications.range(0).count()
-    }
-}
-
-impl View {
-    /// Iterates over the converted groups, oldest first, along with their files and phases.
-    pub fn converted_groups(
-        &self,
-    ) -> impl Iterator<Item = (InodeId, &BlockGroup, ConversionPhase)> {
-        self.tree
-            .groups
-            .all()
-            .map(|it| (it.inode, &it.group, it.phase))
-    }
-
-    /// Returns what is known about a group's contents at this generation stamp and length.
-    #[must_use]
-    pub fn verification(&self, group: Block) -> Option<&Verification> {
-        let record = self.tree.groups.verification(group.id)?;
-        (record.group == group).then_some(&*record.verification)
     }
 }

@@ -7,7 +7,7 @@
 //! LEB128 varints unless stated otherwise. Strings are a varint length followed by UTF-8 bytes.
 
 pub(crate) mod features;
-mod loader;
+pub(crate) mod loader;
 mod locations;
 pub(crate) mod records;
 mod work;

@@ -15,7 +15,6 @@ mod snapshots;
 pub use snapshots::{DirectoryDiff, FileDiff, ImportedSnapshot, SnapshotHistory, SnapshotProblem};
 
 use crate::children::{self, Children, name_order};
-use crate::config::NamesystemConfig;
 use crate::ec_policies::DEFAULT_POLICY;
 use crate::effect::Cleanup;
 use crate::extras::{Extras, NO_EXTRAS};
@@ -24,10 +23,11 @@ use crate::inode::{BlockList, Body, FileBody, Inode, REPLICATION_MAX};
 use crate::inode_view::LastIds;
 use crate::lease::{IMPORT_HOLDER, Leases};
 use crate::radix::slot;
-use crate::retry::RetryCache;
+use crate::retry::RetryView;
 use crate::state::{Counters, Format, View};
 use crate::striping::{is_valid_id, stored_bytes};
 use crate::tree::{NO_PARENT, Tree};
+use crate::verify::check_snapshot_records;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -389,9 +389,7 @@ impl Builder {
         self.check_blocks()?;
         snapshots::reclaim_unlisted(&mut self.tree, &mut self.leases);
         let problem = "has snapshot diffs that contradict each other";
-        self.tree
-            .check_snapshot_records()
-            .map_err(|(inode, _)| BuildError { inode, problem })?;
+        check_snapshot_records(&self.tree).map_err(|(inode, _)| BuildError { inode, problem })?;
         self.tree.import = Some(ImportInfo {
             hdfs_txid: self.counters.txid,
             imported_ms,
@@ -400,11 +398,11 @@ impl Builder {
             last_stamp: self.counters.generation_stamp,
             phase: ImportPhase::Open,
         });
-        let config = NamesystemConfig::default();
+
         Ok(View {
             tree: self.tree.clone(),
             open: self.leases.view(),
-            retry: RetryCache::new(config.retry_cache_ms, config.retry_cache_max).view(),
+            retry: RetryView::default(),
             counters: self.counters,
             format: Format {
                 // HDFS never empties the trash unless it is configured to.

@@ -277,6 +277,11 @@ impl Leases {
     pub(crate) fn view(&self) -> OpenFiles {
         self.open.clone()
     }
+
+    /// Returns the time that was last passed to [`Self::set_now`].
+    pub(crate) fn now(&self) -> Tick {
+        self.now
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Schedules lease recovery attempts. `ops::recovery` performs them.
 
+use crate::effect::Effect;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use hadal_types::{InodeId, Tick};
@@ -41,38 +42,17 @@ impl Attempts {
 }
 
 /// The files whose leases the NameNode is recovering, and when to try each of them again.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LeaseMonitor {
     files: BTreeMap<InodeId, Attempts>,
     /// Where the next check resumes in `files`.
     cursor: InodeId,
-    /// The time of the next check. `NEVER` unless this NameNode is active.
-    pub(crate) next_check: Tick,
 }
 
 impl LeaseMonitor {
-    pub(crate) fn new() -> Self {
-        Self {
-            files: BTreeMap::new(),
-            cursor: InodeId(0),
-            next_check: Tick::NEVER,
-        }
-    }
-
     /// Starts monitoring. `files` lists the files that the previous active NameNode was recovering.
-    pub(crate) fn start(
-        &mut self,
-        now: Tick,
-        first_check: Tick,
-        files: impl Iterator<Item = InodeId>,
-    ) {
+    pub(crate) fn start(&mut self, now: Tick, files: impl Iterator<Item = InodeId>) {
         self.files = files.map(|inode| (inode, Attempts::new(now))).collect();
-        self.next_check = first_check;
-    }
-
-    pub(crate) fn stop(&mut self) {
-        self.files.clear();
-        self.next_check = Tick::NEVER;
     }
 
     /// Returns up to `limit` files whose next attempt is due. If very many files are waiting, each
@@ -97,9 +77,13 @@ impl LeaseMonitor {
         self.files.contains_key(&inode)
     }
 
-    /// Starts tracking a file, and makes its first attempt due at the next check.
-    pub(crate) fn add(&mut self, inode: InodeId) {
-        self.attempts(Tick::default(), inode);
+    /// Tracks the files whose leases an edit revoked. Their first attempt is due at the next check.
+    pub(crate) fn after_edit(&mut self, effects: &[Effect]) {
+        for effect in effects {
+            if let Effect::LeaseRevoked { inode } = effect {
+                self.attempts(Tick::default(), *inode);
+            }
+        }
     }
 
     /// Stops tracking a file. Returns whether it was tracked.

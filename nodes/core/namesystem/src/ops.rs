@@ -1,164 +1,185 @@
 //! The ClientProtocol operations. Each one validates its arguments, checks the caller's
-//! permissions, and builds edits for [`crate::Namesystem`] to apply.
+//! permissions, and logs edits. One that only reads takes a [`Reader`] instead of a [`Transaction`].
 
 mod acl;
-mod admin;
+pub(crate) mod admin;
 mod append;
-mod attributes;
+pub(crate) mod attributes;
 mod concat;
-mod conversion;
+pub(crate) mod conversion;
 mod create;
 mod default_state;
 mod delegation;
 mod discard;
 mod ec_policy;
-mod held_recoveries;
+pub(crate) mod execute;
+pub(crate) mod held_recoveries;
+pub(crate) mod history;
 mod import;
 mod kept_stamp;
 mod listing;
-mod locations;
+pub(crate) mod locations;
 mod namespace;
-mod quota;
+pub(crate) mod quota;
 mod read;
-mod recovery;
+pub(crate) mod reclaim;
+pub(crate) mod recovery;
 mod rename;
 mod snapshots;
 mod storage_policy;
 mod synchronization;
-mod trash;
+pub(crate) mod trash;
 mod truncate;
-mod write;
+pub(crate) mod write;
 mod xattr;
 
-pub(crate) use conversion::Conversions;
-pub(crate) use delegation::TokenUpkeep;
-pub(crate) use held_recoveries::HeldRecoveries;
-pub(crate) use locations::is_unlocated;
-pub(crate) use trash::TrashEmptier;
-
 use crate::acl::AclChange;
-use crate::authorizer::Authorizer;
 use crate::context::Context;
-use crate::modes::Modes;
-use crate::namesystem::Namesystem;
-use crate::permission::{Checker, Intent};
+use crate::permission::Intent;
+use crate::reader::Reader;
 use crate::retry::{CreatedFile, Outcome};
 use crate::status::without_unused_policy;
 use crate::summary::SummaryKind;
+use crate::transaction::Transaction;
 use crate::tree::{Entry, Tree};
-use crate::walks::{CallError, CheckedSubtree, Progress, UnfinishedCall};
+use crate::walk::Task;
+use crate::walks::CheckedSubtree;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::client::{FileStatus, Request, Response, Retry};
 use hadal_proto::import::ImportPhase;
-use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::InodeId;
+use hadal_proto::{Fault, FaultClass, JavaException, datanode};
+use hadal_types::{BlockId, InodeId};
 use read::OpenFiles;
 
 /// Maximum number of DataNodes a call may list. The list is bounded because placement compares each
 /// entry against every DataNode in the cluster.
 const DATANODE_LIST_MAX: usize = 2_000;
 
-impl Namesystem {
-    /// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
-    /// ([`crate::walks`]) or wait for a converted group to be restored.
-    pub(crate) fn begin_call(
-        &mut self,
-        context: Context<'_>,
-        request: Request,
-        checked: Option<CheckedSubtree>,
-    ) -> Result<Response, CallError> {
-        let Some(concealment) = self.checker(context).concealment_for(&request) else {
-            return self.execute(context, request, checked);
-        };
-        match self.execute(context, request, checked) {
-            Ok(response) => Ok(concealment.response(response)),
-            Err(CallError::Fault(fault)) => Err(concealment.fault(fault).into()),
-            unfinished => unfinished,
-        }
+/// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
+/// ([`crate::walks`]) or wait for a converted group to be restored.
+pub(crate) fn begin_call(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    request: Request,
+    checked: Option<CheckedSubtree>,
+) -> Result<Response, CallError> {
+    let Some(concealment) = tx.checker(context).concealment_for(&request) else {
+        return execute(tx, context, request, checked);
+    };
+    match execute(tx, context, request, checked) {
+        Ok(response) => Ok(concealment.response(response)),
+        Err(CallError::Fault(fault)) => Err(concealment.fault(fault).into()),
+        unfinished => unfinished,
     }
+}
 
-    fn execute(
-        &mut self,
-        context: Context<'_>,
-        request: Request,
-        checked: Option<CheckedSubtree>,
-    ) -> Result<Response, CallError> {
-        check_datanode_lists(&request)?;
-        let progress = match &request {
-            Request::GetListing {
-                path,
-                start_after,
-                limit,
-                locations,
-            } => self.get_listing(context, path, start_after, *limit, *locations),
-            Request::GetContentSummary { path } => {
-                self.summarize(context, path, SummaryKind::Content)
-            }
-            Request::GetQuotaUsage { path } => {
-                self.summarize(context, path, SummaryKind::QuotaUsage)
-            }
-            Request::Delete { path, recursive } => self.delete(context, path, *recursive, checked),
-            Request::Rename {
-                from,
-                to,
-                overwrite,
-                to_trash,
-            } => {
-                let options = rename::Options {
-                    overwrite: *overwrite,
-                    to_trash: *to_trash,
-                };
-                self.rename(context, from, to, options, checked)
-            }
-            Request::Append {
-                path,
-                new_block,
-                writer_host,
-            } => self.append(context, path, *new_block, *writer_host),
-            Request::Move { from, to } => self.move_path(context, from, to),
-            Request::Truncate { path, length } => self.truncate(context, path, *length),
-            _ => return Ok(self.dispatch(context, request)?),
-        };
-        match progress? {
-            Progress::Done(response) => Ok(response),
-            Progress::Restoring(group) => Err(CallError::Restoring {
-                request: Box::new(request),
-                group,
-            }),
-            Progress::Unfinished(task) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
-                request,
-                task,
-            }))),
+fn execute(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    request: Request,
+    checked: Option<CheckedSubtree>,
+) -> Result<Response, CallError> {
+    check_datanode_lists(&request)?;
+    let progress = match &request {
+        Request::GetListing {
+            path,
+            start_after,
+            limit,
+            locations,
+        } => listing::get_listing(tx.reader(), context, path, start_after, *limit, *locations),
+        Request::GetContentSummary { path } => {
+            read::summarize(tx, context, path, SummaryKind::Content)
         }
+        Request::GetQuotaUsage { path } => {
+            read::summarize(tx, context, path, SummaryKind::QuotaUsage)
+        }
+        Request::Delete { path, recursive } => {
+            namespace::delete(tx, context, path, *recursive, checked)
+        }
+        Request::Rename {
+            from,
+            to,
+            overwrite,
+            to_trash,
+        } => {
+            let options = rename::Options {
+                overwrite: *overwrite,
+                to_trash: *to_trash,
+            };
+            rename::rename(tx, context, from, to, options, checked)
+        }
+        Request::Append {
+            path,
+            new_block,
+            writer_host,
+        } => append::append(tx, context, path, *new_block, *writer_host),
+        Request::Move { from, to } => rename::move_path(tx, context, from, to),
+        Request::Truncate { path, length } => truncate::truncate(tx, context, path, *length),
+        _ => return Ok(dispatch(tx, context, request)?),
+    };
+    match progress? {
+        Progress::Done(response) => Ok(response),
+        Progress::Restoring(group) => Err(CallError::Restoring {
+            request: Box::new(request),
+            group,
+        }),
+        Progress::Unfinished(task) => Err(CallError::Unfinished(Box::new(UnfinishedCall {
+            request,
+            task,
+        }))),
     }
+}
 
-    fn dispatch(&mut self, context: Context<'_>, request: Request) -> Result<Response, Fault> {
-        match request {
-            Request::GetFileInfo { path } => self.get_file_info(context, &path),
-            Request::GetLocatedFileInfo {
-                path,
-                for_reading,
-                reader_host,
-            } => self.get_located_file_info(context, &path, for_reading, reader_host),
-            Request::GetBatchedListing {
-                paths,
-                from,
-                locations,
-            } => self.get_batched_listing(context, &paths, &from, locations),
-            Request::GetPreferredBlockSize { path } => {
-                self.get_preferred_block_size(context, &path)
-            }
-            Request::CheckAccess { path, access } => self.check_access(context, &path, access),
-            Request::Mkdirs {
-                path,
-                permission,
-                create_parent,
-                unmasked,
-            } => self.mkdirs(context, &path, permission, create_parent, unmasked),
-            Request::Create {
-                path,
+fn dispatch(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    request: Request,
+) -> Result<Response, Fault> {
+    match request {
+        Request::GetFileInfo { path } => read::get_file_info(tx.reader(), context, &path),
+        Request::GetLocatedFileInfo {
+            path,
+            for_reading,
+            reader_host,
+        } => read::get_located_file_info(tx.reader(), context, &path, for_reading, reader_host),
+        Request::GetBatchedListing {
+            paths,
+            from,
+            locations,
+        } => listing::get_batched_listing(tx.reader(), context, &paths, &from, locations),
+        Request::GetPreferredBlockSize { path } => {
+            read::get_preferred_block_size(tx.reader(), context, &path)
+        }
+        Request::CheckAccess { path, access } => {
+            read::check_access(tx.reader(), context, &path, access)
+        }
+        Request::Mkdirs {
+            path,
+            permission,
+            create_parent,
+            unmasked,
+        } => namespace::mkdirs(tx, context, &path, permission, create_parent, unmasked),
+        Request::Create {
+            path,
+            permission,
+            unmasked,
+            overwrite,
+            must_exist,
+            create_parent,
+            replication,
+            block_size,
+            first_block,
+            writer_host,
+
+            storage_policy,
+            ec_policy,
+        } => create::create(
+            tx,
+            context,
+            &path,
+            create::NewFile {
                 permission,
                 unmasked,
                 overwrite,
@@ -168,342 +189,379 @@ impl Namesystem {
                 block_size,
                 first_block,
                 writer_host,
-
-                storage_policy,
-                ec_policy,
-            } => self.create(
-                context,
-                &path,
-                create::NewFile {
-                    permission,
-                    unmasked,
-                    overwrite,
-                    must_exist,
-                    create_parent,
-                    replication,
-                    block_size,
-                    first_block,
-                    writer_host,
-                    storage_policy: storage_policy.as_deref(),
-                    ec_policy: ec_policy.as_deref(),
-                },
-            ),
-            Request::AddBlock {
-                path,
-                inode,
-                previous,
-                exclude,
-                favored,
+                storage_policy: storage_policy.as_deref(),
+                ec_policy: ec_policy.as_deref(),
+            },
+        ),
+        Request::AddBlock {
+            path,
+            inode,
+            previous,
+            exclude,
+            favored,
+            writer_host,
+        } => {
+            let preferences = write::Preferences {
+                exclude: &exclude,
+                favored: &favored,
                 writer_host,
-            } => {
-                let preferences = write::Preferences {
-                    exclude: &exclude,
-                    favored: &favored,
-                    writer_host,
-                };
-                self.add_block(context, &path, inode, previous, preferences)
-                    .map_err(|fault| self.fault_for_writer(context, &path, inode, fault))
-            }
-            Request::AbandonBlock { path, inode, block } => {
-                self.abandon_block(context, &path, inode, block)
-            }
-            Request::Complete { path, inode, last } => self.complete(context, &path, inode, last),
-            Request::Fsync {
-                path,
-                inode,
-                last_block_length,
-            } => self.fsync(context, &path, inode, last_block_length),
-            Request::UpdateBlockForPipeline { path, inode, block } => {
-                let inode = self.file_by_block(&path, inode, block)?;
-                self.update_block_for_pipeline(context, &path, inode, block)
-            }
-            Request::UpdatePipeline {
-                path,
-                inode,
-                old,
-                new,
-                nodes,
-                members,
-            } => {
-                let inode = self.file_by_block(&path, inode, old)?;
-                self.update_pipeline(context, &path, inode, old, new, (nodes, members))
-                    .map_err(|fault| self.fault_for_writer(context, &path, inode, fault))
-            }
-            Request::GetAdditionalDatanode {
-                path,
-                inode,
-                block,
-                existing,
-                exclude,
-                count,
-            } => self.get_additional_datanode(
+            };
+            write::add_block(tx, context, &path, inode, previous, preferences)
+                .map_err(|fault| fault_for_writer(tx.reader(), context, &path, inode, fault))
+        }
+        Request::AbandonBlock { path, inode, block } => {
+            write::abandon_block(tx, context, &path, inode, block)
+        }
+        Request::Complete { path, inode, last } => write::complete(tx, context, &path, inode, last),
+        Request::Fsync {
+            path,
+            inode,
+            last_block_length,
+        } => write::fsync(tx, context, &path, inode, last_block_length),
+        Request::UpdateBlockForPipeline { path, inode, block } => {
+            let inode = write::file_by_block(tx.reader(), &path, inode, block)?;
+            write::pipeline::update_block_for_pipeline(tx, context, &path, inode, block)
+        }
+        Request::UpdatePipeline {
+            path,
+            inode,
+            old,
+            new,
+            nodes,
+            members,
+        } => {
+            let inode = write::file_by_block(tx.reader(), &path, inode, old)?;
+            write::pipeline::update_pipeline(tx, context, &path, inode, old, new, (nodes, members))
+                .map_err(|fault| fault_for_writer(tx.reader(), context, &path, inode, fault))
+        }
+        Request::GetAdditionalDatanode {
+            path,
+            inode,
+            block,
+            existing,
+            exclude,
+            count,
+        } => write::pipeline::get_additional_datanode(
+            tx,
+            context,
+            &path,
+            inode,
+            block,
+            (&existing, &exclude),
+            count,
+        ),
+        Request::GetBlockLocations {
+            path,
+            offset,
+            length,
+            limit,
+            opens,
+            reader_host,
+        } => {
+            let range = offset..offset.saturating_add(length);
+            locations::get_block_locations(
+                tx.reader(),
                 context,
                 &path,
-                inode,
-                block,
-                (&existing, &exclude),
-                count,
-            ),
-            Request::GetBlockLocations {
-                path,
-                offset,
-                length,
+                range,
                 limit,
                 opens,
                 reader_host,
-            } => {
-                let range = offset..offset.saturating_add(length);
-                self.get_block_locations(context, &path, range, limit, opens, reader_host)
-            }
-            Request::SetPermission { path, permission } => {
-                self.set_permission(context, &path, permission)
-            }
-            Request::SetOwner { path, owner, group } => {
-                self.set_owner(context, &path, &owner, &group)
-            }
-            Request::SetTimes {
-                path,
-                modified_ms,
-                accessed_ms,
-            } => self.set_times(context, &path, modified_ms, accessed_ms),
-            Request::SetReplication { path, replication } => {
-                self.set_replication(context, &path, replication)
-            }
-            Request::RenewLease { files } => self.renew_leases(context, &files),
-            Request::RenewAllLeases => Ok(self.renew_all_leases(context)),
-            Request::RecoverLease { path } => self.recover_lease(context, &path),
-            Request::ReleaseLease { inode } => self
-                .release_own_lease(context, inode)
-                .map_err(|fault| self.fault_for_writer(context, "", inode, fault)),
-            Request::ReportBadBlocks { blocks } => Ok(self.suspect_blocks(context, blocks)),
-            Request::GetServerDefaults => Ok(self.server_defaults()),
-            // Like a block token, the key is filled in when the response is sent.
-            Request::GetDataEncryptionKey => Ok(Response::DataEncryptionKey { key: None }),
-            Request::GetFsStats => Ok(self.fs_stats()),
-            Request::ListOpenFiles { after, path } => {
-                self.list_open_files(context, after, &path, OpenFiles::All)
-            }
-            Request::ListFilesBlockingDecommission { after, path } => {
-                self.list_open_files(context, after, &path, OpenFiles::BlockingDecommission)
-            }
-            Request::IsFileClosed { path } => self.is_file_closed(context, &path),
-            Request::ListCorruptFileBlocks { path, cookie } => {
-                self.list_corrupt_file_blocks(context, &path, cookie)
-            }
-            Request::SetConversionRule {
-                path,
-                policy,
-                after_ms,
-            } => self.set_conversion_rule(context, &path, policy.as_deref(), after_ms),
-            Request::Convert {
-                path,
-                policy,
-                start_after,
-            } => self.convert(context, &path, policy.as_deref(), &start_after),
-            Request::Concat { target, sources } => self.concat(context, &target, &sources),
-            Request::Discard { path, inode, last } => self.discard(context, &path, inode, last),
-            Request::GetAclStatus { path } => self.get_acl_status(context, &path),
-            Request::SetAcl { path, entries } => {
-                self.change_acl(context, &path, AclChange::Replace(&entries))
-            }
-            Request::ModifyAclEntries { path, entries } => {
-                self.change_acl(context, &path, AclChange::Merge(&entries))
-            }
-            Request::RemoveAclEntries { path, entries } => {
-                self.change_acl(context, &path, AclChange::Remove(&entries))
-            }
-            Request::RemoveDefaultAcl { path } => {
-                self.change_acl(context, &path, AclChange::RemoveDefault)
-            }
-            Request::RemoveAcl { path } => {
-                self.change_acl(context, &path, AclChange::RemoveExtended)
-            }
-            Request::SetXAttr {
-                path,
-                xattr,
-                create,
-                replace,
-            } => self.set_xattr(context, &path, xattr, create, replace),
-            Request::RemoveXAttr { path, name } => self.remove_xattr(context, &path, &name),
-            Request::GetXAttrs { path, names } => self.get_xattrs(context, &path, &names),
-            Request::ListXAttrs { path } => self.get_xattrs(context, &path, &[]),
-            Request::SetQuota { path, names, space } => {
-                self.set_quota(context, &path, names, space)
-            }
-            Request::SetTypeQuota {
-                path,
-                storage_type,
-                space,
-            } => self.set_type_quota(context, &path, storage_type, space),
-            Request::GetStoragePolicy { path } => self.get_storage_policy(context, &path),
-            Request::SetStoragePolicy { path, policy } => {
-                self.set_storage_policy(context, &path, Some(&policy))
-            }
-            Request::UnsetStoragePolicy { path } => self.set_storage_policy(context, &path, None),
-            Request::SatisfyStoragePolicy { path } => self.satisfy_storage_policy(context, &path),
-            Request::ListErasureCodingPolicies => Ok(Response::ErasureCodingPolicies {
-                policies: self.state.tree.ec_policies.sorted(),
-            }),
-            Request::AddErasureCodingPolicies { policies } => {
-                self.add_ec_policies(context, &policies)
-            }
-            Request::SetPolicyState { policy, state } => {
-                self.set_policy_state(context, &policy, state)
-            }
-            Request::CheckErasureCodingTopology { policies } => {
-                self.check_ec_topology(context, &policies)
-            }
-            Request::GetErasureCodingPolicy { path } => self.get_erasure_coding(context, &path),
-            Request::SetErasureCodingPolicy { path, policy } => {
-                self.set_erasure_coding(context, &path, Some(&policy))
-            }
-            Request::UnsetErasureCodingPolicy { path } => {
-                self.set_erasure_coding(context, &path, None)
-            }
-            Request::GetEncryptionZone { path } => self.get_encryption_zone(context, &path),
-            Request::GetDelegationToken {
-                owner,
-                real_user,
-                renewer,
-            } => self.issue_token(context, owner, real_user, renewer),
-            Request::RenewDelegationToken { token } => self.renew_token(context, &token),
-            Request::CancelDelegationToken { token } => {
-                self.cancel_token(context, &token.identifier)
-            }
-            Request::VerifyDelegationToken { token } => self.verify_token(context.wall_ms, &token),
-            Request::LookUpDelegationToken { identifier } => {
-                self.look_up_token(context.wall_ms, &identifier)
-            }
-            Request::AllowSnapshot { path } => self.allow_snapshot(context, &path),
-            Request::DisallowSnapshot { path } => self.disallow_snapshot(context, &path),
-            Request::CreateSnapshot { path, name } => self.create_snapshot(context, &path, &name),
-            Request::RenameSnapshot { path, from, to } => {
-                self.rename_snapshot(context, &path, from, to)
-            }
-            Request::DeleteSnapshot { path, name } => self.delete_snapshot(context, &path, name),
-            Request::ListSnapshottableDirectories => Ok(self.list_snapshottable(context)),
-            Request::ListSnapshots { path } => self.list_snapshots(context, &path),
-            Request::GetSnapshotDiff {
-                path,
-                from,
-                to,
-                start_after,
-            } => self.diff_snapshots(context, &path, [&from, &to], &start_after),
-            Request::GetImportStatus => self.import_status(context),
-            Request::FinalizeImport => self.end_import(context, ImportPhase::Finalized),
-            Request::AbandonImport => self.end_import(context, ImportPhase::Abandoned),
-            Request::ListImportedFiles { from } => self.list_imported_files(context, from),
-            Request::ListRollbackLosses { from } => self.list_rollback_losses(context, from),
-            Request::CheckSuperuser { .. } => {
-                self.checker(context).superuser()?;
-                Ok(Response::Done)
-            }
-            // The client only needs the reply's txid, and the barrier holds the reply until that
-            // txid is committed.
-            Request::Msync => Ok(Response::Done),
-            Request::GetCurrentTxid => self.current_txid(context),
-            Request::GetEvents { from } => self.begin_events(context, from),
-            Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
-            Request::GetContentSummary { .. }
-            | Request::GetListing { .. }
-            | Request::GetQuotaUsage { .. }
-            | Request::Append { .. }
-            | Request::Truncate { .. }
-            | Request::Delete { .. }
-            | Request::Move { .. }
-            | Request::Rename { .. } => {
-                unreachable!("calls that may have to wait are handled in begin_call")
-            }
+            )
+        }
+        Request::SetPermission { path, permission } => {
+            attributes::set_permission(tx, context, &path, permission)
+        }
+        Request::SetOwner { path, owner, group } => {
+            attributes::set_owner(tx, context, &path, &owner, &group)
+        }
+        Request::SetTimes {
+            path,
+            modified_ms,
+            accessed_ms,
+        } => attributes::set_times(tx, context, &path, modified_ms, accessed_ms),
+        Request::SetReplication { path, replication } => {
+            attributes::set_replication(tx, context, &path, replication)
+        }
+        Request::RenewLease { files } => recovery::renew_leases(tx, context, &files),
+        Request::RenewAllLeases => Ok(recovery::renew_all_leases(tx, context)),
+        Request::RecoverLease { path } => recovery::recover_lease(tx, context, &path),
+        Request::ReleaseLease { inode } => recovery::release_own_lease(tx, context, inode)
+            .map_err(|fault| fault_for_writer(tx.reader(), context, "", inode, fault)),
+        Request::ReportBadBlocks { blocks } => Ok(read::suspect_blocks(tx, context, blocks)),
+        Request::GetServerDefaults => Ok(read::server_defaults(tx.reader())),
+        // Like a block token, the key is filled in when the response is sent.
+        Request::GetDataEncryptionKey => Ok(Response::DataEncryptionKey { key: None }),
+        Request::GetFsStats => Ok(read::fs_stats(tx.reader())),
+        Request::ListOpenFiles { after, path } => {
+            read::list_open_files(tx.reader(), context, after, &path, OpenFiles::All)
+        }
+        Request::ListFilesBlockingDecommission { after, path } => read::list_open_files(
+            tx.reader(),
+            context,
+            after,
+            &path,
+            OpenFiles::BlockingDecommission,
+        ),
+        Request::IsFileClosed { path } => read::is_file_closed(tx.reader(), context, &path),
+        Request::ListCorruptFileBlocks { path, cookie } => {
+            read::list_corrupt_file_blocks(tx.reader(), context, &path, cookie)
+        }
+        Request::SetConversionRule {
+            path,
+            policy,
+            after_ms,
+        } => conversion::set_conversion_rule(tx, context, &path, policy.as_deref(), after_ms),
+        Request::Convert {
+            path,
+            policy,
+            start_after,
+        } => conversion::convert(tx, context, &path, policy.as_deref(), &start_after),
+        Request::Concat { target, sources } => concat::concat(tx, context, &target, &sources),
+        Request::Discard { path, inode, last } => discard::discard(tx, context, &path, inode, last),
+        Request::GetAclStatus { path } => acl::get_acl_status(tx.reader(), context, &path),
+        Request::SetAcl { path, entries } => {
+            acl::change_acl(tx, context, &path, AclChange::Replace(&entries))
+        }
+        Request::ModifyAclEntries { path, entries } => {
+            acl::change_acl(tx, context, &path, AclChange::Merge(&entries))
+        }
+        Request::RemoveAclEntries { path, entries } => {
+            acl::change_acl(tx, context, &path, AclChange::Remove(&entries))
+        }
+        Request::RemoveDefaultAcl { path } => {
+            acl::change_acl(tx, context, &path, AclChange::RemoveDefault)
+        }
+        Request::RemoveAcl { path } => {
+            acl::change_acl(tx, context, &path, AclChange::RemoveExtended)
+        }
+        Request::SetXAttr {
+            path,
+            xattr,
+            create,
+            replace,
+        } => xattr::set_xattr(tx, context, &path, xattr, create, replace),
+        Request::RemoveXAttr { path, name } => xattr::remove_xattr(tx, context, &path, &name),
+        Request::GetXAttrs { path, names } => {
+            xattr::get_xattrs(tx.reader(), context, &path, &names)
+        }
+        Request::ListXAttrs { path } => xattr::get_xattrs(tx.reader(), context, &path, &[]),
+        Request::SetQuota { path, names, space } => {
+            quota::set_quota(tx, context, &path, names, space)
+        }
+        Request::SetTypeQuota {
+            path,
+            storage_type,
+            space,
+        } => quota::set_type_quota(tx, context, &path, storage_type, space),
+        Request::GetStoragePolicy { path } => {
+            storage_policy::get_storage_policy(tx.reader(), context, &path)
+        }
+        Request::SetStoragePolicy { path, policy } => {
+            storage_policy::set_storage_policy(tx, context, &path, Some(&policy))
+        }
+        Request::UnsetStoragePolicy { path } => {
+            storage_policy::set_storage_policy(tx, context, &path, None)
+        }
+        Request::SatisfyStoragePolicy { path } => {
+            storage_policy::satisfy_storage_policy(tx.reader(), context, &path)
+        }
+        Request::ListErasureCodingPolicies => Ok(Response::ErasureCodingPolicies {
+            policies: tx.tree().ec_policies.sorted(),
+        }),
+        Request::AddErasureCodingPolicies { policies } => {
+            ec_policy::add_ec_policies(tx, context, &policies)
+        }
+        Request::SetPolicyState { policy, state } => {
+            ec_policy::set_policy_state(tx, context, &policy, state)
+        }
+        Request::CheckErasureCodingTopology { policies } => {
+            ec_policy::check_ec_topology(tx.reader(), context, &policies)
+        }
+        Request::GetErasureCodingPolicy { path } => {
+            ec_policy::get_erasure_coding(tx.reader(), context, &path)
+        }
+        Request::SetErasureCodingPolicy { path, policy } => {
+            ec_policy::set_erasure_coding(tx, context, &path, Some(&policy))
+        }
+        Request::UnsetErasureCodingPolicy { path } => {
+            ec_policy::set_erasure_coding(tx, context, &path, None)
+        }
+        Request::GetEncryptionZone { path } => {
+            default_state::get_encryption_zone(tx.reader(), context, &path)
+        }
+        Request::GetDelegationToken {
+            owner,
+            real_user,
+            renewer,
+        } => delegation::issue_token(tx, context, owner, real_user, renewer),
+        Request::RenewDelegationToken { token } => delegation::renew_token(tx, context, &token),
+        Request::CancelDelegationToken { token } => {
+            delegation::cancel_token(tx, context, &token.identifier)
+        }
+        Request::VerifyDelegationToken { token } => {
+            delegation::verify_token(tx.reader(), tx.wall_ms, &token)
+        }
+        Request::LookUpDelegationToken { identifier } => {
+            delegation::look_up_token(tx.reader(), tx.wall_ms, &identifier)
+        }
+        Request::AllowSnapshot { path } => snapshots::allow_snapshot(tx, context, &path),
+        Request::DisallowSnapshot { path } => snapshots::disallow_snapshot(tx, context, &path),
+        Request::CreateSnapshot { path, name } => {
+            snapshots::create_snapshot(tx, context, &path, &name)
+        }
+        Request::RenameSnapshot { path, from, to } => {
+            snapshots::rename_snapshot(tx, context, &path, from, to)
+        }
+        Request::DeleteSnapshot { path, name } => {
+            snapshots::delete_snapshot(tx, context, &path, name)
+        }
+        Request::ListSnapshottableDirectories => {
+            Ok(snapshots::list_snapshottable(tx.reader(), context))
+        }
+        Request::ListSnapshots { path } => snapshots::list_snapshots(tx.reader(), context, &path),
+        Request::GetSnapshotDiff {
+            path,
+            from,
+            to,
+            start_after,
+        } => snapshots::diff_snapshots(tx.reader(), context, &path, [&from, &to], &start_after),
+        Request::GetImportStatus => import::import_status(tx.reader(), context),
+        Request::FinalizeImport => import::end_import(tx, context, ImportPhase::Finalized),
+        Request::AbandonImport => import::end_import(tx, context, ImportPhase::Abandoned),
+        Request::ListImportedFiles { from } => {
+            import::list_imported_files(tx.reader(), context, from)
+        }
+        Request::ListRollbackLosses { from } => {
+            import::list_rollback_losses(tx.reader(), context, from)
+        }
+        Request::CheckSuperuser { .. } => {
+            tx.checker(context).superuser()?;
+            Ok(Response::Done)
+        }
+        // The client only needs the reply's txid, and the barrier holds the reply until that
+        // txid is committed.
+        Request::Msync => Ok(Response::Done),
+        Request::GetCurrentTxid => read::current_txid(tx.reader(), context),
+        Request::GetEvents { from } => read::begin_events(tx.reader(), context, from),
+        Request::GetServiceState => unreachable!("handled earlier, regardless of the HA state"),
+        Request::GetContentSummary { .. }
+        | Request::GetListing { .. }
+        | Request::GetQuotaUsage { .. }
+        | Request::Append { .. }
+        | Request::Truncate { .. }
+        | Request::Delete { .. }
+        | Request::Move { .. }
+        | Request::Rename { .. } => {
+            unreachable!("calls that may have to wait are handled in begin_call")
         }
     }
+}
 
-    /// Rebuilds the original response for a retried call. `time_ms` is the timestamp of the call's
-    /// edit.
-    ///
-    /// A response that contains a block includes a new block token, so the caller must still be the
-    /// block's writer. This has to be checked because the file may have a different writer by now,
-    /// and only the call ID identifies the request as a retry.
-    pub(crate) fn respond_to_retry(
-        &mut self,
-        context: Context<'_>,
-        time_ms: u64,
-        (retry, outcome): (Retry, Outcome),
-        request: &Request,
-    ) -> Result<Response, Fault> {
-        check_datanode_lists(request)?;
-        match (retry, outcome) {
-            (Retry::Done, Outcome::Applied) => Ok(Response::Done),
-            (Retry::True | Retry::Truncated, Outcome::Applied) => {
-                Ok(Response::Flag { value: true })
-            }
-            (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
-            (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
-                block: self.first_block_for_retry(context, file.inode, request),
-                status: Box::new(created_status(&self.state.tree, time_ms, *file)),
-            }),
-            (Retry::Appended, Outcome::Block { inode, block, .. }) => {
-                let Request::Append { writer_host, .. } = request else {
-                    return Err(reused_call_id(request));
-                };
-                self.respond_to_append_retry(context, inode, block, *writer_host)
-            }
-            (Retry::NewBlock, Outcome::Block { inode, block, .. }) => {
-                self.respond_to_add_block_retry(context, inode, block, request)
-            }
-            (Retry::NewStamp, Outcome::Stamp(stamp)) => {
-                self.respond_to_new_stamp_retry(context, stamp, request)
-            }
-            (Retry::Token, Outcome::Token(sequence)) => self.issued_token(context, sequence),
-            (Retry::Snapshot, Outcome::Applied) => {
-                let Request::CreateSnapshot { path, name } = request else {
-                    return Err(reused_call_id(request));
-                };
-                Ok(snapshots::created(
-                    path,
-                    &snapshots::name_or_default(name, time_ms),
-                ))
-            }
-            _ => Err(reused_call_id(request)),
+/// Rebuilds the original response for a retried call. `time_ms` is the timestamp of the call's
+/// edit.
+///
+/// A response that contains a block includes a new block token, so the caller must still be the
+/// block's writer. This has to be checked because the file may have a different writer by now,
+/// and only the call ID identifies the request as a retry.
+fn respond_to_retry(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    time_ms: u64,
+    (retry, outcome): (Retry, Outcome),
+    request: &Request,
+) -> Result<Response, Fault> {
+    check_datanode_lists(request)?;
+    match (retry, outcome) {
+        (Retry::Done, Outcome::Applied) => Ok(Response::Done),
+        (Retry::True | Retry::Truncated, Outcome::Applied) => Ok(Response::Flag { value: true }),
+        (Retry::Truncated, Outcome::Recovering) => Ok(Response::Flag { value: false }),
+        (Retry::Created, Outcome::Created(file)) => Ok(Response::Created {
+            block: write::first_block_for_retry(tx, context, file.inode, request),
+            status: Box::new(created_status(tx.tree(), time_ms, *file)),
+        }),
+        (Retry::Appended, Outcome::Block { inode, block, .. }) => {
+            let Request::Append { writer_host, .. } = request else {
+                return Err(reused_call_id(request));
+            };
+            append::respond_to_append_retry(tx.reader(), context, inode, block, *writer_host)
         }
-    }
-
-    /// Applies [`Checker::conceal_moved`] to a call that identifies its file by ID.
-    fn fault_for_writer(
-        &self,
-        context: Context<'_>,
-        path: &str,
-        inode: InodeId,
-        fault: Fault,
-    ) -> Fault {
-        // Other callers fail the lease check, whose errors only repeat their arguments.
-        if self.state.leases.holder(inode) != Some(context.client()) {
-            return fault;
+        (Retry::NewBlock, Outcome::Block { inode, block, .. }) => {
+            write::respond_to_add_block_retry(tx, context, inode, block, request)
         }
-        self.checker(context).conceal_moved(path, inode, fault)
+        (Retry::NewStamp, Outcome::Stamp(stamp)) => {
+            write::pipeline::respond_to_new_stamp_retry(tx.reader(), context, stamp, request)
+        }
+        (Retry::Token, Outcome::Token(sequence)) => {
+            delegation::issued_token(tx.reader(), context, sequence)
+        }
+        (Retry::Snapshot, Outcome::Applied) => {
+            let Request::CreateSnapshot { path, name } = request else {
+                return Err(reused_call_id(request));
+            };
+            Ok(snapshots::created(
+                path,
+                &snapshots::name_or_default(name, time_ms),
+            ))
+        }
+        _ => Err(reused_call_id(request)),
     }
+}
 
-    pub(crate) fn checker<'a>(&'a self, context: Context<'a>) -> Checker<'a> {
-        let authorizer: &dyn Authorizer = match context.is_internal() {
-            true => &Modes { enabled: false },
-            false => &*self.authorizer,
-        };
-        Checker::new(&self.state.tree, authorizer, context.actor())
+/// Applies [`Checker::conceal_moved`] to a call that identifies its file by ID.
+fn fault_for_writer(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    inode: InodeId,
+    fault: Fault,
+) -> Fault {
+    // Other callers fail the lease check, whose errors only repeat their arguments.
+    if ns.state.leases.holder(inode) != Some(context.client()) {
+        return fault;
     }
+    ns.checker(context).conceal_moved(path, inode, fault)
+}
 
-    /// Resolves a directory for a change that only superusers may make.
-    fn resolve_as_superuser<'a>(
-        &'a self,
-        context: Context<'a>,
-        path: &'a str,
-    ) -> Result<Entry<'a>, Fault> {
-        let checker = self.checker(context);
-        checker.superuser()?;
-        checker.resolve(path, Intent::Write)?.require_directory()
-    }
+/// Resolves a directory for a change that only superusers may make.
+fn resolve_as_superuser<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+) -> Result<Entry<'a>, Fault> {
+    let checker = ns.checker(context);
+    checker.superuser()?;
+    checker.resolve(path, Intent::Write)?.require_directory()
+}
 
-    /// Returns the next inode ID to allocate.
-    pub(crate) fn next_inode(&self) -> InodeId {
-        InodeId(self.state.counters.inode.0 + 1)
+pub(crate) fn edit_for_datanode(
+    tx: &mut Transaction<'_>,
+    request: datanode::Request,
+) -> Result<datanode::Response, Fault> {
+    match request {
+        datanode::Request::CommitBlockSynchronization {
+            block,
+            recovery_id,
+            length,
+            nodes,
+            delete,
+            members,
+        } => synchronization::commit_synchronization(
+            tx,
+            block,
+            recovery_id,
+            length,
+            (nodes, members),
+            delete,
+        )
+        .map(|()| datanode::Response::Done),
+        datanode::Request::BeginAppend { block } => kept_stamp::begin_append(tx, block),
+        datanode::Request::ConfirmAppend {
+            block,
+            generation_stamp,
+            pipeline,
+        } => kept_stamp::confirm_append(tx, block, generation_stamp, &pipeline),
+        other => unreachable!("{} does not write an edit", other.name()),
     }
 }
 
@@ -581,4 +639,39 @@ fn reused_call_id(request: &Request) -> Fault {
         request.name()
     );
     Fault::new(FaultClass::BadRequest, message)
+}
+
+/// The result of trying to run an operation inline, without a walk on another core.
+pub(crate) enum Progress {
+    /// The operation completed.
+    Done(Response),
+    /// Finishing inline would block other calls for too long.
+    Unfinished(Task),
+    /// The operation must run again once this converted group has been dissolved.
+    Restoring(BlockId),
+}
+
+/// The reason a call did not produce a response.
+pub(crate) enum CallError {
+    /// The call failed.
+    Fault(Fault),
+    /// The call needs a walk.
+    Unfinished(Box<UnfinishedCall>),
+    /// See [`Progress::Restoring`].
+    Restoring {
+        request: Box<Request>,
+        group: BlockId,
+    },
+}
+
+/// A request that needs a walk, along with its progress so far.
+pub(crate) struct UnfinishedCall {
+    pub(crate) request: Request,
+    pub(crate) task: Task,
+}
+
+impl From<Fault> for CallError {
+    fn from(fault: Fault) -> Self {
+        Self::Fault(fault)
+    }
 }

@@ -6,7 +6,6 @@
 //! visits all files after loading an image, unless the cluster has neither policies nor tiers.
 
 use crate::effect::Effect;
-use crate::namesystem::Namesystem;
 use crate::radix::PAGE_IDS;
 use crate::tree::Tree;
 use alloc::collections::BTreeSet;
@@ -24,43 +23,6 @@ const STEP: usize = 1_000;
 const STEP_INTERVAL_MS: u64 = 2;
 /// Maximum number of waiting subtrees. Beyond this limit, a sweep of all inodes replaces them.
 const WAITING_MAX: usize = 100_000;
-
-impl Tree {
-    /// Returns the policy that an inode's replicas follow, or `None` if they stay where they are.
-    ///
-    /// Deleting data must not copy it to another tier. An inode loses the policy that it inherited
-    /// when it enters the trash, or when only the snapshots of an earlier location still hold it.
-    fn placement_policy(&self, id: InodeId) -> Option<StoragePolicy> {
-        let is_deleted =
-            self.self_and_payers(id).last() != Some(InodeId::ROOT) || self.is_in_trash(id);
-        let follows_policy = !is_deleted || Planted::MoveTrashedBlocks.is_on();
-        follows_policy.then(|| self.storage_policy(id).unwrap_or_default())
-    }
-
-    /// Returns whether an inode is in a part of the trash that the emptier deletes.
-    pub(crate) fn is_in_trash(&self, id: InodeId) -> bool {
-        self.self_and_payers(id)
-            .any(|it| self.expect(it).is_named(trash::ROOT_NAME))
-            && self
-                .valid_path_of(id)
-                .is_some_and(|path| trash::split(&path).is_some())
-    }
-
-    /// Returns whether a directory entry leads to the trash or is near its top, so that
-    /// moving it can take files into or out of the trash.
-    fn may_contain_trash(&self, parent: InodeId, name: &str) -> bool {
-        let mut path = String::new();
-        if parent != InodeId::ROOT && !self.push_path(parent, 4, usize::MAX, &mut path) {
-            return false;
-        }
-        path.extend(["/", name]);
-        path.starts_with(trash::HOMES)
-            && path
-                .split('/')
-                .nth(3)
-                .is_none_or(|it| it == trash::ROOT_NAME)
-    }
-}
 
 /// An inode that is being visited.
 struct Visit {
@@ -119,11 +81,11 @@ impl PolicyWalk {
     pub(crate) fn before_edit(&mut self, tree: &Tree, op: &EditOp) {
         // Even if their policy stays the same, blocks that move could escape an unfinished walk.
         let may_change = |from: InodeId, to: InodeId| {
-            !self.is_idle() || tree.placement_policy(from) != tree.placement_policy(to)
+            !self.is_idle() || placement_policy(tree, from) != placement_policy(tree, to)
         };
         let holds_trash = |id: InodeId| {
             let entry = tree.expect(id);
-            tree.may_contain_trash(InodeId(entry.inode.parent()), entry.name())
+            may_contain_trash(tree, InodeId(entry.inode.parent()), entry.name())
         };
         let top = match op {
             EditOp::SetStoragePolicy { inode, .. } => *inode,
@@ -134,7 +96,7 @@ impl PolicyWalk {
                 to_name,
                 ..
             } if may_change(*inode, *to_parent)
-                || tree.may_contain_trash(*to_parent, to_name)
+                || may_contain_trash(tree, *to_parent, to_name)
                 || holds_trash(*inode) =>
             {
                 *inode
@@ -207,7 +169,7 @@ impl PolicyWalk {
             return 1;
         };
         if !inode.is_dir() {
-            let policy = tree.placement_policy(id);
+            let policy = placement_policy(tree, id);
             let mut count = 0;
             for block in tree.owned_blocks(id).skip(visit.blocks).take(STEP) {
                 blocks.set_storage_policy(block.id, policy);
@@ -240,11 +202,14 @@ impl PolicyWalk {
         }
         1 + children.len()
     }
-}
 
-impl Namesystem {
     /// Sets the policy of the block that an edit has just allocated, if it allocated one.
-    pub(crate) fn set_policy_of_new_block(&mut self, op: &EditOp) {
+    pub(crate) fn set_policy_of_new_block(
+        &mut self,
+        tree: &Tree,
+        op: &EditOp,
+        blocks: &mut BlockManager,
+    ) {
         let (inode, block) = match op {
             EditOp::AddBlock { inode, block, .. } => (*inode, *block),
             EditOp::Truncate {
@@ -254,32 +219,56 @@ impl Namesystem {
             } => (*inode, block.id),
             _ => return,
         };
-        if !self.policy_walk.is_dormant(&self.state.tree) {
-            let policy = self.state.tree.placement_policy(inode);
-            self.blocks.set_storage_policy(block, policy);
+        if !self.is_dormant(tree) {
+            let policy = placement_policy(tree, inode);
+            blocks.set_storage_policy(block, policy);
         }
     }
 
     /// Runs one step of the walk if it is due.
-    pub(crate) fn continue_policy_walk(&mut self, now: Tick) {
-        let walk = &mut self.policy_walk;
-        if walk.awaits_tiers && self.blocks.has_tiers() {
+    pub(crate) fn step(&mut self, now: Tick, tree: &Tree, blocks: &mut BlockManager) {
+        if self.awaits_tiers && blocks.has_tiers() {
             // The trash can hold data on any tier, even after the last policy has been removed.
-            walk.awaits_tiers = false;
-            walk.has_unknown_policies = true;
-            walk.sweep = Some(0);
-            self.blocks.pause_moves(true);
+            self.awaits_tiers = false;
+            self.has_unknown_policies = true;
+            self.sweep = Some(0);
+            blocks.pause_moves(true);
         }
-        if walk.poll_timeout().is_none_or(|due| due > now) {
+        if self.poll_timeout().is_none_or(|due| due > now) {
             return;
         }
-        walk.next_step = now.after_ms(STEP_INTERVAL_MS);
+        self.next_step = now.after_ms(STEP_INTERVAL_MS);
         let mut cost = 0;
-        while cost < STEP && !walk.is_idle() {
-            cost += walk.advance(&self.state.tree, &mut self.blocks);
+        while cost < STEP && !self.is_idle() {
+            cost += self.advance(tree, blocks);
         }
-        if !walk.has_unknown_policies {
-            self.blocks.pause_moves(false);
+        if !self.has_unknown_policies {
+            blocks.pause_moves(false);
         }
     }
+}
+
+/// Returns the policy that an inode's replicas follow, or `None` if they stay where they are.
+///
+/// Deleting data must not copy it to another tier. An inode loses the policy that it inherited
+/// when it enters the trash, or when only the snapshots of an earlier location still hold it.
+fn placement_policy(tree: &Tree, id: InodeId) -> Option<StoragePolicy> {
+    let is_deleted = tree.self_and_payers(id).last() != Some(InodeId::ROOT) || tree.is_in_trash(id);
+    let follows_policy = !is_deleted || Planted::MoveTrashedBlocks.is_on();
+    follows_policy.then(|| tree.storage_policy(id).unwrap_or_default())
+}
+
+/// Returns whether a directory entry leads to the trash or is near its top, so that
+/// moving it can take files into or out of the trash.
+fn may_contain_trash(tree: &Tree, parent: InodeId, name: &str) -> bool {
+    let mut path = String::new();
+    if parent != InodeId::ROOT && !tree.push_path(parent, 4, usize::MAX, &mut path) {
+        return false;
+    }
+    path.extend(["/", name]);
+    path.starts_with(trash::HOMES)
+        && path
+            .split('/')
+            .nth(3)
+            .is_none_or(|it| it == trash::ROOT_NAME)
 }

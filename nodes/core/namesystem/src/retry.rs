@@ -412,6 +412,10 @@ impl RetryCache {
             clock: self.clock,
         }
     }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(self.retention_ms, self.max);
+    }
 }
 
 #[cfg(test)]

@@ -4,10 +4,15 @@ use crate::history::History;
 use crate::lease::{Leases, OpenFiles};
 use crate::retry::{RetryCache, RetryView};
 use crate::tree::Tree;
-#[cfg(debug_assertions)]
 use alloc::string::String;
+use alloc::vec::Vec;
+use hadal_blocks::ConversionPhase;
+use hadal_proto::datanode::StampRange;
+use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::erasure::{BlockGroup, PolicyInfo, Verification};
 use hadal_proto::upgrade::OpenUpgrade;
-use hadal_types::{BlockId, FormatVersion, GenerationStamp, InodeId, TxId};
+use hadal_types::{Block, BlockId, FormatVersion, GenerationStamp, InodeId, Planted, TxId};
+#[cfg(debug_assertions)]
 
 /// The highest IDs allocated so far. They are journaled, so IDs are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -116,9 +121,52 @@ impl View {
         IMAGE_BYTES_PER_INODE * (counts.directories + counts.files)
             + IMAGE_BYTES_PER_BLOCK * counts.blocks
     }
+
+    /// Returns the built-in and user-defined erasure coding policies, sorted by name.
+    #[must_use]
+    pub fn ec_policies(&self) -> Vec<PolicyInfo> {
+        self.tree.ec_policies.sorted()
+    }
+
+    /// Iterates over the converted groups, oldest first, along with their files and phases.
+    pub fn converted_groups(
+        &self,
+    ) -> impl Iterator<Item = (InodeId, &BlockGroup, ConversionPhase)> {
+        self.tree
+            .groups
+            .all()
+            .map(|it| (it.inode, &it.group, it.phase))
+    }
+
+    /// Returns what is known about a group's contents at this generation stamp and length.
+    #[must_use]
+    pub fn verification(&self, group: Block) -> Option<&Verification> {
+        let record = self.tree.groups.verification(group.id)?;
+        (record.group == group).then_some(&*record.verification)
+    }
 }
 
 impl State {
+    /// Creates the state of a newly formatted namespace, at txid 0.
+    pub(crate) fn new(tree: Tree, retry: RetryCache, version: FormatVersion) -> Self {
+        Self {
+            tree,
+            leases: Leases::default(),
+            retry,
+            counters: Counters::FIRST,
+            format: Format::new(version),
+            history: History::default(),
+        }
+    }
+
+    /// Makes a new, empty namespace continue from the counters of an imported one.
+    pub(crate) fn continuing(mut self, imported: &View) -> Self {
+        self.counters = imported.counters;
+        self.format = imported.format.clone();
+        self.tree.import = imported.tree.import;
+        self
+    }
+
     /// Takes a view of the current state.
     pub(crate) fn view(&self) -> View {
         View {
@@ -129,5 +177,57 @@ impl State {
             format: self.format.clone(),
             history: self.history.clone(),
         }
+    }
+
+    /// Returns whether this namespace has allocated `stamp`.
+    pub(crate) fn has_issued(&self, stamp: GenerationStamp) -> bool {
+        stamp <= self.counters.generation_stamp && !self.history.lineage.is_foreign(stamp)
+    }
+
+    fn may_follow(&self, last: u64, next: u64) -> bool {
+        next == last + 1 || (next > last && self.format.version >= FormatVersion::V7)
+    }
+
+    pub(crate) fn claim_block_id(&mut self, id: BlockId) {
+        let last = core::mem::replace(&mut self.counters.block, id.serial());
+        assert!(
+            self.may_follow(last.0, id.serial().0),
+            "{id} cannot follow {last}"
+        );
+    }
+
+    pub(crate) fn claim_generation_stamp(&mut self, stamp: GenerationStamp) {
+        let after = core::mem::replace(&mut self.counters.generation_stamp, stamp);
+        assert!(
+            self.may_follow(after.0, stamp.0),
+            "generation stamp {stamp} cannot follow {after}"
+        );
+        if stamp > after.next() {
+            let last = GenerationStamp(stamp.0 - 1);
+            self.history.lineage.skip(StampRange { after, last });
+        }
+    }
+
+    /// Undoes parts of a replayed edit if the simulator injected the corresponding fault.
+    pub(crate) fn apply_planted_faults(&mut self, edit: &Edit) {
+        if Planted::ForgetRetriesOnReplay.is_on() {
+            self.retry.clear();
+        }
+        if let EditOp::Create { inode, .. } = &edit.op
+            && Planted::ForgetLeasesOnReplay.is_on()
+        {
+            self.leases.remove(*inode);
+        }
+    }
+
+    /// Returns the tree for a query that must first bring the usage counters up to date. They are
+    /// only a cache, and no public method of [`Tree`] changes anything else.
+    pub(crate) fn tree_for_usage(&mut self) -> &mut Tree {
+        &mut self.tree
+    }
+
+    /// Returns the leases for a change to what is not journaled, such as their renewal times.
+    pub(crate) fn leases_for_renewal(&mut self) -> &mut Leases {
+        &mut self.leases
     }
 }

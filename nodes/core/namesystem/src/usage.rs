@@ -8,7 +8,7 @@ mod moved;
 
 pub(crate) use counters::UsageCounters;
 pub(crate) use hadal_proto::quota::Amount;
-pub(crate) use moved::{EntryKey, MoveCount, Recounts, SnapshotCount};
+pub(crate) use moved::{COUNT_BUDGET, EntryKey, MoveCount, SnapshotCount};
 
 use crate::children::hash_of;
 use crate::inode_page::InodeRef;

@@ -9,76 +9,74 @@ use alloc::format;
 use alloc::string::String;
 use hadal_types::InodeId;
 
-impl Tree {
-    /// Checks that the snapshot records fit each other and the tree. Every image is checked this way
-    /// when it is loaded.
-    ///
-    /// # Errors
-    /// Returns an inode, and the part of its past that is inconsistent.
-    pub(crate) fn check_snapshot_records(&self) -> Result<(), (InodeId, &'static str)> {
-        let mut pasts = self.snapshots.pasts();
-        pasts.try_for_each(|(id, past)| self.check_past(id, past).map_err(|what| (id, what)))
-    }
+/// Checks that the snapshot records fit each other and the tree. Every image is checked this way
+/// when it is loaded.
+///
+/// # Errors
+/// Returns an inode, and the part of its past that is inconsistent.
+pub(crate) fn check_snapshot_records(tree: &Tree) -> Result<(), (InodeId, &'static str)> {
+    let mut pasts = tree.snapshots.pasts();
+    pasts.try_for_each(|(id, past)| check_past(tree, id, past).map_err(|what| (id, what)))
+}
 
-    fn check_past(&self, id: InodeId, past: &Past) -> Result<(), &'static str> {
-        let require = |holds: bool, what| holds.then_some(()).ok_or(what);
-        let is_dir = |id: InodeId| self.inode(id.0).is_some_and(|it| it.is_dir());
-        let current = self.get(id).ok_or("inode")?;
+fn check_past(tree: &Tree, id: InodeId, past: &Past) -> Result<(), &'static str> {
+    let require = |holds: bool, what| holds.then_some(()).ok_or(what);
+    let is_dir = |id: InodeId| tree.inode(id.0).is_some_and(|it| it.is_dir());
+    let current = tree.get(id).ok_or("inode")?;
+    require(
+        past.holders().all(|it| it < tree.snapshots.next_id),
+        "snapshot ID",
+    )?;
+    require(
+        past.versions.is_sorted_by(|a, b| a.holder < b.holder),
+        "version order",
+    )?;
+    require(
+        past.entries.is_sorted_by(|a, b| a.holder < b.from),
+        "entry order",
+    )?;
+    require(
+        past.entries.iter().all(|it| is_dir(it.parent)),
+        "former parent",
+    )?;
+    let mut versions = past.versions.iter();
+    require(
+        versions.all(|it| it.inode.get().is_dir() == is_dir(id)),
+        "version type",
+    )?;
+    if past.is_retained {
+        let parent = InodeId(current.inode.parent());
+        let newest = past
+            .entries
+            .last()
+            .filter(|_| id != InodeId::ROOT)
+            .ok_or("retained inode")?;
         require(
-            past.holders().all(|it| it < self.snapshots.next_id),
-            "snapshot ID",
+            parent == NO_PARENT || parent == newest.parent,
+            "retained inode's parent",
+        )?;
+        let listed = tree.child_in(newest.parent, current.name(), None);
+        require(
+            listed.is_none_or(|it| it.id != id),
+            "retained inode's entry",
         )?;
         require(
-            past.versions.is_sorted_by(|a, b| a.holder < b.holder),
-            "version order",
+            tree.snapshots
+                .sweeps
+                .get(&id)
+                .is_none_or(|it| is_dir(it.directory)),
+            "sweep",
         )?;
-        require(
-            past.entries.is_sorted_by(|a, b| a.holder < b.from),
-            "entry order",
-        )?;
-        require(
-            past.entries.iter().all(|it| is_dir(it.parent)),
-            "former parent",
-        )?;
-        let mut versions = past.versions.iter();
-        require(
-            versions.all(|it| it.inode.get().is_dir() == is_dir(id)),
-            "version type",
-        )?;
-        if past.is_retained {
-            let parent = InodeId(current.inode.parent());
-            let newest = past
-                .entries
-                .last()
-                .filter(|_| id != InodeId::ROOT)
-                .ok_or("retained inode")?;
-            require(
-                parent == NO_PARENT || parent == newest.parent,
-                "retained inode's parent",
-            )?;
-            let listed = self.child_in(newest.parent, current.name(), None);
-            require(
-                listed.is_none_or(|it| it.id != id),
-                "retained inode's entry",
-            )?;
-            require(
-                self.snapshots
-                    .sweeps
-                    .get(&id)
-                    .is_none_or(|it| is_dir(it.directory)),
-                "sweep",
-            )?;
-        }
-        let owned: BTreeSet<_> = self.owned_blocks(id).map(|it| it.id).collect();
-        let needed = past
-            .versions
-            .iter()
-            .filter(|it| self.snapshots.get(it.holder).is_some());
-        let mut blocks = needed
-            .filter_map(|it| it.inode.get().file())
-            .flat_map(|it| it.blocks.iter());
-        require(blocks.all(|it| owned.contains(&it.id)), "block list")
     }
+    let owned: BTreeSet<_> = tree.owned_blocks(id).map(|it| it.id).collect();
+    let needed = past
+        .versions
+        .iter()
+        .filter(|it| tree.snapshots.get(it.holder).is_some());
+    let mut blocks = needed
+        .filter_map(|it| it.inode.get().file())
+        .flat_map(|it| it.blocks.iter());
+    require(blocks.all(|it| owned.contains(&it.id)), "block list")
 }
 
 impl View {
@@ -89,7 +87,7 @@ impl View {
     /// Returns a description of the first violation.
     pub fn verify(&self) -> Result<(), String> {
         let tree = &self.tree;
-        tree.check_snapshot_records().map_err(|(id, what)| {
+        check_snapshot_records(tree).map_err(|(id, what)| {
             format!("the snapshot records of inode {id} have an invalid {what}")
         })?;
         if let Some(id) = tree.clone().find_miscounted() {

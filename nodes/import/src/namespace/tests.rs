@@ -6,9 +6,7 @@ use std::process::Command;
 
 use data_encoding::HEXLOWER;
 use hadal_blocks::BlockConfig;
-use hadal_namesystem::{
-    Answer, Caller, ImageLoader, ImageSource, Namesystem, NamesystemConfig, Output,
-};
+use hadal_namesystem::{Answer, Caller, ImageSource, Namesystem, NamesystemConfig, Output};
 use hadal_proto::client::{AclEntry, ClientCall, Request, Response};
 use hadal_types::{CallId, ClientId, Epoch, Tick};
 use prost::Message;
@@ -81,7 +79,7 @@ fn paths_of(obstacles: &[Obstacle]) -> BTreeSet<&str> {
 /// Writes Hadal's image, and starts an active NameNode from it.
 fn load(view: View) -> Namesystem {
     let config = NamesystemConfig::default();
-    let mut loader = ImageLoader::new(&config);
+    let mut loader = config.image_loader();
     for (section, chunk) in ImageSource::new(view) {
         loader.feed(section, &chunk).unwrap();
     }

@@ -1,7 +1,7 @@
 //! The part of [`crate::apply`] that handles group edits.
 
-use super::{ConvertedGroup, GroupEffect, Groups};
-use crate::effect::Effect;
+use super::{ConvertedGroup, Groups};
+use crate::effect::{Effect, GroupEffect};
 use crate::state::State;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

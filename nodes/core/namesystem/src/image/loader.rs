@@ -4,18 +4,18 @@ use super::records::Reader;
 use super::work::{
     ChunkDone, ChunkWork, Directories, Done, FileBlocks, FileRange, Inodes, Work, invalid_entry,
 };
-use super::{ImageError, Section};
-use super::{features, locations};
+use super::{ImageError, Section, features, locations};
 use crate::children::{self, Children};
-use crate::config::NamesystemConfig;
 use crate::history::History;
 use crate::lease::{IMPORT_HOLDER, Leases, TRUNCATE_HOLDER};
 use crate::retry::{EditClock, RetryCache};
 use crate::state::{Counters, Format, State};
 use crate::tree::{Counts, NO_PARENT, Tree};
+use crate::verify::check_snapshot_records;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use hadal_blocks::BlockManager;
 use hadal_types::{
     BlockId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId, StorageUuid, TxId,
 };
@@ -24,7 +24,7 @@ use hadal_types::{
 const RANGE_BYTES: usize = 128 << 10;
 const RANGE_CHUNKS: usize = 4;
 
-/// A namespace decoded from an image, ready for [`crate::Namesystem::load`].
+/// A namespace decoded from an image, ready for [`Loaded::install`].
 pub struct Loaded {
     pub(crate) state: State,
     pub(crate) blocks: Vec<FileBlocks>,
@@ -37,6 +37,23 @@ impl Loaded {
     #[must_use]
     pub fn txid(&self) -> TxId {
         self.state.counters.txid
+    }
+
+    /// Adds the image's blocks to a new block manager, unsorted, and returns the namespace.
+    pub(crate) fn install(self, blocks: &mut BlockManager) -> State {
+        self.state.announce_format(blocks);
+        blocks.remember_storages(self.storages);
+        for staged in self.blocks {
+            staged.add_to(blocks);
+        }
+        // No file lists the orphans.
+        for converted in self.state.tree.groups.all() {
+            for orphan in converted.orphans() {
+                blocks.load(orphan, converted.inode, 1, false);
+            }
+        }
+        self.state.announce_loaded(blocks);
+        self.state
     }
 }
 
@@ -100,12 +117,11 @@ pub struct ImageLoader {
 }
 
 impl ImageLoader {
-    /// Creates an empty loader. Only the retry cache settings and the readable format versions are
-    /// taken from `config`.
+    /// Creates a loader that accepts the `readable` versions, and fills the empty cache `retry`.
     #[must_use]
-    pub fn new(config: &NamesystemConfig) -> Self {
+    pub fn new(readable: FormatRange, retry: RetryCache) -> Self {
         Self {
-            readable: config.formats,
+            readable,
             header: None,
             after: Section::Header,
             outstanding: 0,
@@ -119,7 +135,7 @@ impl ImageLoader {
             subdirectories: Vec::new(),
             leases: Leases::default(),
             open: 0,
-            retry: RetryCache::new(config.retry_cache_ms, config.retry_cache_max),
+            retry,
             retry_entries: 0,
             storages: Vec::new(),
             chunk_starts: Vec::new(),
@@ -449,9 +465,7 @@ impl ImageLoader {
         let header = self.header.take().ok_or(ImageError::NoHeader)?;
         let counts = self.tree.counts;
         let root = self.tree.get(InodeId::ROOT);
-        self.tree
-            .check_snapshot_records()
-            .map_err(|(_, what)| features::malformed(what))?;
+        check_snapshot_records(&self.tree).map_err(|(_, what)| features::malformed(what))?;
         if !self.tree.groups_match_files() {
             return Err(features::malformed("converted group"));
         }

@@ -4,12 +4,11 @@
 
 use super::records::{self, Reader};
 use super::{ImageError, Section};
-use crate::namesystem::Namesystem;
 use crate::radix::PAGE_IDS;
 use crate::state::View;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_blocks::REPLICAS_MAX;
+use hadal_blocks::{BlockManager, REPLICAS_MAX};
 use hadal_types::{DatanodeUuid, InodeId, StorageUuid};
 use smallvec::SmallVec;
 
@@ -130,12 +129,12 @@ pub struct LocationSource {
 }
 
 impl LocationSource {
-    /// Creates a source for the block locations of the files in `view`, which must be a view of
-    /// `namesystem`.
+    /// Creates a source for the block locations of the files in `view`. `blocks` must belong to
+    /// the same namespace.
     #[must_use]
-    pub fn new(view: View, namesystem: &Namesystem) -> Self {
+    pub fn new(view: View, blocks: &BlockManager) -> Self {
         let (mut storages, mut storage_indices) = (Vec::new(), Vec::new());
-        for storage in namesystem.blocks().storages() {
+        for storage in blocks.storages() {
             let index = storage.filter(|_| storages.len() < STORAGES_MAX);
             storage_indices.push(index.map(|storage| {
                 storages.push(storage);
@@ -153,7 +152,7 @@ impl LocationSource {
 
     /// Returns the next chunk, or `None` at the end. Each call does a bounded amount of work, so
     /// the chunk may be empty.
-    pub fn next_chunk(&mut self, namesystem: &Namesystem) -> Option<(Section, Bytes)> {
+    pub fn next_chunk(&mut self, blocks: &BlockManager) -> Option<(Section, Bytes)> {
         let mut out = Vec::with_capacity(CHUNK_BYTES + (1 << 10));
         if !self.storages_done {
             self.storages_done = true;
@@ -190,7 +189,7 @@ impl LocationSource {
                 {
                     budget = budget.saturating_sub(1);
                     let mut block_locations: SmallVec<[u32; 4]> = SmallVec::new();
-                    namesystem.blocks().for_each_replica(block.id, |storage| {
+                    blocks.for_each_replica(block.id, |storage| {
                         let index = self
                             .storage_indices
                             .get(storage as usize)

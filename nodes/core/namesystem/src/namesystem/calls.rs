@@ -3,22 +3,28 @@
 use super::Namesystem;
 use crate::authorizer::{Actor, Authorizer};
 use crate::caller::Peer;
-use crate::conceal::named_as_requested;
 use crate::context::Context;
-use crate::lease::is_namenode;
+use crate::ops::attributes::record_access;
+use crate::ops::execute::{admit, client_call};
+use crate::ops::held_recoveries::{hold_for_recovery, unwritten_block};
+use crate::ops::history::journal_newer_history;
+use crate::ops::recovery::{renew_all_leases, renew_leases};
+use crate::ops::write::pipeline::check_writable;
+use crate::ops::{CallError, begin_call, edit_for_datanode};
 use crate::output::{Answer, Event};
+use crate::parked::PendingCall;
 use crate::path::names;
-use crate::walks::{CallError, CheckedSubtree, PendingCall};
+use crate::walks::CheckedSubtree;
 use alloc::format;
 use alloc::sync::Arc;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
 use hadal_proto::admin::SafeModeAction;
-use hadal_proto::client::{ClientCall, Kind, Reply, Request, Response};
-use hadal_proto::erasure::PolicyState;
+use hadal_proto::client::{ClientCall, Reply, Request, Response};
+use hadal_proto::delegation::KeySecret;
 use hadal_proto::snapshot::SNAPSHOT_DIR;
-use hadal_proto::{Fault, FaultClass, JavaException, admin, datanode};
-use hadal_types::{ClientId, HaState, Planted, Principal, Tick};
+use hadal_proto::{Fault, FaultClass, admin, datanode};
+use hadal_types::{Planted, Principal, Tick};
 
 /// Client mutations are rejected while more bytes than this are waiting for the journal. A limit on
 /// calls is not enough, because one call can write megabytes.
@@ -45,7 +51,7 @@ impl Namesystem {
 
     /// Like [`Self::handle_client`]. `checked` is set for a mutation that is resuming after a tree
     /// walk has checked its subtree.
-    pub(crate) fn process_client_call(
+    pub(super) fn process_client_call(
         &mut self,
         now: Tick,
         wall_ms: u64,
@@ -67,35 +73,43 @@ impl Namesystem {
         if self.can_serve_as_standby(&call) {
             return self.standby_read(now, wall_ms, peer, ticket, call);
         }
-        if let Err(fault) = self.require_active() {
+        if let Err(fault) = self.reader().require_active() {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         if let Some(fault) = self.overloaded().or_else(|| self.backlogged(&call.request)) {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
-        self.state.leases.set_now(now);
+        self.state.leases_for_renewal().set_now(now);
         // Plain reads do not need the holder ID.
         let cached_holder = match call.request.is_standby_read() {
             true => None,
             false => self.holders.get(&peer.caller.user, call.client),
         };
         let holder = cached_holder.map_or_else(OnceCell::new, OnceCell::from);
-        let context =
-            Context::new(now, wall_ms, peer, &call, &holder).with_proxied(call.proxied.as_ref());
+        let context = Context::new(peer, &call, &holder).with_proxied(call.proxied.as_ref());
         let skip_barrier = Planted::SkipCommitBarrier.is_on()
             || (Planted::SkipReadBarrier.is_on() && !call.request.is_mutation());
         let rounds = checked.as_ref().map_or(0, |checked| checked.rounds);
         let opens = matches!(&call.request, Request::GetBlockLocations { opens: true, path, .. }
             if !names(path).any(|name| name == SNAPSHOT_DIR));
-        let unwritten = self.unwritten_block(context, &call.request);
-        let outcome = self.client_call(context, call.request, checked);
+        let unwritten = unwritten_block(self.reader(), context, &call.request);
+        let outcome = client_call(
+            &mut self.transaction(now, wall_ms),
+            context,
+            call.request,
+            checked,
+        );
         if cached_holder.is_none()
             && let Some(holder) = holder.get()
         {
             self.holders.keep(&peer.caller.user, call.client, *holder);
         }
         let outcome = match outcome {
-            Ok(_) if unwritten.is_some_and(|block| self.hold_for_recovery(now, ticket, block)) => {
+            Ok(_)
+                if unwritten.is_some_and(|block| {
+                    hold_for_recovery(&mut self.transaction(now, wall_ms), ticket, block)
+                }) =>
+            {
                 return;
             }
             Ok(reply) => Ok(reply),
@@ -121,7 +135,7 @@ impl Namesystem {
             && let Ok(reply) = &outcome
             && let Response::Locations { locations } = &reply.response
         {
-            self.record_access(wall_ms, locations.inode);
+            record_access(&mut self.transaction(now, wall_ms), locations.inode);
         }
         self.barrier
             .answer(observed_txid, ticket, Answer::Client(outcome));
@@ -141,30 +155,37 @@ impl Namesystem {
         call: &ClientCall,
     ) -> Option<Result<Reply, Fault>> {
         let reads_journal = matches!(call.request, Request::GetEvents { .. });
-        if call.request.is_mutation() || reads_journal || self.ha != HaState::Active {
+        if call.request.is_mutation() || reads_journal || !self.role.is_active() {
             return None;
         }
         let txid = self.committed();
-        let mut committed_view = self.committed_view.take()?;
+        let mut committed_view = self.log.committed_view.take()?;
         let mut committed = committed_view.state_at(txid);
         let holder = OnceCell::new();
-        let context =
-            Context::new(now, wall_ms, peer, call, &holder).with_proxied(call.proxied.as_ref());
+        let context = Context::new(peer, call, &holder).with_proxied(call.proxied.as_ref());
         core::mem::swap(&mut self.state, &mut committed);
-        let login = self.admit(context).map_err(CallError::from);
+        let login = admit(self.reader(), context).map_err(CallError::from);
         core::mem::swap(&mut self.state, &mut committed);
         let response = login.and_then(|()| match &call.request {
             Request::GetServiceState => Ok(self.service_state()),
             // Apply renewals to the live leases, since renewal times are not journaled.
             Request::RenewLease { files } => {
-                let renewed = self.renew_leases(context, files);
+                let renewed = renew_leases(&mut self.transaction(now, wall_ms), context, files);
                 renewed.map_err(CallError::from)
             }
-            Request::RenewAllLeases => Ok(self.renew_all_leases(context)),
+            Request::RenewAllLeases => Ok(renew_all_leases(
+                &mut self.transaction(now, wall_ms),
+                context,
+            )),
             request => {
                 // All operations read `self.state`, so swap in the committed state for this call.
                 core::mem::swap(&mut self.state, &mut committed);
-                let response = self.begin_call(context, request.clone(), None);
+                let response = begin_call(
+                    &mut self.transaction(now, wall_ms),
+                    context,
+                    request.clone(),
+                    None,
+                );
                 core::mem::swap(&mut self.state, &mut committed);
                 response
             }
@@ -174,7 +195,7 @@ impl Namesystem {
             "a read must not modify the state"
         );
         committed_view.keep(committed);
-        self.committed_view = Some(committed_view);
+        self.log.committed_view = Some(committed_view);
         match response {
             Ok(response) => Some(Ok(Reply { txid, response })),
             Err(CallError::Fault(fault)) => Some(Err(fault)),
@@ -189,13 +210,7 @@ impl Namesystem {
     /// ones.
     pub fn set_authorizer(&mut self, authorizer: Arc<dyn Authorizer>) {
         self.authorizer = authorizer;
-        self.walks.invalidate_checks();
-    }
-
-    /// Runs the checks that precede every operation.
-    pub(crate) fn admit(&self, context: Context<'_>) -> Result<(), Fault> {
-        self.check_token_login(context)?;
-        self.authorizer.check_call(&context.actor())
+        self.parked.walks.invalidate_checks();
     }
 
     fn overloaded(&self) -> Option<Fault> {
@@ -220,101 +235,6 @@ impl Namesystem {
         })
     }
 
-    fn client_call(
-        &mut self,
-        context: Context<'_>,
-        request: Request,
-        checked: Option<CheckedSubtree>,
-    ) -> Result<Reply, CallError> {
-        // This precedes the retry cache, whose responses can include new block tokens.
-        self.admit(context)?;
-        let (kind, applied_before) = (request.kind(), self.applied());
-        if let Kind::Mutation { refusal, retry } = kind {
-            if context.client() == ClientId::default() || is_namenode(context.client()) {
-                return Err(CallError::Fault(Fault::new(
-                    FaultClass::BadRequest,
-                    format!(
-                        "{} requires a unique client ID, but {} is reserved",
-                        request.name(),
-                        context.client()
-                    ),
-                )));
-            }
-            if let Some(entry) = self.state.retry.get(context.client(), context.call)
-                && !Planted::ForgetRetries.is_on()
-            {
-                let (txid, outcome) = (entry.txid, entry.outcome.clone());
-                let time_ms = entry.time_ms;
-                let response =
-                    self.respond_to_retry(context, time_ms, (retry, outcome), &request)?;
-                let response = named_as_requested(&request, response);
-                let txid = match response {
-                    // The call wrote two edits, one to create the file and one to add its first
-                    // block. The cache recorded the first edit, and the second has the next txid.
-                    Response::Created { block: Some(_), .. } => txid.next(),
-                    _ => txid,
-                };
-                return Ok(Reply { txid, response });
-            }
-            // An import that never leaves safe mode is the one most likely to be abandoned.
-            if self.blocks.in_safe_mode() && !matches!(request, Request::AbandonImport) {
-                // HDFS has a separate call, and a separate message, for each state.
-                let refusal = match &request {
-                    Request::SetPolicyState {
-                        state: PolicyState::Enabled,
-                        ..
-                    } => "Cannot enable erasure coding policy",
-                    Request::SetPolicyState {
-                        state: PolicyState::Disabled,
-                        ..
-                    } => "Cannot disable erasure coding policy",
-                    _ => refusal,
-                };
-                let mut paths = request.paths().into_iter();
-                let path = paths.find_map(|path| path.single()).unwrap_or_default();
-                return Err(self.safe_mode_fault(&format!("{refusal}{path}")).into());
-            }
-        }
-        let response = self.begin_call(context, request, checked)?;
-        if cfg!(debug_assertions)
-            && let Kind::Mutation { retry, .. } = kind
-            && let Some(entry) = self.state.retry.get(context.client(), context.call)
-            && entry.txid > applied_before
-        {
-            assert!(
-                entry.outcome.can_reproduce(retry, &response),
-                "the call table specifies {retry:?}, but the response is {response:?}"
-            );
-        }
-        Ok(Reply {
-            txid: self.applied(),
-            response,
-        })
-    }
-
-    /// Builds the HDFS error for an operation that safe mode blocks. `summary` is the first
-    /// sentence of the message.
-    pub(crate) fn safe_mode_fault(&self, summary: &str) -> Fault {
-        // Shells print only the first line of an error. If the cause is unusual, keep the
-        // explanation on the first line so that the operator sees it.
-        let separator = if self.blocks.is_read_only() {
-            ' '
-        } else {
-            '\n'
-        };
-        let message = format!(
-            "{summary}. Name node is in safe mode.{separator}{}",
-            self.blocks.safe_mode_summary()
-        );
-        let ends_automatically = u64::from(self.blocks.safe_mode_ends_automatically());
-        let fault = Fault::new(FaultClass::SafeMode, message).with_value(ends_automatically);
-        // Hadoop clients only handle a RetriableException when high availability is configured.
-        match self.config.alone {
-            true => fault.thrown_as(JavaException::SafeMode),
-            false => fault,
-        }
-    }
-
     /// Records that a DataNode's connection from the address `origin` has ended.
     pub fn handle_datanode_disconnected(&mut self, peer: &Principal, origin: SocketAddr) {
         self.blocks.handle_disconnected(&peer.name, origin);
@@ -332,19 +252,25 @@ impl Namesystem {
         ticket: u64,
         request: datanode::Request,
     ) {
-        self.state.leases.set_now(now);
+        self.state.leases_for_renewal().set_now(now);
         if request.writes_edit() {
-            if let Some(fault) = self.require_active().err().or_else(|| self.overloaded()) {
+            if let Some(fault) = self
+                .reader()
+                .require_active()
+                .err()
+                .or_else(|| self.overloaded())
+            {
                 return self.barrier.send(ticket, Answer::Datanode(Err(fault)));
             }
-            let answer = self.edit_for_datanode(wall_ms, request);
+            let answer = edit_for_datanode(&mut self.transaction(now, wall_ms), request);
             let observed_txid = self.applied();
             self.barrier
                 .answer(observed_txid, ticket, Answer::Datanode(answer));
         } else if let datanode::Request::CheckWritable { block, user } = &request {
             let answer = self
+                .reader()
                 .require_active()
-                .and_then(|()| self.check_writable(*block, user));
+                .and_then(|()| check_writable(self.reader(), *block, user));
             self.barrier.send(ticket, Answer::Datanode(answer));
         } else {
             if let datanode::Request::ErrorReport { message } = &request {
@@ -358,43 +284,11 @@ impl Namesystem {
                 .blocks
                 .handle_request(now, &peer.name, origin, request, committed);
             self.barrier.send(ticket, Answer::Datanode(answer));
-            self.journal_newer_history(wall_ms);
+            journal_newer_history(&mut self.transaction(now, wall_ms));
         }
-        self.journal_group_edits(now, wall_ms);
+        let (jobs, mut tx) = self.jobs_and_transaction(now, wall_ms);
+        jobs.group_edits.step(&mut tx);
         self.drain_block_events();
-    }
-
-    fn edit_for_datanode(
-        &mut self,
-        wall_ms: u64,
-        request: datanode::Request,
-    ) -> Result<datanode::Response, Fault> {
-        match request {
-            datanode::Request::CommitBlockSynchronization {
-                block,
-                recovery_id,
-                length,
-                nodes,
-                delete,
-                members,
-            } => self
-                .commit_synchronization(
-                    wall_ms,
-                    block,
-                    recovery_id,
-                    length,
-                    (nodes, members),
-                    delete,
-                )
-                .map(|()| datanode::Response::Done),
-            datanode::Request::BeginAppend { block } => self.begin_append(wall_ms, block),
-            datanode::Request::ConfirmAppend {
-                block,
-                generation_stamp,
-                pipeline,
-            } => self.confirm_append(wall_ms, block, generation_stamp, &pipeline),
-            other => unreachable!("{} does not write an edit", other.name()),
-        }
     }
 
     /// Handles an admin call. Requests for status, statistics, the DataNode report or safe mode get
@@ -402,7 +296,7 @@ impl Namesystem {
     /// related to images, HA state and health are the driver's responsibility, so this method
     /// rejects them with `Unsupported`.
     pub fn handle_admin(&mut self, now: Tick, wall_ms: u64, ticket: u64, request: admin::Request) {
-        self.state.leases.set_now(now);
+        self.state.leases_for_renewal().set_now(now);
         // Monitoring must keep working while the journal is stuck. These replies can skip the
         // barrier because they expose no namespace state.
         let is_monitoring = matches!(
@@ -418,7 +312,7 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Admin(Err(fault)));
         }
         if matches!(request, admin::Request::NamespaceDigest) {
-            return self.begin_digest(ticket);
+            return self.parked.walks.begin_digest(ticket, self.state.view());
         }
         let answer = Answer::Admin(self.admin_call(now, wall_ms, request));
         if is_monitoring {
@@ -427,5 +321,18 @@ impl Namesystem {
             self.barrier.answer(self.applied(), ticket, answer);
         }
         self.drain_block_events();
+    }
+
+    /// Supplies the secret to use if a new key is due. Call this before each `GetDelegationToken`.
+    /// `random` must return cryptographically secure random bits.
+    pub fn supply_token_secret(&mut self, random: impl FnMut() -> u64) {
+        self.backlog.token_secret = Some(KeySecret::generate(random));
+    }
+
+    /// Returns a number that changes whenever a token is cancelled or removed after expiring.
+    #[must_use]
+    pub fn token_removal_mark(&self) -> u32 {
+        let tokens = &self.state.tree.tokens;
+        tokens.last_sequence.wrapping_sub(tokens.count() as u32)
     }
 }

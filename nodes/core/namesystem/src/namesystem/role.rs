@@ -2,8 +2,9 @@
 
 use super::Namesystem;
 use crate::committed_view::CommittedView;
+use crate::jobs::Jobs;
+use crate::ops::history::journal_newer_history;
 use crate::output::{Answer, Event};
-use crate::usage::Recounts;
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::client::Response;
@@ -23,28 +24,28 @@ impl Namesystem {
             self.applied().next(),
             "the journal tail must be applied before becoming active"
         );
-        self.fail_standby_reads();
-        self.ha = HaState::Active;
-        self.epoch = epoch;
-        self.start_id_ranges();
-        self.state.leases.set_now(now);
+        self.parked
+            .change_role(HaState::Active, &self.config.name, &mut self.barrier);
+        self.role.ha = HaState::Active;
+        self.role.epoch = epoch;
+        self.transaction(now, wall_ms).start_id_ranges();
+        self.state.leases_for_renewal().set_now(now);
         // Until now, clients could renew their leases only on the previous active NameNode.
-        self.state.leases.renew_all(now);
-        let recovering = self.state.leases.recovering();
-        let first_check = now.after_ms(self.config.lease_check_ms);
-        self.lease_monitor.start(now, first_check, recovering);
+        self.state.leases_for_renewal().renew_all(now);
+        self.backlog.take_over(now, &self.state);
+        self.jobs = Jobs::start(self.reader(), now, wall_ms);
         self.blocks
-            .pause_moves(self.policy_walk.has_unknown_policies);
-        self.start_trash_emptier(now, wall_ms);
-        self.recounts = Recounts::of_all(&self.state);
+            .pause_moves(self.backlog.policy_walk.has_unknown_policies);
+
         self.blocks.become_active(now, epoch);
-        self.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
-        self.internal_edit(wall_ms, EditOp::StartSegment { epoch });
+        self.log.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
+        self.transaction(now, wall_ms)
+            .internal_edit(EditOp::StartSegment { epoch });
         self.has_caught_up = true;
         self.blocks.start_counting(now);
         // DataNodes may have reported newer state while this NameNode was a standby and could not
         // write edits.
-        self.journal_newer_history(wall_ms);
+        journal_newer_history(&mut self.transaction(now, wall_ms));
         self.drain_block_events();
     }
 
@@ -70,31 +71,24 @@ impl Namesystem {
                 },
             );
         }
-        let message = format!("{} is no longer active; try again", self.config.name);
-        let retry_fault = Fault::new(FaultClass::Retry, message);
-        for ticket in self.held_recoveries.take_all() {
-            self.barrier
-                .send(ticket, Answer::Client(Err(retry_fault.clone())));
-        }
-        self.abandon_conversions(&retry_fault);
-        for (ticket, answer) in self.walks.abandon(&retry_fault) {
-            count += 1;
-            self.barrier.send(ticket, answer);
-        }
+        let name = &self.config.name;
+        count += self
+            .parked
+            .change_role(HaState::Standby, name, &mut self.barrier);
         if count > 0 {
             self.event(Event::RepliesFailed { count });
         }
         // The state may have diverged from the journal, so serve nothing until the driver has
         // reloaded it.
-        self.ha = if dirty {
+        self.role.ha = if dirty {
             HaState::Initializing
         } else {
             HaState::Standby
         };
-        self.epoch = Epoch(0);
-        self.lease_monitor.stop();
-        self.committed_view = None;
-        self.blocks.become_standby(now, self.ha);
+        self.role.epoch = Epoch(0);
+        self.backlog.step_down();
+        self.log.committed_view = None;
+        self.blocks.become_standby(now, self.role.ha);
         self.drain_block_events();
         dirty
     }
@@ -130,11 +124,11 @@ impl Namesystem {
     pub fn follow_as(&mut self, now: Tick, state: HaState) {
         let is_follower = |state| matches!(state, HaState::Standby | HaState::Observer);
         assert!(
-            is_follower(self.ha) && is_follower(state),
+            is_follower(self.role.ha) && is_follower(state),
             "cannot switch from {} to {state}: both must be standby or observer",
-            self.ha
+            self.role.ha
         );
-        self.ha = state;
+        self.role.ha = state;
         self.blocks.become_standby(now, state);
         self.drain_block_events();
     }
@@ -142,50 +136,41 @@ impl Namesystem {
     /// Sets the name of the active NameNode for use in redirects. An empty name means that the
     /// active NameNode is unknown.
     pub fn set_active_hint(&mut self, name: impl Into<String>) {
-        self.active_hint = name.into();
-    }
-
-    pub(crate) fn require_active(&self) -> Result<(), Fault> {
-        match self.ha {
-            HaState::Active => Ok(()),
-            HaState::Initializing => Err(Fault::new(
-                FaultClass::Retry,
-                format!("{} is starting; try again", self.config.name),
-            )
-            .with_hint(self.active_hint.clone())),
-            HaState::Standby | HaState::Observer => Err(Fault::new(
-                FaultClass::Standby,
-                format!(
-                    "Operation category READ or WRITE is not supported in state {} of {}; use the active NameNode{}{}{}",
-                    self.ha,
-                    self.config.name,
-                    if self.active_hint.is_empty() { "" } else { ", " },
-                    self.active_hint,
-                    self.no_active_explanation()
-                ),
-            )
-            .with_hint(self.active_hint.clone())),
-        }
-    }
-
-    /// Returns a message suffix that explains what safe mode is waiting for. The suffix is empty
-    /// unless this NameNode is in safe mode and knows of no active NameNode.
-    fn no_active_explanation(&self) -> String {
-        if !self.active_hint.is_empty() || !self.in_safe_mode() {
-            return String::new();
-        }
-        let summary = self.blocks.safe_mode_summary();
-        format!(". No NameNode is active, and this one is in safe mode. {summary}")
+        self.role.active_hint = name.into();
     }
 
     pub(super) fn service_state(&self) -> Response {
         Response::ServiceState {
-            state: self.ha,
-            active: if self.ha == HaState::Active {
+            state: self.role.ha,
+            active: if self.role.is_active() {
                 self.config.name.clone()
             } else {
-                self.active_hint.clone()
+                self.role.active_hint.clone()
             },
         }
+    }
+
+    /// Returns the highest epoch this namespace knows about. The next claim must use a higher
+    /// epoch, even in a new journal.
+    #[must_use]
+    pub fn known_epoch(&self) -> Epoch {
+        self.state.history.epoch
+    }
+
+    /// Returns whether the metadata is known to be older than what DataNodes have seen and no
+    /// operator has intervened yet.
+    #[must_use]
+    pub fn has_stale_metadata(&self) -> bool {
+        self.state.history.stale_metadata.is_some()
+    }
+
+    /// Returns whether discarded metadata used an epoch at least as high as this NameNode's. If so,
+    /// DataNodes that saw the discarded epoch ignore this NameNode until it claims the journal with
+    /// a higher epoch.
+    #[must_use]
+    pub fn needs_higher_epoch(&self) -> bool {
+        let history = &self.state.history;
+        self.role.is_active()
+            && (history.epoch > self.role.epoch || history.discarded_epoch() >= self.role.epoch)
     }
 }

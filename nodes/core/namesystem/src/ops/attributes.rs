@@ -1,12 +1,15 @@
 //! The `setPermission`, `setOwner`, `setTimes` and `setReplication` operations.
 
+use super::create::check_replication;
 use super::invalid;
+use super::quota::check_replication_quota;
 use crate::authorizer::{Action, WRITE};
 use crate::context::Context;
 use crate::inode::PERMISSION_MASK;
-use crate::namesystem::Namesystem;
 use crate::path::check_not_reserved;
 use crate::permission::{Access, Intent};
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use alloc::format;
 use alloc::string::ToString;
 use hadal_proto::client::{NAME_LEN_MAX, Response};
@@ -14,135 +17,131 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{InodeId, U48};
 
-impl Namesystem {
-    /// Resolves a path to an inode and checks that the caller owns it.
-    fn resolve_owned(&self, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
-        let checker = self.checker(context);
-        check_not_reserved(path)?;
-        let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
-        Ok(resolved.require_or("Directory/File does not exist ")?.id)
-    }
+/// Resolves a path to an inode and checks that the caller owns it.
+fn resolve_owned(ns: Reader<'_>, context: Context<'_>, path: &str) -> Result<InodeId, Fault> {
+    let checker = ns.checker(context);
+    check_not_reserved(path)?;
+    let resolved = checker.resolve_for(path, Intent::Write, Access::OWNER)?;
+    Ok(resolved.require_or("Directory/File does not exist ")?.id)
+}
 
-    pub(super) fn set_permission(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        permission: u16,
-    ) -> Result<Response, Fault> {
-        let inode = self.resolve_owned(context, path)?;
-        self.edit(
-            context,
-            EditOp::SetPermission {
-                inode,
-                permission: permission & PERMISSION_MASK,
-            },
-        );
-        Ok(Response::Done)
-    }
-
-    pub(super) fn set_owner(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        owner: &str,
-        group: &str,
-    ) -> Result<Response, Fault> {
-        for name in [owner, group] {
-            if name.len() > NAME_LEN_MAX {
-                return Err(invalid(format!(
-                    "the owner or group name is {} bytes long, but the limit is {NAME_LEN_MAX}",
-                    name.len()
-                )));
-            }
-        }
-        let inode = self.resolve_owned(context, path)?;
-        let tree = &self.state.tree;
-        let entry = tree.get(inode).expect("the path was just resolved");
-        self.checker(context)
-            .require(entry, Action::Chown { owner, group })?;
-        let (old_owner, old_group) = tree.owner(entry.inode);
-        let new_or_old = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
-        let op = EditOp::SetOwner {
+pub(super) fn set_permission(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    permission: u16,
+) -> Result<Response, Fault> {
+    let inode = resolve_owned(tx.reader(), context, path)?;
+    tx.edit(
+        context,
+        EditOp::SetPermission {
             inode,
-            owner: new_or_old(owner, old_owner),
-            group: new_or_old(group, old_group),
-        };
-        self.edit(context, op);
-        Ok(Response::Done)
-    }
+            permission: permission & PERMISSION_MASK,
+        },
+    );
+    Ok(Response::Done)
+}
 
-    pub(super) fn set_times(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        modified_ms: Option<u64>,
-        accessed_ms: Option<u64>,
-    ) -> Result<Response, Fault> {
-        for time_ms in [modified_ms, accessed_ms].into_iter().flatten() {
-            if time_ms > U48::MAX {
-                return Err(invalid(format!(
-                    "timestamp {time_ms} ms is beyond the year 10000"
-                )));
-            }
+pub(super) fn set_owner(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    owner: &str,
+    group: &str,
+) -> Result<Response, Fault> {
+    for name in [owner, group] {
+        if name.len() > NAME_LEN_MAX {
+            return Err(invalid(format!(
+                "the owner or group name is {} bytes long, but the limit is {NAME_LEN_MAX}",
+                name.len()
+            )));
         }
-        let checker = self.checker(context);
-        let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
-        let Some(entry) = resolved.target() else {
-            let message = format!("File/Directory {resolved} does not exist.");
-            return Err(Fault::new(FaultClass::NotFound, message));
-        };
-        drop(resolved);
+    }
+    let inode = resolve_owned(tx.reader(), context, path)?;
+    let tree = tx.tree();
+    let entry = tree.get(inode).expect("the path was just resolved");
+    tx.checker(context)
+        .require(entry, Action::Chown { owner, group })?;
+    let (old_owner, old_group) = tree.owner(entry.inode);
+    let new_or_old = |new: &str, old: &str| if new.is_empty() { old } else { new }.to_string();
+    let op = EditOp::SetOwner {
+        inode,
+        owner: new_or_old(owner, old_owner),
+        group: new_or_old(group, old_group),
+    };
+    tx.edit(context, op);
+    Ok(Response::Done)
+}
+
+pub(super) fn set_times(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    modified_ms: Option<u64>,
+    accessed_ms: Option<u64>,
+) -> Result<Response, Fault> {
+    for time_ms in [modified_ms, accessed_ms].into_iter().flatten() {
+        if time_ms > U48::MAX {
+            return Err(invalid(format!(
+                "timestamp {time_ms} ms is beyond the year 10000"
+            )));
+        }
+    }
+    let checker = tx.checker(context);
+    let resolved = checker.resolve_for(path, Intent::Write, Access::target(WRITE))?;
+    let Some(entry) = resolved.target() else {
+        let message = format!("File/Directory {resolved} does not exist.");
+        return Err(Fault::new(FaultClass::NotFound, message));
+    };
+    drop(resolved);
+    let op = EditOp::SetTimes {
+        inode: entry.id,
+        modified_ms: modified_ms.unwrap_or(entry.inode.modified_ms()),
+        accessed_ms: accessed_ms.unwrap_or(entry.inode.accessed_ms()),
+    };
+    tx.edit(context, op);
+    Ok(Response::Done)
+}
+
+/// Updates the access time of a file that was just opened for reading, unless the stored time
+/// is recent enough.
+pub(crate) fn record_access(tx: &mut Transaction<'_>, inode: InodeId) {
+    let precision_ms = tx.config.access_time_precision_ms;
+    let file = tx
+        .tree()
+        .get(inode)
+        .expect("the file was just opened")
+        .inode;
+    let needs_update =
+        precision_ms > 0 && tx.wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
+    if needs_update && !tx.blocks.in_safe_mode() {
         let op = EditOp::SetTimes {
-            inode: entry.id,
-            modified_ms: modified_ms.unwrap_or(entry.inode.modified_ms()),
-            accessed_ms: accessed_ms.unwrap_or(entry.inode.accessed_ms()),
+            inode,
+            modified_ms: file.modified_ms(),
+            accessed_ms: tx.wall_ms.min(U48::MAX),
         };
-        self.edit(context, op);
-        Ok(Response::Done)
+        tx.internal_edit(op);
     }
+}
 
-    /// Updates the access time of a file that was just opened for reading, unless the stored time
-    /// is recent enough.
-    pub(crate) fn record_access(&mut self, wall_ms: u64, inode: InodeId) {
-        let precision_ms = self.config.access_time_precision_ms;
-        let file = self
-            .state
-            .tree
-            .get(inode)
-            .expect("the file was just opened")
-            .inode;
-        let needs_update =
-            precision_ms > 0 && wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
-        if needs_update && !self.blocks.in_safe_mode() {
-            let op = EditOp::SetTimes {
-                inode,
-                modified_ms: file.modified_ms(),
-                accessed_ms: wall_ms.min(U48::MAX),
-            };
-            self.internal_edit(wall_ms, op);
-        }
+pub(super) fn set_replication(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    replication: u16,
+) -> Result<Response, Fault> {
+    check_replication(tx.reader(), path, replication)?;
+    let checker = tx.checker(context);
+    let target = checker
+        .resolve_for(path, Intent::Write, Access::target(WRITE))?
+        .target()
+        .filter(|entry| entry.inode.extras().ec_policy().is_none());
+    let Some((inode, file)) = target.and_then(|entry| Some((entry.id, entry.inode.file()?))) else {
+        return Ok(Response::Flag { value: false });
+    };
+    if file.replication != replication {
+        check_replication_quota(tx, inode, replication)?;
+        tx.edit(context, EditOp::SetReplication { inode, replication });
     }
-
-    pub(super) fn set_replication(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        replication: u16,
-    ) -> Result<Response, Fault> {
-        self.check_replication(path, replication)?;
-        let checker = self.checker(context);
-        let target = checker
-            .resolve_for(path, Intent::Write, Access::target(WRITE))?
-            .target()
-            .filter(|entry| entry.inode.extras().ec_policy().is_none());
-        let Some((inode, file)) = target.and_then(|entry| Some((entry.id, entry.inode.file()?)))
-        else {
-            return Ok(Response::Flag { value: false });
-        };
-        if file.replication != replication {
-            self.check_replication_quota(inode, replication)?;
-            self.edit(context, EditOp::SetReplication { inode, replication });
-        }
-        Ok(Response::Flag { value: true })
-    }
+    Ok(Response::Flag { value: true })
 }

@@ -1,16 +1,22 @@
 //! The `create` operation.
 
-use super::namespace::{MissingDirectories, implicit_permission, parent_missing};
-use super::recovery::RecoverLeaseOp;
+use super::acl::unmasked_mode;
+use super::ec_policy::policy_of_new_file;
+use super::namespace::{MissingDirectories, implicit_permission, make_directories, parent_missing};
+use super::quota::check_new_inode_quota;
+use super::recovery::{RecoverLeaseOp, recover_for};
+use super::storage_policy::parse_storage_policy;
+use super::write::add_first_block;
 use super::{created_status, refused};
 use crate::acl::inherit;
 use crate::authorizer::WRITE;
 use crate::context::Context;
 use crate::inode::REPLICATION_MAX;
-use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, has_reserved_prefix, invalid_path};
 use crate::permission::{Access, Intent};
+use crate::reader::Reader;
 use crate::retry::{Outcome, outcome_of};
+use crate::transaction::Transaction;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::ToString;
@@ -36,156 +42,154 @@ pub(super) struct NewFile<'a> {
     pub(super) ec_policy: Option<&'a str>,
 }
 
-impl Namesystem {
-    pub(super) fn create(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        new: NewFile<'_>,
-    ) -> Result<Response, Fault> {
-        let (missing, parent_permission, name, replaced, ec_policy) = {
-            let (resolved, ec_policy) = self.check_create(context, path, new)?;
-            (
-                MissingDirectories::of(self, &resolved, resolved.components.len() - 1),
-                // Implicitly created directories inherit their parent's mode.
-                implicit_permission(resolved.last().inode.permission()),
-                resolved.name().to_string(),
-                resolved.target().map(|target| target.id),
-                ec_policy,
-            )
-        };
-        if let Some(existing) = replaced
-            && !new.overwrite
-        {
-            // This call is going to fail, but first recover the existing file's lease if its writer
-            // has died. Otherwise, a dead writer could block the name forever.
-            self.recover_for(context, path, existing, RecoverLeaseOp::Create)?;
-            return Err(Fault::new(
-                FaultClass::AlreadyExists,
-                format!("{path} for client {} already exists", context.client()),
-            ));
-        }
-        // As in HDFS, the errors above take precedence over an unknown policy.
-        let storage_policy = self.parse_storage_policy(new.storage_policy)?;
-        let group = missing.group.clone();
-        let unmasked = self.unmasked_mode(&missing.default_acl, new.unmasked);
-        let mode = unmasked.unwrap_or(new.permission);
-        let (permission, acl) = inherit(&missing.default_acl, mode, false);
-        let parent = self.make_directories(
-            context.without_call(),
-            missing,
-            parent_permission,
-            parent_permission,
-        )?;
-        self.check_new_inode_quota(parent, replaced)?;
-        let op = EditOp::Create {
-            parent,
-            inode: self.next_inode(),
-            name,
-            permission,
-            acl,
-            owner: context.caller.user.clone(),
-            group,
-            replication: ec_policy.map_or(new.replication, |_| 1),
-            block_size: new.block_size,
-            holder: context.client(),
-            replaced,
-            storage_policy,
+pub(super) fn create(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    new: NewFile<'_>,
+) -> Result<Response, Fault> {
+    let (missing, parent_permission, name, replaced, ec_policy) = {
+        let (resolved, ec_policy) = check_create(tx.reader(), context, path, new)?;
+        (
+            MissingDirectories::of(&resolved, resolved.components.len() - 1),
+            // Implicitly created directories inherit their parent's mode.
+            implicit_permission(resolved.last().inode.permission()),
+            resolved.name().to_string(),
+            resolved.target().map(|target| target.id),
             ec_policy,
-        };
-        let edit = Edit {
-            subject: None,
-            time_ms: context.wall_ms,
-            client: context.client(),
-            call: context.call,
-            op,
-        };
-        // Build the response from the edit, just as for a retried call, so that the two responses
-        // are identical.
-        let Some(Outcome::Created(file)) = outcome_of(&edit) else {
-            unreachable!("a client's create edit always has a Created outcome");
-        };
-        self.subject.option = new.overwrite;
-        self.edit(context, edit.op);
-        let block = if new.first_block {
-            self.add_first_block(context, path, file.inode, new.writer_host)
-        } else {
-            None
-        };
-        Ok(Response::Created {
-            status: Box::new(created_status(&self.state.tree, edit.time_ms, *file)),
-            block,
-        })
+        )
+    };
+    if let Some(existing) = replaced
+        && !new.overwrite
+    {
+        // This call is going to fail, but first recover the existing file's lease if its writer
+        // has died. Otherwise, a dead writer could block the name forever.
+        recover_for(tx, context, path, existing, RecoverLeaseOp::Create)?;
+        return Err(Fault::new(
+            FaultClass::AlreadyExists,
+            format!("{path} for client {} already exists", context.client()),
+        ));
     }
+    // As in HDFS, the errors above take precedence over an unknown policy.
+    let storage_policy = parse_storage_policy(new.storage_policy)?;
+    let group = missing.group.clone();
+    let unmasked = unmasked_mode(tx.reader(), &missing.default_acl, new.unmasked);
+    let mode = unmasked.unwrap_or(new.permission);
+    let (permission, acl) = inherit(&missing.default_acl, mode, false);
+    let parent = make_directories(
+        tx,
+        context.without_call(),
+        missing,
+        parent_permission,
+        parent_permission,
+    )?;
+    check_new_inode_quota(tx, parent, replaced)?;
+    let op = EditOp::Create {
+        parent,
+        inode: tx.next_inode(),
+        name,
+        permission,
+        acl,
+        owner: context.caller.user.clone(),
+        group,
+        replication: ec_policy.map_or(new.replication, |_| 1),
+        block_size: new.block_size,
+        holder: context.client(),
+        replaced,
+        storage_policy,
+        ec_policy,
+    };
+    let edit = Edit {
+        subject: None,
+        time_ms: tx.wall_ms,
+        client: context.client(),
+        call: context.call,
+        op,
+    };
+    // Build the response from the edit, just as for a retried call, so that the two responses
+    // are identical.
+    let Some(Outcome::Created(file)) = outcome_of(&edit) else {
+        unreachable!("a client's create edit always has a Created outcome");
+    };
+    tx.edit_with_option(context, new.overwrite, edit.op);
+    let block = if new.first_block {
+        add_first_block(tx, context, path, file.inode, new.writer_host)
+    } else {
+        None
+    };
+    Ok(Response::Created {
+        status: Box::new(created_status(tx.tree(), edit.time_ms, *file)),
+        block,
+    })
+}
 
-    /// Runs all the checks that do not depend on leases. Also returns the policy of a striped file.
-    fn check_create<'a>(
-        &'a self,
-        context: Context<'a>,
-        path: &'a str,
-        new: NewFile<'_>,
-    ) -> Result<(Resolved<'a>, Option<EcPolicy>), Fault> {
-        check_length("create", path)?;
-        let is_in_reserved = path == "/.reserved" || path.starts_with("/.reserved/");
-        if is_in_reserved && !has_reserved_prefix(path) {
-            return Err(invalid_path(path));
-        }
-        let checker = self.checker(context);
-        let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
-        match resolved.target() {
-            Some(target) if target.inode.is_dir() => {
-                let message = format!("{resolved} already exists as a directory");
-                return Err(Fault::new(FaultClass::AlreadyExists, message));
-            }
-            Some(_) if new.overwrite => checker.check(&resolved, Access::target(WRITE))?,
-            None if !new.create_parent && resolved.parent().is_none() => {
-                return Err(parent_missing(&resolved));
-            }
-            None if new.must_exist => {
-                let message = format!("Can't overwrite non-existent {path}");
-                return Err(Fault::new(FaultClass::NotFound, message));
-            }
-            Some(_) | None => {}
-        }
-        self.check_block_size(new.block_size)?;
-        let ec_policy = self.policy_of_new_file(&resolved, new.ec_policy, new.block_size)?;
-        if ec_policy.is_none() {
-            self.check_replication(path, new.replication)?;
-        }
-        Ok((resolved, ec_policy))
+/// Runs all the checks that do not depend on leases. Also returns the policy of a striped file.
+fn check_create<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+    new: NewFile<'_>,
+) -> Result<(Resolved<'a>, Option<EcPolicy>), Fault> {
+    check_length("create", path)?;
+    let is_in_reserved = path == "/.reserved" || path.starts_with("/.reserved/");
+    if is_in_reserved && !has_reserved_prefix(path) {
+        return Err(invalid_path(path));
     }
+    let checker = ns.checker(context);
+    let resolved = checker.resolve_for(path, Intent::Create, Access::ADD)?;
+    match resolved.target() {
+        Some(target) if target.inode.is_dir() => {
+            let message = format!("{resolved} already exists as a directory");
+            return Err(Fault::new(FaultClass::AlreadyExists, message));
+        }
+        Some(_) if new.overwrite => checker.check(&resolved, Access::target(WRITE))?,
+        None if !new.create_parent && resolved.parent().is_none() => {
+            return Err(parent_missing(&resolved));
+        }
+        None if new.must_exist => {
+            let message = format!("Can't overwrite non-existent {path}");
+            return Err(Fault::new(FaultClass::NotFound, message));
+        }
+        Some(_) | None => {}
+    }
+    check_block_size(ns, new.block_size)?;
+    let ec_policy = policy_of_new_file(ns, &resolved, new.ec_policy, new.block_size)?;
+    if ec_policy.is_none() {
+        check_replication(ns, path, new.replication)?;
+    }
+    Ok((resolved, ec_policy))
+}
 
-    fn check_block_size(&self, block_size: u64) -> Result<(), Fault> {
-        let (min, max) = (self.config.min_block_size, self.config.max_block_size);
-        if block_size < min {
-            return Err(refused(format!(
-                "Specified block size {block_size} is less than configured minimum value dfs.namenode.fs-limits.min-block-size={min}"
-            )));
-        }
-        if block_size > max {
-            return Err(refused(format!(
-                "Specified block size {block_size} is more than the maximum of {max}"
-            )));
-        }
-        Ok(())
+fn check_block_size(ns: Reader<'_>, block_size: u64) -> Result<(), Fault> {
+    let (min, max) = (ns.config.min_block_size, ns.config.max_block_size);
+    if block_size < min {
+        return Err(refused(format!(
+            "Specified block size {block_size} is less than configured minimum value dfs.namenode.fs-limits.min-block-size={min}"
+        )));
     }
+    if block_size > max {
+        return Err(refused(format!(
+            "Specified block size {block_size} is more than the maximum of {max}"
+        )));
+    }
+    Ok(())
+}
 
-    pub(super) fn check_replication(&self, path: &str, replication: u16) -> Result<(), Fault> {
-        // A file needs at least one replica, regardless of the configuration.
-        let (min, max) = (
-            self.config.min_replication.max(1),
-            self.config.max_replication.min(REPLICATION_MAX),
-        );
-        if replication > max {
-            return Err(refused(format!(
-                "Requested replication factor of {replication} exceeds maximum of {max} for {path}"
-            )));
-        }
-        if replication < min {
-            return Err(refused(format!(
-                "Requested replication factor of {replication} is less than the required minimum of {min} for {path}"
-            )));
-        }
-        Ok(())
+pub(super) fn check_replication(ns: Reader<'_>, path: &str, replication: u16) -> Result<(), Fault> {
+    // A file needs at least one replica, regardless of the configuration.
+    let (min, max) = (
+        ns.config.min_replication.max(1),
+        ns.config.max_replication.min(REPLICATION_MAX),
+    );
+    if replication > max {
+        return Err(refused(format!(
+            "Requested replication factor of {replication} exceeds maximum of {max} for {path}"
+        )));
     }
+    if replication < min {
+        return Err(refused(format!(
+            "Requested replication factor of {replication} is less than the required minimum of {min} for {path}"
+        )));
+    }
+    Ok(())
 }

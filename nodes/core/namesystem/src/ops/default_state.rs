@@ -3,38 +3,36 @@
 
 use crate::authorizer::{READ, WRITE};
 use crate::context::Context;
-use crate::namesystem::Namesystem;
 use crate::path::Resolved;
 use crate::permission::{Access, Intent};
+use crate::reader::Reader;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 
-impl Namesystem {
-    pub(super) fn resolve_readable<'a>(
-        &'a self,
-        context: Context<'a>,
-        path: &'a str,
-    ) -> Result<Resolved<'a>, Fault> {
-        let checker = self.checker(context);
-        checker.resolve_for(path, Intent::Read, Access::target(READ))
-    }
+pub(super) fn resolve_readable<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+) -> Result<Resolved<'a>, Fault> {
+    let checker = ns.checker(context);
+    checker.resolve_for(path, Intent::Read, Access::target(READ))
+}
 
-    pub(super) fn resolve_writable<'a>(
-        &'a self,
-        context: Context<'a>,
-        path: &'a str,
-    ) -> Result<Resolved<'a>, Fault> {
-        let checker = self.checker(context);
-        checker.resolve_for(path, Intent::Write, Access::target(WRITE))
-    }
+pub(super) fn resolve_writable<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+) -> Result<Resolved<'a>, Fault> {
+    let checker = ns.checker(context);
+    checker.resolve_for(path, Intent::Write, Access::target(WRITE))
+}
 
-    /// Succeeds even if the path does not exist, because clients call this before creating a file.
-    pub(super) fn get_encryption_zone(
-        &self,
-        context: Context<'_>,
-        path: &str,
-    ) -> Result<Response, Fault> {
-        self.resolve_readable(context, path)?;
-        Ok(Response::Done)
-    }
+/// Succeeds even if the path does not exist, because clients call this before creating a file.
+pub(super) fn get_encryption_zone(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+) -> Result<Response, Fault> {
+    resolve_readable(ns, context, path)?;
+    Ok(Response::Done)
 }

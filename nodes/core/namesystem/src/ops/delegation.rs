@@ -3,357 +3,311 @@
 
 use super::invalid;
 use crate::context::Context;
-use crate::namesystem::Namesystem;
-use crate::tokens::{StoredToken, TokenTable};
+use crate::reader::Reader;
+use crate::tokens::StoredToken;
+use crate::transaction::Transaction;
 use alloc::boxed::Box;
 use alloc::string::String;
-use alloc::vec::Vec;
 use alloc::{format, vec};
 use chrono::DateTime;
 use hadal_proto::client::{Login, Response};
 use hadal_proto::delegation::{
-    DelegationToken, KeySecret, TOKEN_NAME_LEN_MAX, TokenHolder, TokenIdentifier, TokenKey,
+    DelegationToken, TOKEN_NAME_LEN_MAX, TokenHolder, TokenIdentifier, TokenKey,
 };
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
-use hadal_types::{HaState, Tick};
+use hadal_types::HaState;
 
-/// How long an expired token is kept. During this time it allows no new logins, but calls that
-/// are already authenticated still run, and a late renewal succeeds.
-const EXPIRED_RETENTION_MS: u64 = 3_600_000;
-/// The interval between checks for expired tokens.
-const SWEEP_INTERVAL_MS: u64 = 60_000;
-/// Maximum number of tokens that one edit removes.
-const TOKENS_PER_STEP: usize = 250;
-/// The pause between the steps of a long sweep, which lets calls run.
-const STEP_PAUSE_MS: u64 = 50;
-
-/// The state for tokens that is not journaled.
-#[derive(Default)]
-pub(crate) struct TokenUpkeep {
-    /// The secret for the next key. See [`Namesystem::supply_token_secret`].
-    spare_secret: Option<KeySecret>,
-    next_sweep: Tick,
+/// Rejects a call from a client that logged in with a token that no longer exists.
+pub(super) fn check_token_login(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
+    let Some(Login::Token { sequence }) = context.proxied_client().map(|it| it.login) else {
+        return Ok(());
+    };
+    let user = &context.caller.user;
+    match ns.tree().tokens.get(sequence) {
+        Some(stored) if stored.holder.user == *user => Ok(()),
+        _ => Err(unusable_token(
+            ns,
+            format!(
+                "token {sequence} for {user} can't be found in cache: it was cancelled or has expired"
+            ),
+        )),
+    }
 }
 
-impl Namesystem {
-    /// Supplies the secret to use if a new key is due. Call this before each `GetDelegationToken`.
-    /// `random` must return cryptographically secure random bits.
-    pub fn supply_token_secret(&mut self, random: impl FnMut() -> u64) {
-        self.token_upkeep.spare_secret = Some(KeySecret::generate(random));
+pub(super) fn issue_token(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    owner: String,
+    real_user: String,
+    renewer: String,
+) -> Result<Response, Fault> {
+    if !tx.config.kerberos {
+        return Ok(Response::DelegationToken { token: None });
     }
-
-    /// Returns a number that changes whenever a token is cancelled or removed after expiring.
-    #[must_use]
-    pub fn token_removal_mark(&self) -> u32 {
-        let tokens = self.tokens();
-        tokens.last_sequence.wrapping_sub(tokens.count() as u32)
+    require_primary_credentials(context, "issued")?;
+    let user = &context.caller.user;
+    let service = context.proxied_client().and_then(|it| it.real_user.clone());
+    // Other services, such as YARN, trust the names in an identifier.
+    let names_principal = !owner.is_empty() || !real_user.is_empty();
+    if names_principal && context.proxied.is_none() {
+        return Err(denied(format!(
+            "{user} cannot choose a token's owner or real user; leave both empty"
+        )));
     }
-
-    fn tokens(&self) -> &TokenTable {
-        &self.state.tree.tokens
-    }
-
-    /// Rejects a call from a client that logged in with a token that no longer exists.
-    pub(crate) fn check_token_login(&self, context: Context<'_>) -> Result<(), Fault> {
-        let Some(Login::Token { sequence }) = context.proxied_client().map(|it| it.login) else {
-            return Ok(());
-        };
-        let user = &context.caller.user;
-        match self.tokens().get(sequence) {
-            Some(stored) if stored.holder.user == *user => Ok(()),
-            _ => Err(self.unusable_token(format!(
-                "token {sequence} for {user} can't be found in cache: it was cancelled or has expired"
-            ))),
-        }
-    }
-
-    pub(super) fn issue_token(
-        &mut self,
-        context: Context<'_>,
-        owner: String,
-        real_user: String,
-        renewer: String,
-    ) -> Result<Response, Fault> {
-        if !self.config.kerberos {
-            return Ok(Response::DelegationToken { token: None });
-        }
-        require_primary_credentials(context, "issued")?;
-        let user = &context.caller.user;
-        let service = context.proxied_client().and_then(|it| it.real_user.clone());
-        // Other services, such as YARN, trust the names in an identifier.
-        let names_principal = !owner.is_empty() || !real_user.is_empty();
-        if names_principal && context.proxied.is_none() {
-            return Err(denied(format!(
-                "{user} cannot choose a token's owner or real user; leave both empty"
+    let owner = if owner.is_empty() {
+        user.clone()
+    } else {
+        owner
+    };
+    let real_user = match &service {
+        Some(service) if real_user.is_empty() => service.clone(),
+        Some(_) => real_user,
+        None => String::new(),
+    };
+    for (field, name) in [
+        ("owner", &owner),
+        ("real user", &real_user),
+        ("renewer", &renewer),
+    ] {
+        if !TokenIdentifier::is_valid_name(name) {
+            return Err(invalid(format!(
+                "a token's {field} must have at most {TOKEN_NAME_LEN_MAX} bytes and no control characters"
             )));
         }
-        let owner = if owner.is_empty() {
-            user.clone()
-        } else {
-            owner
-        };
-        let real_user = match &service {
-            Some(service) if real_user.is_empty() => service.clone(),
-            Some(_) => real_user,
-            None => String::new(),
-        };
-        for (field, name) in [
-            ("owner", &owner),
-            ("real user", &real_user),
-            ("renewer", &renewer),
-        ] {
-            if !TokenIdentifier::is_valid_name(name) {
-                return Err(invalid(format!(
-                    "a token's {field} must have at most {TOKEN_NAME_LEN_MAX} bytes and no control characters"
-                )));
-            }
+    }
+    check_token_limits(tx.reader(), user)?;
+    let (issued_ms, sequence) = (tx.wall_ms, tx.tree().tokens.next_sequence());
+    let identifier = Box::new(TokenIdentifier {
+        owner,
+        renewer,
+        real_user,
+        issued_ms,
+        max_ms: after(issued_ms, tx.config.tokens.max_lifetime_ms),
+        sequence,
+        key: current_token_key(tx)?,
+    });
+    let holder = TokenHolder {
+        sequence,
+        user: user.clone(),
+        real_user: service,
+        expires_ms: next_expiry(tx.reader(), issued_ms, &identifier),
+    };
+    tx.edit(context, EditOp::IssueToken { identifier, holder });
+    issued_token(tx.reader(), context, sequence)
+}
+
+/// Builds the response to the call that issued a token, or to a retry of that call.
+pub(super) fn issued_token(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    sequence: u32,
+) -> Result<Response, Fault> {
+    // Call IDs are not secret, so a task could otherwise obtain its user's other tokens by
+    // posing as a retry.
+    require_primary_credentials(context, "issued")?;
+    let Some(stored) = ns.tree().tokens.get(sequence) else {
+        return Err(invalid_token(format!(
+            "token {sequence} was issued, but has since been cancelled or has expired"
+        )));
+    };
+    let token = Some(ns.tree().tokens.with_password(stored));
+    Ok(Response::DelegationToken { token })
+}
+
+fn check_token_limits(ns: Reader<'_>, user: &str) -> Result<(), Fault> {
+    let (tokens, config) = (&ns.tree().tokens, &ns.config.tokens);
+    for (subject, count, limit, setting) in [
+        (
+            user,
+            tokens.count_of(user),
+            config.max_per_user,
+            "max_tokens_per_user",
+        ),
+        (
+            "the namespace",
+            tokens.count(),
+            config.max_total,
+            "max_tokens",
+        ),
+    ] {
+        if count >= limit {
+            let message = format!(
+                "{subject} already has {count} delegation tokens; cancel unused ones or raise security.{setting}"
+            );
+            let fault = Fault::new(FaultClass::QuotaExceeded, message);
+            return Err(fault.thrown_as(JavaException::Io));
         }
-        self.check_token_limits(user)?;
-        let (issued_ms, sequence) = (context.wall_ms, self.tokens().next_sequence());
-        let identifier = Box::new(TokenIdentifier {
-            owner,
-            renewer,
-            real_user,
-            issued_ms,
-            max_ms: after(issued_ms, self.config.tokens.max_lifetime_ms),
+    }
+    Ok(())
+}
+
+/// Returns the ID of the key for a new token, after replacing that key if it is too old. Keys
+/// are generated on demand, so a cluster that never issues a token stores no secrets.
+fn current_token_key(tx: &mut Transaction<'_>) -> Result<u32, Fault> {
+    let interval_ms = tx.config.tokens.key_interval_ms;
+    let id = match tx.tree().tokens.newest_key() {
+        // A key from a NameNode whose clock was far ahead must not stay in use until that time.
+        Some(key) if tx.wall_ms.abs_diff(key.created_ms) < interval_ms => return Ok(key.id),
+        Some(key) => key.id.checked_add(1),
+        None => Some(1),
+    };
+    let Some((id, secret)) = id.zip(tx.backlog.token_secret.take()) else {
+        let message = "cannot generate a key for delegation tokens";
+        return Err(Fault::new(FaultClass::Internal, message));
+    };
+    let key = TokenKey {
+        id,
+        created_ms: tx.wall_ms,
+        secret,
+    };
+    tx.internal_edit(EditOp::AddTokenKey { key });
+    Ok(id)
+}
+
+fn next_expiry(ns: Reader<'_>, wall_ms: u64, identifier: &TokenIdentifier) -> u64 {
+    after(wall_ms, ns.config.tokens.renew_interval_ms).min(identifier.max_ms)
+}
+
+pub(super) fn renew_token(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    token: &DelegationToken,
+) -> Result<Response, Fault> {
+    require_kerberos(tx.reader())?;
+    require_primary_credentials(context, "renewed")?;
+    let (id, user) = (decode(&token.identifier)?, &context.caller.user);
+    if id.max_ms < tx.wall_ms {
+        return Err(invalid_token(format!(
+            "{user} tried to renew an expired token ({id}) max expiration date: {} currentTime: {}",
+            format_time(id.max_ms),
+            format_time(tx.wall_ms)
+        )));
+    }
+    if id.renewer.is_empty() {
+        return Err(denied(format!(
+            "{user} tried to renew a token ({id}) without a renewer"
+        )));
+    }
+    if id.renewer != *user {
+        return Err(denied(format!(
+            "{user} tries to renew a token ({id}) with non-matching renewer {}",
+            id.renewer
+        )));
+    }
+    let Some(stored) = tx.tree().tokens.find(&id) else {
+        return Err(invalid_token(format!(
+            "Renewal request for unknown token ({id})"
+        )));
+    };
+    if !tx.tree().tokens.has_password(stored, &token.password) {
+        return Err(denied(format!(
+            "{user} is trying to renew a token ({id}) with wrong password"
+        )));
+    }
+    let (sequence, expires_ms) = (id.sequence, next_expiry(tx.reader(), tx.wall_ms, &id));
+    tx.edit(
+        context,
+        EditOp::RenewToken {
             sequence,
-            key: self.current_token_key(issued_ms)?,
-        });
-        let holder = TokenHolder {
-            sequence,
-            user: user.clone(),
-            real_user: service,
-            expires_ms: self.next_expiry(issued_ms, &identifier),
-        };
-        self.edit(context, EditOp::IssueToken { identifier, holder });
-        self.issued_token(context, sequence)
-    }
+            expires_ms,
+        },
+    );
+    Ok(Response::TokenRenewed { expires_ms })
+}
 
-    /// Builds the response to the call that issued a token, or to a retry of that call.
-    pub(super) fn issued_token(
-        &self,
-        context: Context<'_>,
-        sequence: u32,
-    ) -> Result<Response, Fault> {
-        // Call IDs are not secret, so a task could otherwise obtain its user's other tokens by
-        // posing as a retry.
-        require_primary_credentials(context, "issued")?;
-        let Some(stored) = self.tokens().get(sequence) else {
-            return Err(invalid_token(format!(
-                "token {sequence} was issued, but has since been cancelled or has expired"
-            )));
-        };
-        let token = Some(self.tokens().with_password(stored));
-        Ok(Response::DelegationToken { token })
+/// As in HDFS, the owner and the renewer do not need the password to cancel a token.
+pub(super) fn cancel_token(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    identifier: &[u8],
+) -> Result<Response, Fault> {
+    let (id, user) = (decode(identifier)?, &context.caller.user);
+    let Some(stored) = tx.tree().tokens.find(&id) else {
+        return Err(invalid_token(format!("Token not found ({id})")));
+    };
+    if stored.holder.user != *user && id.renewer != *user {
+        return Err(denied(format!(
+            "{user} is not authorized to cancel the token ({id})"
+        )));
     }
+    let sequences = vec![id.sequence];
+    tx.edit(context, EditOp::RemoveTokens { sequences });
+    Ok(Response::Done)
+}
 
-    fn check_token_limits(&self, user: &str) -> Result<(), Fault> {
-        let (tokens, config) = (self.tokens(), &self.config.tokens);
-        for (subject, count, limit, setting) in [
-            (
-                user,
-                tokens.count_of(user),
-                config.max_per_user,
-                "max_tokens_per_user",
-            ),
-            (
-                "the namespace",
-                tokens.count(),
-                config.max_total,
-                "max_tokens",
-            ),
-        ] {
-            if count >= limit {
-                let message = format!(
-                    "{subject} already has {count} delegation tokens; cancel unused ones or raise security.{setting}"
-                );
-                let fault = Fault::new(FaultClass::QuotaExceeded, message);
-                return Err(fault.thrown_as(JavaException::Io));
-            }
-        }
-        Ok(())
+pub(super) fn verify_token(
+    ns: Reader<'_>,
+    wall_ms: u64,
+    token: &DelegationToken,
+) -> Result<Response, Fault> {
+    let stored = live_token(ns, wall_ms, &token.identifier)?;
+    if !ns.tree().tokens.has_password(stored, &token.password) {
+        return Err(invalid_token(format!(
+            "token ({}) is invalid, password doesn't match",
+            stored.identifier
+        )));
     }
+    let holder = stored.holder.clone();
+    Ok(Response::TokenHolder { holder })
+}
 
-    /// Returns the ID of the key for a new token, after replacing that key if it is too old. Keys
-    /// are generated on demand, so a cluster that never issues a token stores no secrets.
-    fn current_token_key(&mut self, wall_ms: u64) -> Result<u32, Fault> {
-        let interval_ms = self.config.tokens.key_interval_ms;
-        let id = match self.tokens().newest_key() {
-            // A key from a NameNode whose clock was far ahead must not stay in use until that time.
-            Some(key) if wall_ms.abs_diff(key.created_ms) < interval_ms => return Ok(key.id),
-            Some(key) => key.id.checked_add(1),
-            None => Some(1),
-        };
-        let Some((id, secret)) = id.zip(self.token_upkeep.spare_secret.take()) else {
-            let message = "cannot generate a key for delegation tokens";
-            return Err(Fault::new(FaultClass::Internal, message));
-        };
-        let key = TokenKey {
-            id,
-            created_ms: wall_ms,
-            secret,
-        };
-        self.internal_edit(wall_ms, EditOp::AddTokenKey { key });
-        Ok(id)
-    }
+/// The driver must ensure that the response does not leave the NameNode's process.
+pub(super) fn look_up_token(
+    ns: Reader<'_>,
+    wall_ms: u64,
+    identifier: &[u8],
+) -> Result<Response, Fault> {
+    let stored = live_token(ns, wall_ms, identifier)?;
+    Ok(Response::TokenSecret {
+        holder: stored.holder.clone(),
+        password: ns.tree().tokens.with_password(stored).password,
+    })
+}
 
-    fn next_expiry(&self, wall_ms: u64, identifier: &TokenIdentifier) -> u64 {
-        after(wall_ms, self.config.tokens.renew_interval_ms).min(identifier.max_ms)
-    }
-
-    pub(super) fn renew_token(
-        &mut self,
-        context: Context<'_>,
-        token: &DelegationToken,
-    ) -> Result<Response, Fault> {
-        self.require_kerberos()?;
-        require_primary_credentials(context, "renewed")?;
-        let (id, user) = (decode(&token.identifier)?, &context.caller.user);
-        if id.max_ms < context.wall_ms {
-            return Err(invalid_token(format!(
-                "{user} tried to renew an expired token ({id}) max expiration date: {} currentTime: {}",
-                format_time(id.max_ms),
-                format_time(context.wall_ms)
-            )));
-        }
-        if id.renewer.is_empty() {
-            return Err(denied(format!(
-                "{user} tried to renew a token ({id}) without a renewer"
-            )));
-        }
-        if id.renewer != *user {
-            return Err(denied(format!(
-                "{user} tries to renew a token ({id}) with non-matching renewer {}",
-                id.renewer
-            )));
-        }
-        let Some(stored) = self.tokens().find(&id) else {
-            return Err(invalid_token(format!(
-                "Renewal request for unknown token ({id})"
-            )));
-        };
-        if !self.tokens().has_password(stored, &token.password) {
-            return Err(denied(format!(
-                "{user} is trying to renew a token ({id}) with wrong password"
-            )));
-        }
-        let (sequence, expires_ms) = (id.sequence, self.next_expiry(context.wall_ms, &id));
-        self.edit(
-            context,
-            EditOp::RenewToken {
-                sequence,
-                expires_ms,
-            },
-        );
-        Ok(Response::TokenRenewed { expires_ms })
-    }
-
-    /// As in HDFS, the owner and the renewer do not need the password to cancel a token.
-    pub(super) fn cancel_token(
-        &mut self,
-        context: Context<'_>,
-        identifier: &[u8],
-    ) -> Result<Response, Fault> {
-        let (id, user) = (decode(identifier)?, &context.caller.user);
-        let Some(stored) = self.tokens().find(&id) else {
-            return Err(invalid_token(format!("Token not found ({id})")));
-        };
-        if stored.holder.user != *user && id.renewer != *user {
-            return Err(denied(format!(
-                "{user} is not authorized to cancel the token ({id})"
-            )));
-        }
-        let sequences = vec![id.sequence];
-        self.edit(context, EditOp::RemoveTokens { sequences });
-        Ok(Response::Done)
-    }
-
-    pub(super) fn verify_token(
-        &self,
-        wall_ms: u64,
-        token: &DelegationToken,
-    ) -> Result<Response, Fault> {
-        let stored = self.live_token(wall_ms, &token.identifier)?;
-        if !self.tokens().has_password(stored, &token.password) {
-            return Err(invalid_token(format!(
-                "token ({}) is invalid, password doesn't match",
-                stored.identifier
-            )));
-        }
-        let holder = stored.holder.clone();
-        Ok(Response::TokenHolder { holder })
-    }
-
-    /// The driver must ensure that the response does not leave the NameNode's process.
-    pub(super) fn look_up_token(&self, wall_ms: u64, identifier: &[u8]) -> Result<Response, Fault> {
-        let stored = self.live_token(wall_ms, identifier)?;
-        Ok(Response::TokenSecret {
-            holder: stored.holder.clone(),
-            password: self.tokens().with_password(stored).password,
-        })
-    }
-
-    fn live_token(&self, wall_ms: u64, identifier: &[u8]) -> Result<&StoredToken, Fault> {
-        self.require_kerberos()?;
-        let id = decode(identifier)?;
-        match self.tokens().find(&id) {
-            Some(stored) if wall_ms <= stored.holder.expires_ms => Ok(stored),
-            Some(stored) => Err(self.unusable_token(format!(
+fn live_token<'a>(
+    ns: Reader<'a>,
+    wall_ms: u64,
+    identifier: &[u8],
+) -> Result<&'a StoredToken, Fault> {
+    require_kerberos(ns)?;
+    let id = decode(identifier)?;
+    match ns.tree().tokens.find(&id) {
+        Some(stored) if wall_ms <= stored.holder.expires_ms => Ok(stored),
+        Some(stored) => Err(unusable_token(
+            ns,
+            format!(
                 "Token {} has expired, current time: {} expected renewal time: {} ({id})",
                 id.real_user,
                 format_time(wall_ms),
                 format_time(stored.holder.expires_ms)
-            ))),
-            None => Err(self.unusable_token(format!(
+            ),
+        )),
+        None => Err(unusable_token(
+            ns,
+            format!(
                 "Token for real user: {}, can't be found in cache ({id})",
                 id.real_user
-            ))),
-        }
+            ),
+        )),
     }
+}
 
-    /// Builds the fault for an unknown or expired token. Clients give up on `InvalidToken`, so only
-    /// the active NameNode reports it. Others may lack the edit that issued or renewed the token.
-    fn unusable_token(&self, message: String) -> Fault {
-        match self.ha {
-            HaState::Active => invalid_token(message),
-            _ => self.redirect_to_active("it cannot confirm that the token is valid".into()),
-        }
+/// Builds the fault for an unknown or expired token. Clients give up on `InvalidToken`, so only
+/// the active NameNode reports it. Others may lack the edit that issued or renewed the token.
+fn unusable_token(ns: Reader<'_>, message: String) -> Fault {
+    match ns.role.ha {
+        HaState::Active => invalid_token(message),
+        _ => ns.redirect_to_active("it cannot confirm that the token is valid".into()),
     }
+}
 
-    fn require_kerberos(&self) -> Result<(), Fault> {
-        if self.config.kerberos {
-            return Ok(());
-        }
-        let message = "delegation tokens are not accepted, because security.kerberos is off";
-        Err(invalid_token(message.into()))
+fn require_kerberos(ns: Reader<'_>) -> Result<(), Fault> {
+    if ns.config.kerberos {
+        return Ok(());
     }
-
-    pub(crate) fn token_sweep_timeout(&self) -> Option<Tick> {
-        let can_run =
-            self.tokens().count() > 0 && self.ha == HaState::Active && !self.blocks.in_safe_mode();
-        can_run.then_some(self.token_upkeep.next_sweep)
-    }
-
-    /// Removes one batch of expired tokens, if a sweep is due.
-    pub(crate) fn sweep_tokens(&mut self, now: Tick, wall_ms: u64) {
-        if self.token_sweep_timeout().is_none_or(|due| due > now) {
-            return;
-        }
-        let cutoff_ms = wall_ms.saturating_sub(EXPIRED_RETENTION_MS);
-        let sequences: Vec<u32> = self
-            .tokens()
-            .expired_before(cutoff_ms)
-            .take(TOKENS_PER_STEP)
-            .collect();
-        self.token_upkeep.next_sweep = now.after_ms(match sequences.len() {
-            TOKENS_PER_STEP => STEP_PAUSE_MS,
-            _ => SWEEP_INTERVAL_MS,
-        });
-        if !sequences.is_empty() {
-            self.internal_edit(wall_ms, EditOp::RemoveTokens { sequences });
-        }
-    }
+    let message = "delegation tokens are not accepted, because security.kerberos is off";
+    Err(invalid_token(message.into()))
 }
 
 /// Requires a certificate or a Kerberos ticket. If tokens could obtain or renew tokens, a stolen

@@ -1,11 +1,13 @@
 //! The operations on erasure coding policies (`FSDirErasureCodingOp` in HDFS).
 
+use super::default_state::{resolve_readable, resolve_writable};
 use super::{illegal, invalid, refused};
 use crate::context::Context;
 use crate::ec_policies::DEFAULT_POLICY;
 use crate::inherited::Inherited;
-use crate::namesystem::Namesystem;
 use crate::path::Resolved;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -29,199 +31,199 @@ const POLICIES_PER_CALL: usize = 128;
 
 const NOT_FOUND: &str = "Path not found: ";
 
-/// The policies of files and directories.
-impl Namesystem {
-    /// Looks up a policy that is about to be used. An empty name selects the default policy.
-    pub(crate) fn enabled_policy(&self, name: &str) -> Result<EcPolicy, Fault> {
-        if name.is_empty() {
-            return self.enabled_policy(&DEFAULT_POLICY.to_string());
-        }
-        let policies = &self.state.tree.ec_policies;
-        match policies.named(name) {
-            Some(info) if info.state == PolicyState::Enabled => Ok(info.policy),
-            _ => Err(illegal(format!(
-                "Policy '{name}' does not match any enabled erasure coding policies: [{}]. An \
-                 erasure coding policy can be enabled by enableErasureCodingPolicy API.",
-                names(&policies.enabled())
-            ))),
-        }
-    }
+// The policies of files and directories.
 
-    /// Like [`Self::enabled_policy`], but also accepts the name that stands for replication.
-    fn policy_or_replication(&self, name: &str) -> Result<Option<EcPolicy>, Fault> {
-        if name.eq_ignore_ascii_case(REPLICATION_POLICY) {
-            return Ok(None);
-        }
-        self.enabled_policy(name).map(Some)
+/// Looks up a policy that is about to be used. An empty name selects the default policy.
+pub(super) fn enabled_policy(ns: Reader<'_>, name: &str) -> Result<EcPolicy, Fault> {
+    if name.is_empty() {
+        return enabled_policy(ns, &DEFAULT_POLICY.to_string());
     }
-
-    /// Returns the policy for a file that is about to be created, or `None` to replicate it.
-    pub(super) fn policy_of_new_file(
-        &self,
-        path: &Resolved<'_>,
-        requested: Option<&str>,
-        block_size: u64,
-    ) -> Result<Option<EcPolicy>, Fault> {
-        let policy = match requested {
-            None | Some("") => Inherited::above(path).ec_policy(),
-            Some(name) => self.policy_or_replication(name)?,
-        };
-        match policy {
-            Some(policy) if block_size < policy.cell_size() => Err(refused(format!(
-                "Specified block size ({block_size}) is less than the cell size ({}) of the \
-                 erasure coding policy ({policy}).",
-                policy.cell_size()
-            ))),
-            _ => Ok(policy),
-        }
-    }
-
-    pub(super) fn get_erasure_coding(
-        &self,
-        context: Context<'_>,
-        path: &str,
-    ) -> Result<Response, Fault> {
-        let resolved = self.resolve_readable(context, path)?;
-        if resolved.is_reserved() || resolved.name() == SNAPSHOT_DIR {
-            return Ok(Response::Done);
-        }
-        resolved.require_or(NOT_FOUND)?;
-        let inherited = Inherited::at(&resolved);
-        Ok(match (inherited.ec_policy(), inherited.conversion_rule()) {
-            (None, None) => Response::Done,
-            (policy, conversion) => Response::ErasureCoding { policy, conversion },
-        })
-    }
-
-    /// Sets the named policy on a directory, or unsets the policy if `name` is `None`.
-    pub(super) fn set_erasure_coding(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        name: Option<&str>,
-    ) -> Result<Response, Fault> {
-        let policy = name.map(|it| self.policy_or_replication(it)).transpose()?;
-        let layout = policy.map(|it| {
-            it.map_or(FileLayout::Replicated, |policy| FileLayout::Striped {
-                policy,
-            })
-        });
-        let resolved = self.resolve_writable(context, path)?;
-        let entry = resolved.require_or(NOT_FOUND)?;
-        if !entry.inode.is_dir() {
-            return Err(refused(match layout {
-                Some(_) => format!("Attempt to set an erasure coding policy for a file {resolved}"),
-                None => format!("Cannot unset an erasure coding policy on a file {resolved}"),
-            }));
-        }
-        if layout.is_none() && entry.inode.extras().layout.is_none() {
-            let message = format!("No erasure coding policy explicitly set on {resolved}");
-            return Err(invalid(message).thrown_as(JavaException::NoEcPolicySet));
-        }
-        let inode = entry.id;
-        drop(resolved);
-        self.edit(context, EditOp::SetFileLayout { inode, layout });
-        Ok(Response::Done)
+    let policies = &ns.tree().ec_policies;
+    match policies.named(name) {
+        Some(info) if info.state == PolicyState::Enabled => Ok(info.policy),
+        _ => Err(illegal(format!(
+            "Policy '{name}' does not match any enabled erasure coding policies: [{}]. An \
+             erasure coding policy can be enabled by enableErasureCodingPolicy API.",
+            names(&policies.enabled())
+        ))),
     }
 }
 
-/// The list of policies.
-impl Namesystem {
-    pub(super) fn add_ec_policies(
-        &mut self,
-        context: Context<'_>,
-        specs: &[PolicySpec],
-    ) -> Result<Response, Fault> {
-        self.checker(context).superuser()?;
-        check_count(specs.len())?;
-        let results = specs
-            .iter()
-            .map(|spec| match self.add_ec_policy(context, spec) {
-                Ok(policy) => AddedPolicy::Added { policy },
-                Err(message) => AddedPolicy::Rejected { message },
-            });
-        Ok(Response::PoliciesAdded {
-            results: results.collect(),
-        })
+/// Like [`enabled_policy`], but also accepts the name that stands for replication.
+fn policy_or_replication(ns: Reader<'_>, name: &str) -> Result<Option<EcPolicy>, Fault> {
+    if name.eq_ignore_ascii_case(REPLICATION_POLICY) {
+        return Ok(None);
     }
+    enabled_policy(ns, name).map(Some)
+}
 
-    fn add_ec_policy(
-        &mut self,
-        context: Context<'_>,
-        spec: &PolicySpec,
-    ) -> Result<EcPolicy, String> {
-        let policies = &self.state.tree.ec_policies;
-        let ids = policies.iter().map(|it| it.policy.id().saturating_add(1));
-        let policy = parse(spec, ids.fold(*USER_IDS.start(), u8::max))?;
-        if let Some(existing) = policies.named(&policy.to_string()) {
-            return Ok(existing.policy);
-        }
-        if !USER_IDS.contains(&policy.id()) {
-            return Err(format!(
-                "Adding erasure coding policy failed because the number of policies stored in the \
-                 system already reached the threshold, which is {}",
-                USER_IDS.end()
-            ));
-        }
-        let info = PolicyInfo {
+/// Returns the policy for a file that is about to be created, or `None` to replicate it.
+pub(super) fn policy_of_new_file(
+    ns: Reader<'_>,
+    path: &Resolved<'_>,
+    requested: Option<&str>,
+    block_size: u64,
+) -> Result<Option<EcPolicy>, Fault> {
+    let policy = match requested {
+        None | Some("") => Inherited::above(path).ec_policy(),
+        Some(name) => policy_or_replication(ns, name)?,
+    };
+    match policy {
+        Some(policy) if block_size < policy.cell_size() => Err(refused(format!(
+            "Specified block size ({block_size}) is less than the cell size ({}) of the \
+             erasure coding policy ({policy}).",
+            policy.cell_size()
+        ))),
+        _ => Ok(policy),
+    }
+}
+
+pub(super) fn get_erasure_coding(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+) -> Result<Response, Fault> {
+    let resolved = resolve_readable(ns, context, path)?;
+    if resolved.is_reserved() || resolved.name() == SNAPSHOT_DIR {
+        return Ok(Response::Done);
+    }
+    resolved.require_or(NOT_FOUND)?;
+    let inherited = Inherited::at(&resolved);
+    Ok(match (inherited.ec_policy(), inherited.conversion_rule()) {
+        (None, None) => Response::Done,
+        (policy, conversion) => Response::ErasureCoding { policy, conversion },
+    })
+}
+
+/// Sets the named policy on a directory, or unsets the policy if `name` is `None`.
+pub(super) fn set_erasure_coding(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    name: Option<&str>,
+) -> Result<Response, Fault> {
+    let policy = name
+        .map(|it| policy_or_replication(tx.reader(), it))
+        .transpose()?;
+    let layout = policy.map(|it| {
+        it.map_or(FileLayout::Replicated, |policy| FileLayout::Striped {
             policy,
-            state: PolicyState::Disabled,
-        };
-        // A retry finds the policy in the list, so it does not need the retry cache.
-        self.edit(context.without_call(), EditOp::PutPolicy { info });
-        Ok(policy)
-    }
-
-    pub(super) fn set_policy_state(
-        &mut self,
-        context: Context<'_>,
-        name: &str,
-        state: PolicyState,
-    ) -> Result<Response, Fault> {
-        self.checker(context).superuser()?;
-        let Some(old) = self.state.tree.ec_policies.named(name) else {
-            return Err(illegal(format!("The policy name {name} does not exist")));
-        };
-        if state == PolicyState::Removed && !USER_IDS.contains(&old.policy.id()) {
-            return Err(illegal(format!(
-                "System erasure coding policy {name} cannot be removed"
-            )));
-        }
-        // As in HDFS, only enabling a removed policy brings it back.
-        let stays_removed = old.state == PolicyState::Removed && state == PolicyState::Disabled;
-        if state != old.state && !stays_removed {
-            let info = PolicyInfo { state, ..old };
-            self.edit(context, EditOp::PutPolicy { info });
-        }
-        Ok(Response::Done)
-    }
-
-    pub(super) fn check_ec_topology(
-        &self,
-        context: Context<'_>,
-        requested: &[String],
-    ) -> Result<Response, Fault> {
-        self.checker(context).superuser()?;
-        check_count(requested.len())?;
-        let known = &self.state.tree.ec_policies;
-        let mut policies = Vec::new();
-        for name in requested {
-            let missing = || {
-                illegal(format!(
-                    "The given erasure coding policy {name} does not exist."
-                ))
-            };
-            policies.push(known.named(name).ok_or_else(missing)?.policy);
-        }
-        if policies.is_empty() {
-            policies = known.enabled();
-        }
-        let (is_supported, message) = assess_topology(&policies, self.blocks.topology());
-        Ok(Response::Topology {
-            is_supported,
-            message,
         })
+    });
+    let resolved = resolve_writable(tx.reader(), context, path)?;
+    let entry = resolved.require_or(NOT_FOUND)?;
+    if !entry.inode.is_dir() {
+        return Err(refused(match layout {
+            Some(_) => format!("Attempt to set an erasure coding policy for a file {resolved}"),
+            None => format!("Cannot unset an erasure coding policy on a file {resolved}"),
+        }));
     }
+    if layout.is_none() && entry.inode.extras().layout.is_none() {
+        let message = format!("No erasure coding policy explicitly set on {resolved}");
+        return Err(invalid(message).thrown_as(JavaException::NoEcPolicySet));
+    }
+    let inode = entry.id;
+    drop(resolved);
+    tx.edit(context, EditOp::SetFileLayout { inode, layout });
+    Ok(Response::Done)
+}
+
+// The list of policies.
+
+pub(super) fn add_ec_policies(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    specs: &[PolicySpec],
+) -> Result<Response, Fault> {
+    tx.checker(context).superuser()?;
+    check_count(specs.len())?;
+    let results = specs
+        .iter()
+        .map(|spec| match add_ec_policy(tx, context, spec) {
+            Ok(policy) => AddedPolicy::Added { policy },
+            Err(message) => AddedPolicy::Rejected { message },
+        });
+    Ok(Response::PoliciesAdded {
+        results: results.collect(),
+    })
+}
+
+fn add_ec_policy(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    spec: &PolicySpec,
+) -> Result<EcPolicy, String> {
+    let policies = &tx.tree().ec_policies;
+    let ids = policies.iter().map(|it| it.policy.id().saturating_add(1));
+    let policy = parse(spec, ids.fold(*USER_IDS.start(), u8::max))?;
+    if let Some(existing) = policies.named(&policy.to_string()) {
+        return Ok(existing.policy);
+    }
+    if !USER_IDS.contains(&policy.id()) {
+        return Err(format!(
+            "Adding erasure coding policy failed because the number of policies stored in the \
+             system already reached the threshold, which is {}",
+            USER_IDS.end()
+        ));
+    }
+    let info = PolicyInfo {
+        policy,
+        state: PolicyState::Disabled,
+    };
+    // A retry finds the policy in the list, so it does not need the retry cache.
+    tx.edit(context.without_call(), EditOp::PutPolicy { info });
+    Ok(policy)
+}
+
+pub(super) fn set_policy_state(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    name: &str,
+    state: PolicyState,
+) -> Result<Response, Fault> {
+    tx.checker(context).superuser()?;
+    let Some(old) = tx.tree().ec_policies.named(name) else {
+        return Err(illegal(format!("The policy name {name} does not exist")));
+    };
+    if state == PolicyState::Removed && !USER_IDS.contains(&old.policy.id()) {
+        return Err(illegal(format!(
+            "System erasure coding policy {name} cannot be removed"
+        )));
+    }
+    // As in HDFS, only enabling a removed policy brings it back.
+    let stays_removed = old.state == PolicyState::Removed && state == PolicyState::Disabled;
+    if state != old.state && !stays_removed {
+        let info = PolicyInfo { state, ..old };
+        tx.edit(context, EditOp::PutPolicy { info });
+    }
+    Ok(Response::Done)
+}
+
+pub(super) fn check_ec_topology(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    requested: &[String],
+) -> Result<Response, Fault> {
+    ns.checker(context).superuser()?;
+    check_count(requested.len())?;
+    let known = &ns.tree().ec_policies;
+    let mut policies = Vec::new();
+    for name in requested {
+        let missing = || {
+            illegal(format!(
+                "The given erasure coding policy {name} does not exist."
+            ))
+        };
+        policies.push(known.named(name).ok_or_else(missing)?.policy);
+    }
+    if policies.is_empty() {
+        policies = known.enabled();
+    }
+    let (is_supported, message) = assess_topology(&policies, ns.blocks.topology());
+    Ok(Response::Topology {
+        is_supported,
+        message,
+    })
 }
 
 /// Returns whether groups with these policies can survive the loss of a rack, and an explanation.

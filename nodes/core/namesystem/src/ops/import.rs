@@ -2,12 +2,12 @@
 
 use super::refused;
 use crate::context::Context;
-use crate::namesystem::Namesystem;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use crate::tree::Entry;
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
@@ -19,165 +19,157 @@ use hadal_types::{Block, InodeId};
 /// A page ends once its paths exceed this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
-impl Namesystem {
-    pub(crate) fn update_block_import(&mut self) {
-        if let Some(info) = self.state.tree.import {
-            self.blocks.set_import(self.state.counters.txid, info);
-        }
-    }
+pub(super) fn import_status(ns: Reader<'_>, context: Context<'_>) -> Result<Response, Fault> {
+    ns.checker(context).superuser()?;
+    let status = ns.blocks.import_status();
+    Ok(Response::ImportStatus { status })
+}
 
-    /// Returns whether the finalization of an import is committed.
-    #[must_use]
-    pub fn is_import_finalized(&self) -> bool {
-        self.blocks.is_import_finalized(self.committed())
-    }
+fn import_as_superuser(ns: Reader<'_>, context: Context<'_>) -> Result<ImportInfo, Fault> {
+    ns.checker(context).superuser()?;
+    let import = ns.tree().import;
+    import.ok_or_else(|| refused("This cluster was not imported from HDFS".into()))
+}
 
-    pub(super) fn import_status(&self, context: Context<'_>) -> Result<Response, Fault> {
-        self.checker(context).superuser()?;
-        let status = self.blocks.import_status();
-        Ok(Response::ImportStatus { status })
+/// Moves an open import to its final phase.
+pub(super) fn end_import(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    phase: ImportPhase,
+) -> Result<Response, Fault> {
+    let current = import_as_superuser(tx.reader(), context)?.phase;
+    if current == phase {
+        return Ok(Response::Done);
     }
-
-    fn import_as_superuser(&self, context: Context<'_>) -> Result<ImportInfo, Fault> {
-        self.checker(context).superuser()?;
-        let import = self.state.tree.import;
-        import.ok_or_else(|| refused("This cluster was not imported from HDFS".into()))
+    if current != ImportPhase::Open {
+        return Err(refused(format!(
+            "The import cannot be {phase}, because it has already been {current}"
+        )));
     }
-
-    /// Moves an open import to its final phase.
-    pub(super) fn end_import(
-        &mut self,
-        context: Context<'_>,
-        phase: ImportPhase,
-    ) -> Result<Response, Fault> {
-        let current = self.import_as_superuser(context)?.phase;
-        if current == phase {
-            return Ok(Response::Done);
-        }
-        if current != ImportPhase::Open {
-            return Err(refused(format!(
-                "The import cannot be {phase}, because it has already been {current}"
-            )));
-        }
-        if self.state.format.upgrade.is_some() {
-            return Err(refused(format!(
-                "The import cannot be {phase} during a rolling upgrade, because rolling the \
-                 upgrade back would reopen the import; finalize the upgrade (hadal dfsadmin \
-                 -rollingUpgrade finalize) or roll it back first"
-            )));
-        }
-        if phase == ImportPhase::Abandoned {
-            self.require_unfinalized_datanodes()?;
-        }
-        self.edit(context, EditOp::EndImport { phase });
-        Ok(Response::Done)
+    if tx.state().format.upgrade.is_some() {
+        return Err(refused(format!(
+            "The import cannot be {phase} during a rolling upgrade, because rolling the \
+             upgrade back would reopen the import; finalize the upgrade (hadal dfsadmin \
+             -rollingUpgrade finalize) or roll it back first"
+        )));
     }
-
-    /// A namespace that was restored from a backup may have forgotten that it was finalized.
-    fn require_unfinalized_datanodes(&self) -> Result<(), Fault> {
-        let status = self.blocks.import_status();
-        let mut datanodes = status.into_iter().flat_map(|it| it.datanodes);
-        match datanodes.find(|node| node.adopted.is_some_and(|it| it.is_finalized)) {
-            Some(node) => Err(refused(format!(
-                "The import cannot be abandoned, because DataNode {} has already finalized it and \
-                 may have removed HDFS's files. This NameNode's metadata is out of date: restore \
-                 the newest copy, or if there is none, run `hadal import finalize` again",
-                node.name
-            ))),
-            None => Ok(()),
-        }
+    if phase == ImportPhase::Abandoned {
+        require_unfinalized_datanodes(tx.reader())?;
     }
+    tx.edit(context, EditOp::EndImport { phase });
+    Ok(Response::Done)
+}
 
-    pub(super) fn list_rollback_losses(
-        &self,
-        context: Context<'_>,
-        from: InodeId,
-    ) -> Result<Response, Fault> {
-        let import = self.import_as_superuser(context)?;
-        let loss = |entry: Entry<'_>| {
-            let length = entry.inode.file().map(|file| file.blocks.length());
-            loss_of(&import, entry).map(|kind| (kind, length))
+/// A namespace that was restored from a backup may have forgotten that it was finalized.
+fn require_unfinalized_datanodes(ns: Reader<'_>) -> Result<(), Fault> {
+    let status = ns.blocks.import_status();
+    let mut datanodes = status.into_iter().flat_map(|it| it.datanodes);
+    match datanodes.find(|node| node.adopted.is_some_and(|it| it.is_finalized)) {
+        Some(node) => Err(refused(format!(
+            "The import cannot be abandoned, because DataNode {} has already finalized it and \
+             may have removed HDFS's files. This NameNode's metadata is out of date: restore \
+             the newest copy, or if there is none, run `hadal import finalize` again",
+            node.name
+        ))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn list_rollback_losses(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    from: InodeId,
+) -> Result<Response, Fault> {
+    let import = import_as_superuser(ns, context)?;
+    let loss = |entry: Entry<'_>| {
+        let length = entry.inode.file().map(|file| file.blocks.length());
+        loss_of(&import, entry).map(|kind| (kind, length))
+    };
+    let (losses, next) = page_of_paths(ns, from, loss, |path, (kind, length)| RollbackLoss {
+        path,
+        kind,
+        length,
+    });
+    Ok(Response::RollbackLosses { losses, next })
+}
+
+pub(super) fn list_imported_files(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    from: InodeId,
+) -> Result<Response, Fault> {
+    let import = import_as_superuser(ns, context)?;
+    let blocks = |entry: Entry<'_>| imported_blocks(ns, &import, entry);
+    let (files, next) = page_of_paths(ns, from, blocks, |path, blocks| ImportedFile {
+        path,
+        blocks,
+    });
+    Ok(Response::ImportedFiles { files, next })
+}
+
+/// Returns a row for each inode that `select` picks, and the inode that starts the next page.
+fn page_of_paths<T, Row>(
+    ns: Reader<'_>,
+    from: InodeId,
+    select: impl Fn(Entry<'_>) -> Option<T>,
+    row: impl Fn(String, T) -> Row,
+) -> (Vec<Row>, Option<InodeId>) {
+    let tree = ns.tree();
+    let (mut rows, mut cost, mut bytes) = (Vec::new(), 0, 0);
+    for entry in tree.entries_from(from) {
+        if cost > ns.config.inodes_per_step || bytes > PAGE_BYTES {
+            return (rows, Some(entry.id));
+        }
+        cost += 1 + tree.owned_blocks(entry.id).count() as u64;
+        let Some(selected) = select(entry) else {
+            continue;
         };
-        let (losses, next) = self.page_of_paths(from, loss, |path, (kind, length)| RollbackLoss {
-            path,
-            kind,
-            length,
-        });
-        Ok(Response::RollbackLosses { losses, next })
-    }
-
-    pub(super) fn list_imported_files(
-        &self,
-        context: Context<'_>,
-        from: InodeId,
-    ) -> Result<Response, Fault> {
-        let import = self.import_as_superuser(context)?;
-        let blocks = |entry: Entry<'_>| self.imported_blocks(&import, entry);
-        let (files, next) =
-            self.page_of_paths(from, blocks, |path, blocks| ImportedFile { path, blocks });
-        Ok(Response::ImportedFiles { files, next })
-    }
-
-    /// Returns a row for each inode that `select` picks, and the inode that starts the next page.
-    fn page_of_paths<T, Row>(
-        &self,
-        from: InodeId,
-        select: impl Fn(Entry<'_>) -> Option<T>,
-        row: impl Fn(String, T) -> Row,
-    ) -> (Vec<Row>, Option<InodeId>) {
-        let tree = &self.state.tree;
-        let (mut rows, mut cost, mut bytes) = (Vec::new(), 0, 0);
-        for entry in tree.entries_from(from) {
-            if cost > self.config.inodes_per_step || bytes > PAGE_BYTES {
-                return (rows, Some(entry.id));
-            }
-            cost += 1 + tree.owned_blocks(entry.id).count() as u64;
-            let Some(selected) = select(entry) else {
-                continue;
-            };
-            cost += tree.cost_with_ancestors(entry.id);
-            // Skip deleted inodes that are only waiting to be reclaimed.
-            if tree.is_detached(entry.id) && tree.retaining_snapshot(entry.id).is_none() {
-                continue;
-            }
-            let path = tree.path_of(entry.id);
-            bytes += path.len();
-            rows.push(row(path, selected));
+        cost += tree.cost_with_ancestors(entry.id);
+        // Skip deleted inodes that are only waiting to be reclaimed.
+        if tree.is_detached(entry.id) && tree.retaining_snapshot(entry.id).is_none() {
+            continue;
         }
-        (rows, None)
+        let path = tree.path_of(entry.id);
+        bytes += path.len();
+        rows.push(row(path, selected));
     }
+    (rows, None)
+}
 
-    fn imported_blocks(&self, import: &ImportInfo, entry: Entry<'_>) -> Option<Vec<ImportedBlock>> {
-        let (tree, file) = (&self.state.tree, entry.inode.file()?);
-        let open = file.blocks.last().filter(|_| file.is_open);
-        let part = |block: Block| ImportedPart {
-            block,
-            holders: self.blocks.holders_of(block.id),
-        };
-        let describe = |block: Block| {
-            let (parts, needed) = match tree.striping(entry.id) {
-                None => (vec![part(block)], 1),
-                Some(policy) => {
-                    let members = (0..policy.width()).map(|index| Block {
-                        id: block.id.internal(index),
-                        length: policy.internal_length(block.length, index),
-                        ..block
-                    });
-                    let parts: Vec<_> = members.filter(|it| it.length > 0).map(part).collect();
-                    let needed = parts.len() as u8 - policy.parity();
-                    (parts, needed)
-                }
-            };
-            ImportedBlock {
-                parts,
-                needed,
-                is_changed: block.generation_stamp > import.last_stamp || open == Some(block),
+fn imported_blocks(
+    ns: Reader<'_>,
+    import: &ImportInfo,
+    entry: Entry<'_>,
+) -> Option<Vec<ImportedBlock>> {
+    let (tree, file) = (ns.tree(), entry.inode.file()?);
+    let open = file.blocks.last().filter(|_| file.is_open);
+    let part = |block: Block| ImportedPart {
+        block,
+        holders: ns.blocks.holders_of(block.id),
+    };
+    let describe = |block: Block| {
+        let (parts, needed) = match tree.striping(entry.id) {
+            None => (vec![part(block)], 1),
+            Some(policy) => {
+                let members = (0..policy.width()).map(|index| Block {
+                    id: block.id.internal(index),
+                    length: policy.internal_length(block.length, index),
+                    ..block
+                });
+                let parts: Vec<_> = members.filter(|it| it.length > 0).map(part).collect();
+                let needed = parts.len() as u8 - policy.parity();
+                (parts, needed)
             }
         };
-        let owned = tree.owned_blocks(entry.id);
-        let imported = owned.filter(|it| import.has_block(it.id) && it.length > 0);
-        Some(imported.map(describe).collect::<Vec<_>>()).filter(|it| !it.is_empty())
-    }
+        ImportedBlock {
+            parts,
+            needed,
+            is_changed: block.generation_stamp > import.last_stamp || open == Some(block),
+        }
+    };
+    let owned = tree.owned_blocks(entry.id);
+    let imported = owned.filter(|it| import.has_block(it.id) && it.length > 0);
+    Some(imported.map(describe).collect::<Vec<_>>()).filter(|it| !it.is_empty())
 }
 
 fn loss_of(import: &ImportInfo, entry: Entry<'_>) -> Option<LossKind> {

@@ -8,8 +8,11 @@
 //! so that the NameNode can substitute the new stamp in the writer's later calls.
 
 use super::invalid;
+use super::recovery::release_lease;
+use super::write::pipeline::has_writer;
 use crate::context::Context;
-use crate::namesystem::Namesystem;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use alloc::format;
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::Response;
@@ -17,119 +20,116 @@ use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, DatanodeUuid, GenerationStamp, InodeId};
 
-impl Namesystem {
-    /// Allocates the generation stamp for an append to `block`. This is the equivalent of
-    /// UpdateBlockForPipeline.
-    pub(crate) fn begin_append(&mut self, wall_ms: u64, block: Block) -> Result<Response, Fault> {
-        let inode = self.check_reopened(block)?;
-        let generation_stamp = self.next_stamp();
-        let edit = EditOp::BeginAppend {
-            inode,
-            generation_stamp,
-        };
-        self.internal_edit(wall_ms, edit);
-        Ok(Response::NewStamp {
-            block: block.id,
-            generation_stamp,
-            token: BlockToken::default(),
-        })
-    }
+/// Allocates the generation stamp for an append to `block`. This is the equivalent of
+/// UpdateBlockForPipeline.
+pub(super) fn begin_append(tx: &mut Transaction<'_>, block: Block) -> Result<Response, Fault> {
+    let inode = check_reopened(tx.reader(), block)?;
+    let generation_stamp = tx.next_stamp();
+    let edit = EditOp::BeginAppend {
+        inode,
+        generation_stamp,
+    };
+    tx.internal_edit(edit);
+    Ok(Response::NewStamp {
+        block: block.id,
+        generation_stamp,
+        token: BlockToken::default(),
+    })
+}
 
-    /// Updates `block` to the generation stamp that its pipeline now uses. This is the equivalent
-    /// of UpdatePipeline.
-    pub(crate) fn confirm_append(
-        &mut self,
-        wall_ms: u64,
-        block: Block,
-        generation_stamp: GenerationStamp,
-        pipeline: &[DatanodeUuid],
-    ) -> Result<Response, Fault> {
-        let latest_stamp = self.state.counters.generation_stamp;
-        if generation_stamp <= block.generation_stamp || !self.state.has_issued(generation_stamp) {
-            return Err(invalid(format!(
-                "cannot append to {block} with generation stamp {generation_stamp}: it must be newer than the block's and at most {latest_stamp}"
-            )));
-        }
-        let restamped = Block {
-            generation_stamp,
-            ..block
-        };
-        // This may be a retry after a lost response, in which case the block already has the new
-        // stamp.
-        if self.check_reopened(restamped).is_ok() {
-            return Ok(Response::Done);
-        }
-        let inode = self.check_reopened(block)?;
-        if self.state.leases.kept_stamp(inode) != Some(block.generation_stamp) {
-            return Err(invalid(format!("no append to {block} is in progress")));
-        }
-        // The Go client does not forward storage IDs, so use the pipeline members that the append
-        // edit recorded.
-        let mut members = self.state.leases.pipeline(inode).to_vec();
-        members.retain(|member| pipeline.contains(&member.datanode));
-        let edit = EditOp::UpdatePipeline {
-            inode,
-            block: restamped,
-            pipeline: members,
-        };
-        self.internal_edit(wall_ms, edit);
-        Ok(Response::Done)
+/// Updates `block` to the generation stamp that its pipeline now uses. This is the equivalent
+/// of UpdatePipeline.
+pub(super) fn confirm_append(
+    tx: &mut Transaction<'_>,
+    block: Block,
+    generation_stamp: GenerationStamp,
+    pipeline: &[DatanodeUuid],
+) -> Result<Response, Fault> {
+    let latest_stamp = tx.state().counters.generation_stamp;
+    if generation_stamp <= block.generation_stamp || !tx.state().has_issued(generation_stamp) {
+        return Err(invalid(format!(
+            "cannot append to {block} with generation stamp {generation_stamp}: it must be newer than the block's and at most {latest_stamp}"
+        )));
     }
+    let restamped = Block {
+        generation_stamp,
+        ..block
+    };
+    // This may be a retry after a lost response, in which case the block already has the new
+    // stamp.
+    if check_reopened(tx.reader(), restamped).is_ok() {
+        return Ok(Response::Done);
+    }
+    let inode = check_reopened(tx.reader(), block)?;
+    if tx.state().leases.kept_stamp(inode) != Some(block.generation_stamp) {
+        return Err(invalid(format!("no append to {block} is in progress")));
+    }
+    // The Go client does not forward storage IDs, so use the pipeline members that the append
+    // edit recorded.
+    let mut members = tx.state().leases.pipeline(inode).to_vec();
+    members.retain(|member| pipeline.contains(&member.datanode));
+    let edit = EditOp::UpdatePipeline {
+        inode,
+        block: restamped,
+        pipeline: members,
+    };
+    tx.internal_edit(edit);
+    Ok(Response::Done)
+}
 
-    /// Returns the file whose last block matches `block` exactly, provided a client may still write
-    /// that block.
-    ///
-    /// The caller is a DataNode, which does not know who holds the lease. A former holder is still
-    /// fenced off, because the generation stamp changes on lease recovery and on every append that
-    /// writes data.
-    fn check_reopened(&self, block: Block) -> Result<InodeId, Fault> {
-        if self.blocks.in_safe_mode() {
-            return Err(self.safe_mode_fault(&format!("Cannot append to {block}")));
-        }
-        // The members of a group must all have the same stamp, and are never reopened.
-        let stored = self.blocks.stored(block.id).filter(|stored| {
-            stored.block == block && !block.id.is_grouped() && self.has_writer(block.id)
-        });
-        stored.map(|stored| stored.inode).ok_or_else(|| {
-            let message = format!("{block} is not open for append");
-            Fault::new(FaultClass::LeaseExpired, message)
-        })
+/// Returns the file whose last block matches `block` exactly, provided a client may still write
+/// that block.
+///
+/// The caller is a DataNode, which does not know who holds the lease. A former holder is still
+/// fenced off, because the generation stamp changes on lease recovery and on every append that
+/// writes data.
+fn check_reopened(ns: Reader<'_>, block: Block) -> Result<InodeId, Fault> {
+    if ns.blocks.in_safe_mode() {
+        return Err(ns.safe_mode_fault(&format!("Cannot append to {block}")));
     }
+    // The members of a group must all have the same stamp, and are never reopened.
+    let stored = ns.blocks.stored(block.id).filter(|stored| {
+        stored.block == block && !block.id.is_grouped() && has_writer(ns, block.id)
+    });
+    stored.map(|stored| stored.inode).ok_or_else(|| {
+        let message = format!("{block} is not open for append");
+        Fault::new(FaultClass::LeaseExpired, message)
+    })
+}
 
-    /// Translates a block that the writer is committing, by replacing the writer's old generation
-    /// stamp with the one that the replicas actually have.
-    ///
-    /// # Errors
-    /// Returns `LeaseExpired` if the append started but was never confirmed. Lease recovery then
-    /// closes the file.
-    pub(super) fn translate_kept_stamp(
-        &mut self,
-        context: Context<'_>,
-        inode: InodeId,
-        reported: Block,
-    ) -> Result<Block, Fault> {
-        let is_kept = self.state.leases.kept_stamp(inode) == Some(reported.generation_stamp);
-        let stored = self.blocks.stored(reported.id).filter(|_| is_kept);
-        let Some(generation_stamp) = stored.map(|stored| stored.block.generation_stamp) else {
-            return Ok(reported);
-        };
-        if generation_stamp == reported.generation_stamp {
-            // If pipeline setup fails, the Go client closes the file at its old length. By then,
-            // some or all of the live DataNodes may have reopened their replicas, and reopened
-            // replicas would not match the closed block. Start lease recovery instead, because only
-            // block recovery can finalize those replicas again.
-            self.release_lease(context.now, context.wall_ms, inode)
-                .map_err(|fault| self.checker(context).conceal_moved("", inode, fault))?;
-            return Err(Fault::new(
-                FaultClass::LeaseExpired,
-                format!(
-                    "the pipeline for appending to {reported} was never set up; lease recovery is closing the file"
-                ),
-            ));
-        }
-        Ok(Block {
-            generation_stamp,
-            ..reported
-        })
+/// Translates a block that the writer is committing, by replacing the writer's old generation
+/// stamp with the one that the replicas actually have.
+///
+/// # Errors
+/// Returns `LeaseExpired` if the append started but was never confirmed. Lease recovery then
+/// closes the file.
+pub(super) fn translate_kept_stamp(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    inode: InodeId,
+    reported: Block,
+) -> Result<Block, Fault> {
+    let is_kept = tx.state().leases.kept_stamp(inode) == Some(reported.generation_stamp);
+    let stored = tx.blocks.stored(reported.id).filter(|_| is_kept);
+    let Some(generation_stamp) = stored.map(|stored| stored.block.generation_stamp) else {
+        return Ok(reported);
+    };
+    if generation_stamp == reported.generation_stamp {
+        // If pipeline setup fails, the Go client closes the file at its old length. By then,
+        // some or all of the live DataNodes may have reopened their replicas, and reopened
+        // replicas would not match the closed block. Start lease recovery instead, because only
+        // block recovery can finalize those replicas again.
+        release_lease(tx, inode)
+            .map_err(|fault| tx.checker(context).conceal_moved("", inode, fault))?;
+        return Err(Fault::new(
+            FaultClass::LeaseExpired,
+            format!(
+                "the pipeline for appending to {reported} was never set up; lease recovery is closing the file"
+            ),
+        ));
     }
+    Ok(Block {
+        generation_stamp,
+        ..reported
+    })
 }

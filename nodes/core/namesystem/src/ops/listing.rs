@@ -1,17 +1,17 @@
 //! Paginated directory listings.
 
-use super::invalid;
+use super::locations::locate_file;
 use super::snapshots::require_snapshot_dir;
+use super::{Progress, invalid};
 use crate::authorizer::{EXECUTE, READ};
 use crate::context::Context;
 use crate::inherited::Inherited;
-use crate::namesystem::Namesystem;
 use crate::path::{INODES, RAW, Resolved, has_reserved_prefix};
 use crate::permission::{Access, Intent};
+use crate::reader::Reader;
 use crate::status::{reserved_status, status_in};
 use crate::tree::Entry;
 use crate::walk::{Gap, Task};
-use crate::walks::Progress;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -50,246 +50,250 @@ impl PageBudget {
     }
 }
 
-impl Namesystem {
-    pub(super) fn get_listing(
-        &self,
-        context: Context<'_>,
-        path: &str,
-        start_after: &str,
-        limit: u32,
-        locations: bool,
-    ) -> Result<Progress, Fault> {
-        let mut budget = self.budget(limit, locations);
-        let listing = self.list(context, path, start_after, &mut budget)?;
-        // Clients resume after the last entry, so only the final page may be empty.
-        let is_empty = listing.as_ref().is_some_and(|it| it.entries.is_empty());
-        Ok(match budget.gap {
-            Some(gap) if is_empty => Progress::Unfinished(Task::Skip(gap)),
-            _ => Progress::Done(Response::Listing { listing }),
-        })
-    }
+pub(super) fn get_listing(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    start_after: &str,
+    limit: u32,
+    locations: bool,
+) -> Result<Progress, Fault> {
+    let mut budget = budget(ns, limit, locations);
+    let listing = list(ns, context, path, start_after, &mut budget)?;
+    // Clients resume after the last entry, so only the final page may be empty.
+    let is_empty = listing.as_ref().is_some_and(|it| it.entries.is_empty());
+    Ok(match budget.gap {
+        Some(gap) if is_empty => Progress::Unfinished(Task::Skip(gap)),
+        _ => Progress::Done(Response::Listing { listing }),
+    })
+}
 
-    pub(super) fn get_batched_listing(
-        &self,
-        context: Context<'_>,
-        paths: &[String],
-        from: &ListingCursor,
-        locations: bool,
-    ) -> Result<Response, Fault> {
-        let max_count = BATCH_PATHS_MAX.min(self.config.listing_limit as usize);
-        if paths.len() > max_count {
-            return Err(invalid(format!(
-                "Too many source paths ({} > {max_count})",
-                paths.len()
-            )));
+pub(super) fn get_batched_listing(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    paths: &[String],
+    from: &ListingCursor,
+    locations: bool,
+) -> Result<Response, Fault> {
+    let max_count = BATCH_PATHS_MAX.min(ns.config.listing_limit as usize);
+    if paths.len() > max_count {
+        return Err(invalid(format!(
+            "Too many source paths ({} > {max_count})",
+            paths.len()
+        )));
+    }
+    let (mut budget, mut listings) = (budget(ns, 0, locations), Vec::new());
+    let mut cursor = from.clone();
+    while let Some(path) = paths.get(cursor.path as usize) {
+        if budget.is_exhausted() {
+            let next = Some(cursor);
+            return Ok(Response::BatchedListing { listings, next });
         }
-        let (mut budget, mut listings) = (self.budget(0, locations), Vec::new());
-        let mut cursor = from.clone();
-        while let Some(path) = paths.get(cursor.path as usize) {
-            if budget.is_exhausted() {
-                let next = Some(cursor);
-                return Ok(Response::BatchedListing { listings, next });
+        let mut listed = list(ns, context, path, &cursor.start_after, &mut budget);
+        if let Some(concealment) = ns.checker(context).concealment(path) {
+            listed = listed.map_err(|fault| concealment.fault(fault));
+            if let Ok(Some(listing)) = &mut listed {
+                concealment.listing(listing);
             }
-            let mut listed = self.list(context, path, &cursor.start_after, &mut budget);
-            if let Some(concealment) = self.checker(context).concealment(path) {
-                listed = listed.map_err(|fault| concealment.fault(fault));
-                if let Ok(Some(listing)) = &mut listed {
-                    concealment.listing(listing);
-                }
-            }
-            let listed = listed.and_then(|listing| {
-                let message = || format!("Path {path} does not exist");
-                listing.ok_or_else(|| Fault::new(FaultClass::NotFound, message()))
-            });
-            let unfinished = listed.as_ref().ok().filter(|it| it.remaining > 0);
-            let last = unfinished.and_then(|listing| Some(&listing.entries.last()?.name));
-            cursor = match last.or(budget.gap.as_ref().map(|gap| &gap.after)) {
-                Some(last) => ListingCursor {
-                    path: cursor.path,
-                    start_after: last.clone(),
-                },
-                None => ListingCursor {
-                    path: cursor.path + 1,
-                    start_after: String::new(),
-                },
-            };
-            listings.push(match listed {
-                Ok(listing) => PathListing::Listed { listing },
-                Err(fault) => PathListing::Failed { fault },
-            });
         }
-        let next = None;
-        Ok(Response::BatchedListing { listings, next })
-    }
-
-    /// Returns the budget for a new page of at most `limit` entries. A `limit` of 0 means the
-    /// configured maximum.
-    fn budget(&self, limit: u32, locations: bool) -> PageBudget {
-        let max_count = self.config.listing_limit.max(1);
-        let blocks = self.config.max_blocks_per_file;
-        PageBudget {
-            entries: if limit == 0 {
-                max_count
-            } else {
-                limit.min(max_count)
-            } as usize,
-            blocks: blocks.saturating_mul(PAGE_BLOCKS_FACTOR),
-            // HDFS applies the entry limit to replicas as well.
-            replicas: locations.then_some(max_count as usize),
-            skips: self.config.inodes_per_step.saturating_mul(SKIPS_FACTOR),
-            gap: None,
-        }
-    }
-
-    /// Lists a path until `budget` is exhausted. Returns `None` if the path does not exist.
-    fn list(
-        &self,
-        context: Context<'_>,
-        path: &str,
-        start_after: &str,
-        budget: &mut PageBudget,
-    ) -> Result<Option<Listing>, Fault> {
-        let tree = &self.state.tree;
-        let checker = self.checker(context);
-        let mut resolved = checker.resolve(path, Intent::Read)?;
-        let start_after = self.resolve_start_after(context, start_after)?;
-        let single_page = |entries, is_file| {
-            Ok(Some(Listing {
-                entries,
-                remaining: 0,
-                is_file,
-            }))
+        let listed = listed.and_then(|listing| {
+            let message = || format!("Path {path} does not exist");
+            listing.ok_or_else(|| Fault::new(FaultClass::NotFound, message()))
+        });
+        let unfinished = listed.as_ref().ok().filter(|it| it.remaining > 0);
+        let last = unfinished.and_then(|listing| Some(&listing.entries.last()?.name));
+        cursor = match last.or(budget.gap.as_ref().map(|gap| &gap.after)) {
+            Some(last) => ListingCursor {
+                path: cursor.path,
+                start_after: last.clone(),
+            },
+            None => ListingCursor {
+                path: cursor.path + 1,
+                start_after: String::new(),
+            },
         };
-        if resolved.is_reserved() {
-            let status = |name| FileStatus {
-                modified_ms: self.config.info.created_ms,
-                accessed_ms: self.config.info.created_ms,
-                ..reserved_status(name, 0o770, &self.config.supergroup)
-            };
-            return single_page(vec![status(INODES), status(RAW)], false);
-        }
-        if resolved.name() == SNAPSHOT_DIR {
-            resolved.components.pop();
-            let directory = require_snapshot_dir(&resolved)?;
-            // HDFS requires this permission only in `getSnapshotListing`.
-            checker.check(&resolved, Access::target(READ))?;
-            let mut snapshots = tree.snapshots.list(directory, start_after);
-            let above = Inherited::above(&resolved);
-            let page = snapshots.by_ref().take(budget.entries);
-            let entries: Vec<_> = page
-                .map(|it| status_in(tree, tree.top_of(it), Some(it), above))
-                .collect();
-            budget.entries -= entries.len();
-            return Ok(Some(Listing {
-                entries,
-                remaining: snapshots.count() as u64,
-                is_file: false,
-            }));
-        }
-        let Some(entry) = resolved.target() else {
-            return Ok(None);
-        };
-        if !entry.inode.is_dir() {
-            return single_page(
-                self.list_entries(&resolved, [entry].into_iter(), 1, budget),
-                true,
-            );
-        }
-        checker.check(&resolved, Access::target(READ | EXECUTE))?;
-        let (entries, remaining);
-        if let Some(snapshot) = resolved.snapshot() {
-            let (mut skips, mut stopped_at) = (budget.skips, None);
-            let names = tree.names_in(entry.id, start_after, Some(snapshot));
-            let names = names.take_while(|(name, child)| {
-                skips = skips.saturating_sub(child.is_none().into());
-                stopped_at = (skips == 0).then_some(*name);
-                skips > 0
-            });
-            let mut children = names.filter_map(|(_, child)| child);
-            entries =
-                self.list_entries(&resolved, &mut children, entry.inode.child_count(), budget);
-            // An exact count would visit the whole directory for every page.
-            remaining = children
-                .take(SNAPSHOT_REMAINING_MAX)
-                .count()
-                .max(stopped_at.is_some().into());
-            budget.skips = skips;
-            budget.gap = stopped_at.map(|name| Gap {
-                directory: entry.id,
-                snapshot: snapshot.clone(),
-                after: name.into(),
-            });
+        listings.push(match listed {
+            Ok(listing) => PathListing::Listed { listing },
+            Err(fault) => PathListing::Failed { fault },
+        });
+    }
+    let next = None;
+    Ok(Response::BatchedListing { listings, next })
+}
+
+/// Returns the budget for a new page of at most `limit` entries. A `limit` of 0 means the
+/// configured maximum.
+fn budget(ns: Reader<'_>, limit: u32, locations: bool) -> PageBudget {
+    let max_count = ns.config.listing_limit.max(1);
+    let blocks = ns.config.max_blocks_per_file;
+    PageBudget {
+        entries: if limit == 0 {
+            max_count
         } else {
-            let (available, children) = tree.children_after(entry.inode, start_after);
-            entries = self.list_entries(&resolved, children, available, budget);
-            remaining = available - entries.len();
-        }
+            limit.min(max_count)
+        } as usize,
+        blocks: blocks.saturating_mul(PAGE_BLOCKS_FACTOR),
+        // HDFS applies the entry limit to replicas as well.
+        replicas: locations.then_some(max_count as usize),
+        skips: ns.config.inodes_per_step.saturating_mul(SKIPS_FACTOR),
+        gap: None,
+    }
+}
+
+/// Lists a path until `budget` is exhausted. Returns `None` if the path does not exist.
+fn list(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    start_after: &str,
+    budget: &mut PageBudget,
+) -> Result<Option<Listing>, Fault> {
+    let tree = ns.tree();
+    let checker = ns.checker(context);
+    let mut resolved = checker.resolve(path, Intent::Read)?;
+    let start_after = resolve_start_after(ns, context, start_after)?;
+    let single_page = |entries, is_file| {
         Ok(Some(Listing {
-            remaining: remaining as u64,
             entries,
-            is_file: false,
+            remaining: 0,
+            is_file,
         }))
+    };
+    if resolved.is_reserved() {
+        let status = |name| FileStatus {
+            modified_ms: ns.config.info.created_ms,
+            accessed_ms: ns.config.info.created_ms,
+            ..reserved_status(name, 0o770, &ns.config.supergroup)
+        };
+        return single_page(vec![status(INODES), status(RAW)], false);
     }
+    if resolved.name() == SNAPSHOT_DIR {
+        resolved.components.pop();
+        let directory = require_snapshot_dir(&resolved)?;
+        // HDFS requires this permission only in `getSnapshotListing`.
+        checker.check(&resolved, Access::target(READ))?;
+        let mut snapshots = tree.snapshots.list(directory, start_after);
+        let above = Inherited::above(&resolved);
+        let page = snapshots.by_ref().take(budget.entries);
+        let entries: Vec<_> = page
+            .map(|it| status_in(tree, tree.top_of(it), Some(it), above))
+            .collect();
+        budget.entries -= entries.len();
+        return Ok(Some(Listing {
+            entries,
+            remaining: snapshots.count() as u64,
+            is_file: false,
+        }));
+    }
+    let Some(entry) = resolved.target() else {
+        return Ok(None);
+    };
+    if !entry.inode.is_dir() {
+        return single_page(
+            list_entries(ns, &resolved, [entry].into_iter(), 1, budget),
+            true,
+        );
+    }
+    checker.check(&resolved, Access::target(READ | EXECUTE))?;
+    let (entries, remaining);
+    if let Some(snapshot) = resolved.snapshot() {
+        let (mut skips, mut stopped_at) = (budget.skips, None);
+        let names = tree.names_in(entry.id, start_after, Some(snapshot));
+        let names = names.take_while(|(name, child)| {
+            skips = skips.saturating_sub(child.is_none().into());
+            stopped_at = (skips == 0).then_some(*name);
+            skips > 0
+        });
+        let mut children = names.filter_map(|(_, child)| child);
+        entries = list_entries(
+            ns,
+            &resolved,
+            &mut children,
+            entry.inode.child_count(),
+            budget,
+        );
+        // An exact count would visit the whole directory for every page.
+        remaining = children
+            .take(SNAPSHOT_REMAINING_MAX)
+            .count()
+            .max(stopped_at.is_some().into());
+        budget.skips = skips;
+        budget.gap = stopped_at.map(|name| Gap {
+            directory: entry.id,
+            snapshot: snapshot.clone(),
+            after: name.into(),
+        });
+    } else {
+        let (available, children) = tree.children_after(entry.inode, start_after);
+        entries = list_entries(ns, &resolved, children, available, budget);
+        remaining = available - entries.len();
+    }
+    Ok(Some(Listing {
+        remaining: remaining as u64,
+        entries,
+        is_file: false,
+    }))
+}
 
-    /// Converts `start_after` to an entry name. It may be an inode path, because that is how NFS
-    /// gateways identify the last entry of the previous page.
-    fn resolve_start_after<'a>(
-        &'a self,
-        context: Context<'a>,
-        start_after: &'a str,
-    ) -> Result<&'a str, Fault> {
-        if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
-            return Ok(start_after);
-        }
-        // By listing a directory of their own, a caller could otherwise compare any inode's name
-        // with names of their choice.
-        let checker = self.checker(context);
-        let resolved = checker.resolve(start_after, Intent::Read).ok();
-        let visible = resolved.filter(|it| !checker.is_name_hidden(it));
-        visible.map(|resolved| resolved.name()).ok_or_else(|| {
-            Fault::new(
-                FaultClass::NotFound,
-                format!("Can't find startAfter {start_after}"),
-            )
-            .thrown_as(JavaException::StartAfterNotFound)
-        })
+/// Converts `start_after` to an entry name. It may be an inode path, because that is how NFS
+/// gateways identify the last entry of the previous page.
+fn resolve_start_after<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    start_after: &'a str,
+) -> Result<&'a str, Fault> {
+    if !start_after.starts_with('/') || !has_reserved_prefix(start_after) {
+        return Ok(start_after);
     }
+    // By listing a directory of their own, a caller could otherwise compare any inode's name
+    // with names of their choice.
+    let checker = ns.checker(context);
+    let resolved = checker.resolve(start_after, Intent::Read).ok();
+    let visible = resolved.filter(|it| !checker.is_name_hidden(it));
+    visible.map(|resolved| resolved.name()).ok_or_else(|| {
+        Fault::new(
+            FaultClass::NotFound,
+            format!("Can't find startAfter {start_after}"),
+        )
+        .thrown_as(JavaException::StartAfterNotFound)
+    })
+}
 
-    /// Returns the status of entries at or under `path` until `budget` is exhausted. There are at
-    /// most `available` entries. As in HDFS, a user who can list a file sees its block locations, but
-    /// gets no tokens to read the blocks.
-    fn list_entries<'a>(
-        &self,
-        path: &Resolved<'_>,
-        entries: impl Iterator<Item = Entry<'a>>,
-        available: usize,
-        budget: &mut PageBudget,
-    ) -> Vec<FileStatus> {
-        let above = Inherited::at(path);
-        let mut page = Vec::with_capacity(budget.entries.min(available));
-        for entry in entries {
-            let mut status = status_in(path.tree, entry, path.snapshot(), above);
-            budget.entries -= 1;
-            if let Some(file) = entry.inode.file() {
-                budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
-                if let Some(replicas) = &mut budget.replicas {
-                    let per_block = status
-                        .ec_policy
-                        .map_or(file.replication, |it| it.width().into());
-                    let expected_replicas = file.blocks.len() * usize::from(per_block);
-                    *replicas = replicas.saturating_sub(expected_replicas);
-                    status.locations = Some(Box::new(self.locate_file(
-                        entry.id,
-                        path.view_of(file),
-                        None,
-                    )));
-                }
-            }
-            page.push(status);
-            if budget.is_exhausted() {
-                break;
+/// Returns the status of entries at or under `path` until `budget` is exhausted. There are at
+/// most `available` entries. As in HDFS, a user who can list a file sees its block locations, but
+/// gets no tokens to read the blocks.
+fn list_entries<'a>(
+    ns: Reader<'_>,
+    path: &Resolved<'_>,
+    entries: impl Iterator<Item = Entry<'a>>,
+    available: usize,
+    budget: &mut PageBudget,
+) -> Vec<FileStatus> {
+    let above = Inherited::at(path);
+    let mut page = Vec::with_capacity(budget.entries.min(available));
+    for entry in entries {
+        let mut status = status_in(path.tree, entry, path.snapshot(), above);
+        budget.entries -= 1;
+        if let Some(file) = entry.inode.file() {
+            budget.blocks = budget.blocks.saturating_sub(file.blocks.len());
+            if let Some(replicas) = &mut budget.replicas {
+                let per_block = status
+                    .ec_policy
+                    .map_or(file.replication, |it| it.width().into());
+                let expected_replicas = file.blocks.len() * usize::from(per_block);
+                *replicas = replicas.saturating_sub(expected_replicas);
+                status.locations = Some(Box::new(locate_file(
+                    ns,
+                    entry.id,
+                    path.view_of(file),
+                    None,
+                )));
             }
         }
-        page
+        page.push(status);
+        if budget.is_exhausted() {
+            break;
+        }
     }
+    page
 }

@@ -3,8 +3,8 @@
 use crate::authorizer::{Action, READ, Target};
 use crate::context::Context;
 use crate::inode::FileRef;
-use crate::namesystem::Namesystem;
 use crate::permission::{Access, Intent};
+use crate::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
@@ -14,166 +14,164 @@ use hadal_blocks::ConversionPhase;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};
-use hadal_types::{Block, BlockState, HaState, InodeId};
+use hadal_types::{Block, BlockState, InodeId};
 
-impl Namesystem {
-    pub(super) fn get_block_locations(
-        &self,
-        context: Context<'_>,
-        path: &str,
-        range: Range<u64>,
-        limit: u32,
-        opens: bool,
-        reader_host: Option<IpAddr>,
-    ) -> Result<Response, Fault> {
-        let checker = self.checker(context);
-        // HDFS reports a missing file before checking permissions, which tells any user whether a
-        // name exists in a private directory.
-        let resolved = checker.resolve(path, Intent::Read)?;
-        let entry = resolved.require_file()?;
-        checker.check(&resolved, Access::target(READ))?;
-        let is_readable = match checker.authorize(&Target::last_of(&resolved), Action::ReadData) {
-            Err(fault) if opens => return Err(fault),
-            // Tools such as fsck still get the locations, but no block tokens.
-            outcome => outcome.is_ok(),
-        };
-        let file = entry
-            .inode
-            .file()
-            .expect("the inode was checked to be a file");
-        let mut locations = self.locate_range(
-            entry.id,
-            resolved.view_of(file),
-            range,
-            limit as usize,
-            reader_host,
-        );
-        // In safe mode, a block may have no locations only because its replicas have not been
-        // reported yet, so fail with a safe mode error. A standby redirects the reader to the
-        // active NameNode instead.
-        if opens
-            && self.ha == HaState::Active
-            && self.blocks.in_safe_mode()
-            && locations.blocks.iter().any(is_unlocated)
+pub(super) fn get_block_locations(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    range: Range<u64>,
+    limit: u32,
+    opens: bool,
+    reader_host: Option<IpAddr>,
+) -> Result<Response, Fault> {
+    let checker = ns.checker(context);
+    // HDFS reports a missing file before checking permissions, which tells any user whether a
+    // name exists in a private directory.
+    let resolved = checker.resolve(path, Intent::Read)?;
+    let entry = resolved.require_file()?;
+    checker.check(&resolved, Access::target(READ))?;
+    let is_readable = match checker.authorize(&Target::last_of(&resolved), Action::ReadData) {
+        Err(fault) if opens => return Err(fault),
+        // Tools such as fsck still get the locations, but no block tokens.
+        outcome => outcome.is_ok(),
+    };
+    let file = entry
+        .inode
+        .file()
+        .expect("the inode was checked to be a file");
+    let mut locations = locate_range(
+        ns,
+        entry.id,
+        resolved.view_of(file),
+        range,
+        limit as usize,
+        reader_host,
+    );
+    // In safe mode, a block may have no locations only because its replicas have not been
+    // reported yet, so fail with a safe mode error. A standby redirects the reader to the
+    // active NameNode instead.
+    if opens
+        && ns.role.is_active()
+        && ns.blocks.in_safe_mode()
+        && locations.blocks.iter().any(is_unlocated)
+    {
+        return Err(ns.safe_mode_fault(&format!("Zero blocklocations for {path}")));
+    }
+    locations.is_readable = is_readable;
+    if !opens {
+        add_converted_groups(ns, &mut locations);
+    }
+    Ok(Response::Locations { locations })
+}
+
+/// Adds the group of each block that depends on parity, for tools such as fsck. Until a group
+/// is encoded, its blocks are ordinary replicated blocks.
+fn add_converted_groups(ns: Reader<'_>, locations: &mut LocatedBlocks) {
+    for located in locations.blocks.iter_mut().chain(&mut locations.tail) {
+        if let Some(converted) = ns.tree().groups.containing(located.block.id)
+            && converted.phase != ConversionPhase::Encoding
         {
-            return Err(self.safe_mode_fault(&format!("Zero blocklocations for {path}")));
-        }
-        locations.is_readable = is_readable;
-        if !opens {
-            self.add_converted_groups(&mut locations);
-        }
-        Ok(Response::Locations { locations })
-    }
-
-    /// Adds the group of each block that depends on parity, for tools such as fsck. Until a group
-    /// is encoded, its blocks are ordinary replicated blocks.
-    fn add_converted_groups(&self, locations: &mut LocatedBlocks) {
-        for located in locations.blocks.iter_mut().chain(&mut locations.tail) {
-            if let Some(converted) = self.state.tree.groups.containing(located.block.id)
-                && converted.phase != ConversionPhase::Encoding
-            {
-                located.group = self.blocks.locate_group(converted.id()).map(Box::new);
-            }
+            located.group = ns.blocks.locate_group(converted.id()).map(Box::new);
         }
     }
+}
 
-    /// Locates all blocks of a file.
-    pub(super) fn locate_file(
-        &self,
-        inode: InodeId,
-        file: FileRef<'_>,
-        reader_host: Option<IpAddr>,
-    ) -> LocatedBlocks {
-        self.locate_range(inode, file, 0..u64::MAX, usize::MAX, reader_host)
-    }
+/// Locates all blocks of a file.
+pub(super) fn locate_file(
+    ns: Reader<'_>,
+    inode: InodeId,
+    file: FileRef<'_>,
+    reader_host: Option<IpAddr>,
+) -> LocatedBlocks {
+    locate_range(ns, inode, file, 0..u64::MAX, usize::MAX, reader_host)
+}
 
-    /// Returns whether the last block of an open file already has its final length. This happens
-    /// when a client appends to a new block instead of reopening the last one.
-    fn is_finished(&self, block: Block) -> bool {
-        let stored = self.blocks.stored(block.id);
-        stored.is_some_and(|stored| stored.state == BlockState::Complete && stored.block == block)
-    }
+/// Returns whether the last block of an open file already has its final length. This happens
+/// when a client appends to a new block instead of reopening the last one.
+fn is_finished(ns: Reader<'_>, block: Block) -> bool {
+    let stored = ns.blocks.stored(block.id);
+    stored.is_some_and(|stored| stored.state == BlockState::Complete && stored.block == block)
+}
 
-    /// Locates up to `limit` blocks that overlap `range`. As in HDFS, an empty range selects the
-    /// block that contains its start offset.
-    fn locate_range(
-        &self,
-        inode: InodeId,
-        file: FileRef<'_>,
-        range: Range<u64>,
-        limit: usize,
-        reader_host: Option<IpAddr>,
-    ) -> LocatedBlocks {
-        let (ec_policy, is_file_open) = (self.state.tree.striping(inode), file.is_open);
-        let last = file.blocks.last();
-        // No DataNode knows the length of an open group, so readers get what a snapshot would show.
-        let file = ec_policy.map_or(file, |_| file.captured());
-        let locate = |block: Block, offset, under_construction| {
-            if let Some(policy) = ec_policy {
-                return self.locate_striped(block, policy, offset);
-            }
-            let found = self.blocks.locate(block.id, reader_host);
-            let found = found.or_else(|| self.blocks.locate_removed(block.id));
-            LocatedBlock {
-                // Use the block as recorded in the tree. When reading from a committed view, the
-                // block manager may already reflect later edits.
-                block,
-                offset,
-                under_construction,
-                ..found.unwrap_or_else(|| unlocated(block))
-            }
-        };
-        let range_end = range.end.max(range.start.saturating_add(1));
-        let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
-        for (index, listed) in file.blocks.iter().enumerate() {
-            let block = self.state.tree.readable_block(inode, index, listed);
-            let is_last = index + 1 == file.blocks.len();
-            let is_open =
-                is_last && file.is_open && block.id == listed.id && !self.is_finished(block);
-            let end = start + block.length;
-            if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {
-                blocks.push(locate(block, start, is_open));
-            } else if is_last {
-                tail = Some(locate(block, start, is_open));
-            }
-            start = end;
+/// Locates up to `limit` blocks that overlap `range`. As in HDFS, an empty range selects the
+/// block that contains its start offset.
+fn locate_range(
+    ns: Reader<'_>,
+    inode: InodeId,
+    file: FileRef<'_>,
+    range: Range<u64>,
+    limit: usize,
+    reader_host: Option<IpAddr>,
+) -> LocatedBlocks {
+    let (ec_policy, is_file_open) = (ns.tree().striping(inode), file.is_open);
+    let last = file.blocks.last();
+    // No DataNode knows the length of an open group, so readers get what a snapshot would show.
+    let file = ec_policy.map_or(file, |_| file.captured());
+    let locate = |block: Block, offset, under_construction| {
+        if let Some(policy) = ec_policy {
+            return locate_striped(ns, block, policy, offset);
         }
-        // An open group with nothing to read yet still shows where it is being written.
-        if let Some(empty) = last.filter(|_| last != file.blocks.last()) {
-            tail = Some(locate(empty, start, false));
-        }
-        LocatedBlocks {
-            pool: self.config.info.block_pool_id.clone(),
-            inode,
-            file_length: start,
-            under_construction: is_file_open,
-            is_readable: false,
-            blocks,
-            tail,
-            ec_policy,
-        }
-    }
-
-    /// Locates a block of a striped file. In a snapshot, `block` may be a prefix of its group.
-    fn locate_striped(&self, block: Block, policy: EcPolicy, offset: u64) -> LocatedBlock {
-        let found = self.blocks.locate(block.id, None).unwrap_or_else(|| {
-            // A committed view still shows files whose deletion is not committed.
-            let members = (0..policy.width()).filter_map(|index| {
-                let mut removed = self.blocks.locate_removed(block.id.internal(index))?;
-                Some(LocatedMember {
-                    index,
-                    target: removed.locations.pop()?,
-                })
-            });
-            with_group(unlocated(block), policy, members.collect())
-        });
+        let found = ns.blocks.locate(block.id, reader_host);
+        let found = found.or_else(|| ns.blocks.locate_removed(block.id));
         LocatedBlock {
+            // Use the block as recorded in the tree. When reading from a committed view, the
+            // block manager may already reflect later edits.
             block,
             offset,
-            under_construction: false,
-            lacks_members: false,
-            ..found
+            under_construction,
+            ..found.unwrap_or_else(|| unlocated(block))
         }
+    };
+    let range_end = range.end.max(range.start.saturating_add(1));
+    let (mut blocks, mut tail, mut start) = (Vec::new(), None, 0);
+    for (index, listed) in file.blocks.iter().enumerate() {
+        let block = ns.tree().readable_block(inode, index, listed);
+        let is_last = index + 1 == file.blocks.len();
+        let is_open = is_last && file.is_open && block.id == listed.id && !is_finished(ns, block);
+        let end = start + block.length;
+        if start < range_end && (is_open || end > range.start) && blocks.len() < limit.max(1) {
+            blocks.push(locate(block, start, is_open));
+        } else if is_last {
+            tail = Some(locate(block, start, is_open));
+        }
+        start = end;
+    }
+    // An open group with nothing to read yet still shows where it is being written.
+    if let Some(empty) = last.filter(|_| last != file.blocks.last()) {
+        tail = Some(locate(empty, start, false));
+    }
+    LocatedBlocks {
+        pool: ns.config.info.block_pool_id.clone(),
+        inode,
+        file_length: start,
+        under_construction: is_file_open,
+        is_readable: false,
+        blocks,
+        tail,
+        ec_policy,
+    }
+}
+
+/// Locates a block of a striped file. In a snapshot, `block` may be a prefix of its group.
+fn locate_striped(ns: Reader<'_>, block: Block, policy: EcPolicy, offset: u64) -> LocatedBlock {
+    let found = ns.blocks.locate(block.id, None).unwrap_or_else(|| {
+        // A committed view still shows files whose deletion is not committed.
+        let members = (0..policy.width()).filter_map(|index| {
+            let mut removed = ns.blocks.locate_removed(block.id.internal(index))?;
+            Some(LocatedMember {
+                index,
+                target: removed.locations.pop()?,
+            })
+        });
+        with_group(unlocated(block), policy, members.collect())
+    });
+    LocatedBlock {
+        block,
+        offset,
+        under_construction: false,
+        lacks_members: false,
+        ..found
     }
 }
 

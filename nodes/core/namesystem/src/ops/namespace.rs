@@ -1,14 +1,20 @@
 //! The `mkdirs` and `delete` operations.
 
+use super::Progress;
+use super::acl::unmasked_mode;
+use super::quota::check_new_inode_quota;
+use super::reclaim::edit_and_reclaim;
+use super::snapshots::require_no_snapshots;
 use crate::acl::inherit;
 use crate::authorizer::SubtreeRules;
 use crate::context::Context;
-use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, check_not_reserved};
 use crate::permission::{Access, Checker, Intent, denied};
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use crate::tree::Entry;
 use crate::walk::{Task, Walker};
-use crate::walks::{CheckedSubtree, Progress};
+use crate::walks::CheckedSubtree;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -36,7 +42,7 @@ pub(super) struct MissingDirectories {
 
 impl MissingDirectories {
     /// Finds the missing directories among the first `depth` components.
-    pub(super) fn of(namesystem: &Namesystem, resolved: &Resolved<'_>, depth: usize) -> Self {
+    pub(super) fn of(resolved: &Resolved<'_>, depth: usize) -> Self {
         let existing = (resolved.entries.len() - 1).min(depth);
         let parent = resolved.entries[existing];
         let (mut names, mut name_error) = (SmallVec::new(), None);
@@ -49,7 +55,7 @@ impl MissingDirectories {
         }
         Self {
             parent: parent.id,
-            group: namesystem.state.tree.owner(parent.inode).1.to_string(),
+            group: resolved.tree.owner(parent.inode).1.to_string(),
             default_acl: split_scopes(&parent.inode.extras().acl).1.to_vec(),
             names,
             name_error,
@@ -73,203 +79,202 @@ pub(super) enum Subtree {
     Unchecked(Task),
 }
 
-impl Namesystem {
-    pub(super) fn mkdirs(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        permission: u16,
-        create_parent: bool,
-        unmasked: Option<u16>,
-    ) -> Result<Response, Fault> {
-        check_length("mkdirs", path)?;
-        let missing = {
-            let checker = self.checker(context);
-            let resolved = checker.resolve(path, Intent::Create)?;
-            if let Some(target) = resolved.target() {
-                if !target.inode.is_dir() {
-                    return Err(Fault::new(
-                        FaultClass::AlreadyExists,
-                        format!("Path is not a directory: {path}"),
-                    ));
-                }
-                return Ok(Response::Flag { value: true });
-            }
-            checker.check(&resolved, Access::ADD)?;
-            if !create_parent && resolved.parent().is_none() {
-                return Err(parent_missing(&resolved));
-            }
-            MissingDirectories::of(self, &resolved, resolved.components.len())
-        };
-        let unmasked = self.unmasked_mode(&missing.default_acl, unmasked);
-        self.make_directories(
-            context,
-            missing,
-            unmasked.unwrap_or(permission),
-            unmasked.unwrap_or(implicit_permission(permission)),
-        )?;
-        Ok(Response::Flag { value: true })
-    }
-
-    /// Creates nested directories and returns the deepest one. The `permission` argument is the
-    /// mode of the deepest directory, and the `above` argument is the mode of the intermediate
-    /// directories.
-    ///
-    /// # Errors
-    /// Returns [`MissingDirectories::name_error`] after creating the ancestors of the rejected
-    /// component.
-    pub(super) fn make_directories(
-        &mut self,
-        context: Context<'_>,
-        missing: MissingDirectories,
-        permission: u16,
-        above: u16,
-    ) -> Result<InodeId, Fault> {
-        let count = missing.names.len();
-        let mut parent = missing.parent;
-        let groups = core::iter::repeat_n(missing.group, count);
-        for (index, (name, group)) in missing.names.into_iter().zip(groups).enumerate() {
-            let is_last = index + 1 == count && missing.name_error.is_none();
-            self.check_new_inode_quota(parent, None)?;
-            let inode = self.next_inode();
-            let mode = if is_last { permission } else { above };
-            let (permission, acl) = inherit(&missing.default_acl, mode, true);
-            let context = if is_last {
-                context
-            } else {
-                context.without_call()
-            };
-            self.edit(
-                context,
-                EditOp::Mkdir {
-                    parent,
-                    inode,
-                    name,
-                    permission,
-                    acl,
-                    owner: context.caller.user.clone(),
-                    group,
-                },
-            );
-            parent = inode;
-        }
-        missing.name_error.map_or(Ok(parent), Err)
-    }
-
-    /// Deletes a file or directory. A large directory is unlinked immediately, which hides its
-    /// contents, and is then reclaimed incrementally.
-    ///
-    /// The caller needs permission on all subdirectories, which may take a walk. If `checked` is
-    /// set, a walk has already verified those permissions, and only the parts that have changed
-    /// since then are rechecked.
-    pub(super) fn delete(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        recursive: bool,
-        checked: Option<CheckedSubtree>,
-    ) -> Result<Progress, Fault> {
-        let not_deleted = Ok(Progress::Done(Response::Flag { value: false }));
-        let (inode, op) = {
-            let checker = self.checker(context);
-            check_not_reserved(path)?;
-            let resolved = checker.resolve_for(path, Intent::Write, Access::REMOVE)?;
-            let Some(target) = resolved.target() else {
-                return not_deleted;
-            };
-            let inode = target.id;
-            let op = match self.inspect_subtree(&checker, target, checked)? {
-                Subtree::Small => EditOp::Delete { inode },
-                Subtree::Unchecked(task) if recursive => return Ok(Progress::Unfinished(task)),
-                // Without `recursive`, the call fails below anyway, so skip the walk.
-                Subtree::Large | Subtree::Unchecked(_) => EditOp::Detach { inode },
-            };
-            if !recursive && target.inode.child_count() > 0 {
+pub(super) fn mkdirs(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    permission: u16,
+    create_parent: bool,
+    unmasked: Option<u16>,
+) -> Result<Response, Fault> {
+    check_length("mkdirs", path)?;
+    let missing = {
+        let checker = tx.checker(context);
+        let resolved = checker.resolve(path, Intent::Create)?;
+        if let Some(target) = resolved.target() {
+            if !target.inode.is_dir() {
                 return Err(Fault::new(
-                    FaultClass::NotEmpty,
-                    format!("`{resolved} is non empty': Directory is not empty"),
+                    FaultClass::AlreadyExists,
+                    format!("Path is not a directory: {path}"),
                 ));
             }
-            self.check_unprotected(context, &resolved)?;
-            if resolved.is_root() {
-                return not_deleted;
-            }
-            (inode, op)
-        };
-        self.require_no_snapshots(context, inode)?;
-        self.edit_and_reclaim(context, op);
-        Ok(Progress::Done(Response::Flag { value: true }))
-    }
+            return Ok(Response::Flag { value: true });
+        }
+        checker.check(&resolved, Access::ADD)?;
+        if !create_parent && resolved.parent().is_none() {
+            return Err(parent_missing(&resolved));
+        }
+        MissingDirectories::of(&resolved, resolved.components.len())
+    };
+    let unmasked = unmasked_mode(tx.reader(), &missing.default_acl, unmasked);
+    make_directories(
+        tx,
+        context,
+        missing,
+        unmasked.unwrap_or(permission),
+        unmasked.unwrap_or(implicit_permission(permission)),
+    )?;
+    Ok(Response::Flag { value: true })
+}
 
-    /// Inspects the subtree under a path that is about to be deleted.
-    ///
-    /// # Errors
-    /// Returns `AccessDenied` if the caller is not allowed to delete all of it.
-    pub(super) fn inspect_subtree(
-        &self,
-        checker: &Checker<'_>,
-        target: Entry<'_>,
-        checked: Option<CheckedSubtree>,
-    ) -> Result<Subtree, Fault> {
-        if target.inode.child_count() == 0 {
-            return Ok(Subtree::Small);
-        }
-        let checked = checked.filter(|checked| checked.top == target.id);
-        let is_large = checked.is_some();
-        let mut walker = match checked {
-            Some(checked) => Walker::with_visits(target.id, checked.changed),
-            None => Walker::new(target.id),
+/// Creates nested directories and returns the deepest one. The `permission` argument is the
+/// mode of the deepest directory, and the `above` argument is the mode of the intermediate
+/// directories.
+///
+/// # Errors
+/// Returns [`MissingDirectories::name_error`] after creating the ancestors of the rejected
+/// component.
+pub(super) fn make_directories(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    missing: MissingDirectories,
+    permission: u16,
+    above: u16,
+) -> Result<InodeId, Fault> {
+    let count = missing.names.len();
+    let mut parent = missing.parent;
+    let groups = core::iter::repeat_n(missing.group, count);
+    for (index, (name, group)) in missing.names.into_iter().zip(groups).enumerate() {
+        let is_last = index + 1 == count && missing.name_error.is_none();
+        check_new_inode_quota(tx, parent, None)?;
+        let inode = tx.next_inode();
+        let mode = if is_last { permission } else { above };
+        let (permission, acl) = inherit(&missing.default_acl, mode, true);
+        let context = if is_last {
+            context
+        } else {
+            context.without_call()
         };
-        let is_complete = walker.run(checker, &mut { self.config.inodes_per_step })?;
-        let is_unrestricted = checker.subtree(target) == SubtreeRules::Unrestricted;
-        Ok(match (is_complete, is_unrestricted) {
-            (true, _) if !is_large => Subtree::Small,
-            (false, false) => Subtree::Unchecked(Task::Delete(walker)),
-            _ => Subtree::Large,
-        })
+        tx.edit(
+            context,
+            EditOp::Mkdir {
+                parent,
+                inode,
+                name,
+                permission,
+                acl,
+                owner: context.caller.user.clone(),
+                group,
+            },
+        );
+        parent = inode;
     }
+    missing.name_error.map_or(Ok(parent), Err)
+}
 
-    /// Checks that deleting or renaming a path would not remove a non-empty protected directory.
-    /// This also applies to superusers.
-    pub(super) fn check_unprotected(
-        &self,
-        context: Context<'_>,
-        resolved: &Resolved<'_>,
-    ) -> Result<(), Fault> {
-        let protected = &self.config.protected_directories;
-        let has_entries = |path: &Resolved<'_>| {
-            let target = path.target();
-            target.is_some_and(|target| target.inode.child_count() > 0)
+/// Deletes a file or directory. A large directory is unlinked immediately, which hides its
+/// contents, and is then reclaimed incrementally.
+///
+/// The caller needs permission on all subdirectories, which may take a walk. If `checked` is
+/// set, a walk has already verified those permissions, and only the parts that have changed
+/// since then are rechecked.
+pub(super) fn delete(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    recursive: bool,
+    checked: Option<CheckedSubtree>,
+) -> Result<Progress, Fault> {
+    let not_deleted = Ok(Progress::Done(Response::Flag { value: false }));
+    let (inode, op) = {
+        let checker = tx.checker(context);
+        check_not_reserved(path)?;
+        let resolved = checker.resolve_for(path, Intent::Write, Access::REMOVE)?;
+        let Some(target) = resolved.target() else {
+            return not_deleted;
         };
-        if protected.is_empty() || !has_entries(resolved) {
-            return Ok(());
-        }
-        let reject = |description: &str, path: &str| {
-            Err(denied(format!("Cannot delete/rename {description} {path}")))
+        let inode = target.id;
+        let op = match inspect_subtree(tx.reader(), &checker, target, checked)? {
+            Subtree::Small => EditOp::Delete { inode },
+            Subtree::Unchecked(task) if recursive => return Ok(Progress::Unfinished(task)),
+            // Without `recursive`, the call fails below anyway, so skip the walk.
+            Subtree::Large | Subtree::Unchecked(_) => EditOp::Detach { inode },
         };
-        let path = resolved.to_string();
-        if protected.contains(&path) {
-            return reject("non-empty protected directory", &path);
+        if !recursive && target.inode.child_count() > 0 {
+            return Err(Fault::new(
+                FaultClass::NotEmpty,
+                format!("`{resolved} is non empty': Directory is not empty"),
+            ));
         }
-        let prefix = format!("{path}/");
-        let descendant = protected.range(prefix.clone()..);
-        for descendant in descendant.take_while(|descendant| descendant.starts_with(&prefix)) {
-            let found = Resolved::unchecked(&self.state.tree, descendant)?;
-            if has_entries(&found) {
-                let shown = self
-                    .checker(context)
-                    .path_under(resolved.last().id, found.last().id);
-                return reject("non-empty protected subdirectory", &shown);
-            }
+        check_unprotected(tx.reader(), context, &resolved)?;
+        if resolved.is_root() {
+            return not_deleted;
         }
-        if self.config.protect_subdirectories {
-            let mut ancestors = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
-            if let Some(above) = ancestors.find(|above| protected.contains(*above)) {
-                return reject("subdirectory under protected subdirectory", above);
-            }
-        }
-        Ok(())
+        (inode, op)
+    };
+    require_no_snapshots(tx, context, inode)?;
+    edit_and_reclaim(tx, context, op);
+    Ok(Progress::Done(Response::Flag { value: true }))
+}
+
+/// Inspects the subtree under a path that is about to be deleted.
+///
+/// # Errors
+/// Returns `AccessDenied` if the caller is not allowed to delete all of it.
+pub(super) fn inspect_subtree(
+    ns: Reader<'_>,
+    checker: &Checker<'_>,
+    target: Entry<'_>,
+    checked: Option<CheckedSubtree>,
+) -> Result<Subtree, Fault> {
+    if target.inode.child_count() == 0 {
+        return Ok(Subtree::Small);
     }
+    let checked = checked.filter(|checked| checked.top == target.id);
+    let is_large = checked.is_some();
+    let mut walker = match checked {
+        Some(checked) => Walker::with_visits(target.id, checked.changed),
+        None => Walker::new(target.id),
+    };
+    let is_complete = walker.run(checker, &mut { ns.config.inodes_per_step })?;
+    let is_unrestricted = checker.subtree(target) == SubtreeRules::Unrestricted;
+    Ok(match (is_complete, is_unrestricted) {
+        (true, _) if !is_large => Subtree::Small,
+        (false, false) => Subtree::Unchecked(Task::Delete(walker)),
+        _ => Subtree::Large,
+    })
+}
+
+/// Checks that deleting or renaming a path would not remove a non-empty protected directory.
+/// This also applies to superusers.
+pub(super) fn check_unprotected(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    resolved: &Resolved<'_>,
+) -> Result<(), Fault> {
+    let protected = &ns.config.protected_directories;
+    let has_entries = |path: &Resolved<'_>| {
+        let target = path.target();
+        target.is_some_and(|target| target.inode.child_count() > 0)
+    };
+    if protected.is_empty() || !has_entries(resolved) {
+        return Ok(());
+    }
+    let reject = |description: &str, path: &str| {
+        Err(denied(format!("Cannot delete/rename {description} {path}")))
+    };
+    let path = resolved.to_string();
+    if protected.contains(&path) {
+        return reject("non-empty protected directory", &path);
+    }
+    let prefix = format!("{path}/");
+    let descendant = protected.range(prefix.clone()..);
+    for descendant in descendant.take_while(|descendant| descendant.starts_with(&prefix)) {
+        let found = Resolved::unchecked(ns.tree(), descendant)?;
+        if has_entries(&found) {
+            let shown = ns
+                .checker(context)
+                .path_under(resolved.last().id, found.last().id);
+            return reject("non-empty protected subdirectory", &shown);
+        }
+    }
+    if ns.config.protect_subdirectories {
+        let mut ancestors = path.rmatch_indices('/').map(|(end, _)| &path[..end]);
+        if let Some(above) = ancestors.find(|above| protected.contains(*above)) {
+            return reject("subdirectory under protected subdirectory", above);
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn parent_missing(resolved: &Resolved<'_>) -> Fault {

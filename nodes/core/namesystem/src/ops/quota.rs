@@ -1,8 +1,8 @@
 //! Setting and enforcing quotas. [`crate::usage`] maintains the usage that they limit.
 
-use super::invalid;
+use super::{invalid, resolve_as_superuser};
 use crate::context::Context;
-use crate::namesystem::Namesystem;
+use crate::transaction::Transaction;
 use crate::tree::{NO_PARENT, Tree};
 use crate::usage::Amount;
 use alloc::collections::BTreeSet;
@@ -17,56 +17,55 @@ use hadal_proto::storage::{StoragePolicy, StorageType};
 use hadal_proto::{Fault, FaultClass, JavaException, inode_path};
 use hadal_types::{BlockId, InodeId};
 
-/// Setting quotas.
-impl Namesystem {
-    pub(super) fn set_quota(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        names: QuotaChange,
-        space: QuotaChange,
-    ) -> Result<Response, Fault> {
-        self.change_quota(context, path, |quota| {
-            quota.names = changed(quota.names, names)?;
-            quota.space = changed(quota.space, space)?;
-            Ok(())
-        })
-    }
+// Setting quotas.
 
-    pub(super) fn set_type_quota(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        storage_type: StorageType,
-        space: QuotaChange,
-    ) -> Result<Response, Fault> {
-        self.change_quota(context, path, |quota| {
-            let limit = changed(quota.of_type(storage_type), space)?;
-            quota.types.retain(|it| it.storage_type != storage_type);
-            quota.types.extend(limit.map(|limit| TypeQuota {
-                storage_type,
-                limit,
-            }));
-            quota.types.sort_by_key(|it| it.storage_type);
-            Ok(())
-        })
-    }
+pub(super) fn set_quota(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    names: QuotaChange,
+    space: QuotaChange,
+) -> Result<Response, Fault> {
+    change_quota(tx, context, path, |quota| {
+        quota.names = changed(quota.names, names)?;
+        quota.space = changed(quota.space, space)?;
+        Ok(())
+    })
+}
 
-    fn change_quota(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        change: impl FnOnce(&mut Quota) -> Result<(), Fault>,
-    ) -> Result<Response, Fault> {
-        let directory = self.resolve_as_superuser(context, path)?;
-        let old = directory.inode.extras().quota_or_unlimited();
-        let (inode, mut quota) = (directory.id, old.clone());
-        change(&mut quota)?;
-        if quota != old {
-            self.edit(context, EditOp::SetQuota { inode, quota });
-        }
-        Ok(Response::Done)
+pub(super) fn set_type_quota(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    storage_type: StorageType,
+    space: QuotaChange,
+) -> Result<Response, Fault> {
+    change_quota(tx, context, path, |quota| {
+        let limit = changed(quota.of_type(storage_type), space)?;
+        quota.types.retain(|it| it.storage_type != storage_type);
+        quota.types.extend(limit.map(|limit| TypeQuota {
+            storage_type,
+            limit,
+        }));
+        quota.types.sort_by_key(|it| it.storage_type);
+        Ok(())
+    })
+}
+
+fn change_quota(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    change: impl FnOnce(&mut Quota) -> Result<(), Fault>,
+) -> Result<Response, Fault> {
+    let directory = resolve_as_superuser(tx.reader(), context, path)?;
+    let old = directory.inode.extras().quota_or_unlimited();
+    let (inode, mut quota) = (directory.id, old.clone());
+    change(&mut quota)?;
+    if quota != old {
+        tx.edit(context, EditOp::SetQuota { inode, quota });
     }
+    Ok(Response::Done)
 }
 
 fn changed(old: Option<u64>, change: QuotaChange) -> Result<Option<u64>, Fault> {
@@ -81,211 +80,209 @@ fn changed(old: Option<u64>, change: QuotaChange) -> Result<Option<u64>, Fault> 
     }
 }
 
-/// The checks that precede an edit. Each returns immediately if no directory has a quota.
-impl Namesystem {
-    fn tree_with_quotas(&mut self) -> Option<&mut Tree> {
-        Some(&mut self.state.tree).filter(|tree| tree.features.quotas > 0)
-    }
+// The checks that precede an edit. Each returns immediately if no directory has a quota.
 
-    /// Checks that `parent` has room for a new inode, which may replace an existing one.
-    pub(super) fn check_new_inode_quota(
-        &mut self,
-        parent: InodeId,
-        replaced: Option<InodeId>,
-    ) -> Result<(), Fault> {
-        let Some(tree) = self.tree_with_quotas() else {
-            return Ok(());
-        };
-        let growth = Amount::name() - released_by(tree, replaced);
-        check_growth(tree, parent, NO_PARENT, growth)
-    }
+fn tree_with_quotas<'t>(tx: &'t mut Transaction<'_>) -> Option<&'t mut Tree> {
+    Some(tx.tree_for_usage()).filter(|tree| tree.features.quotas > 0)
+}
 
-    /// Checks that a file may grow by `added - freed` bytes per replica, while the converted groups
-    /// in `restored` go back to being replicated.
-    pub(super) fn check_file_growth(
-        &mut self,
-        file: InodeId,
-        added: u64,
-        freed: u64,
-        restored: impl IntoIterator<Item = BlockId>,
-    ) -> Result<(), Fault> {
-        let Some(tree) = self.tree_with_quotas() else {
-            return Ok(());
-        };
-        let replication = tree.replication_of(file, tree.expect_file(file));
-        let mut growth =
-            Amount::in_file(added.wrapping_sub(freed), replication, tree.striping(file));
-        for group in restored {
-            let converted = tree.groups.get(group).expect("the group exists");
-            growth = growth + converted.encoded().savings(replication);
+/// Checks that `parent` has room for a new inode, which may replace an existing one.
+pub(super) fn check_new_inode_quota(
+    tx: &mut Transaction<'_>,
+    parent: InodeId,
+    replaced: Option<InodeId>,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let growth = Amount::name() - released_by(tree, replaced);
+    check_growth(tree, parent, NO_PARENT, growth)
+}
+
+/// Checks that a file may grow by `added - freed` bytes per replica, while the converted groups
+/// in `restored` go back to being replicated.
+pub(super) fn check_file_growth(
+    tx: &mut Transaction<'_>,
+    file: InodeId,
+    added: u64,
+    freed: u64,
+    restored: impl IntoIterator<Item = BlockId>,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let replication = tree.replication_of(file, tree.expect_file(file));
+    let mut growth = Amount::in_file(added.wrapping_sub(freed), replication, tree.striping(file));
+    for group in restored {
+        let converted = tree.groups.get(group).expect("the group exists");
+        growth = growth + converted.encoded().savings(replication);
+    }
+    check_growth(tree, file, NO_PARENT, growth)
+}
+
+/// A truncate can take space: it may copy a block for a snapshot, or break up a converted group.
+/// Returns the group that the truncate splits, whose replicas it has allowed for.
+pub(super) fn check_truncate_quota(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    length: u64,
+) -> Result<Option<BlockId>, Fault> {
+    let tree = tx.tree();
+    if !tree.groups.has_converted(id) && !is_under_quota(tree, id) {
+        return Ok(None);
+    }
+    let (mut last_kept, mut split) = (None, None);
+    let file = tree.expect_file(id);
+    let (mut end, mut added, mut freed, mut restored) = (0, 0, 0, BTreeSet::new());
+    for (index, block) in file.blocks.iter().enumerate() {
+        let is_last = end < length;
+        end += block.length;
+        let group = tree.groups.containing(block.id).map(|it| it.id());
+        if end <= length {
+            last_kept = group;
+            continue;
         }
-        check_growth(tree, file, NO_PARENT, growth)
-    }
-
-    /// A truncate can take space: it may copy a block for a snapshot, or break up a converted group.
-    /// Returns the group that the truncate splits, whose replicas it has allowed for.
-    pub(super) fn check_truncate_quota(
-        &mut self,
-        id: InodeId,
-        length: u64,
-    ) -> Result<Option<BlockId>, Fault> {
-        let tree = &self.state.tree;
-        if !tree.groups.has_converted(id) && !is_under_quota(tree, id) {
-            return Ok(None);
+        let is_freed = !tree.is_block_in_snapshot(id, index, block);
+        if is_freed {
+            freed += block.length;
         }
-        let (mut last_kept, mut split) = (None, None);
-        let file = tree.expect_file(id);
-        let (mut end, mut added, mut freed, mut restored) = (0, 0, 0, BTreeSet::new());
-        for (index, block) in file.blocks.iter().enumerate() {
-            let is_last = end < length;
-            end += block.length;
-            let group = tree.groups.containing(block.id).map(|it| it.id());
-            if end <= length {
-                last_kept = group;
-                continue;
-            }
-            let is_freed = !tree.is_block_in_snapshot(id, index, block);
-            if is_freed {
-                freed += block.length;
-            }
-            if is_last {
-                // The new last block counts as full until recovery has finished.
-                added = file.block_size;
-            }
-            if group == last_kept {
-                split = group;
-            }
-            if is_freed || is_last || group == last_kept {
-                restored.extend(group);
-            }
+        if is_last {
+            // The new last block counts as full until recovery has finished.
+            added = file.block_size;
         }
-        self.check_file_growth(id, added, freed, restored)?;
-        Ok(split)
-    }
-
-    pub(super) fn check_replication_quota(
-        &mut self,
-        file: InodeId,
-        replication: u16,
-    ) -> Result<(), Fault> {
-        let Some(tree) = self.tree_with_quotas() else {
-            return Ok(());
-        };
-        let old = tree.replication_of(file, tree.expect_file(file));
-        let replicated = tree.own_usage(file).live.space() - tree.groups.encoded(file).stored;
-        let bytes = replicated / u64::from(old.max(1));
-        let growth = Amount::replicas(bytes, replication) - Amount::replicas(bytes, old);
-        check_growth(tree, file, NO_PARENT, growth)
-    }
-
-    /// Checks that the sources' blocks may take on the target's replication factor and policy.
-    pub(super) fn check_concat_quota(
-        &mut self,
-        target: InodeId,
-        sources: &[InodeId],
-    ) -> Result<(), Fault> {
-        let Some(tree) = self.tree_with_quotas() else {
-            return Ok(());
-        };
-        let old = sources
-            .iter()
-            .fold(Amount::default(), |sum, it| sum + tree.own_usage(*it).live);
-        let inode = tree.expect_inode(target);
-        let replication = tree.replication_of(target, tree.expect_file(target));
-        let bytes = tree.striping(target).map_or(old.length, |_| old.space());
-        let new = Amount::in_file(bytes, replication, tree.striping(target))
-            .under(inode.extras().storage_policy);
-        let parent = InodeId(inode.parent());
-        let new = sources.iter().fold(new, |new, it| {
-            let savings = tree.groups.encoded(*it).savings(replication);
-            new - savings.under(inode.extras().storage_policy)
-        });
-        check_growth(tree, parent, NO_PARENT, new - old)
-    }
-
-    /// Checks that a converted group's data may be stored as replicas again.
-    pub(super) fn check_restore_quota(&mut self, group: BlockId) -> Result<(), Fault> {
-        let converted = self.state.tree.groups.get(group).expect("the group exists");
-        self.check_file_growth(converted.inode, 0, 0, [group])?;
-        for raise in self.state.raises_for_restore(group) {
-            check_growth(&mut self.state.tree, raise.payer, NO_PARENT, raise.growth)?;
+        if group == last_kept {
+            split = group;
         }
-        Ok(())
-    }
-
-    /// Checks that a group may replace its data's replicas. That can take more space if the members
-    /// go to another storage type, or if the replication factor was lowered during the conversion.
-    pub(crate) fn check_conversion_quota(
-        &mut self,
-        file: InodeId,
-        group: &BlockGroup,
-    ) -> Result<(), Fault> {
-        let Some(tree) = self.tree_with_quotas() else {
-            return Ok(());
-        };
-        let replication = tree.replication_of(file, tree.expect_file(file));
-        let growth = Amount::in_groups(group.stored_bytes())
-            - Amount::replicas(group.block.length, replication);
-        check_growth(tree, file, NO_PARENT, growth)
-    }
-
-    /// Checks that an inode's own storage policy may become `policy`.
-    pub(super) fn check_policy_quota(
-        &mut self,
-        id: InodeId,
-        policy: Option<StoragePolicy>,
-    ) -> Result<(), Fault> {
-        let tree = &mut self.state.tree;
-        if tree.type_quotas.is_empty() {
-            return Ok(());
+        if is_freed || is_last || group == last_kept {
+            restored.extend(group);
         }
-        let parent = InodeId(tree.expect_inode(id).parent());
-        let new = policy.or_else(|| tree.storage_policy(parent));
-        tree.flush_usage();
-        check_policy_within(tree, id, new)?;
-        if parent == NO_PARENT {
-            return Ok(());
-        }
-        let amount = tree.amount_without_policy(id);
-        let growth = amount.under(new) - amount.under(tree.storage_policy(id));
-        check_typed_growth(tree, parent, NO_PARENT, growth)
     }
+    check_file_growth(tx, id, added, freed, restored)?;
+    Ok(split)
+}
 
-    /// `left_behind` is what the old parent will still be charged for the moved inode.
-    pub(super) fn check_rename_quota(
-        &mut self,
-        moved: InodeId,
-        left_behind: Amount,
-        to_parent: InodeId,
-        replaced: Option<InodeId>,
-    ) -> Result<(), Fault> {
-        let Some(tree) = self.tree_with_quotas() else {
-            return Ok(());
-        };
-        let inode = tree.expect_inode(moved);
-        let (from_parent, own_policy) = (InodeId(inode.parent()), inode.extras().storage_policy);
-        let route = |id| {
-            tree.self_and_ancestors(id)
-                .collect::<Vec<_>>()
-                .into_iter()
-                .rev()
-        };
-        let shared = route(moved)
-            .zip(route(to_parent))
-            .take_while(|(a, b)| a == b);
-        let common = shared.last().map_or(InodeId::ROOT, |(id, _)| id);
-        let (old_policy, new_policy) = (
-            tree.storage_policy(from_parent),
-            tree.storage_policy(to_parent),
-        );
-        let usage = tree.usage(moved).total();
-        let arriving = (usage - released_by(tree, replaced)).under(new_policy);
-        check_typed_growth(tree, to_parent, common, arriving)?;
-        check_policy_within(tree, moved, own_policy.or(new_policy))?;
-        // Common ancestors are affected if the policy changes or a snapshot keeps the old location.
-        let leaving = (usage - left_behind).under(old_policy);
-        check_typed_growth(tree, common, NO_PARENT, arriving - leaving)
+pub(super) fn check_replication_quota(
+    tx: &mut Transaction<'_>,
+    file: InodeId,
+    replication: u16,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let old = tree.replication_of(file, tree.expect_file(file));
+    let replicated = tree.own_usage(file).live.space() - tree.groups.encoded(file).stored;
+    let bytes = replicated / u64::from(old.max(1));
+    let growth = Amount::replicas(bytes, replication) - Amount::replicas(bytes, old);
+    check_growth(tree, file, NO_PARENT, growth)
+}
+
+/// Checks that the sources' blocks may take on the target's replication factor and policy.
+pub(super) fn check_concat_quota(
+    tx: &mut Transaction<'_>,
+    target: InodeId,
+    sources: &[InodeId],
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let old = sources
+        .iter()
+        .fold(Amount::default(), |sum, it| sum + tree.own_usage(*it).live);
+    let inode = tree.expect_inode(target);
+    let replication = tree.replication_of(target, tree.expect_file(target));
+    let bytes = tree.striping(target).map_or(old.length, |_| old.space());
+    let new = Amount::in_file(bytes, replication, tree.striping(target))
+        .under(inode.extras().storage_policy);
+    let parent = InodeId(inode.parent());
+    let new = sources.iter().fold(new, |new, it| {
+        let savings = tree.groups.encoded(*it).savings(replication);
+        new - savings.under(inode.extras().storage_policy)
+    });
+    check_growth(tree, parent, NO_PARENT, new - old)
+}
+
+/// Checks that a converted group's data may be stored as replicas again.
+pub(super) fn check_restore_quota(tx: &mut Transaction<'_>, group: BlockId) -> Result<(), Fault> {
+    let converted = tx.tree().groups.get(group).expect("the group exists");
+    check_file_growth(tx, converted.inode, 0, 0, [group])?;
+    for raise in tx.state().raises_for_restore(group) {
+        check_growth(tx.tree_for_usage(), raise.payer, NO_PARENT, raise.growth)?;
     }
+    Ok(())
+}
+
+/// Checks that a group may replace its data's replicas. That can take more space if the members
+/// go to another storage type, or if the replication factor was lowered during the conversion.
+pub(crate) fn check_conversion_quota(
+    tx: &mut Transaction<'_>,
+    file: InodeId,
+    group: &BlockGroup,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let replication = tree.replication_of(file, tree.expect_file(file));
+    let growth =
+        Amount::in_groups(group.stored_bytes()) - Amount::replicas(group.block.length, replication);
+    check_growth(tree, file, NO_PARENT, growth)
+}
+
+/// Checks that an inode's own storage policy may become `policy`.
+pub(super) fn check_policy_quota(
+    tx: &mut Transaction<'_>,
+    id: InodeId,
+    policy: Option<StoragePolicy>,
+) -> Result<(), Fault> {
+    let tree = tx.tree_for_usage();
+    if tree.type_quotas.is_empty() {
+        return Ok(());
+    }
+    let parent = InodeId(tree.expect_inode(id).parent());
+    let new = policy.or_else(|| tree.storage_policy(parent));
+    tree.flush_usage();
+    check_policy_within(tree, id, new)?;
+    if parent == NO_PARENT {
+        return Ok(());
+    }
+    let amount = tree.amount_without_policy(id);
+    let growth = amount.under(new) - amount.under(tree.storage_policy(id));
+    check_typed_growth(tree, parent, NO_PARENT, growth)
+}
+
+/// `left_behind` is what the old parent will still be charged for the moved inode.
+pub(super) fn check_rename_quota(
+    tx: &mut Transaction<'_>,
+    moved: InodeId,
+    left_behind: Amount,
+    to_parent: InodeId,
+    replaced: Option<InodeId>,
+) -> Result<(), Fault> {
+    let Some(tree) = tree_with_quotas(tx) else {
+        return Ok(());
+    };
+    let inode = tree.expect_inode(moved);
+    let (from_parent, own_policy) = (InodeId(inode.parent()), inode.extras().storage_policy);
+    let route = |id| {
+        tree.self_and_ancestors(id)
+            .collect::<Vec<_>>()
+            .into_iter()
+            .rev()
+    };
+    let shared = route(moved)
+        .zip(route(to_parent))
+        .take_while(|(a, b)| a == b);
+    let common = shared.last().map_or(InodeId::ROOT, |(id, _)| id);
+    let (old_policy, new_policy) = (
+        tree.storage_policy(from_parent),
+        tree.storage_policy(to_parent),
+    );
+    let usage = tree.usage(moved).total();
+    let arriving = (usage - released_by(tree, replaced)).under(new_policy);
+    check_typed_growth(tree, to_parent, common, arriving)?;
+    check_policy_within(tree, moved, own_policy.or(new_policy))?;
+    // Common ancestors are affected if the policy changes or a snapshot keeps the old location.
+    let leaving = (usage - left_behind).under(old_policy);
+    check_typed_growth(tree, common, NO_PARENT, arriving - leaving)
 }
 
 /// Checks the quotas at and below `top`, whose effective storage policy is about to become `new`.

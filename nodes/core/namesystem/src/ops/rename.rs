@@ -1,18 +1,21 @@
 //! The two HDFS rename operations. They share the same checks, but the original `rename` returns
 //! `false` in cases where `rename2` returns an error.
 
-use super::namespace::Subtree;
-use super::quota::is_under_quota;
-use super::refused;
+use super::namespace::{Subtree, check_unprotected, inspect_subtree};
+use super::quota::{check_rename_quota, is_under_quota};
+use super::reclaim::edit_and_reclaim;
+use super::snapshots::{check_snapshots_for_rename, require_no_snapshots};
+use super::{Progress, refused};
 use crate::authorizer::READ;
 use crate::context::Context;
-use crate::namesystem::Namesystem;
 use crate::path::{Resolved, check_length, invalid_path};
 use crate::permission::{Access, Checker, Intent};
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use crate::tree::Entry;
 use crate::usage::Amount;
 use crate::walk::Task;
-use crate::walks::{CheckedSubtree, Progress};
+use crate::walks::CheckedSubtree;
 use alloc::format;
 use alloc::string::{String, ToString};
 use core::ops::ControlFlow;
@@ -36,137 +39,137 @@ struct Plan {
     replaced: Option<InodeId>,
 }
 
-impl Namesystem {
-    /// Implements `rename2`. Moving to the trash requires the same permissions as a delete, and
-    /// checking them may require a walk. `checked` is the result of that walk.
-    pub(super) fn rename(
-        &mut self,
-        context: Context<'_>,
-        from: &str,
-        to: &str,
-        options: Options,
-        checked: Option<CheckedSubtree>,
-    ) -> Result<Progress, Fault> {
-        let (moved, plan) = {
-            let checker = self.checker(context);
-            let (source, target) = self.resolve_rename(context, from, to)?;
-            checker.check(&source, Access::REMOVE)?;
-            if options.to_trash
-                && let Some(moved) = source.target()
-                && let Subtree::Unchecked(task) = self.inspect_subtree(&checker, moved, checked)?
-            {
-                return Ok(Progress::Unfinished(task));
-            }
-            checker.check(&target, Access::ADD)?;
-            let moved = movable(&source)?;
-            (
-                moved.id,
-                plan_rename2(&checker, &source, &target, options.overwrite),
-            )
-        };
-        // HDFS reports the source's snapshots before any problem with the destination.
-        let moves_snapshottable = self.require_no_snapshots(context, moved)?;
-        self.finish_rename(context, plan?, moves_snapshottable, Response::Done)
-    }
-
-    /// Implements the original `rename`, which job committers rely on.
-    pub(super) fn move_path(
-        &mut self,
-        context: Context<'_>,
-        from: &str,
-        to: &str,
-    ) -> Result<Progress, Fault> {
-        let respond = |value| Ok(Progress::Done(Response::Flag { value }));
-        let (moved, plan) = {
-            let checker = self.checker(context);
-            let (source, mut target) = self.resolve_rename(context, from, to)?;
-            checker.check(&source, Access::REMOVE)?;
-            if target.target().is_some_and(|entry| entry.inode.is_dir()) {
-                // The entry would take its name to a directory that the caller may be able to list.
-                if checker.is_name_hidden(&source)
-                    && let Some(parent) = source.parent()
-                {
-                    checker.require_access(parent, READ)?;
-                }
-                target.push(source.name());
-                checker.traverse(&target, Intent::Create)?;
-            }
-            checker.check(&target, Access::ADD)?;
-            let Ok(moved) = movable(&source) else {
-                return respond(false);
-            };
-            (moved.id, plan_move(&source, &target))
-        };
-        let moves_snapshottable = self.require_no_snapshots(context, moved)?;
-        match plan? {
-            ControlFlow::Continue(plan) => {
-                let response = Response::Flag { value: true };
-                self.finish_rename(context, plan, moves_snapshottable, response)
-            }
-            ControlFlow::Break(value) => respond(value),
+/// Implements `rename2`. Moving to the trash requires the same permissions as a delete, and
+/// checking them may require a walk. `checked` is the result of that walk.
+pub(super) fn rename(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    from: &str,
+    to: &str,
+    options: Options,
+    checked: Option<CheckedSubtree>,
+) -> Result<Progress, Fault> {
+    let (moved, plan) = {
+        let checker = tx.checker(context);
+        let (source, target) = resolve_rename(tx.reader(), context, from, to)?;
+        checker.check(&source, Access::REMOVE)?;
+        if options.to_trash
+            && let Some(moved) = source.target()
+            && let Subtree::Unchecked(task) =
+                inspect_subtree(tx.reader(), &checker, moved, checked)?
+        {
+            return Ok(Progress::Unfinished(task));
         }
-    }
+        checker.check(&target, Access::ADD)?;
+        let moved = movable(&source)?;
+        (
+            moved.id,
+            plan_rename2(&checker, &source, &target, options.overwrite),
+        )
+    };
+    // HDFS reports the source's snapshots before any problem with the destination.
+    let moves_snapshottable = require_no_snapshots(tx, context, moved)?;
+    finish_rename(tx, context, plan?, moves_snapshottable, Response::Done)
+}
 
-    /// Checks the rules for snapshots and quotas, and applies the rename.
-    fn finish_rename(
-        &mut self,
-        context: Context<'_>,
-        plan: Plan,
-        moves_snapshottable: bool,
-        response: Response,
-    ) -> Result<Progress, Fault> {
-        let Plan {
+/// Implements the original `rename`, which job committers rely on.
+pub(super) fn move_path(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    from: &str,
+    to: &str,
+) -> Result<Progress, Fault> {
+    let respond = |value| Ok(Progress::Done(Response::Flag { value }));
+    let (moved, plan) = {
+        let checker = tx.checker(context);
+        let (source, mut target) = resolve_rename(tx.reader(), context, from, to)?;
+        checker.check(&source, Access::REMOVE)?;
+        if target.target().is_some_and(|entry| entry.inode.is_dir()) {
+            // The entry would take its name to a directory that the caller may be able to list.
+            if checker.is_name_hidden(&source)
+                && let Some(parent) = source.parent()
+            {
+                checker.require_access(parent, READ)?;
+            }
+            target.push(source.name());
+            checker.traverse(&target, Intent::Create)?;
+        }
+        checker.check(&target, Access::ADD)?;
+        let Ok(moved) = movable(&source) else {
+            return respond(false);
+        };
+        (moved.id, plan_move(&source, &target))
+    };
+    let moves_snapshottable = require_no_snapshots(tx, context, moved)?;
+    match plan? {
+        ControlFlow::Continue(plan) => {
+            let response = Response::Flag { value: true };
+            finish_rename(tx, context, plan, moves_snapshottable, response)
+        }
+        ControlFlow::Break(value) => respond(value),
+    }
+}
+
+/// Checks the rules for snapshots and quotas, and applies the rename.
+fn finish_rename(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    plan: Plan,
+    moves_snapshottable: bool,
+    response: Response,
+) -> Result<Progress, Fault> {
+    let Plan {
+        inode,
+        to_parent,
+        to_name,
+        replaced,
+    } = plan;
+    check_snapshots_for_rename(tx, context, inode, moves_snapshottable, to_parent, replaced)?;
+    let (mut entry, mut left_behind) = (None, Amount::default());
+    // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
+    if context.raw_client_id != ClientId::default() {
+        let tree = tx.tree();
+        if is_under_quota(tree, InodeId(tree.expect_inode(inode).parent()))
+            && let Some(holder) = tree.holder_of_location(inode)
+        {
+            entry = Some((holder, inode));
+            left_behind = match tx.charge_after_move((holder, inode)) {
+                Ok(charge) => charge,
+                Err(count) => return Ok(Progress::Unfinished(Task::Count(count))),
+            };
+        }
+        check_rename_quota(tx, inode, left_behind, to_parent, replaced)?;
+    }
+    edit_and_reclaim(
+        tx,
+        context,
+        EditOp::Rename {
             inode,
             to_parent,
             to_name,
             replaced,
-        } = plan;
-        self.check_snapshots_for_rename(context, inode, moves_snapshottable, to_parent, replaced)?;
-        let (mut entry, mut left_behind) = (None, Amount::default());
-        // Only the trash emptier has no client ID. A full quota must not keep it from freeing space.
-        if context.raw_client_id != ClientId::default() {
-            let tree = &self.state.tree;
-            if is_under_quota(tree, InodeId(tree.expect_inode(inode).parent()))
-                && let Some(holder) = tree.holder_of_location(inode)
-            {
-                entry = Some((holder, inode));
-                left_behind = match self.charge_after_move((holder, inode)) {
-                    Ok(charge) => charge,
-                    Err(count) => return Ok(Progress::Unfinished(Task::Count(count))),
-                };
-            }
-            self.check_rename_quota(inode, left_behind, to_parent, replaced)?;
-        }
-        self.edit_and_reclaim(
-            context,
-            EditOp::Rename {
-                inode,
-                to_parent,
-                to_name,
-                replaced,
-            },
-        );
-        if self.state.recounts_moves()
-            && let Some(op) = entry.and_then(|it| self.state.tree.edit_to_lower(it, left_behind))
-        {
-            self.internal_edit(context.wall_ms, op);
-        }
-        Ok(Progress::Done(response))
+        },
+    );
+    if tx.state().recounts_moves()
+        && let Some(op) = entry.and_then(|it| tx.tree().edit_to_lower(it, left_behind))
+    {
+        tx.internal_edit(op);
     }
+    Ok(Progress::Done(response))
+}
 
-    fn resolve_rename<'a>(
-        &'a self,
-        context: Context<'a>,
-        from: &'a str,
-        to: &'a str,
-    ) -> Result<(Resolved<'a>, Resolved<'a>), Fault> {
-        check_length("rename", to)?;
-        let checker = self.checker(context);
-        let source = checker.resolve(from, Intent::Write)?;
-        let target = checker.resolve(to, Intent::Create)?;
-        self.check_unprotected(context, &source)?;
-        Ok((source, target))
-    }
+fn resolve_rename<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    from: &'a str,
+    to: &'a str,
+) -> Result<(Resolved<'a>, Resolved<'a>), Fault> {
+    check_length("rename", to)?;
+    let checker = ns.checker(context);
+    let source = checker.resolve(from, Intent::Write)?;
+    let target = checker.resolve(to, Intent::Create)?;
+    check_unprotected(ns, context, &source)?;
+    Ok((source, target))
 }
 
 fn movable<'a>(source: &Resolved<'a>) -> Result<Entry<'a>, Fault> {

@@ -1,103 +1,101 @@
 //! The `commitBlockSynchronization` operation. A DataNode reports the result of a block recovery,
 //! and the NameNode closes the file.
 
+use super::recovery::{close, close_without_replicas};
 use super::write::{ReportedTargets, Targets};
 use crate::lease::TRUNCATE_HOLDER;
-use crate::namesystem::Namesystem;
 use crate::striping::capacity;
+use crate::transaction::Transaction;
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, GenerationStamp};
 
-impl Namesystem {
-    /// Applies the result of a block recovery. The caller has already checked that this NameNode is
-    /// active. If the result reaches a standby instead, it is rejected, and the new active NameNode
-    /// starts another recovery.
-    pub(crate) fn commit_synchronization(
-        &mut self,
-        wall_ms: u64,
-        block: BlockId,
-        recovery_id: GenerationStamp,
-        length: u64,
-        targets: ReportedTargets,
-        delete: bool,
-    ) -> Result<(), Fault> {
-        if self.blocks.in_safe_mode() {
-            return Err(Fault::new(
-                FaultClass::SafeMode,
-                format!("Cannot commitBlockSynchronization of {block} while in safe mode"),
-            ));
-        }
-        let Some(stored) = self.blocks.stored(block) else {
-            if delete {
-                // This is a retry of a call that already succeeded.
-                return Ok(());
-            }
-            return Err(Fault::new(
-                FaultClass::NotFound,
-                format!("{block} is not known to this NameNode; its file may have been deleted"),
-            ));
-        };
-        let inode = stored.inode;
-        let tree = &self.state.tree;
-        let file = tree.get(inode).and_then(|entry| entry.inode.file());
-        let Some(file) = file.filter(|file| file.is_open) else {
-            // This is either a retry of the call that closed the file, or a result that arrived too
-            // late.
-            return if stored.block.generation_stamp == recovery_id {
-                Ok(())
-            } else {
-                Err(stale(format!(
-                    "{block} belongs to a closed file (inode {inode}); the result of recovery {recovery_id} arrived too late"
-                )))
-            };
-        };
-        let Some(last_block) = file.blocks.last().filter(|last| last.id == block) else {
-            return Err(stale(format!(
-                "{block} is not the last block of its file (inode {inode})"
-            )));
-        };
-        let policy = tree.striping(inode);
-        let block_size = capacity(policy, file.block_size);
-        self.blocks
-            .check_recovery(block, recovery_id)
-            .map_err(|error| stale(format!("{error}")))?;
-        if length > block_size || recovery_id > self.state.counters.generation_stamp {
-            return Err(Fault::new(
-                FaultClass::InvalidArgument,
-                format!(
-                    "recovery {recovery_id} of {block} has an invalid result (length {length}, block size {block_size})"
-                ),
-            ));
-        }
-        let holder = self.state.leases.holder(inode).expect("the file is open");
-        // A group without a whole stripe has nothing to keep.
-        if delete || (policy.is_some() && length == 0) {
-            self.close_without_replicas(wall_ms, inode, holder, last_block);
+/// Applies the result of a block recovery. The caller has already checked that this NameNode is
+/// active. If the result reaches a standby instead, it is rejected, and the new active NameNode
+/// starts another recovery.
+pub(super) fn commit_synchronization(
+    tx: &mut Transaction<'_>,
+    block: BlockId,
+    recovery_id: GenerationStamp,
+    length: u64,
+    targets: ReportedTargets,
+    delete: bool,
+) -> Result<(), Fault> {
+    if tx.blocks.in_safe_mode() {
+        return Err(Fault::new(
+            FaultClass::SafeMode,
+            format!("Cannot commitBlockSynchronization of {block} while in safe mode"),
+        ));
+    }
+    let Some(stored) = tx.blocks.stored(block) else {
+        if delete {
+            // This is a retry of a call that already succeeded.
             return Ok(());
         }
-        if holder == TRUNCATE_HOLDER && length != last_block.length {
-            return Err(Fault::new(
-                FaultClass::InvalidArgument,
-                format!(
-                    "recovery {recovery_id} of {block} ended with length {length}, but the block is being truncated to {} bytes",
-                    last_block.length
-                ),
-            ));
-        }
-        let recovered = Block {
-            id: block,
-            generation_stamp: recovery_id,
-            length,
+        return Err(Fault::new(
+            FaultClass::NotFound,
+            format!("{block} is not known to this NameNode; its file may have been deleted"),
+        ));
+    };
+    let inode = stored.inode;
+    let tree = tx.tree();
+    let file = tree.get(inode).and_then(|entry| entry.inode.file());
+    let Some(file) = file.filter(|file| file.is_open) else {
+        // This is either a retry of the call that closed the file, or a result that arrived too
+        // late.
+        return if stored.block.generation_stamp == recovery_id {
+            Ok(())
+        } else {
+            Err(stale(format!(
+                "{block} belongs to a closed file (inode {inode}); the result of recovery {recovery_id} arrived too late"
+            )))
         };
-        // A single edit records the generation stamp and length, closes the file and releases the
-        // lease, so a standby never sees a partial result.
-        let pipeline = Targets::new(policy, targets).to_members(&self.blocks);
-        self.blocks.set_pipeline(block, pipeline.into());
-        self.close(wall_ms, inode, holder, Some(recovered));
-        Ok(())
+    };
+    let Some(last_block) = file.blocks.last().filter(|last| last.id == block) else {
+        return Err(stale(format!(
+            "{block} is not the last block of its file (inode {inode})"
+        )));
+    };
+    let policy = tree.striping(inode);
+    let block_size = capacity(policy, file.block_size);
+    tx.blocks
+        .check_recovery(block, recovery_id)
+        .map_err(|error| stale(format!("{error}")))?;
+    if length > block_size || recovery_id > tx.state().counters.generation_stamp {
+        return Err(Fault::new(
+            FaultClass::InvalidArgument,
+            format!(
+                "recovery {recovery_id} of {block} has an invalid result (length {length}, block size {block_size})"
+            ),
+        ));
     }
+    let holder = tx.state().leases.holder(inode).expect("the file is open");
+    // A group without a whole stripe has nothing to keep.
+    if delete || (policy.is_some() && length == 0) {
+        close_without_replicas(tx, inode, holder, last_block);
+        return Ok(());
+    }
+    if holder == TRUNCATE_HOLDER && length != last_block.length {
+        return Err(Fault::new(
+            FaultClass::InvalidArgument,
+            format!(
+                "recovery {recovery_id} of {block} ended with length {length}, but the block is being truncated to {} bytes",
+                last_block.length
+            ),
+        ));
+    }
+    let recovered = Block {
+        id: block,
+        generation_stamp: recovery_id,
+        length,
+    };
+    // A single edit records the generation stamp and length, closes the file and releases the
+    // lease, so a standby never sees a partial result.
+    let pipeline = Targets::new(policy, targets).to_members(tx.blocks);
+    tx.blocks.set_pipeline(block, pipeline.into());
+    close(tx, inode, holder, Some(recovered));
+    Ok(())
 }
 
 fn stale(message: String) -> Fault {

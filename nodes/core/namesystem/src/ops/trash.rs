@@ -2,21 +2,23 @@
 //! which it deletes expired checkpoints and turns `Current` into a new one. It writes only ordinary
 //! edits, and a pass that a failover interrupts needs no recovery.
 
-use super::rename::Options;
+use super::attributes::set_times;
+use super::namespace::delete;
+use super::read::trash_interval_ms;
+use super::rename::{Options, rename};
 use crate::caller::Caller;
 use crate::context::Context;
-use crate::namesystem::Namesystem;
 use crate::output::Event;
 use crate::path::Resolved;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use crate::tree::{Entry, Tree};
 use alloc::format;
 use alloc::string::String;
 use hadal_proto::Fault;
 use hadal_proto::trash::{self, CURRENT, CheckpointTime, HOMES};
-use hadal_types::{HaState, Planted, Tick, TxId};
+use hadal_types::{Planted, Tick, TxId};
 
-/// The trash interval of a new cluster.
-const DEFAULT_INTERVAL_MS: u64 = 24 * 3_600_000;
 /// Maximum number of home directories and trash entries that one step examines.
 const ENTRIES_PER_STEP: usize = 100;
 /// The pause between steps, which lets calls run.
@@ -34,7 +36,7 @@ pub(crate) struct TrashEmptier {
     /// Nothing is deleted before this time.
     hold_until: Tick,
     /// The txid of the emptier's last edit.
-    pub(crate) last_edit: TxId,
+    last_edit: TxId,
 }
 
 /// A position in a pass. It holds names, so it stays valid however the tree changes.
@@ -98,104 +100,91 @@ impl Cursor {
     }
 }
 
-impl Namesystem {
-    /// Returns how long checkpoints are kept, or 0 if the trash is off.
-    pub(super) fn trash_interval_ms(&self) -> u64 {
-        match self.config.trash_interval_ms {
-            Some(interval_ms) => interval_ms,
-            // Users of an imported cluster may rely on a trash that nothing has ever emptied.
-            None if self.state.format.is_trash_opt_in => 0,
-            None => DEFAULT_INTERVAL_MS,
-        }
-    }
-
-    pub(crate) fn start_trash_emptier(&mut self, now: Tick, wall_ms: u64) {
-        self.trash = TrashEmptier {
-            next_step: self.next_trash_pass(now, wall_ms),
+impl TrashEmptier {
+    pub(crate) fn start(ns: Reader<'_>, now: Tick, wall_ms: u64) -> Self {
+        Self {
+            next_step: next_trash_pass(ns, now, wall_ms),
             clocks: (now, wall_ms),
-            ..TrashEmptier::default()
-        };
-    }
-
-    fn next_trash_pass(&self, now: Tick, wall_ms: u64) -> Tick {
-        let period_ms = match (self.trash_interval_ms(), self.config.trash_checkpoint_ms) {
-            (0, _) => return Tick::NEVER,
-            (interval_ms, 0) => interval_ms,
-            (interval_ms, checkpoint_ms) => checkpoint_ms.min(interval_ms),
-        };
-        // Passes are aligned to the wall clock, so that frequent failovers cannot postpone them.
-        now.after_ms(period_ms - wall_ms % period_ms)
-    }
-
-    pub(crate) fn trash_timeout(&self) -> Option<Tick> {
-        let can_run = self.ha == HaState::Active
-            && self.trash.next_step < Tick::NEVER
-            && self.committed() >= self.trash.last_edit
-            && !self.blocks.in_safe_mode();
-        can_run.then_some(self.trash.next_step)
-    }
-
-    /// Runs one step of the emptier, if one is due. A step makes or deletes at most one checkpoint.
-    pub(crate) fn empty_trash(&mut self, now: Tick, wall_ms: u64) {
-        if self.trash_timeout().is_none_or(|due| due > now) {
-            return;
+            ..Self::default()
         }
-        let interval_ms = self.trash_interval_ms();
-        let (then, then_ms) = core::mem::replace(&mut self.trash.clocks, (now, wall_ms));
-        let gained_ms = wall_ms.saturating_sub(then_ms + now.ms_since(then));
+    }
+
+    pub(crate) fn last_edit(&self) -> TxId {
+        self.last_edit
+    }
+
+    pub(crate) fn deadline(&self, ns: Reader<'_>) -> Option<Tick> {
+        let can_run = self.next_step < Tick::NEVER && ns.may_edit_after(self.last_edit);
+        can_run.then_some(self.next_step)
+    }
+
+    /// Runs one step of the emptier. A step makes or deletes at most one checkpoint.
+    pub(crate) fn step(&mut self, tx: &mut Transaction<'_>) {
+        let interval_ms = trash_interval_ms(tx.reader());
+        let (then, then_ms) = core::mem::replace(&mut self.clocks, (tx.now, tx.wall_ms));
+        let gained_ms = tx.wall_ms.saturating_sub(then_ms + tx.now.ms_since(then));
         if gained_ms > CLOCK_JUMP_MS && !Planted::TrustClockJumps.is_on() {
             // Checkpoints now look older than they are. Wait until even the newest has expired.
-            self.trash.hold_until = now.after_ms(interval_ms);
+            self.hold_until = tx.now.after_ms(interval_ms);
         }
-        let may_delete = now >= self.trash.hold_until;
-        let step = self.trash.cursor.advance(&self.state.tree, |time| {
-            may_delete && time.has_expired(wall_ms, interval_ms)
+        let may_delete = tx.now >= self.hold_until;
+        let step = self.cursor.advance(tx.tree(), |time| {
+            may_delete && time.has_expired(tx.wall_ms, interval_ms)
         });
-        self.trash.next_step = match step {
-            Step::EndPass => self.next_trash_pass(now, wall_ms),
-            _ => now.after_ms(STEP_PAUSE_MS),
+        self.next_step = match step {
+            Step::EndPass => next_trash_pass(tx.reader(), tx.now, tx.wall_ms),
+            _ => tx.now.after_ms(STEP_PAUSE_MS),
         };
 
-        let root = trash::root_of(&self.trash.cursor.user);
-        let path = format!("{root}/{}", self.trash.cursor.entry);
+        let root = trash::root_of(&self.cursor.user);
+        let path = format!("{root}/{}", self.cursor.entry);
         // The NameNode needs no permission walk, so these operations finish immediately.
-        let caller = Caller::superuser(self.config.superuser.clone());
-        let context = Context::internal(now, wall_ms, &caller);
+        let caller = Caller::superuser(tx.config.superuser.clone());
+        let context = Context::internal(&caller);
         let outcome = match step {
-            Step::Checkpoint => self.checkpoint_trash(context, &root, &path),
-            Step::Delete => self.delete(context, &path, true, None).map(drop),
+            Step::Checkpoint => checkpoint_trash(tx, context, &root, &path),
+            Step::Delete => delete(tx, context, &path, true, None).map(drop),
             Step::Pause | Step::EndPass => return,
         };
-        self.trash.last_edit = self.applied();
+        self.last_edit = tx.applied();
         match (outcome, step) {
-            (Err(fault), _) => self.event(Event::TrashSkipped {
+            (Err(fault), _) => tx.event(Event::TrashSkipped {
                 path,
                 reason: fault.message,
             }),
-            (Ok(()), Step::Delete) => self.event(Event::TrashDeleted { path }),
+            (Ok(()), Step::Delete) => tx.event(Event::TrashDeleted { path }),
             (Ok(()), _) => {}
         }
     }
+}
 
-    fn checkpoint_trash(
-        &mut self,
-        context: Context<'_>,
-        root: &str,
-        current: &str,
-    ) -> Result<(), Fault> {
-        let mut paths =
-            trash::checkpoint_names(context.wall_ms).map(|name| format!("{root}/{name}"));
-        let Some(checkpoint) = paths.find(|path| lookup(&self.state.tree, path).is_none()) else {
-            // The next pass has other names to choose from.
-            return Ok(());
-        };
-        let options = Options {
-            overwrite: false,
-            to_trash: false,
-        };
-        self.rename(context, current, &checkpoint, options, None)?;
-        // Mark the name as UTC. If a failover loses this edit, the checkpoint is only kept longer.
-        self.set_times(context, &checkpoint, None, Some(context.wall_ms))?;
-        Ok(())
-    }
+fn next_trash_pass(ns: Reader<'_>, now: Tick, wall_ms: u64) -> Tick {
+    let period_ms = match (trash_interval_ms(ns), ns.config.trash_checkpoint_ms) {
+        (0, _) => return Tick::NEVER,
+        (interval_ms, 0) => interval_ms,
+        (interval_ms, checkpoint_ms) => checkpoint_ms.min(interval_ms),
+    };
+    // Passes are aligned to the wall clock, so that frequent failovers cannot postpone them.
+    now.after_ms(period_ms - wall_ms % period_ms)
+}
+
+fn checkpoint_trash(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    root: &str,
+    current: &str,
+) -> Result<(), Fault> {
+    let mut paths = trash::checkpoint_names(tx.wall_ms).map(|name| format!("{root}/{name}"));
+    let Some(checkpoint) = paths.find(|path| lookup(tx.tree(), path).is_none()) else {
+        // The next pass has other names to choose from.
+        return Ok(());
+    };
+    let options = Options {
+        overwrite: false,
+        to_trash: false,
+    };
+    rename(tx, context, current, &checkpoint, options, None)?;
+    // Mark the name as UTC. If a failover loses this edit, the checkpoint is only kept longer.
+    set_times(tx, context, &checkpoint, None, Some(tx.wall_ms))?;
+    Ok(())
 }

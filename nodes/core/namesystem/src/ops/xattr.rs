@@ -5,8 +5,9 @@ use crate::authorizer::{Privilege, READ, WRITE};
 use crate::context::Context;
 use crate::inode::STICKY;
 use crate::modes::UNREADABLE;
-use crate::namesystem::Namesystem;
 use crate::permission::{Access, Checker, Intent, denied};
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use crate::tree::Entry;
 use alloc::format;
 use alloc::string::String;
@@ -19,183 +20,181 @@ use hadal_proto::{Fault, FaultClass, JavaException};
 /// The prefix of the attributes that mark encryption zones and encrypted files in HDFS.
 const ENCRYPTION_PREFIX: &str = "raw.hdfs.crypto.";
 
-impl Namesystem {
-    pub(super) fn get_xattrs(
-        &self,
-        context: Context<'_>,
-        path: &str,
-        names: &[String],
-    ) -> Result<Response, Fault> {
-        // A name can be repeated, so without a limit the response could be arbitrarily large.
-        if names.len() > XATTRS_MAX {
-            return Err(invalid(format!(
-                "getXAttrs accepts at most {XATTRS_MAX} names, but the request lists {}",
-                names.len()
-            )));
-        }
-        // HDFS parses every name before it checks access to any of them.
-        for name in names {
-            split_name(name)?;
-        }
-        let names = names
-            .iter()
-            .map(|name| accessible_name(&self.checker(context), path, name));
-        let names = names.collect::<Result<Vec<_>, _>>()?;
-        let visible = self.visible_xattrs(context, path)?;
-        let find = |name: &String| visible.iter().copied().find(|it| it.name == *name).cloned();
-        let xattrs: Option<Vec<XAttr>> = if names.is_empty() {
-            Some(visible.iter().copied().cloned().collect())
-        } else {
-            names.iter().map(find).collect()
-        };
-        let xattrs = xattrs.ok_or_else(|| {
-            invalid("At least one of the attributes provided was not found.".into())
-                .thrown_as(JavaException::XAttrNotFound)
-        })?;
-        Ok(Response::XAttrs { xattrs })
+pub(super) fn get_xattrs(
+    ns: Reader<'_>,
+    context: Context<'_>,
+    path: &str,
+    names: &[String],
+) -> Result<Response, Fault> {
+    // A name can be repeated, so without a limit the response could be arbitrarily large.
+    if names.len() > XATTRS_MAX {
+        return Err(invalid(format!(
+            "getXAttrs accepts at most {XATTRS_MAX} names, but the request lists {}",
+            names.len()
+        )));
     }
+    // HDFS parses every name before it checks access to any of them.
+    for name in names {
+        split_name(name)?;
+    }
+    let names = names
+        .iter()
+        .map(|name| accessible_name(&ns.checker(context), path, name));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    let visible = visible_xattrs(ns, context, path)?;
+    let find = |name: &String| visible.iter().copied().find(|it| it.name == *name).cloned();
+    let xattrs: Option<Vec<XAttr>> = if names.is_empty() {
+        Some(visible.iter().copied().cloned().collect())
+    } else {
+        names.iter().map(find).collect()
+    };
+    let xattrs = xattrs.ok_or_else(|| {
+        invalid("At least one of the attributes provided was not found.".into())
+            .thrown_as(JavaException::XAttrNotFound)
+    })?;
+    Ok(Response::XAttrs { xattrs })
+}
 
-    pub(super) fn set_xattr(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        xattr: XAttr,
-        create: bool,
-        replace: bool,
-    ) -> Result<Response, Fault> {
-        let (_, short_name) = split_name(&xattr.name)?;
-        let (size, limit) = (
-            short_name.len() + xattr.value.len(),
-            self.config.max_xattr_size,
+pub(super) fn set_xattr(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    xattr: XAttr,
+    create: bool,
+    replace: bool,
+) -> Result<Response, Fault> {
+    let (_, short_name) = split_name(&xattr.name)?;
+    let (size, limit) = (
+        short_name.len() + xattr.value.len(),
+        tx.config.max_xattr_size,
+    );
+    if size > limit {
+        return Err(illegal(format!(
+            "The XAttr is too big. The maximum combined size of the name and value is {limit}, \
+             but the total size is {size}"
+        )));
+    }
+    let name = accessible_name(&tx.checker(context), path, &xattr.name)?;
+    if name == UNREADABLE && !xattr.value.is_empty() {
+        return Err(denied(format!(
+            "Attempt to set a value for '{UNREADABLE}'. Values are not allowed for this xattr."
+        )));
+    }
+    let target = resolve_for_xattr_change(tx.reader(), context, path, &name)?;
+    if name.starts_with(ENCRYPTION_PREFIX) {
+        let message = format!(
+            "Cannot set {name} on {path}: encryption zones are not supported, so clients would \
+             read ciphertext. Omit /.reserved/raw from the paths, so that the files are \
+             decrypted as they are copied"
         );
-        if size > limit {
-            return Err(illegal(format!(
-                "The XAttr is too big. The maximum combined size of the name and value is {limit}, \
-                 but the total size is {size}"
-            )));
-        }
-        let name = accessible_name(&self.checker(context), path, &xattr.name)?;
-        if name == UNREADABLE && !xattr.value.is_empty() {
-            return Err(denied(format!(
-                "Attempt to set a value for '{UNREADABLE}'. Values are not allowed for this xattr."
-            )));
-        }
-        let target = self.resolve_for_xattr_change(context, path, &name)?;
-        if name.starts_with(ENCRYPTION_PREFIX) {
-            let message = format!(
-                "Cannot set {name} on {path}: encryption zones are not supported, so clients would \
-                 read ciphertext. Omit /.reserved/raw from the paths, so that the files are \
-                 decrypted as they are copied"
-            );
-            return Err(Fault::new(FaultClass::Unsupported, message));
-        }
-        check_flags(
-            short_name,
-            target.inode.extras().has_xattr(&name),
-            create,
-            replace,
-        )?;
-        self.check_xattr_count(target, &name)?;
-        if name == UNREADABLE && target.inode.is_dir() {
-            return Err(refused(format!("Can only set '{UNREADABLE}' on a file.")));
-        }
-        let op = EditOp::SetXAttr {
-            inode: target.id,
-            xattr: XAttr { name, ..xattr },
+        return Err(Fault::new(FaultClass::Unsupported, message));
+    }
+    check_flags(
+        short_name,
+        target.inode.extras().has_xattr(&name),
+        create,
+        replace,
+    )?;
+    check_xattr_count(tx.reader(), target, &name)?;
+    if name == UNREADABLE && target.inode.is_dir() {
+        return Err(refused(format!("Can only set '{UNREADABLE}' on a file.")));
+    }
+    let op = EditOp::SetXAttr {
+        inode: target.id,
+        xattr: XAttr { name, ..xattr },
+    };
+    tx.edit(context, op);
+    Ok(Response::Done)
+}
+
+pub(super) fn remove_xattr(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    path: &str,
+    name: &str,
+) -> Result<Response, Fault> {
+    let name = accessible_name(&tx.checker(context), path, name)?;
+    let target = resolve_for_xattr_change(tx.reader(), context, path, &name)?;
+    // HDFS reports this error if the inode has any attribute, not just this one.
+    if name == UNREADABLE && !target.inode.extras().xattrs.is_empty() {
+        return Err(denied(format!(
+            "The xattr '{UNREADABLE}' can not be deleted."
+        )));
+    }
+    if !target.inode.extras().has_xattr(&name) {
+        return Err(refused(
+            "No matching attributes found for remove operation".into(),
+        ));
+    }
+    let inode = target.id;
+    tx.edit(context, EditOp::RemoveXAttr { inode, name });
+    Ok(Response::Done)
+}
+
+fn visible_xattrs<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+) -> Result<Vec<&'a XAttr>, Fault> {
+    let checker = ns.checker(context);
+    let resolved = checker.resolve_for(path, Intent::Read, Access::target(READ))?;
+    let target = resolved.require_or("cannot find ")?;
+    let all = target.inode.extras().xattrs.iter();
+    Ok(all
+        .filter(|it| is_accessible(&checker, path, &it.name))
+        .collect())
+}
+
+fn resolve_for_xattr_change<'a>(
+    ns: Reader<'a>,
+    context: Context<'a>,
+    path: &'a str,
+    name: &str,
+) -> Result<Entry<'a>, Fault> {
+    let checker = ns.checker(context);
+    let resolved = checker.resolve(path, Intent::Write)?;
+    let target = resolved.require_or("cannot find ")?;
+    if name.starts_with("user.") {
+        // Write permission means little on a sticky directory, because everyone usually has it.
+        let is_sticky = target.inode.is_dir() && target.inode.permission() & STICKY != 0;
+        let access = if is_sticky {
+            Access::OWNER
+        } else {
+            Access::target(WRITE)
         };
-        self.edit(context, op);
-        Ok(Response::Done)
+        checker.check(&resolved, access)?;
+    } else if name == UNREADABLE && checker.check(&resolved, Access::OWNER).is_err() {
+        // HDFS has no check here, which lets any user permanently hide another user's file
+        // from backups that run as the superuser.
+        checker.check(&resolved, Access::target(WRITE))?;
     }
+    Ok(target)
+}
 
-    pub(super) fn remove_xattr(
-        &mut self,
-        context: Context<'_>,
-        path: &str,
-        name: &str,
-    ) -> Result<Response, Fault> {
-        let name = accessible_name(&self.checker(context), path, name)?;
-        let target = self.resolve_for_xattr_change(context, path, &name)?;
-        // HDFS reports this error if the inode has any attribute, not just this one.
-        if name == UNREADABLE && !target.inode.extras().xattrs.is_empty() {
-            return Err(denied(format!(
-                "The xattr '{UNREADABLE}' can not be deleted."
+/// Checks that the inode is within its limits once it has the attribute `name`.
+fn check_xattr_count(ns: Reader<'_>, target: Entry<'_>, name: &str) -> Result<(), Fault> {
+    let existing = target
+        .inode
+        .extras()
+        .xattrs
+        .iter()
+        .map(|it| it.name.as_str());
+    let names = existing.filter(|it| *it != name).chain([name]);
+    // As in HDFS, the configured limit covers only these two namespaces.
+    let limited = names
+        .clone()
+        .filter(|it| it.starts_with("user.") || it.starts_with("trusted."));
+    for (count, limit) in [
+        (limited.count(), ns.config.max_xattrs_per_inode),
+        (names.count(), XATTRS_MAX),
+    ] {
+        if count > limit {
+            return Err(refused(format!(
+                "Cannot add additional XAttr to inode, would exceed limit of {limit}"
             )));
         }
-        if !target.inode.extras().has_xattr(&name) {
-            return Err(refused(
-                "No matching attributes found for remove operation".into(),
-            ));
-        }
-        let inode = target.id;
-        self.edit(context, EditOp::RemoveXAttr { inode, name });
-        Ok(Response::Done)
     }
-
-    fn visible_xattrs<'a>(
-        &'a self,
-        context: Context<'a>,
-        path: &'a str,
-    ) -> Result<Vec<&'a XAttr>, Fault> {
-        let checker = self.checker(context);
-        let resolved = checker.resolve_for(path, Intent::Read, Access::target(READ))?;
-        let target = resolved.require_or("cannot find ")?;
-        let all = target.inode.extras().xattrs.iter();
-        Ok(all
-            .filter(|it| is_accessible(&checker, path, &it.name))
-            .collect())
-    }
-
-    fn resolve_for_xattr_change<'a>(
-        &'a self,
-        context: Context<'a>,
-        path: &'a str,
-        name: &str,
-    ) -> Result<Entry<'a>, Fault> {
-        let checker = self.checker(context);
-        let resolved = checker.resolve(path, Intent::Write)?;
-        let target = resolved.require_or("cannot find ")?;
-        if name.starts_with("user.") {
-            // Write permission means little on a sticky directory, because everyone usually has it.
-            let is_sticky = target.inode.is_dir() && target.inode.permission() & STICKY != 0;
-            let access = if is_sticky {
-                Access::OWNER
-            } else {
-                Access::target(WRITE)
-            };
-            checker.check(&resolved, access)?;
-        } else if name == UNREADABLE && checker.check(&resolved, Access::OWNER).is_err() {
-            // HDFS has no check here, which lets any user permanently hide another user's file
-            // from backups that run as the superuser.
-            checker.check(&resolved, Access::target(WRITE))?;
-        }
-        Ok(target)
-    }
-
-    /// Checks that the inode is within its limits once it has the attribute `name`.
-    fn check_xattr_count(&self, target: Entry<'_>, name: &str) -> Result<(), Fault> {
-        let existing = target
-            .inode
-            .extras()
-            .xattrs
-            .iter()
-            .map(|it| it.name.as_str());
-        let names = existing.filter(|it| *it != name).chain([name]);
-        // As in HDFS, the configured limit covers only these two namespaces.
-        let limited = names
-            .clone()
-            .filter(|it| it.starts_with("user.") || it.starts_with("trusted."));
-        for (count, limit) in [
-            (limited.count(), self.config.max_xattrs_per_inode),
-            (names.count(), XATTRS_MAX),
-        ] {
-            if count > limit {
-                return Err(refused(format!(
-                    "Cannot add additional XAttr to inode, would exceed limit of {limit}"
-                )));
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Returns whether the caller may use an attribute's namespace through this path.

@@ -5,7 +5,7 @@ use crate::datanode::{
     written,
 };
 use crate::support::{World, create, create_with_block, delete, mkdirs, random_call, rename, root};
-use hadal_namesystem::{Answer, ImageLoader, ImageSource, Namesystem};
+use hadal_namesystem::{Answer, ImageSource, Namesystem};
 use hadal_proto::admin;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::edit::EditOp;
@@ -374,7 +374,7 @@ fn restamped(block: Block, generation_stamp: GenerationStamp, length: u64) -> Bl
 
 /// Loads an image.
 fn loaded(world: &World, chunks: &[(hadal_namesystem::Section, bytes::Bytes)]) -> Namesystem {
-    let mut loader = ImageLoader::new(world.ns.config());
+    let mut loader = world.ns.config().image_loader();
     for (section, chunk) in chunks {
         loader.feed(*section, chunk).expect("the image is valid");
     }

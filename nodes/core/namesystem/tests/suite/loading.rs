@@ -35,7 +35,7 @@ fn load_on_threads(chunks: &Chunks) -> Result<Loaded, ImageError> {
         }
         Ok(())
     }
-    let (mut loader, mut all) = (ImageLoader::new(&config()), InFlight::new());
+    let (mut loader, mut all) = (config().image_loader(), InFlight::new());
     let mut at = Section::Header;
     for (section, chunk) in chunks {
         if *section != at {
@@ -372,7 +372,7 @@ fn chunks_may_end_at_any_record_boundary() {
         file(5, b'c'),
     ];
     let load = |entries: &[[u8; 3]]| {
-        let mut loader = ImageLoader::new(&config());
+        let mut loader = config().image_loader();
         loader.feed(Section::Header, &header.clone().into())?;
         loader.feed(Section::Owners, &owners.clone().into())?;
         for inode in &inodes {

@@ -3,9 +3,7 @@
 use crate::datanode::{BLOCK, Node, cluster, locate, written};
 use crate::support::{World, config};
 use hadal_blocks::BlockConfig;
-use hadal_namesystem::{
-    ImageError, ImageLoader, ImageSource, Loaded, LocationSource, Namesystem, Section,
-};
+use hadal_namesystem::{ImageError, ImageSource, Loaded, LocationSource, Namesystem, Section};
 use hadal_proto::datanode::{
     ChangeKind, DigestReport, DigestRound, Request as FromNode, Response as ToNode,
 };
@@ -16,15 +14,15 @@ pub(crate) type Chunks = Vec<(Section, bytes::Bytes)>;
 /// Returns all the chunks that a driver would write.
 fn image(ns: &Namesystem) -> Chunks {
     let mut chunks: Chunks = ImageSource::new(ns.view()).collect();
-    let mut source = LocationSource::new(ns.view(), ns);
-    while let Some(chunk) = source.next_chunk(ns) {
+    let mut source = LocationSource::new(ns.view(), ns.blocks());
+    while let Some(chunk) = source.next_chunk(ns.blocks()) {
         chunks.push(chunk);
     }
     chunks
 }
 
 pub(crate) fn load(chunks: &Chunks) -> Result<Loaded, ImageError> {
-    let mut loader = ImageLoader::new(&config());
+    let mut loader = config().image_loader();
     for (section, chunk) in chunks {
         loader.feed(*section, chunk)?;
     }

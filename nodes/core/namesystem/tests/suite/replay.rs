@@ -4,7 +4,7 @@
 use crate::support::{
     World, create, delete, inode_varint as id, mkdirs, random_call, reload, root,
 };
-use hadal_namesystem::{ImageError, ImageLoader, ImageSource, NamesystemConfig, Section};
+use hadal_namesystem::{ImageError, ImageSource, NamesystemConfig, Section};
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use test_support::Rng;
@@ -125,7 +125,7 @@ fn a_view_is_isolated_from_later_writes() {
     for (digest, retry_digest, view) in views {
         assert_eq!(view.digest(), digest);
         assert_eq!(view.retry_digest(), retry_digest);
-        let mut loader = ImageLoader::new(world.ns.config());
+        let mut loader = world.ns.config().image_loader();
         for (section, chunk) in ImageSource::new(view.clone()) {
             loader.feed(section, &chunk).unwrap();
         }
@@ -187,7 +187,7 @@ fn corrupt_image_is_rejected() {
     world.open("/a/g");
     let chunks: Vec<_> = ImageSource::new(world.ns.view()).collect();
     let load = |chunks: &[(Section, bytes::Bytes)]| {
-        let mut loader = ImageLoader::new(world.ns.config());
+        let mut loader = world.ns.config().image_loader();
         for (section, chunk) in chunks {
             loader.feed(*section, chunk)?;
         }
@@ -248,7 +248,7 @@ fn image_with_a_directory_cycle_is_rejected() {
                 directories.extend(id(*directory).iter().chain(entries));
             }
         }
-        let mut loader = ImageLoader::new(&crate::support::config());
+        let mut loader = crate::support::config().image_loader();
         for (section, bytes) in [
             (Section::Header, header.clone()),
             (Section::Owners, owners.clone()),

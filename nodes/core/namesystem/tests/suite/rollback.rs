@@ -6,7 +6,7 @@ use crate::datanode::{
 };
 use crate::support::{World, config, delete, reload};
 use hadal_blocks::BlockConfig;
-use hadal_namesystem::{Answer, ImageLoader, ImageSource, Namesystem, View};
+use hadal_namesystem::{Answer, ImageSource, Namesystem, View};
 use hadal_proto::admin;
 use hadal_proto::client::Response;
 use hadal_proto::datanode::{Request as FromNode, Response as ToNode};
@@ -74,7 +74,7 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
     assert_eq!(world.ok(delete("/old", false)), YES);
     let (_, new) = written(&mut world, &mut nodes, "/new", &[BLOCK]);
 
-    let mut loader = ImageLoader::new(&config());
+    let mut loader = config().image_loader();
     for (section, chunk) in ImageSource::new(view) {
         loader.feed(section, &chunk).expect("the image is valid");
     }

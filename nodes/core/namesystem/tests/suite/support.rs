@@ -2,8 +2,7 @@
 
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
-    Answer, Caller, Event, ImageLoader, ImageSource, Namesystem, NamesystemConfig, Output, View,
-    Walk, Walked,
+    Answer, Caller, Event, ImageSource, Namesystem, NamesystemConfig, Output, View, Walk, Walked,
 };
 use hadal_proto::client::{ClientCall, FileStatus, Listing, Reply, Request, Response};
 use hadal_proto::edit::Edit;
@@ -287,7 +286,7 @@ pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
 
 /// Saves an image of `view` and loads it into a new namesystem.
 pub(crate) fn load(view: View, config: &NamesystemConfig) -> Namesystem {
-    let mut loader = ImageLoader::new(config);
+    let mut loader = config.image_loader();
     for (section, chunk) in ImageSource::new(view) {
         loader.feed(section, &chunk).expect("the image is valid");
     }

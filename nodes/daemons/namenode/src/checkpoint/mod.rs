@@ -438,7 +438,7 @@ impl<E: Env> Chunks<E> {
         let namesystem = slot.as_ref()?;
         let view = &self.view;
         self.locations
-            .get_or_insert_with(|| LocationSource::new(view.clone(), namesystem))
-            .next_chunk(namesystem)
+            .get_or_insert_with(|| LocationSource::new(view.clone(), namesystem.blocks()))
+            .next_chunk(namesystem.blocks())
     }
 }

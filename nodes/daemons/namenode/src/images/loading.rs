@@ -30,7 +30,7 @@ impl<C: Compute> ImageLoading<C> {
     pub fn new(compute: C, config: &NamesystemConfig) -> Self {
         Self {
             compute,
-            loader: ImageLoader::new(config),
+            loader: config.image_loader(),
             section: Section::Header,
             in_flight: FuturesOrdered::new(),
         }

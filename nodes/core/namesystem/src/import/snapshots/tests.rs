@@ -7,6 +7,7 @@ use crate::effect::Effect;
 use crate::extras::Extras;
 use crate::import::{DELETED_BLOCK_LEN, FileAttributes, Owner};
 use crate::usage::Amount;
+use crate::verify::check_snapshot_records;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use hadal_types::{GenerationStamp, Random};
@@ -246,7 +247,7 @@ impl Hdfs {
 
     /// Checks that the tree shows what it should, and keeps nothing else. Returns its blocks.
     fn check(&self, tree: &mut Tree, seed: u64) -> BTreeSet<BlockId> {
-        assert_eq!(tree.check_snapshot_records(), Ok(()), "seed {seed}");
+        assert_eq!(check_snapshot_records(&tree), Ok(()), "seed {seed}");
         assert_eq!(tree.find_miscounted(), None, "seed {seed}");
         let live = self.subtree(InodeId::ROOT);
         let states = tree

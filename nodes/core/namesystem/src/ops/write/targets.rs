@@ -1,8 +1,9 @@
 //! The DataNodes that a writer sends a block to: a pipeline, or one DataNode per member of a group.
 
 use super::{OpenFile, Preferences, located};
-use crate::namesystem::Namesystem;
 use crate::ops::locations::with_group;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
 use alloc::format;
 use alloc::vec::Vec;
 use hadal_blocks::{BlockManager, PlacementRequest};
@@ -54,54 +55,52 @@ impl Targets {
     }
 }
 
-impl Namesystem {
-    pub(super) fn choose_targets(
-        &mut self,
-        path: &str,
-        open: &OpenFile,
-        preferences: Preferences<'_>,
-    ) -> Result<Targets, Fault> {
-        let storage_policy = self.state.tree.storage_policy(open.inode);
-        let request = PlacementRequest {
-            count: usize::from(open.replication),
-            block_size: open.block_size,
-            writer_host: preferences.writer_host,
-            existing: &[],
-            exclude: preferences.exclude,
-            favored: preferences.favored,
-            policy: storage_policy.unwrap_or_default(),
-            existing_types: &[],
+pub(super) fn choose_targets(
+    tx: &mut Transaction<'_>,
+    path: &str,
+    open: &OpenFile,
+    preferences: Preferences<'_>,
+) -> Result<Targets, Fault> {
+    let storage_policy = tx.tree().storage_policy(open.inode);
+    let request = PlacementRequest {
+        count: usize::from(open.replication),
+        block_size: open.block_size,
+        writer_host: preferences.writer_host,
+        existing: &[],
+        exclude: preferences.exclude,
+        favored: preferences.favored,
+        policy: storage_policy.unwrap_or_default(),
+        existing_types: &[],
+    };
+    let chosen = match open.policy {
+        None => tx.blocks.choose_targets(&request).map(Targets::Pipeline),
+        Some(policy) => {
+            let members = tx.blocks.choose_group_targets(policy, &request);
+            members.map(|members| Targets::Group(policy, members))
+        }
+    };
+    chosen.map_err(|error| {
+        let class = if error.is_transient() {
+            FaultClass::Retry
+        } else {
+            FaultClass::NoDatanodes
         };
-        let chosen = match open.policy {
-            None => self.blocks.choose_targets(&request).map(Targets::Pipeline),
-            Some(policy) => {
-                let members = self.blocks.choose_group_targets(policy, &request);
-                members.map(|members| Targets::Group(policy, members))
-            }
-        };
-        chosen.map_err(|error| {
-            let class = if error.is_transient() {
-                FaultClass::Retry
-            } else {
-                FaultClass::NoDatanodes
-            };
-            Fault::new(class, format!("File {path} {error}"))
-        })
-    }
+        Fault::new(class, format!("File {path} {error}"))
+    })
+}
 
-    /// Returns the recorded targets of a file's last block, except those that have failed since.
-    pub(super) fn usable_targets(&self, open: &OpenFile, last: BlockId) -> Targets {
-        let Some(policy) = open.policy else {
-            return Targets::Pipeline(self.blocks.usable_pipeline(last));
-        };
-        // If the group was placed twice, the newer target for an index comes first.
-        let members = (0..policy.width()).filter_map(|index| {
-            let usable = self.blocks.usable_pipeline(last.internal(index));
-            Some(LocatedMember {
-                index,
-                target: usable.into_iter().next()?,
-            })
-        });
-        Targets::Group(policy, members.collect())
-    }
+/// Returns the recorded targets of a file's last block, except those that have failed since.
+pub(super) fn usable_targets(ns: Reader<'_>, open: &OpenFile, last: BlockId) -> Targets {
+    let Some(policy) = open.policy else {
+        return Targets::Pipeline(ns.blocks.usable_pipeline(last));
+    };
+    // If the group was placed twice, the newer target for an index comes first.
+    let members = (0..policy.width()).filter_map(|index| {
+        let usable = ns.blocks.usable_pipeline(last.internal(index));
+        Some(LocatedMember {
+            index,
+            target: usable.into_iter().next()?,
+        })
+    });
+    Targets::Group(policy, members.collect())
 }

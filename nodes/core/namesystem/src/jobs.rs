@@ -1,0 +1,37 @@
+//! The active NameNode's background work. Each job owns its progress, reports when it wants to run,
+//! and does a bounded amount of work per step, so that calls can run in between.
+
+pub(crate) mod groups;
+mod leases;
+mod recount;
+mod tokens;
+
+use crate::ops::conversion::sweep::RuleSweep;
+use crate::ops::trash::TrashEmptier;
+use crate::reader::Reader;
+use groups::GroupEdits;
+use hadal_types::Tick;
+use leases::LeaseCheck;
+use recount::Recounter;
+use tokens::TokenSweep;
+
+/// The progress of every job. It is reset whenever this NameNode becomes active.
+#[derive(Default)]
+pub(crate) struct Jobs {
+    pub(crate) trash: TrashEmptier,
+    pub(crate) recounter: Recounter,
+    pub(crate) group_edits: GroupEdits,
+    pub(crate) rules: RuleSweep,
+    pub(crate) tokens: TokenSweep,
+    pub(crate) leases: LeaseCheck,
+}
+
+impl Jobs {
+    pub(crate) fn start(ns: Reader<'_>, now: Tick, wall_ms: u64) -> Self {
+        Self {
+            trash: TrashEmptier::start(ns, now, wall_ms),
+            leases: LeaseCheck::start(ns, now),
+            ..Self::default()
+        }
+    }
+}

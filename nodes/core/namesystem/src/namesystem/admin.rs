@@ -1,0 +1,228 @@
+//! What operators and monitoring ask of a NameNode.
+
+use super::Namesystem;
+use crate::ops::admin::{
+    current_fs_stats, datanode_report, find_block, get_blocks, set_balancer_bandwidth,
+};
+use crate::ops::history::{discard_newer_history, force_exit, roll_back};
+use crate::ops::unsupported;
+use crate::state::View;
+use crate::upgrade::{rolling_upgrade, set_note, upgrade_status};
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use hadal_proto::admin::{NamenodeStats, NodeStatus, Request, Response, SafeModeAction};
+use hadal_proto::upgrade::{OpenUpgrade, UpgradeStatus};
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{Epoch, FormatVersion, Tick, TxId};
+
+/// Object counts and heap usage, excluding allocator overhead.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MemoryEstimate {
+    /// Number of files and directories.
+    pub inodes: u64,
+    /// Number of blocks across all files.
+    pub blocks: u64,
+    /// Bytes used by inodes, names, directory entries and block lists.
+    pub tree_bytes: u64,
+    /// Number of outcomes in the retry cache.
+    pub retry_entries: u64,
+}
+
+impl Namesystem {
+    pub(super) fn admin_call(
+        &mut self,
+        now: Tick,
+        wall_ms: u64,
+        request: Request,
+    ) -> Result<Response, Fault> {
+        match request {
+            Request::GetStatus => Ok(Response::Status {
+                status: NodeStatus {
+                    name: self.config.name.clone(),
+                    state: self.role.ha,
+                    safe_mode: self.blocks.in_safe_mode(),
+                    info: self.config.info.clone(),
+                    software: self.config.software.clone(),
+                    wall_ms,
+                },
+            }),
+            Request::SafeMode { action } => {
+                match action {
+                    SafeModeAction::Get => {}
+                    SafeModeAction::Enter => self.blocks.enter_safe_mode(now),
+                    SafeModeAction::Leave => self.blocks.leave_safe_mode(now),
+                    SafeModeAction::ForceExit => force_exit(&mut self.transaction(now, wall_ms)),
+                }
+                Ok(Response::SafeMode {
+                    on: self.blocks.in_safe_mode(),
+                    message: self.blocks.safe_mode_message(),
+                })
+            }
+            Request::RollEdits => {
+                self.reader().require_active()?;
+                Ok(Response::AtTxid {
+                    txid: self.roll_edits(wall_ms),
+                })
+            }
+            Request::RollingUpgrade { action } => {
+                let limit = self.format_limit;
+                rolling_upgrade(&mut self.transaction(now, wall_ms), action, limit)
+            }
+            #[cfg(debug_assertions)]
+            Request::SetNote { text } => set_note(&mut self.transaction(now, wall_ms), text),
+            Request::DatanodeReport => Ok(Response::Datanodes {
+                stats: current_fs_stats(self.reader()),
+                nodes: datanode_report(self.reader(), now),
+            }),
+            Request::NamenodeStats => Ok(Response::NamenodeStats {
+                stats: Box::new(self.namenode_stats()),
+            }),
+            Request::SetBalancerBandwidth { bytes_per_s } => {
+                set_balancer_bandwidth(&mut self.transaction(now, wall_ms), bytes_per_s)
+            }
+            Request::GetBlocks {
+                datanode,
+                after,
+                min_bytes,
+                limit,
+            } => get_blocks(self.reader(), datanode, after, min_bytes, limit),
+            Request::FindBlock { block } => find_block(self.reader(), block),
+            Request::NamespaceDigest => unreachable!("handle_admin starts the digest itself"),
+            Request::SaveNamespace
+            | Request::RefreshNodes
+            | Request::RefreshUserToGroupsMappings
+            | Request::MetaSave { .. }
+            | Request::Transition { .. }
+            | Request::Failover { .. }
+            | Request::Diagnose
+            | Request::CheckHealth => Err(unsupported(request.name())),
+            Request::JournalStats
+            | Request::Replicas { .. }
+            | Request::AdoptedReplicas { .. }
+            | Request::HeldReplicas { .. }
+            | Request::TriggerBlockReport
+            | Request::TriggerBlockReportTo { .. }
+            | Request::TriggerHeartbeat
+            | Request::RefreshNamenodes
+            | Request::GetBalancerBandwidth
+            | Request::ShutdownDatanode { .. }
+            | Request::EvictWriters => Err(Fault::new(
+                FaultClass::Unsupported,
+                format!("{} is not supported on a NameNode", request.name()),
+            )),
+        }
+    }
+
+    /// Returns one part of the `dfsadmin -metasave` output. Parts are numbered from 0, and the
+    /// result is `None` after the last part.
+    ///
+    /// # Errors
+    /// Fails if this NameNode is not active.
+    pub fn metasave_part(&self, part: usize) -> Result<Option<String>, Fault> {
+        self.reader().require_active()?;
+        let Some(part) = part.checked_sub(1) else {
+            let counts = self.state.tree.counts;
+            let (inodes, blocks) = (counts.directories + counts.files, counts.blocks);
+            return Ok(Some(format!(
+                "{inodes} files and directories, {blocks} blocks = {} total filesystem objects\n",
+                inodes + blocks
+            )));
+        };
+        let path_of = |inode| self.state.tree.path_of(inode);
+        Ok(self.blocks.metasave_part(part, path_of))
+    }
+
+    /// Ends the current journal segment with an `EndSegment` edit and starts a new one. Returns the
+    /// first txid of the new segment.
+    ///
+    /// # Panics
+    /// Panics if this NameNode is not active.
+    pub fn roll_edits(&mut self, wall_ms: u64) -> TxId {
+        self.transaction_at(wall_ms).roll_edits()
+    }
+
+    /// Returns the statistics for `debug nn-stats`. The driver fills in `journal_lag`, which is not
+    /// known here.
+    #[must_use]
+    pub fn namenode_stats(&self) -> NamenodeStats {
+        let counts = self.state.tree.counts;
+        let mut stats = NamenodeStats::default();
+        self.blocks.fill_namenode_stats(&mut stats);
+        stats.is_checking_policies |= !self.backlog.policy_walk.is_idle();
+        stats.state = self.role.ha;
+        stats.epoch = self.role.epoch;
+        stats.inodes = counts.directories + counts.files;
+        stats.open_files = self.state.leases.count();
+        stats.leases_in_recovery = self.state.leases.recovering_count();
+        stats.delegation_tokens = self.state.tree.tokens.count() as u64;
+        stats.last_written = self.applied();
+        stats.last_applied = self.applied();
+        stats.committed = self.committed();
+        stats.last_checkpoint = self.last_checkpoint;
+        stats.format = self.state.format.version;
+        stats.upgrade = self.state.format.upgrade;
+        #[cfg(debug_assertions)]
+        stats.note.clone_from(&self.state.format.note);
+        stats
+    }
+
+    /// Computes memory usage by walking the whole tree. This is slow, so avoid calling it often.
+    #[must_use]
+    pub fn memory_estimate(&self) -> MemoryEstimate {
+        let counts = self.state.tree.counts;
+        MemoryEstimate {
+            inodes: counts.directories + counts.files,
+            blocks: counts.blocks,
+            tree_bytes: self.state.tree.heap_bytes() as u64,
+            retry_entries: self.state.retry.len() as u64,
+        }
+    }
+
+    /// Writes the first edit of a new journal that an operator starts from an image
+    /// (`namenode -initializeSharedEdits` or `-recover`). Any edits in the old journal after that
+    /// image are discarded.
+    pub fn begin_new_journal(&mut self, wall_ms: u64) -> TxId {
+        let epoch = Epoch(self.role.epoch.0.saturating_sub(1));
+        discard_newer_history(&mut self.transaction_at(wall_ms), epoch)
+    }
+
+    /// Writes the first edit of the new journal when an operator rolls back the open upgrade
+    /// (`namenode -rollingUpgrade rollback`).
+    pub fn roll_back(&mut self, wall_ms: u64) -> TxId {
+        roll_back(&mut self.transaction_at(wall_ms))
+    }
+
+    /// Takes the view captured right after the edit that started a rolling upgrade. Each view is
+    /// returned only once. The driver saves the view as the rollback image. On an active NameNode,
+    /// the edit may not be committed yet.
+    pub fn take_rollback_view(&mut self) -> Option<View> {
+        self.log.rollback_view.take()
+    }
+
+    /// Returns the namespace's format version and the rolling upgrade in progress. Returns `None`
+    /// until the latest change to either one is committed.
+    #[must_use]
+    pub fn settled_format(&self) -> Option<(FormatVersion, Option<OpenUpgrade>)> {
+        let format = &self.state.format;
+        (self.committed() >= self.log.last_upgrade_edit).then_some((format.version, format.upgrade))
+    }
+
+    /// Sets the newest format version that all NameNodes and JournalNodes support. The next
+    /// `finalize` will not upgrade past it.
+    pub fn limit_format(&mut self, version: FormatVersion) {
+        self.format_limit = version;
+    }
+
+    /// Returns the rolling upgrade status, except for the state of the rollback image.
+    #[must_use]
+    pub fn upgrade_status(&self) -> UpgradeStatus {
+        upgrade_status(self.reader())
+    }
+
+    /// Returns whether the finalization of an import is committed.
+    #[must_use]
+    pub fn is_import_finalized(&self) -> bool {
+        self.blocks.is_import_finalized(self.committed())
+    }
+}

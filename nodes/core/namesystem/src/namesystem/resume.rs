@@ -1,0 +1,301 @@
+//! Parks calls, and resumes them once what they wait for has happened.
+
+use super::Namesystem;
+use crate::caller::Peer;
+use crate::context::Context;
+use crate::ops::execute::admit;
+use crate::ops::locations::is_unlocated;
+use crate::ops::{CallError, begin_call};
+use crate::output::Answer;
+use crate::parked::PendingCall;
+use crate::parked::restores::busy;
+use crate::permission::Checker;
+use crate::walk::{Task, TaskResult, TreeWalk};
+use crate::walks::{CheckedSubtree, RETRY_AFTER_MS, Running, Walk, WalkResult, Walked};
+use alloc::format;
+use core::cell::OnceCell;
+use hadal_proto::client::{ClientCall, Reply, Request, Response};
+use hadal_proto::{Fault, FaultClass, admin};
+use hadal_types::{BlockId, HaState, Planted, Tick, TxId};
+
+/// Maximum number of walks for one delete. Each walk has less to check than the previous one,
+/// unless the directory is being modified constantly.
+const ROUNDS_MAX: u32 = 16;
+/// Maximum number of reads served in one batch. Journal replay and the election are blocked while a
+/// batch runs.
+const READS_PER_BATCH: usize = 32;
+
+/// Calls that need a walk.
+impl Namesystem {
+    /// Returns the next walk to run on another core. Pass its result to [`Self::handle_walked`].
+    pub fn poll_walk(&mut self) -> Option<Walk> {
+        self.parked.walks.next_to_run()
+    }
+
+    /// Accepts the result of a [`Walk`]. This triggers an immediate timeout, and
+    /// [`Self::handle_timeout`] processes the result.
+    pub fn handle_walked(&mut self, walked: Walked) {
+        self.parked.walks.finish(walked);
+    }
+
+    /// Starts a walk for a call, or queues the call if no slot is free.
+    pub(super) fn begin_walk(&mut self, pending: PendingCall, task: Task, rounds: u32) {
+        if !self.parked.walks.can_start(&pending.caller.user) {
+            if let Err((ticket, fault)) = self.parked.walks.enqueue(pending) {
+                self.barrier.send(ticket, Answer::Client(Err(fault)));
+            }
+            return;
+        }
+
+        let actor = pending.actor();
+        let tree_walk = TreeWalk {
+            tree: self.state.tree.clone(),
+            caller: pending.caller.clone(),
+            address: actor.address,
+            operation: actor.operation,
+            authorizer: self.authorizer.clone(),
+            task,
+        };
+        let txid = self.applied();
+        self.parked.walks.begin(pending, tree_walk, txid, rounds);
+    }
+
+    /// Completes or resumes the calls whose walks have finished, and starts queued calls.
+    pub(super) fn finish_walks(&mut self, now: Tick, wall_ms: u64) {
+        while let Some((ticket, running, result)) = self.parked.walks.next_finished() {
+            match (running, result) {
+                (Some(Running::Digest { txid }), WalkResult::Digest(digest)) => {
+                    let answer = Ok(admin::Response::Digest { txid, digest });
+                    self.reply_as_of(txid, ticket, Answer::Admin(answer));
+                }
+                (
+                    Some(Running::Client {
+                        pending,
+                        txid,
+                        changed,
+                        rounds,
+                    }),
+                    WalkResult::Tree(result),
+                ) => match result {
+                    Ok(TaskResult::Deletable { top }) => {
+                        let checked = CheckedSubtree::after_walk(top, changed, rounds);
+                        self.resume_mutation(now, wall_ms, *pending, checked);
+                    }
+                    Ok(TaskResult::Counted { key, shown }) => {
+                        self.backlog.recounts.remember(key, shown);
+                        // A rename starts to count only once it has passed its permission checks.
+                        let checked = CheckedSubtree::after_walk(key.1, changed, rounds);
+                        self.resume_mutation(now, wall_ms, *pending, checked);
+                    }
+                    Ok(TaskResult::Skipped { after }) => {
+                        let mut pending = *pending;
+                        if let Request::GetListing { start_after, .. } = &mut pending.call.request {
+                            *start_after = after;
+                        }
+                        self.rerun(now, wall_ms, pending);
+                    }
+                    Ok(TaskResult::Summary(summary)) => {
+                        let response = Response::ContentSummary { summary };
+                        self.reply_as_of(
+                            txid,
+                            pending.ticket,
+                            Answer::Client(Ok(Reply { txid, response })),
+                        );
+                    }
+                    Err(fault) => {
+                        let fault = self.concealed(&pending, fault);
+                        self.reply_as_of(txid, pending.ticket, Answer::Client(Err(fault)))
+                    }
+                },
+                _ => {}
+            }
+        }
+        while let Some(pending) = self.parked.walks.next_waiting() {
+            self.rerun(now, wall_ms, pending);
+        }
+    }
+
+    /// Runs a call again from the start, because anything may have changed while it was parked.
+    fn rerun(&mut self, now: Tick, wall_ms: u64, pending: PendingCall) {
+        let peer = pending.caller.at(pending.address);
+        self.handle_client(now, wall_ms, peer, pending.ticket, pending.call);
+    }
+
+    fn resume_mutation(
+        &mut self,
+        now: Tick,
+        wall_ms: u64,
+        pending: PendingCall,
+        checked: CheckedSubtree,
+    ) {
+        let (ticket, peer) = (pending.ticket, pending.caller.at(pending.address));
+        if checked.rounds > ROUNDS_MAX {
+            let message = format!(
+                "{} kept changing while its permissions were being checked; try again",
+                pending.path()
+            );
+            let fault = Fault::new(FaultClass::Busy, message).with_value(RETRY_AFTER_MS);
+            return self.barrier.send(ticket, Answer::Client(Err(fault)));
+        }
+        self.process_client_call(now, wall_ms, peer, ticket, pending.call, Some(checked));
+    }
+
+    fn concealed(&self, pending: &PendingCall, fault: Fault) -> Fault {
+        let checker = Checker::new(&self.state.tree, &*self.authorizer, pending.actor());
+        match checker.concealment_for(&pending.call.request) {
+            Some(concealment) => concealment.fault(fault),
+            None => fault,
+        }
+    }
+
+    /// Replies to a call that observed edits up to `observed_txid`.
+    fn reply_as_of(&mut self, observed_txid: TxId, ticket: u64, answer: Answer) {
+        if observed_txid <= self.committed() {
+            self.barrier.send(ticket, answer);
+        } else {
+            // The barrier requires txids in ascending order, so wait for the newest edit instead of
+            // `observed_txid`.
+            self.barrier.answer(self.applied(), ticket, answer);
+        }
+    }
+}
+
+/// Calls that wait for a converted group to be restored.
+impl Namesystem {
+    pub(super) fn hold_for_restore(&mut self, now: Tick, pending: PendingCall, group: BlockId) {
+        let (ticket, groups) = (pending.ticket, &self.state.tree.groups);
+        let group = groups.get(group).expect("the group is being restored");
+        if let Err(fault) = self.parked.restores.hold(now, pending, group) {
+            self.reply_as_of(self.applied(), ticket, Answer::Client(Err(fault)));
+        }
+    }
+
+    /// Reruns the calls whose groups are gone, and fails those that have waited too long.
+    pub(super) fn resume_held_calls(&mut self, now: Tick, wall_ms: u64) {
+        let groups = &self.state.tree.groups;
+        for (pending, group) in self.parked.restores.take_due(now, groups) {
+            if self.state.tree.groups.get(group).is_none() {
+                self.rerun(now, wall_ms, pending);
+                continue;
+            }
+            let fault = busy(format!(
+                "part of {} is still being converted back to replicas; try again, and check the \
+                 file with hadal fsck if this persists",
+                pending.path()
+            ));
+            self.reply_as_of(self.applied(), pending.ticket, Answer::Client(Err(fault)));
+        }
+    }
+}
+
+/// Reads on a standby or observer.
+impl Namesystem {
+    /// Returns the number of reads waiting for this NameNode to apply edits that the client has
+    /// already seen.
+    #[must_use]
+    pub fn waiting_reads(&self) -> usize {
+        self.parked.reads.len()
+    }
+
+    pub(super) fn can_serve_as_standby(&self, call: &ClientCall) -> bool {
+        call.from_standby
+            && call.request.is_standby_read()
+            && matches!(self.role.ha, HaState::Standby | HaState::Observer)
+    }
+
+    pub(super) fn standby_read(
+        &mut self,
+        now: Tick,
+        wall_ms: u64,
+        peer: Peer<'_>,
+        ticket: u64,
+        call: ClientCall,
+    ) {
+        if call.seen <= self.applied() || Planted::StaleStandbyReads.is_on() {
+            return self.serve_standby_read(now, wall_ms, peer, ticket, call);
+        }
+        let pending = PendingCall::new(ticket, peer, call);
+        if let Err(reason) = self.parked.reads.hold(now, wall_ms, pending, &self.config) {
+            let fault = self.reader().redirect_to_active(reason);
+            self.barrier.send(ticket, Answer::Client(Err(fault)));
+        }
+    }
+
+    /// Serves a batch of reads whose awaited txids have now been applied. The rest are served on
+    /// the next edit or [`Self::handle_timeout`] call.
+    pub(super) fn serve_ready_standby_reads(&mut self, now: Tick) {
+        for _ in 0..READS_PER_BATCH {
+            let Some((wall_ms, read)) = self.parked.reads.pop_ready(self.applied()) else {
+                return;
+            };
+            let peer = read.caller.at(read.address);
+            self.serve_standby_read(now, wall_ms, peer, read.ticket, read.call);
+        }
+    }
+
+    pub(super) fn expire_standby_reads(&mut self, now: Tick) {
+        while let Some((ticket, seen)) = self.parked.reads.pop_expired(now) {
+            let fault = self.reader().redirect_to_active(format!(
+                "the client has seen txid {seen}, but this NameNode has only applied {}",
+                self.applied()
+            ));
+            self.barrier.send(ticket, Answer::Client(Err(fault)));
+        }
+    }
+
+    /// Serves a read. A standby applies only committed edits, so the reply bypasses the barrier.
+    fn serve_standby_read(
+        &mut self,
+        now: Tick,
+        wall_ms: u64,
+        peer: Peer<'_>,
+        ticket: u64,
+        call: ClientCall,
+    ) {
+        let holder = OnceCell::new();
+        let context = Context::new(peer, &call, &holder).with_proxied(call.proxied.as_ref());
+        if let Err(fault) = admit(self.reader(), context) {
+            return self.barrier.send(ticket, Answer::Client(Err(fault)));
+        }
+        let mut outcome = match begin_call(
+            &mut self.transaction(now, wall_ms),
+            context,
+            call.request,
+            None,
+        ) {
+            Ok(response) => Ok(response),
+            Err(CallError::Fault(fault)) => Err(fault),
+            Err(CallError::Restoring { .. }) => unreachable!("a read changes no block"),
+            Err(CallError::Unfinished(unfinished)) => {
+                let request = unfinished.request;
+                let pending = PendingCall::new(ticket, peer, ClientCall { request, ..call });
+                return self.begin_walk(pending, unfinished.task, 0);
+            }
+        };
+        if let Ok(response) = &outcome
+            && let Some(id) = unlocated_block(response)
+            && !Planted::StaleStandbyReads.is_on()
+        {
+            // The block reports may not have reached this NameNode yet (HDFS-13924).
+            outcome = Err(self
+                .reader()
+                .redirect_to_active(format!("it knows of no healthy replica of {id}")));
+        }
+        let txid = self.applied();
+        let answer = outcome.map(|response| Reply { txid, response });
+        self.barrier.send(ticket, Answer::Client(answer));
+    }
+}
+
+/// Finds a block in the response that has no known healthy replica. Considers only blocks that the
+/// reader may need.
+fn unlocated_block(response: &Response) -> Option<BlockId> {
+    let mut blocks = response.located_files().flat_map(|file| {
+        // Include an open last block even if it is outside the requested range, because the reader
+        // queries its replicas to get the file's length.
+        let open = file.tail.iter().filter(|tail| tail.under_construction);
+        file.blocks.iter().chain(open)
+    });
+    let block = blocks.find(|it| is_unlocated(it) || it.corrupt || it.lacks_members)?;
+    Some(block.block.id)
+}

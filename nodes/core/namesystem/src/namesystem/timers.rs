@@ -1,0 +1,117 @@
+//! The table of timers.
+
+use super::Namesystem;
+use crate::ops::reclaim::{reclaim_batch, reclaim_deadline};
+use hadal_types::Tick;
+
+#[derive(Clone, Copy)]
+enum Timer {
+    PolicyWalk,
+    Blocks,
+    Walks,
+    Trash,
+    Reclaim,
+    Recount,
+    GroupEdits,
+    Restores,
+    Rules,
+    Tokens,
+    Leases,
+    StandbyReads,
+}
+
+impl Timer {
+    /// Every timer, in the order in which they fire. The policy walk comes first, because it may
+    /// have to pause the block manager's moves.
+    const ALL: [Self; 12] = [
+        Self::PolicyWalk,
+        Self::Blocks,
+        Self::Walks,
+        Self::Trash,
+        Self::Reclaim,
+        Self::Recount,
+        Self::GroupEdits,
+        Self::Restores,
+        Self::Rules,
+        Self::Tokens,
+        Self::Leases,
+        Self::StandbyReads,
+    ];
+
+    /// Returns whether the timer also fires with every other one. These poll the block manager,
+    /// which does not announce new tiers or proposed edits.
+    fn polls(self) -> bool {
+        matches!(self, Self::PolicyWalk | Self::GroupEdits)
+    }
+}
+
+impl Namesystem {
+    /// Returns the deadline for the next call to [`Self::handle_timeout`].
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Tick> {
+        Timer::ALL.iter().filter_map(|it| self.deadline(*it)).min()
+    }
+
+    /// Runs expired timers. Call this at the time returned by [`Self::poll_timeout`].
+    pub fn handle_timeout(&mut self, now: Tick, wall_ms: u64) {
+        self.state.leases_for_renewal().set_now(now);
+        for timer in Timer::ALL {
+            if timer.polls() || self.deadline(timer).is_some_and(|due| due <= now) {
+                self.fire(timer, now, wall_ms);
+            }
+        }
+        self.drain_block_events();
+    }
+
+    /// Deadlines are derived from the state instead of being stored, so none can be left unset when
+    /// a commit, a role change or the end of safe mode unblocks a job.
+    #[inline]
+    fn deadline(&self, timer: Timer) -> Option<Tick> {
+        let (ns, jobs, backlog) = (self.reader(), &self.jobs, &self.backlog);
+        match timer {
+            Timer::PolicyWalk => backlog.policy_walk.poll_timeout(),
+            Timer::Blocks => self.blocks.poll_timeout(),
+            Timer::Walks => self.parked.walks.poll_timeout(),
+            Timer::Trash => jobs.trash.deadline(ns),
+            Timer::Reclaim => reclaim_deadline(ns, backlog),
+            Timer::Recount => jobs.recounter.deadline(ns, &backlog.recounts),
+            Timer::GroupEdits => jobs.group_edits.deadline(),
+            Timer::Restores => self.parked.restores.poll_timeout(),
+            Timer::Rules => jobs.rules.next(ns, &backlog.rules).map(|(due, _)| due),
+            Timer::Tokens => jobs.tokens.deadline(ns),
+            Timer::Leases => jobs.leases.deadline(ns),
+            Timer::StandbyReads => self.parked.reads.poll_timeout(self.applied()),
+        }
+    }
+
+    fn fire(&mut self, timer: Timer, now: Tick, wall_ms: u64) {
+        let (jobs, mut tx) = self.jobs_and_transaction(now, wall_ms);
+        match timer {
+            Timer::PolicyWalk => {
+                let tree = &self.state.tree;
+                self.backlog.policy_walk.step(now, tree, &mut self.blocks);
+            }
+            Timer::Blocks => {
+                self.blocks.expire_discarded_metadata(wall_ms);
+                self.blocks.handle_timeout(now);
+                if now >= self.next_excuse {
+                    self.next_excuse = now.after_ms(self.config.lease_check_ms);
+                    self.state.excuse_unconfirmed_blocks(&mut self.blocks);
+                }
+            }
+            Timer::Walks => self.finish_walks(now, wall_ms),
+            Timer::Trash => jobs.trash.step(&mut tx),
+            Timer::Reclaim => reclaim_batch(&mut tx),
+            Timer::Recount => jobs.recounter.step(&mut tx),
+            Timer::GroupEdits => jobs.group_edits.step(&mut tx),
+            Timer::Restores => self.resume_held_calls(now, wall_ms),
+            Timer::Rules => jobs.rules.step(&mut tx),
+            Timer::Tokens => jobs.tokens.step(&mut tx),
+            Timer::Leases => jobs.leases.step(&mut tx),
+            Timer::StandbyReads => {
+                self.serve_ready_standby_reads(now);
+                self.expire_standby_reads(now);
+            }
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The checks that precede operations: logins, retries and safe mode.
+
+use super::delegation::check_token_login;
+use super::{CallError, begin_call, respond_to_retry};
+use crate::conceal::named_as_requested;
+use crate::context::Context;
+use crate::lease::is_namenode;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
+use crate::walks::CheckedSubtree;
+use alloc::format;
+use hadal_proto::client::{Kind, Reply, Request, Response};
+use hadal_proto::erasure::PolicyState;
+use hadal_proto::{Fault, FaultClass};
+use hadal_types::{ClientId, Planted};
+
+/// Runs the checks that precede every operation.
+pub(crate) fn admit(ns: Reader<'_>, context: Context<'_>) -> Result<(), Fault> {
+    check_token_login(ns, context)?;
+    ns.authorizer.check_call(&context.actor())
+}
+
+pub(crate) fn client_call(
+    tx: &mut Transaction<'_>,
+    context: Context<'_>,
+    request: Request,
+    checked: Option<CheckedSubtree>,
+) -> Result<Reply, CallError> {
+    // This precedes the retry cache, whose responses can include new block tokens.
+    admit(tx.reader(), context)?;
+    let (kind, applied_before) = (request.kind(), tx.applied());
+    if let Kind::Mutation { refusal, retry } = kind {
+        if context.client() == ClientId::default() || is_namenode(context.client()) {
+            return Err(CallError::Fault(Fault::new(
+                FaultClass::BadRequest,
+                format!(
+                    "{} requires a unique client ID, but {} is reserved",
+                    request.name(),
+                    context.client()
+                ),
+            )));
+        }
+        if let Some(entry) = tx.state().retry.get(context.client(), context.call)
+            && !Planted::ForgetRetries.is_on()
+        {
+            let (txid, outcome) = (entry.txid, entry.outcome.clone());
+            let time_ms = entry.time_ms;
+            let response = respond_to_retry(tx, context, time_ms, (retry, outcome), &request)?;
+            let response = named_as_requested(&request, response);
+            let txid = match response {
+                // The call wrote two edits, one to create the file and one to add its first
+                // block. The cache recorded the first edit, and the second has the next txid.
+                Response::Created { block: Some(_), .. } => txid.next(),
+                _ => txid,
+            };
+            return Ok(Reply { txid, response });
+        }
+        // An import that never leaves safe mode is the one most likely to be abandoned.
+        if tx.blocks.in_safe_mode() && !matches!(request, Request::AbandonImport) {
+            // HDFS has a separate call, and a separate message, for each state.
+            let refusal = match &request {
+                Request::SetPolicyState {
+                    state: PolicyState::Enabled,
+                    ..
+                } => "Cannot enable erasure coding policy",
+                Request::SetPolicyState {
+                    state: PolicyState::Disabled,
+                    ..
+                } => "Cannot disable erasure coding policy",
+                _ => refusal,
+            };
+            let mut paths = request.paths().into_iter();
+            let path = paths.find_map(|path| path.single()).unwrap_or_default();
+            return Err(tx
+                .reader()
+                .safe_mode_fault(&format!("{refusal}{path}"))
+                .into());
+        }
+    }
+    let response = begin_call(tx, context, request, checked)?;
+    if cfg!(debug_assertions)
+        && let Kind::Mutation { retry, .. } = kind
+        && let Some(entry) = tx.state().retry.get(context.client(), context.call)
+        && entry.txid > applied_before
+    {
+        assert!(
+            entry.outcome.can_reproduce(retry, &response),
+            "the call table specifies {retry:?}, but the response is {response:?}"
+        );
+    }
+    Ok(Reply {
+        txid: tx.applied(),
+        response,
+    })
+}

@@ -1,0 +1,96 @@
+//! Records that DataNodes have seen newer metadata, and discards it if an operator says so.
+
+use crate::output::Event;
+use crate::reader::Reader;
+use crate::transaction::Transaction;
+use hadal_proto::edit::EditOp;
+use hadal_types::{BlockId, Epoch, GenerationStamp, TxId};
+
+/// The number of block IDs and generation stamps to skip beyond a replica that may be forged.
+const FORGED_MARGIN: u64 = 1 << 20;
+
+/// On the active NameNode, journals the fact that DataNodes have seen a newer state than this
+/// namespace. A deposed NameNode can also reach this code, because DataNodes have seen its
+/// successor's state. That is harmless, because the deposed NameNode's edit never commits.
+pub(crate) fn journal_newer_history(tx: &mut Transaction<'_>) {
+    if !tx.role.is_active() || !tx.blocks.datanodes_report_newer_metadata() {
+        return;
+    }
+    let newest = tx.blocks.newest();
+    // Without block tokens, any client can create a replica with a made-up ID, so a high block
+    // ID does not prove that newer metadata exists. Txids are better evidence, because
+    // DataNodes learn them only from NameNodes, on every heartbeat. However, a DataNode forgets
+    // the txids when it restarts. A replica is therefore treated as forged only if it appeared
+    // after its storage registered with this NameNode.
+    let may_be_forged = !tx.config.block_tokens
+        && !tx.blocks.registered_with_newer_replicas()
+        && newest.txid <= tx.applied()
+        && newest.epoch <= tx.role.epoch;
+    if may_be_forged {
+        tx.event(Event::UnallocatedReplicas {
+            block: newest.block,
+            generation_stamp: newest.generation_stamp,
+        });
+        let (block, stamp) = highest_ids(tx.reader());
+        let op = EditOp::KeepOlder {
+            epoch: Epoch(tx.role.epoch.0.saturating_sub(1)),
+            block: BlockId(block.0 + FORGED_MARGIN),
+            generation_stamp: GenerationStamp(stamp.0 + FORGED_MARGIN),
+        };
+        tx.internal_edit(op);
+        tx.start_id_ranges();
+        return;
+    }
+    let op = EditOp::StaleMetadata {
+        epoch: newest.epoch,
+        txid: newest.txid,
+        txid_epoch: newest.txid_epoch,
+        block: newest.block,
+        generation_stamp: newest.generation_stamp,
+    };
+    tx.internal_edit(op);
+}
+
+/// Implements `dfsadmin -safemode forceExit`, which leaves safe mode regardless of what is
+/// missing. If this NameNode is active and its metadata is stale, it keeps the stale metadata
+/// and discards the newer state that DataNodes have seen.
+pub(crate) fn force_exit(tx: &mut Transaction<'_>) {
+    if tx.role.is_active() && tx.state().history.stale_metadata.is_some() {
+        let newest = tx.blocks.newest();
+        let epoch = newest.epoch.max(newest.txid_epoch).max(tx.role.epoch);
+        discard_newer_history(tx, epoch.max(tx.state().history.epoch));
+    }
+    tx.blocks.leave_safe_mode(tx.now);
+}
+
+/// Returns the highest block ID and generation stamp that were allocated here or reported.
+fn highest_ids(ns: Reader<'_>) -> (BlockId, GenerationStamp) {
+    let (newest, counters) = (ns.blocks.newest(), ns.state.counters);
+    (
+        newest.block.max(counters.block),
+        newest.generation_stamp.max(counters.generation_stamp),
+    )
+}
+
+/// Discards all newer state, up to `epoch`.
+pub(crate) fn discard_newer_history(tx: &mut Transaction<'_>, epoch: Epoch) -> TxId {
+    let (block, stamp) = highest_ids(tx.reader());
+    let (block, generation_stamp) = tx.allocator().beyond(block, stamp);
+    tx.internal_edit(EditOp::KeepOlder {
+        epoch,
+        block,
+        generation_stamp,
+    })
+}
+
+/// Like [`discard_newer_history`], but also rolls back the open upgrade.
+pub(crate) fn roll_back(tx: &mut Transaction<'_>) -> TxId {
+    let (block, stamp) = highest_ids(tx.reader());
+    let (block, generation_stamp) = tx.allocator().beyond(block, stamp);
+    let epoch = Epoch(tx.role.epoch.0.saturating_sub(1));
+    tx.internal_edit(EditOp::RollBack {
+        epoch,
+        block,
+        generation_stamp,
+    })
+}
