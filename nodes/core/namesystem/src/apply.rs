@@ -130,6 +130,7 @@ impl State {
                 self.apply_to_file(op, time_ms, effects);
             }
         }
+        debug_assert_eq!(self.tree.counters.changing, None, "uncharged change");
         self.tree.flush_full_batch();
         self.retry.record(txid, edit);
         txid
@@ -137,10 +138,9 @@ impl State {
 
     /// Changes one inode in place, keeping its snapshots and its ancestors' usage correct.
     fn change(&mut self, id: InodeId, change: impl FnOnce(&mut Self)) {
-        self.tree.preserve(id);
-        let before = self.tree.own_usage(id);
+        let begun = self.tree.begin_change(id);
         change(self);
-        self.tree.charge_change(id, before);
+        self.tree.charge_change(begun);
     }
 
     /// Unlike other attributes, a storage policy affects the usage of the inode's descendants.
@@ -337,7 +337,7 @@ impl State {
     fn apply_to_attributes(&mut self, op: &EditOp, effects: &mut Vec<Effect>) {
         match op {
             EditOp::SetPermission { inode, permission } => {
-                self.tree.get_mut(*inode).set_permission(*permission);
+                self.tree.inode_mut(*inode).set_permission(*permission);
             }
             EditOp::SetOwner {
                 inode,
@@ -345,14 +345,14 @@ impl State {
                 group,
             } => {
                 let owner = self.tree.intern(owner, group);
-                self.tree.get_mut(*inode).set_owner(owner);
+                self.tree.inode_mut(*inode).set_owner(owner);
             }
             EditOp::SetTimes {
                 inode,
                 modified_ms,
                 accessed_ms,
             } => {
-                let mut inode = self.tree.get_mut(*inode);
+                let mut inode = self.tree.inode_mut(*inode);
                 inode.set_modified_ms(*modified_ms);
                 inode.set_accessed_ms(*accessed_ms);
             }
@@ -365,7 +365,7 @@ impl State {
                 permission,
                 entries,
             } => {
-                self.tree.get_mut(*inode).set_permission(*permission);
+                self.tree.inode_mut(*inode).set_permission(*permission);
                 self.tree
                     .update_extras(*inode, |extras| extras.acl = entries.clone());
             }
@@ -620,7 +620,7 @@ impl State {
                 self.tree.newest_containing(*source).is_none(),
                 "inode {source} is in a snapshot and cannot be concatenated"
             );
-            let before = self.tree.own_usage(*source);
+            let begun = self.tree.begin_hidden_change(*source);
             let replication_differs = self.replication_of(*source) != replication;
             self.tree.move_groups(*source, target, effects);
             let mut file = self.tree.file_mut(*source);
@@ -630,7 +630,7 @@ impl State {
                 "inode {source} is open and cannot be concatenated"
             );
             let blocks = file.take_blocks();
-            self.tree.charge_change(*source, before);
+            self.tree.charge_change(begun);
             // The source's blocks were detached above, so removing the inode does not count them as
             // deleted.
             parent = Some(self.remove(*source, effects));

@@ -152,6 +152,11 @@ impl Tree {
             .unwrap_or_else(|| panic!("inode {id} does not exist"))
     }
 
+    /// Looks up a file by ID.
+    pub(crate) fn file(&self, id: InodeId) -> Option<FileRef<'_>> {
+        self.inode(id.0)?.file()
+    }
+
     /// Looks up a file, and panics if there is no file with that ID.
     pub(crate) fn expect_file(&self, id: InodeId) -> FileRef<'_> {
         let file = self.expect_inode(id).file();
@@ -166,9 +171,15 @@ impl Tree {
         self.expect_inode(file).extras().ec_policy()
     }
 
-    /// Mutable version of [`Self::expect_file`].
+    /// Returns an inode for a change that [`Self::begin_change`] has begun.
+    pub(crate) fn inode_mut(&mut self, id: InodeId) -> InodeMut<'_> {
+        debug_assert_eq!(self.counters.changing, Some(id), "no change has begun");
+        self.get_mut(id)
+    }
+
+    /// Like [`Self::inode_mut`], for a file.
     pub(crate) fn file_mut(&mut self, id: InodeId) -> FileMut<'_> {
-        let file = self.get_mut(id).file();
+        let file = self.inode_mut(id).file();
         file.unwrap_or_else(|| panic!("inode {id} is a directory"))
     }
 
@@ -183,6 +194,10 @@ impl Tree {
 
     /// Changes an inode's optional attributes.
     pub(crate) fn update_extras(&mut self, id: InodeId, change: impl FnOnce(&mut Extras)) {
+        debug_assert!(
+            self.holder_of_state(id).is_none() || Planted::SkipSnapshotCopy.is_on(),
+            "inode {id} has not been saved for its snapshots"
+        );
         let mut extras = self.expect_inode(id).extras().clone();
         change(&mut extras);
         self.set_extras(id, (extras != NO_EXTRAS).then(|| Arc::new(extras)));
@@ -310,10 +325,7 @@ impl Tree {
             .children()
             .into_iter()
             .flat_map(Children::iter)
-            .map(|id| {
-                self.get(InodeId(id))
-                    .expect("every directory entry has an inode")
-            })
+            .map(|id| self.expect(InodeId(id)))
     }
 
     /// Returns an inode's owner and group.
@@ -424,9 +436,7 @@ impl Tree {
     /// Unlinks an inode from its directory without removing the inode itself. Returns the
     /// directory's ID.
     fn unlink(&mut self, id: InodeId) -> InodeId {
-        let entry = self
-            .get(id)
-            .unwrap_or_else(|| panic!("inode {id} does not exist"));
+        let entry = self.expect(id);
         assert!(id != InodeId::ROOT, "the root has no parent");
         let parent = InodeId(entry.inode.parent());
         let directory = self.get(parent).expect("the parent exists");

@@ -89,9 +89,7 @@ impl Walker {
                 self.begin(checker, visit)?;
                 continue;
             };
-            let directory = tree
-                .get(cursor.directory)
-                .expect("the tree does not change during a walk");
+            let directory = tree.expect(cursor.directory);
             let mut subdirectory = None;
             while let Some((id, next)) = directory
                 .inode
@@ -102,9 +100,7 @@ impl Walker {
                 cursor.next = next;
                 *budget -= 1;
                 if cursor.checks_entries {
-                    let child = tree
-                        .get(InodeId(id))
-                        .expect("every directory entry has an inode");
+                    let child = tree.expect(InodeId(id));
                     checker.require_removable(directory, child)?;
                 }
                 let inode = tree.inode(id).expect("every directory entry has an inode");
@@ -121,7 +117,7 @@ impl Walker {
             }
             match subdirectory {
                 Some(id) => {
-                    let entry = tree.get(id).expect("every directory entry has an inode");
+                    let entry = tree.expect(id);
                     self.enter(checker, entry, true)?;
                 }
                 None if *budget > 0 => {

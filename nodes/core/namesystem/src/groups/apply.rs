@@ -62,8 +62,8 @@ impl State {
         let Some(inode) = self.tree.groups.get(group).map(|it| it.inode) else {
             panic!("{group} is not a converted group");
         };
-        let before = self.tree.own_usage(inode);
+        let begun = self.tree.begin_hidden_change(inode);
         change(&mut self.tree.groups);
-        self.tree.charge_change(inode, before);
+        self.tree.charge_change(begun);
     }
 }

@@ -14,6 +14,7 @@ use crate::ops::{CallError, begin_call, edit_for_datanode};
 use crate::output::{Answer, Event};
 use crate::parked::PendingCall;
 use crate::path::names;
+use crate::reader::Reader;
 use crate::walks::CheckedSubtree;
 use alloc::format;
 use alloc::sync::Arc;
@@ -163,9 +164,11 @@ impl Namesystem {
         let mut committed = committed_view.state_at(txid);
         let holder = OnceCell::new();
         let context = Context::new(peer, call, &holder).with_proxied(call.proxied.as_ref());
-        core::mem::swap(&mut self.state, &mut committed);
-        let login = admit(self.reader(), context).map_err(CallError::from);
-        core::mem::swap(&mut self.state, &mut committed);
+        let ns = Reader {
+            state: &committed,
+            ..self.reader()
+        };
+        let login = admit(ns, context).map_err(CallError::from);
         let response = login.and_then(|()| match &call.request {
             Request::GetServiceState => Ok(self.service_state()),
             // Apply renewals to the live leases, since renewal times are not journaled.
@@ -178,7 +181,7 @@ impl Namesystem {
                 context,
             )),
             request => {
-                // All operations read `self.state`, so swap in the committed state for this call.
+                // A transaction borrows `self.state`, so swap in the committed state for this call.
                 core::mem::swap(&mut self.state, &mut committed);
                 let response = begin_call(
                     &mut self.transaction(now, wall_ms),

@@ -33,11 +33,7 @@ pub(super) fn append(
         return Err(Fault::new(FaultClass::Unsupported, message));
     }
     recover_for(tx, context, path, inode, RecoverLeaseOp::Append)?;
-    let entry = tx.tree().get(inode).expect("the path was just resolved");
-    let file = entry
-        .inode
-        .file()
-        .expect("the inode was checked to be a file");
+    let file = tx.tree().expect_file(inode);
     let (last, block_size) = (file.blocks.last(), file.block_size);
     let group = last.and_then(|last| converted_group_of(tx.reader(), last.id));
     // A converted block needs no live replica unless it is reopened.
@@ -165,11 +161,7 @@ fn append_response(
     reopened: BlockId,
     writer_host: Option<IpAddr>,
 ) -> Response {
-    let entry = ns
-        .tree()
-        .get(inode)
-        .expect("the caller checked that the inode exists");
-    let file = entry.inode.file().expect("only files can be appended to");
+    let file = ns.tree().expect_file(inode);
     let last = file.blocks.last();
     let reopened = last
         .filter(|last| last.id == reopened && !ns.blocks.is_complete(last.id))

@@ -32,13 +32,11 @@ pub(super) fn set_permission(
     permission: u16,
 ) -> Result<Response, Fault> {
     let inode = resolve_owned(tx.reader(), context, path)?;
-    tx.edit(
-        context,
-        EditOp::SetPermission {
-            inode,
-            permission: permission & PERMISSION_MASK,
-        },
-    );
+    let op = EditOp::SetPermission {
+        inode,
+        permission: permission & PERMISSION_MASK,
+    };
+    tx.edit(context, op);
     Ok(Response::Done)
 }
 
@@ -59,7 +57,7 @@ pub(super) fn set_owner(
     }
     let inode = resolve_owned(tx.reader(), context, path)?;
     let tree = tx.tree();
-    let entry = tree.get(inode).expect("the path was just resolved");
+    let entry = tree.expect(inode);
     tx.checker(context)
         .require(entry, Action::Chown { owner, group })?;
     let (old_owner, old_group) = tree.owner(entry.inode);
@@ -107,11 +105,7 @@ pub(super) fn set_times(
 /// is recent enough.
 pub(crate) fn record_access(tx: &mut Transaction<'_>, inode: InodeId) {
     let precision_ms = tx.config.access_time_precision_ms;
-    let file = tx
-        .tree()
-        .get(inode)
-        .expect("the file was just opened")
-        .inode;
+    let file = tx.tree().expect(inode).inode;
     let needs_update =
         precision_ms > 0 && tx.wall_ms.saturating_sub(file.accessed_ms()) > precision_ms;
     if needs_update && !tx.blocks.in_safe_mode() {

@@ -206,13 +206,11 @@ pub(super) fn renew_token(
         )));
     }
     let (sequence, expires_ms) = (id.sequence, next_expiry(tx.reader(), tx.wall_ms, &id));
-    tx.edit(
-        context,
-        EditOp::RenewToken {
-            sequence,
-            expires_ms,
-        },
-    );
+    let op = EditOp::RenewToken {
+        sequence,
+        expires_ms,
+    };
+    tx.edit(context, op);
     Ok(Response::TokenRenewed { expires_ms })
 }
 

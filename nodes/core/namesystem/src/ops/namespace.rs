@@ -145,18 +145,16 @@ pub(super) fn make_directories(
         } else {
             context.without_call()
         };
-        tx.edit(
-            context,
-            EditOp::Mkdir {
-                parent,
-                inode,
-                name,
-                permission,
-                acl,
-                owner: context.caller.user.clone(),
-                group,
-            },
-        );
+        let op = EditOp::Mkdir {
+            parent,
+            inode,
+            name,
+            permission,
+            acl,
+            owner: context.caller.user.clone(),
+            group,
+        };
+        tx.edit(context, op);
         parent = inode;
     }
     missing.name_error.map_or(Ok(parent), Err)

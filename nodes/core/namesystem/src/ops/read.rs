@@ -187,7 +187,7 @@ pub(super) fn list_open_files(
     let mut budget = ns.config.inodes_per_step;
     for (inode, holder) in open {
         if which == OpenFiles::BlockingDecommission {
-            let blocks = tree.get(inode).and_then(|entry| entry.inode.file());
+            let blocks = tree.file(inode);
             budget = budget.saturating_sub(blocks.map_or(0, |file| file.blocks.len() as u64));
         }
         budget = budget.saturating_sub(tree.cost_with_ancestors(inode));
@@ -214,7 +214,7 @@ pub(super) fn list_open_files(
 
 /// Returns whether a block of this file is holding up a DataNode's decommission.
 fn blocks_decommission(ns: Reader<'_>, inode: InodeId) -> bool {
-    let file = ns.tree().get(inode).and_then(|entry| entry.inode.file());
+    let file = ns.tree().file(inode);
     file.is_some_and(|file| {
         let mut blocks = file.blocks.iter();
         blocks.any(|block| ns.blocks.is_blocking_decommission(block.id))

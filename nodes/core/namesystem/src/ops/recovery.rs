@@ -173,11 +173,7 @@ pub(crate) fn release_lease(tx: &mut Transaction<'_>, inode: InodeId) -> Result<
         tx.backlog.lease_monitor.remove(inode);
         return Ok(true);
     };
-    let entry = tx
-        .tree()
-        .get(inode)
-        .expect("an open file exists in the tree");
-    let file = entry.inode.file().expect("only files can be open");
+    let file = tx.tree().expect_file(inode);
     let Some(last) = file.blocks.last() else {
         close(tx, inode, holder, None);
         return Ok(true);
@@ -331,10 +327,7 @@ pub(super) fn close(
     holder: ClientId,
     last: Option<Block>,
 ) {
-    let last = last.or_else(|| {
-        let entry = tx.tree().get(inode)?;
-        entry.inode.file()?.blocks.last()
-    });
+    let last = last.or_else(|| tx.tree().file(inode)?.blocks.last());
     let penultimate = tx.tree().expect_file(inode).blocks.penultimate();
     // Only a complete group is repaired or reported as missing. Standbys completed this one
     // when it was committed.

@@ -55,13 +55,11 @@ pub(super) fn allow_snapshot(
             tx.tree().path_of(other)
         )));
     }
-    tx.edit(
-        context,
-        EditOp::SetSnapshottable {
-            inode,
-            allowed: true,
-        },
-    );
+    let op = EditOp::SetSnapshottable {
+        inode,
+        allowed: true,
+    };
+    tx.edit(context, op);
     Ok(Response::Done)
 }
 
@@ -81,13 +79,11 @@ pub(super) fn disallow_snapshot(
         )));
     }
     if snapshots.is_allowed(inode) {
-        tx.edit(
-            context,
-            EditOp::SetSnapshottable {
-                inode,
-                allowed: false,
-            },
-        );
+        let op = EditOp::SetSnapshottable {
+            inode,
+            allowed: false,
+        };
+        tx.edit(context, op);
     }
     Ok(Response::Done)
 }

@@ -40,7 +40,7 @@ pub(super) fn commit_synchronization(
     };
     let inode = stored.inode;
     let tree = tx.tree();
-    let file = tree.get(inode).and_then(|entry| entry.inode.file());
+    let file = tree.file(inode);
     let Some(file) = file.filter(|file| file.is_open) else {
         // This is either a retry of the call that closed the file, or a result that arrived too
         // late.

@@ -48,11 +48,7 @@ pub(super) fn truncate(
             "Cannot truncate to a larger file size. Current size: {old}, truncate size: {length}."
         )));
     }
-    let entry = tx.tree().get(inode).expect("the path was just resolved");
-    let file = entry
-        .inode
-        .file()
-        .expect("the inode was checked to be a file");
+    let file = tx.tree().expect_file(inode);
     let stamp = tx.next_stamp();
     let tree = tx.tree();
     let (mut recovering, mut is_copy, mut group) = (None, false, None);

@@ -276,16 +276,14 @@ fn allocate(
         generation_stamp: tx.next_stamp(),
         length: 0,
     };
-    tx.edit(
-        context,
-        EditOp::AddBlock {
-            inode: open.inode,
-            block: block.id,
-            generation_stamp: block.generation_stamp,
-            previous,
-            pipeline: targets.to_members(tx.blocks),
-        },
-    );
+    let op = EditOp::AddBlock {
+        inode: open.inode,
+        block: block.id,
+        generation_stamp: block.generation_stamp,
+        previous,
+        pipeline: targets.to_members(tx.blocks),
+    };
+    tx.edit(context, op);
     let recorded_length = open.last.map_or(0, |last| last.length);
     let added = previous.map_or(0, |previous| previous.length);
     Ok(targets.into_located(block, open.length - recorded_length + added))
@@ -451,13 +449,11 @@ pub(super) fn abandon_block(
                 "Cannot abandon {block} of {path}, because a snapshot contains its data"
             )));
         }
-        tx.edit(
-            context,
-            EditOp::AbandonBlock {
-                inode: open.inode,
-                block: block.id,
-            },
-        );
+        let op = EditOp::AbandonBlock {
+            inode: open.inode,
+            block: block.id,
+        };
+        tx.edit(context, op);
     }
     Ok(Response::Done)
 }
@@ -513,13 +509,11 @@ pub(super) fn complete(
         let stored = tx.blocks.stored(open.last?.id)?;
         Some(stored.block)
     });
-    tx.edit(
-        context,
-        EditOp::Close {
-            inode: open.inode,
-            last,
-        },
-    );
+    let op = EditOp::Close {
+        inode: open.inode,
+        last,
+    };
+    tx.edit(context, op);
     Ok(Response::Flag { value: true })
 }
 
@@ -534,7 +528,7 @@ fn was_completed(
     let Ok(inode) = resolve_file(ns, context, path, inode) else {
         return false;
     };
-    let file = ns.tree().get(inode).and_then(|entry| entry.inode.file());
+    let file = ns.tree().file(inode);
     let Some(file) = file.filter(|file| !file.is_open) else {
         return false;
     };
@@ -560,13 +554,11 @@ pub(super) fn fsync(
         && block.length > last.length
     {
         check_reported_block(tx.reader(), path, &open, block, last)?;
-        tx.edit(
-            context,
-            EditOp::UpdateLength {
-                inode: open.inode,
-                block,
-            },
-        );
+        let op = EditOp::UpdateLength {
+            inode: open.inode,
+            block,
+        };
+        tx.edit(context, op);
     }
     Ok(Response::Done)
 }

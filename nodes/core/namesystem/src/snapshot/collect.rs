@@ -285,11 +285,8 @@ impl Tree {
         let Some(file) = self.expect_inode(id).file() else {
             return change(self);
         };
-        let (before, replication, is_open) = (
-            self.own_usage(id),
-            self.replication_of(id, file),
-            file.is_open,
-        );
+        let (replication, is_open) = (self.replication_of(id, file), file.is_open);
+        let begun = self.begin_hidden_change(id);
         change(self);
         let unneeded = self.snapshots.update(id, |past| {
             let blocks = core::mem::take(&mut past.blocks).into_iter();
@@ -308,7 +305,7 @@ impl Tree {
         if self.replication_of(id, self.expect_file(id)) != replication {
             self.announce_replication(id, effects);
         }
-        self.charge_change(id, before);
+        self.charge_change(begun);
     }
 
     /// Frees the retained blocks of a closed file that no snapshot contains anymore.

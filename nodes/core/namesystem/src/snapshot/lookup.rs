@@ -81,7 +81,7 @@ impl Tree {
     }
 
     /// Returns the newest snapshot that shows an inode's current attributes and blocks.
-    pub(super) fn holder_of_state(&self, id: InodeId) -> Option<SnapshotId> {
+    pub(crate) fn holder_of_state(&self, id: InodeId) -> Option<SnapshotId> {
         let last = self
             .snapshots
             .past(id)

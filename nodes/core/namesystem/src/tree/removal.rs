@@ -34,9 +34,9 @@ impl Tree {
     /// Deletes an inode, and leaves its descendants for [`Self::reclaim`]. Returns the old parent.
     pub(crate) fn detach(&mut self, id: InodeId, cleanup: &mut Cleanup<'_>) -> InodeId {
         for directory in self.snapshottable_within(id) {
-            let before = self.own_usage(directory);
+            let begun = self.begin_hidden_change(directory);
             self.snapshots.set_allowed(directory, false);
-            self.charge_change(directory, before);
+            self.charge_change(begun);
         }
         let usage = self.usage(id);
         let parent = self.take_out(id, usage, Amount::default());

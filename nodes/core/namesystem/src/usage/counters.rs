@@ -36,6 +36,16 @@ pub(crate) struct UsageCounters {
     batched: usize,
     /// The open files whose last block is complete, because the writer has yet to add a new one.
     between_blocks: Radix<Sparse<()>>,
+    /// The inode of the innermost [`Change`] in progress.
+    pub(crate) changing: Option<InodeId>,
+}
+
+/// A change to one inode that has yet to be charged to its ancestors.
+#[must_use = "pass it to `charge_change`"]
+pub(crate) struct Change {
+    id: InodeId,
+    before: Usage,
+    outer: Option<InodeId>,
 }
 
 impl UsageCounters {
@@ -261,8 +271,22 @@ impl Tree {
         self.counters.batched += 1;
     }
 
-    /// Records the change to an inode since its [own usage](Self::own_usage) was `before`.
-    pub(crate) fn charge_change(&mut self, id: InodeId, before: Usage) {
+    /// Begins a change to an inode's attributes or blocks, and first saves it for its snapshots.
+    pub(crate) fn begin_change(&mut self, id: InodeId) -> Change {
+        self.preserve(id);
+        self.begin_hidden_change(id)
+    }
+
+    /// Begins a change that affects an inode's usage, but nothing that a snapshot shows.
+    pub(crate) fn begin_hidden_change(&mut self, id: InodeId) -> Change {
+        let (before, outer) = (self.own_usage(id), self.counters.changing.replace(id));
+        Change { id, before, outer }
+    }
+
+    /// Ends a change, and records its effect on the inode's [own usage](Self::own_usage).
+    pub(crate) fn charge_change(&mut self, Change { id, before, outer }: Change) {
+        debug_assert_eq!(self.counters.changing, Some(id), "changes must nest");
+        self.counters.changing = outer;
         let inode = self.expect_inode(id);
         let after = self.usage_of(id, inode);
         if after != before {

@@ -171,14 +171,12 @@ pub(crate) fn update_pipeline(
         // Without a pipeline, the block would stop counting toward quotas at its full size.
         pipeline = tx.state().leases.pipeline(open.inode).to_vec();
     }
-    tx.edit(
-        context,
-        EditOp::UpdatePipeline {
-            inode: open.inode,
-            block: stable_prefix(open.policy, new),
-            pipeline,
-        },
-    );
+    let op = EditOp::UpdatePipeline {
+        inode: open.inode,
+        block: stable_prefix(open.policy, new),
+        pipeline,
+    };
+    tx.edit(context, op);
     Ok(Response::Done)
 }
 
