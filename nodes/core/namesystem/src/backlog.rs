@@ -1,16 +1,17 @@
 //! The work that edits and operations leave for later. None of it is journaled: a NameNode that
 //! becomes active finds it again in the namespace.
 
+mod lease_monitor;
 pub(crate) mod rules;
 
-use crate::lease_monitor::LeaseMonitor;
-use crate::policy_walk::PolicyWalk;
-use crate::recount::Recounts;
-use crate::state::State;
-use crate::tree::Tree;
 use alloc::vec::Vec;
+use hadal_namespace::state::State;
+use hadal_namespace::state::recount::Recounts;
+use hadal_namespace::tree::Tree;
+use hadal_namespace::walk::policy::PolicyWalk;
 use hadal_proto::delegation::KeySecret;
 use hadal_types::{BlockId, Tick, TxId};
+use lease_monitor::LeaseMonitor;
 use rules::RuleSchedule;
 
 /// The queues that operations fill and jobs drain.

@@ -1,12 +1,14 @@
 //! Namespace settings. The defaults match HDFS.
 
-use crate::image::loader::ImageLoader;
-use crate::impersonation::ProxyUser;
-use crate::retry::RetryCache;
+pub(crate) mod impersonation;
+
 use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use hadal_namespace::image::loader::ImageLoader;
+use hadal_namespace::state::retry::RetryCache;
 use hadal_types::{FormatRange, FormatVersion, NamespaceInfo};
+use impersonation::ProxyUser;
 
 /// Namespace settings. The retry cache limits affect edit replay, so they must be the same on all
 /// NameNodes. The other settings only affect which edits are generated.

@@ -4,16 +4,18 @@
 pub(crate) mod groups;
 mod leases;
 mod recount;
+mod rules;
 mod tokens;
+mod trash;
 
-use crate::ops::conversion::sweep::RuleSweep;
-use crate::ops::trash::TrashEmptier;
-use crate::reader::Reader;
+use crate::transaction::reader::Reader;
 use groups::GroupEdits;
 use hadal_types::Tick;
 use leases::LeaseCheck;
 use recount::Recounter;
+use rules::RuleSweep;
 use tokens::TokenSweep;
+use trash::TrashEmptier;
 
 /// The progress of every job. It is reset whenever this NameNode becomes active.
 #[derive(Default)]

@@ -34,86 +34,35 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
-mod acl;
-mod allocation;
-mod ancestors;
-mod announce;
-mod apply;
-pub mod authorizer;
 mod backlog;
 mod barrier;
-mod call_index;
-mod caller;
 mod checkpointer;
-mod children;
-mod committed_view;
-mod conceal;
 mod config;
-mod context;
-mod digest;
-mod ec_policies;
-mod effect;
-mod extras;
-mod feed;
-mod groups;
-mod history;
-mod holders;
-mod image;
-mod impersonation;
-pub mod import;
-mod inherited;
-mod inode;
-mod inode_page;
-mod inode_view;
 mod jobs;
-mod lease;
-mod lease_monitor;
-mod modes;
 mod namesystem;
 mod ops;
 mod output;
-mod owners;
-mod packed;
 mod parked;
-mod path;
-mod path_hints;
-mod permission;
-mod policy_walk;
-mod radix;
-mod reader;
-mod recount;
-mod retry;
-mod snapshot;
-mod standby_reads;
-mod state;
-mod status;
-mod striping;
-mod summary;
-mod tokens;
 mod transaction;
-mod tree;
-mod upgrade;
-mod usage;
-mod verify;
-mod walk;
-mod walks;
 
-pub use caller::{Caller, Peer};
 pub use checkpointer::{
     CheckpointCommand, CheckpointConfig, Checkpointer, ImageRejection, UploadOutcome,
 };
+pub use config::impersonation::{Allowed, ProxyUser};
 pub use config::{NamesystemConfig, TokenConfig};
-pub use extras::Extras;
-pub use image::{
+pub use hadal_namespace::access::authorizer;
+pub use hadal_namespace::access::caller::{Caller, Peer};
+pub use hadal_namespace::access::modes::Modes;
+pub use hadal_namespace::image::inode_view::{FileView, InodeView, LastIds, SnapshotView};
+pub use hadal_namespace::image::{
     ChunkDone, ChunkWork, ImageError, ImageLoader, ImagePiece, ImageSource, Loaded, LocationSource,
     Section,
 };
-pub use impersonation::{Allowed, ProxyUser};
-pub use inode_view::{FileView, InodeView, LastIds, SnapshotView};
-pub use lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
-pub use modes::Modes;
+pub use hadal_namespace::import;
+pub use hadal_namespace::inode::extras::Extras;
+pub use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
+pub use hadal_namespace::state::View;
 pub use namesystem::MemoryEstimate;
 pub use namesystem::Namesystem;
 pub use output::{Answer, Event, Output};
-pub use state::View;
-pub use walks::{Walk, Walked};
+pub use parked::walks::{Walk, Walked};

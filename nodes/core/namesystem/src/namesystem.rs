@@ -2,32 +2,33 @@
 
 mod admin;
 mod calls;
+mod holders;
 mod resume;
 mod role;
 mod timers;
 
 pub use admin::MemoryEstimate;
 
-use crate::authorizer::Authorizer;
 use crate::backlog::Backlog;
 use crate::barrier::Barrier;
 use crate::config::NamesystemConfig;
-use crate::holders::Holders;
-use crate::image::Loaded;
 use crate::jobs::Jobs;
-use crate::modes::Modes;
 use crate::output::{Event, Output};
 use crate::parked::Parked;
-use crate::path::Resolved;
-use crate::reader::{Reader, Role};
-use crate::state::{State, View};
+use crate::transaction::reader::{Reader, Role};
 use crate::transaction::{EditLog, Journaled, Transaction};
-use crate::tree::Tree;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_blocks::{BlockConfig, BlockEvent, BlockManager, Helpers, HostLists, Sorted, Sorting};
+use hadal_namespace::access::authorizer::Authorizer;
+use hadal_namespace::access::modes::Modes;
+use hadal_namespace::image::Loaded;
+use hadal_namespace::path::Resolved;
+use hadal_namespace::state::{State, View};
+use hadal_namespace::tree::Tree;
 use hadal_proto::edit::Edit;
 use hadal_types::{Epoch, FormatVersion, HaState, InodeId, Tick, TxId};
+use holders::Holders;
 
 /// A NameNode's namespace: the tree, leases, retry cache, edits and commit barrier, layered on the
 /// block manager. See the crate documentation for how to drive it.

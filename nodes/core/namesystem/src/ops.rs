@@ -19,34 +19,34 @@ mod import;
 mod kept_stamp;
 mod listing;
 pub(crate) mod locations;
-mod namespace;
+pub(crate) mod namespace;
 pub(crate) mod quota;
-mod read;
+pub(crate) mod read;
 pub(crate) mod reclaim;
 pub(crate) mod recovery;
-mod rename;
+pub(crate) mod rename;
 mod snapshots;
 mod storage_policy;
 mod synchronization;
-pub(crate) mod trash;
 mod truncate;
+pub(crate) mod upgrade;
 pub(crate) mod write;
 mod xattr;
 
-use crate::acl::AclChange;
-use crate::context::Context;
-use crate::permission::Intent;
-use crate::reader::Reader;
-use crate::retry::{CreatedFile, Outcome};
-use crate::status::without_unused_policy;
-use crate::summary::SummaryKind;
+use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
-use crate::tree::{Entry, Tree};
-use crate::walk::Task;
-use crate::walks::CheckedSubtree;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
+use hadal_namespace::access::Intent;
+use hadal_namespace::access::acl::AclChange;
+use hadal_namespace::path::status::without_unused_policy;
+use hadal_namespace::state::retry::{CreatedFile, Outcome};
+use hadal_namespace::tree::{Entry, Tree};
+use hadal_namespace::walk::Task;
+use hadal_namespace::walk::summary::SummaryKind;
 use hadal_proto::client::{FileStatus, Request, Response, Retry};
 use hadal_proto::import::ImportPhase;
 use hadal_proto::{Fault, FaultClass, JavaException, datanode};
@@ -58,7 +58,7 @@ use read::OpenFiles;
 const DATANODE_LIST_MAX: usize = 2_000;
 
 /// Executes a call, or returns it unfinished if it has to walk a large subtree on another core
-/// ([`crate::walks`]) or wait for a converted group to be restored.
+/// ([`crate::parked::walks`]) or wait for a converted group to be restored.
 pub(crate) fn begin_call(
     tx: &mut Transaction<'_>,
     context: Context<'_>,

@@ -1,23 +1,25 @@
 //! Calls that have been accepted, but must wait for something other than a commit.
 
+mod reads;
 pub(crate) mod recoveries;
 pub(crate) mod restores;
+pub(crate) mod walks;
 
-use crate::authorizer::Actor;
 use crate::barrier::Barrier;
-use crate::caller::{Caller, Peer};
-use crate::effect::Effect;
 use crate::output::Answer;
-use crate::standby_reads::StandbyReads;
-use crate::walks::Walks;
 use alloc::format;
 use core::net::IpAddr;
+use hadal_namespace::access::authorizer::Actor;
+use hadal_namespace::access::caller::{Caller, Peer};
+use hadal_namespace::tree::effect::Effect;
 use hadal_proto::client::ClientCall;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::HaState;
+use reads::StandbyReads;
 use recoveries::HeldRecoveries;
 use restores::HeldCalls;
+use walks::Walks;
 
 /// A client call that has not been answered yet.
 pub(crate) struct PendingCall {

@@ -1,32 +1,37 @@
 //! [`Transaction`], the context of operations and jobs that change something, and the one path
 //! that every edit takes on both the active and the standby.
 
-use crate::allocation::Allocator;
-use crate::authorizer::Authorizer;
+mod allocation;
+pub(crate) mod context;
+pub(crate) mod reader;
+mod subject;
+
 use crate::backlog::Backlog;
 use crate::barrier::Barrier;
-use crate::committed_view::CommittedView;
 use crate::config::NamesystemConfig;
-use crate::context::Context;
-use crate::effect::{Effect, forward};
-use crate::feed::subject_of;
-use crate::lease::Leases;
 use crate::output::{Answer, Event, Output};
 use crate::parked::Parked;
-use crate::permission::Checker;
-use crate::reader::{Reader, Role};
-use crate::state::{State, View};
-use crate::tree::Tree;
-use crate::usage::{Amount, EntryKey, MoveCount};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use allocation::Allocator;
+use context::Context;
 use hadal_blocks::BlockManager;
+use hadal_namespace::access::Checker;
+use hadal_namespace::access::authorizer::Authorizer;
+use hadal_namespace::lease::Leases;
+use hadal_namespace::state::committed_view::CommittedView;
+use hadal_namespace::state::{State, View};
+use hadal_namespace::tree::Tree;
+use hadal_namespace::tree::effect::{Effect, forward};
+use hadal_namespace::tree::usage::{Amount, EntryKey, MoveCount};
 use hadal_proto::Fault;
 use hadal_proto::client::{Reply, Response};
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_proto::feed::Subject;
 use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, Planted, Tick, TxId};
+use reader::{Reader, Role};
+use subject::subject_of;
 
 /// What the edit path keeps from one edit to the next.
 pub(crate) struct EditLog {

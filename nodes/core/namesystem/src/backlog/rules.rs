@@ -1,7 +1,7 @@
 //! When each conversion rule is applied next.
 
-use crate::tree::Tree;
 use alloc::collections::{BTreeMap, BTreeSet};
+use hadal_namespace::tree::Tree;
 use hadal_types::{InodeId, Tick};
 
 #[derive(Clone, Copy)]

@@ -1,8 +1,8 @@
 //! Writes the group edits that the block manager proposes as DataNodes finish their work.
 
 use crate::ops::quota::check_conversion_quota;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use hadal_proto::edit::EditOp;
 use hadal_types::Tick;
 

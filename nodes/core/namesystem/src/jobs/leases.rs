@@ -2,8 +2,8 @@
 
 use crate::ops::held_recoveries::expire_held_recoveries;
 use crate::ops::recovery::release_lease;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use hadal_types::{InodeId, Tick};
 
 /// Maximum number of client leases that the lease monitor checks per run.

@@ -1,9 +1,9 @@
 //! Counts large moved subtrees in the background, and lowers their old parents' charges.
 
-use crate::reader::Reader;
-use crate::recount::Recounts;
 use crate::transaction::Transaction;
-use crate::usage::COUNT_BUDGET;
+use crate::transaction::reader::Reader;
+use hadal_namespace::state::recount::Recounts;
+use hadal_namespace::tree::usage::COUNT_BUDGET;
 use hadal_types::{Tick, TxId};
 
 /// The pause between background steps, which lets calls run.

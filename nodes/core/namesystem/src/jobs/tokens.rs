@@ -1,7 +1,7 @@
 //! Removes expired delegation tokens.
 
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use alloc::vec::Vec;
 use hadal_proto::edit::EditOp;
 use hadal_types::Tick;

@@ -6,11 +6,11 @@ use crate::ops::admin::{
 };
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
 use crate::ops::unsupported;
-use crate::state::View;
-use crate::upgrade::{rolling_upgrade, set_note, upgrade_status};
+use crate::ops::upgrade::{rolling_upgrade, set_note, upgrade_status};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
+use hadal_namespace::state::View;
 use hadal_proto::admin::{NamenodeStats, NodeStatus, Request, Response, SafeModeAction};
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeStatus};
 use hadal_proto::{Fault, FaultClass};

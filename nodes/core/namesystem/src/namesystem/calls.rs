@@ -1,9 +1,6 @@
 //! Entry points for calls from clients, DataNodes and operators.
 
 use super::Namesystem;
-use crate::authorizer::{Actor, Authorizer};
-use crate::caller::Peer;
-use crate::context::Context;
 use crate::ops::attributes::record_access;
 use crate::ops::execute::{admit, client_call};
 use crate::ops::held_recoveries::{hold_for_recovery, unwritten_block};
@@ -13,13 +10,16 @@ use crate::ops::write::pipeline::check_writable;
 use crate::ops::{CallError, begin_call, edit_for_datanode};
 use crate::output::{Answer, Event};
 use crate::parked::PendingCall;
-use crate::path::names;
-use crate::reader::Reader;
-use crate::walks::CheckedSubtree;
+use crate::parked::walks::CheckedSubtree;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::sync::Arc;
 use core::cell::OnceCell;
 use core::net::SocketAddr;
+use hadal_namespace::access::authorizer::{Actor, Authorizer};
+use hadal_namespace::access::caller::Peer;
+use hadal_namespace::path::names;
 use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::delegation::KeySecret;

@@ -1,19 +1,19 @@
 //! Parks calls, and resumes them once what they wait for has happened.
 
 use super::Namesystem;
-use crate::caller::Peer;
-use crate::context::Context;
 use crate::ops::execute::admit;
 use crate::ops::locations::is_unlocated;
 use crate::ops::{CallError, begin_call};
 use crate::output::Answer;
 use crate::parked::PendingCall;
 use crate::parked::restores::busy;
-use crate::permission::Checker;
-use crate::walk::{Task, TaskResult, TreeWalk};
-use crate::walks::{CheckedSubtree, RETRY_AFTER_MS, Running, Walk, WalkResult, Walked};
+use crate::parked::walks::{CheckedSubtree, RETRY_AFTER_MS, Running, Walk, WalkResult, Walked};
+use crate::transaction::context::Context;
 use alloc::format;
 use core::cell::OnceCell;
+use hadal_namespace::access::Checker;
+use hadal_namespace::access::caller::Peer;
+use hadal_namespace::walk::{Task, TaskResult, TreeWalk};
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::{Fault, FaultClass, admin};
 use hadal_types::{BlockId, HaState, Planted, Tick, TxId};

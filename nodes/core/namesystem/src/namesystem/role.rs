@@ -1,12 +1,12 @@
 //! Transitions between the active, standby and observer states.
 
 use super::Namesystem;
-use crate::committed_view::CommittedView;
 use crate::jobs::Jobs;
 use crate::ops::history::journal_newer_history;
 use crate::output::{Answer, Event};
 use alloc::format;
 use alloc::string::String;
+use hadal_namespace::state::committed_view::CommittedView;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};

@@ -1,16 +1,16 @@
 //! The operations that read and change access control lists.
 
 use super::invalid;
-use crate::acl::AclChange;
-use crate::context::Context;
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
-use crate::status::{reserved_status, target_status};
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_namespace::access::acl::AclChange;
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::path::status::{reserved_status, target_status};
 use hadal_proto::client::{AclEntry, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, JavaException};

@@ -1,7 +1,7 @@
 //! Admin requests to the NameNode.
 
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::vec::Vec;
 use hadal_proto::admin::{DatanodeStatus, Response};

@@ -3,15 +3,15 @@
 use super::create::check_replication;
 use super::invalid;
 use super::quota::check_replication_quota;
-use crate::authorizer::{Action, WRITE};
-use crate::context::Context;
-use crate::inode::PERMISSION_MASK;
-use crate::path::check_not_reserved;
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::ToString;
+use hadal_namespace::access::authorizer::{Action, WRITE};
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::inode::PERMISSION_MASK;
+use hadal_namespace::path::check_not_reserved;
 use hadal_proto::client::{NAME_LEN_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
@@ -71,7 +71,7 @@ pub(super) fn set_owner(
     Ok(Response::Done)
 }
 
-pub(super) fn set_times(
+pub(crate) fn set_times(
     tx: &mut Transaction<'_>,
     context: Context<'_>,
     path: &str,

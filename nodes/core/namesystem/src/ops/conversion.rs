@@ -5,28 +5,26 @@
 //! * [`restore`] undoes conversions.
 
 pub(crate) mod encode;
-mod page;
 pub(super) mod restore;
-pub(crate) mod sweep;
 
 use super::default_state::resolve_writable;
 use super::ec_policy::enabled_policy;
 use super::refused;
-use crate::authorizer::{Action, EXECUTE, Privilege, READ, Target, WRITE};
-use crate::context::Context;
-use crate::inherited::Inherited;
-use crate::permission::Intent;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
-use crate::tree::Tree;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use encode::encode_on_demand;
+use hadal_namespace::access::Intent;
+use hadal_namespace::access::authorizer::{Action, EXECUTE, Privilege, READ, Target, WRITE};
+use hadal_namespace::path::inherited::Inherited;
+use hadal_namespace::tree::Tree;
+use hadal_namespace::walk::page::{FilePage, Scope};
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::{ConversionPage, ConversionRule, EcPolicy};
 use hadal_types::InodeId;
-use page::{FilePage, Scope};
 use restore::restore_files;
 
 /// Maximum number of groups that one page starts to encode or restore.
@@ -139,7 +137,7 @@ fn check_convert(
 }
 
 /// Returns whether a file has been unmodified for as long as `rule` requires.
-fn is_cold(tree: &Tree, file: InodeId, rule: ConversionRule, wall_ms: u64) -> bool {
+pub(crate) fn is_cold(tree: &Tree, file: InodeId, rule: ConversionRule, wall_ms: u64) -> bool {
     wall_ms.saturating_sub(tree.expect_inode(file).modified_ms()) >= rule.after_ms
         && !tree.is_in_trash(file)
 }

@@ -1,11 +1,11 @@
 //! Encryption zones, which Hadal supports only in their default state: there are none. Ordinary
 //! applications query that state, so the call goes through the same checks as in HDFS and succeeds.
 
-use crate::authorizer::{READ, WRITE};
-use crate::context::Context;
-use crate::path::Resolved;
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
+use hadal_namespace::access::authorizer::{READ, WRITE};
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::path::Resolved;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 

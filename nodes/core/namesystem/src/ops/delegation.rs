@@ -2,14 +2,14 @@
 //! `AbstractDelegationTokenSecretManager`.
 
 use super::invalid;
-use crate::context::Context;
-use crate::reader::Reader;
-use crate::tokens::StoredToken;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::{format, vec};
 use chrono::DateTime;
+use hadal_namespace::tree::tokens::StoredToken;
 use hadal_proto::client::{Login, Response};
 use hadal_proto::delegation::{
     DelegationToken, TOKEN_NAME_LEN_MAX, TokenHolder, TokenIdentifier, TokenKey,

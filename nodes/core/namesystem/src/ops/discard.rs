@@ -1,11 +1,11 @@
 //! The `discard` operation, which lets a writer remove the file it wrote, unless another client has
 //! since modified or replaced the file.
 
-use crate::context::Context;
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
 use crate::transaction::Transaction;
-use crate::tree::Entry;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::tree::Entry;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;

@@ -2,17 +2,17 @@
 
 use super::default_state::{resolve_readable, resolve_writable};
 use super::{illegal, invalid, refused};
-use crate::context::Context;
-use crate::ec_policies::DEFAULT_POLICY;
-use crate::inherited::Inherited;
-use crate::path::Resolved;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use hadal_blocks::Topology;
+use hadal_namespace::path::Resolved;
+use hadal_namespace::path::inherited::Inherited;
+use hadal_namespace::tree::ec_policies::DEFAULT_POLICY;
 use hadal_proto::client::{REPLICATION_POLICY, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::{

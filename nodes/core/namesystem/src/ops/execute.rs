@@ -2,13 +2,13 @@
 
 use super::delegation::check_token_login;
 use super::{CallError, begin_call, respond_to_retry};
-use crate::conceal::named_as_requested;
-use crate::context::Context;
-use crate::lease::is_namenode;
-use crate::reader::Reader;
+use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
-use crate::walks::CheckedSubtree;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
+use hadal_namespace::access::conceal::named_as_requested;
+use hadal_namespace::lease::is_namenode;
 use hadal_proto::client::{Kind, Reply, Request, Response};
 use hadal_proto::erasure::PolicyState;
 use hadal_proto::{Fault, FaultClass};

@@ -5,10 +5,10 @@
 //! pipeline. That takes one heartbeat interval, so the NameNode delays its reply, and a single call
 //! still closes the file.
 
-use crate::context::Context;
-use crate::permission::Intent;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
+use hadal_namespace::access::Intent;
 use hadal_proto::client::{Request, Response};
 use hadal_types::{BlockId, BlockState, InodeId};
 

@@ -1,8 +1,8 @@
 //! Records that DataNodes have seen newer metadata, and discards it if an operator says so.
 
 use crate::output::Event;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use hadal_proto::edit::EditOp;
 use hadal_types::{BlockId, Epoch, GenerationStamp, TxId};
 

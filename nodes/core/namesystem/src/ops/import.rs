@@ -1,13 +1,13 @@
 //! Calls that inspect and end an import from HDFS.
 
 use super::refused;
-use crate::context::Context;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
-use crate::tree::Entry;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use hadal_namespace::tree::Entry;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;

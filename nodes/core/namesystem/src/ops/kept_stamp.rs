@@ -10,9 +10,9 @@
 use super::invalid;
 use super::recovery::release_lease;
 use super::write::pipeline::has_writer;
-use crate::context::Context;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use hadal_proto::client::BlockToken;
 use hadal_proto::datanode::Response;

@@ -1,16 +1,16 @@
 //! Block location lookups.
 
-use crate::authorizer::{Action, READ, Target};
-use crate::context::Context;
-use crate::inode::FileRef;
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Range;
 use hadal_blocks::ConversionPhase;
+use hadal_namespace::access::authorizer::{Action, READ, Target};
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::inode::FileRef;
 use hadal_proto::Fault;
 use hadal_proto::client::{BlockToken, LocatedBlock, LocatedBlocks, Response};
 use hadal_proto::erasure::{BlockGroup, EcPolicy, GroupHealth, LocatedGroup, LocatedMember};

@@ -5,19 +5,19 @@ use super::acl::unmasked_mode;
 use super::quota::check_new_inode_quota;
 use super::reclaim::edit_and_reclaim;
 use super::snapshots::require_no_snapshots;
-use crate::acl::inherit;
-use crate::authorizer::SubtreeRules;
-use crate::context::Context;
-use crate::path::{Resolved, check_length, check_not_reserved};
-use crate::permission::{Access, Checker, Intent, denied};
-use crate::reader::Reader;
+use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
-use crate::tree::Entry;
-use crate::walk::{Task, Walker};
-use crate::walks::CheckedSubtree;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use hadal_namespace::access::acl::inherit;
+use hadal_namespace::access::authorizer::SubtreeRules;
+use hadal_namespace::access::{Access, Checker, Intent, denied};
+use hadal_namespace::path::{Resolved, check_length, check_not_reserved};
+use hadal_namespace::tree::Entry;
+use hadal_namespace::walk::{Task, Walker};
 use hadal_proto::acl::split_scopes;
 use hadal_proto::client::{AclEntry, Response};
 use hadal_proto::edit::EditOp;
@@ -166,7 +166,7 @@ pub(super) fn make_directories(
 /// The caller needs permission on all subdirectories, which may take a walk. If `checked` is
 /// set, a walk has already verified those permissions, and only the parts that have changed
 /// since then are rechecked.
-pub(super) fn delete(
+pub(crate) fn delete(
     tx: &mut Transaction<'_>,
     context: Context<'_>,
     path: &str,

@@ -1,14 +1,14 @@
-//! Setting and enforcing quotas. [`crate::usage`] maintains the usage that they limit.
+//! Setting and enforcing quotas. [`hadal_namespace::tree::usage`] maintains the usage that they limit.
 
 use super::{invalid, resolve_as_superuser};
-use crate::context::Context;
 use crate::transaction::Transaction;
-use crate::tree::{NO_PARENT, Tree};
-use crate::usage::Amount;
+use crate::transaction::context::Context;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_namespace::tree::usage::Amount;
+use hadal_namespace::tree::{NO_PARENT, Tree};
 use hadal_proto::client::{PATH_DEPTH_MAX, QuotaChange, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::BlockGroup;

@@ -3,20 +3,20 @@
 use super::Progress;
 use super::admin::current_fs_stats;
 use super::locations::locate_file;
-use crate::ancestors::Ancestry;
-use crate::authorizer::{ALL, Action, Privilege, READ, Target};
-use crate::context::Context;
-use crate::path::Resolved;
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
-use crate::status::{reserved_status, target_status};
-use crate::summary::{SummaryKind, SummaryWalk};
 use crate::transaction::Transaction;
-use crate::walk::Task;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
+use hadal_namespace::access::authorizer::{ALL, Action, Privilege, READ, Target};
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::path::Resolved;
+use hadal_namespace::path::status::{reserved_status, target_status};
+use hadal_namespace::tree::ancestors::Ancestry;
+use hadal_namespace::walk::Task;
+use hadal_namespace::walk::summary::{SummaryKind, SummaryWalk};
 use hadal_proto::client::{BadReplica, OpenFile, Response, ServerDefaults};
 use hadal_proto::feed::EventPage;
 use hadal_proto::{Fault, FaultClass};
@@ -331,7 +331,7 @@ pub(super) fn begin_events(
 }
 
 /// Returns how long checkpoints are kept, or 0 if the trash is off.
-pub(super) fn trash_interval_ms(ns: Reader<'_>) -> u64 {
+pub(crate) fn trash_interval_ms(ns: Reader<'_>) -> u64 {
     match ns.config.trash_interval_ms {
         Some(interval_ms) => interval_ms,
         // Users of an imported cluster may rely on a trash that nothing has ever emptied.

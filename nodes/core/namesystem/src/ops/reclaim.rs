@@ -1,9 +1,9 @@
 //! Frees what large deletes and deleted snapshots leave behind, one batch at a time.
 
 use crate::backlog::Backlog;
-use crate::context::Context;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use hadal_proto::edit::EditOp;
 use hadal_types::Tick;
 

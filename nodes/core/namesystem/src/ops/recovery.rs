@@ -5,15 +5,15 @@
 
 use super::conversion::restore::fence_held_calls;
 use super::held_recoveries::release_held_recovery;
-use crate::authorizer::WRITE;
-use crate::context::Context;
-use crate::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
 use crate::output::Event;
-use crate::permission::{Access, Intent};
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
 use alloc::format;
 use alloc::string::String;
 use hadal_blocks::RecoveryError;
+use hadal_namespace::access::authorizer::WRITE;
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER, is_namenode};
 use hadal_proto::client::{RENEWED_FILES_MAX, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, inode_path};

@@ -6,19 +6,19 @@ use super::quota::{check_rename_quota, is_under_quota};
 use super::reclaim::edit_and_reclaim;
 use super::snapshots::{check_snapshots_for_rename, require_no_snapshots};
 use super::{Progress, refused};
-use crate::authorizer::READ;
-use crate::context::Context;
-use crate::path::{Resolved, check_length, invalid_path};
-use crate::permission::{Access, Checker, Intent};
-use crate::reader::Reader;
+use crate::parked::walks::CheckedSubtree;
 use crate::transaction::Transaction;
-use crate::tree::Entry;
-use crate::usage::Amount;
-use crate::walk::Task;
-use crate::walks::CheckedSubtree;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::{String, ToString};
 use core::ops::ControlFlow;
+use hadal_namespace::access::authorizer::READ;
+use hadal_namespace::access::{Access, Checker, Intent};
+use hadal_namespace::path::{Resolved, check_length, invalid_path};
+use hadal_namespace::tree::Entry;
+use hadal_namespace::tree::usage::Amount;
+use hadal_namespace::walk::Task;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException};
@@ -26,9 +26,9 @@ use hadal_types::{ClientId, InodeId};
 
 /// The options of [`Request::Rename`](hadal_proto::client::Request::Rename).
 #[derive(Clone, Copy)]
-pub(super) struct Options {
-    pub(super) overwrite: bool,
-    pub(super) to_trash: bool,
+pub(crate) struct Options {
+    pub(crate) overwrite: bool,
+    pub(crate) to_trash: bool,
 }
 
 /// A rename whose paths and permissions have been checked.
@@ -41,7 +41,7 @@ struct Plan {
 
 /// Implements `rename2`. Moving to the trash requires the same permissions as a delete, and
 /// checking them may require a walk. `checked` is the result of that walk.
-pub(super) fn rename(
+pub(crate) fn rename(
     tx: &mut Transaction<'_>,
     context: Context<'_>,
     from: &str,

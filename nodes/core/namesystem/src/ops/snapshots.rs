@@ -2,22 +2,22 @@
 
 use super::reclaim::edit_and_reclaim;
 use super::{illegal, invalid, refused, resolve_as_superuser};
-use crate::authorizer::{Action, EXECUTE, READ, Target};
-use crate::children::name_order;
-use crate::conceal::hide_name;
-use crate::context::Context;
-use crate::inherited::Inherited;
-use crate::path::{Resolved, check_component, check_length, invalid_path};
-use crate::permission::{Access, Intent};
-use crate::reader::Reader;
-use crate::snapshot::diff::Diff;
-use crate::snapshot::{Snapshot, SnapshotId};
-use crate::status::{inode_status, status_in};
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use chrono::DateTime;
+use hadal_namespace::access::authorizer::{Action, EXECUTE, READ, Target};
+use hadal_namespace::access::conceal::hide_name;
+use hadal_namespace::access::{Access, Intent};
+use hadal_namespace::inode::children::name_order;
+use hadal_namespace::path::inherited::Inherited;
+use hadal_namespace::path::status::{inode_status, status_in};
+use hadal_namespace::path::{Resolved, check_component, check_length, invalid_path};
+use hadal_namespace::tree::snapshot::{Snapshot, SnapshotId};
+use hadal_namespace::walk::diff::Diff;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::snapshot::{

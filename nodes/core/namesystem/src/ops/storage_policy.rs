@@ -3,11 +3,11 @@
 use super::default_state::{resolve_readable, resolve_writable};
 use super::quota::check_policy_quota;
 use super::{illegal, unsupported};
-use crate::context::Context;
-use crate::reader::Reader;
-use crate::status::target_status;
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
+use hadal_namespace::path::status::target_status;
 use hadal_proto::Fault;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;

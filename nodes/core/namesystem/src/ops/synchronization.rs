@@ -3,11 +3,11 @@
 
 use super::recovery::{close, close_without_replicas};
 use super::write::{ReportedTargets, Targets};
-use crate::lease::TRUNCATE_HOLDER;
-use crate::striping::capacity;
 use crate::transaction::Transaction;
 use alloc::format;
 use alloc::string::String;
+use hadal_namespace::inode::striping::capacity;
+use hadal_namespace::lease::TRUNCATE_HOLDER;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, BlockId, GenerationStamp};
 

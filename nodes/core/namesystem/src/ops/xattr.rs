@@ -1,17 +1,17 @@
 //! The operations that read and change extended attributes.
 
 use super::{illegal, invalid, refused};
-use crate::authorizer::{Privilege, READ, WRITE};
-use crate::context::Context;
-use crate::inode::STICKY;
-use crate::modes::UNREADABLE;
-use crate::permission::{Access, Checker, Intent, denied};
-use crate::reader::Reader;
 use crate::transaction::Transaction;
-use crate::tree::Entry;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_namespace::access::authorizer::{Privilege, READ, WRITE};
+use hadal_namespace::access::modes::UNREADABLE;
+use hadal_namespace::access::{Access, Checker, Intent, denied};
+use hadal_namespace::inode::STICKY;
+use hadal_namespace::tree::Entry;
 use hadal_proto::client::{Response, XAttr};
 use hadal_proto::edit::EditOp;
 use hadal_proto::xattr::{XATTRS_MAX, canonical_name, is_raw_path, split_name};

@@ -1,10 +1,10 @@
 //! Appends and truncates that wait for a converted group to become replicas again.
 
 use super::PendingCall;
-use crate::effect::{Effect, GroupEffect};
-use crate::groups::{ConvertedGroup, Groups};
 use alloc::string::String;
 use alloc::vec::Vec;
+use hadal_namespace::tree::effect::{Effect, GroupEffect};
+use hadal_namespace::tree::groups::{ConvertedGroup, Groups};
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{BlockId, InodeId, Tick};
 

@@ -4,8 +4,8 @@ use super::GROUPS_PER_PAGE;
 use super::restore::can_restore;
 use crate::ops::quota::check_conversion_quota;
 use crate::ops::refused;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
@@ -27,10 +27,10 @@ const UNFINISHED_PER_SLOT: usize = 4;
 
 /// The work needed to convert a set of files.
 #[derive(Default)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     progress: ConversionPage,
     /// The groups to add. They get their IDs and generation stamps when they are started.
-    pub(super) groups: Vec<(InodeId, BlockGroup)>,
+    pub(crate) groups: Vec<(InodeId, BlockGroup)>,
 }
 
 pub(super) fn encode_on_demand(
@@ -63,7 +63,7 @@ pub(super) fn encode_on_demand(
 }
 
 /// Returns the reason, if any, why the cluster cannot store a group safely.
-pub(super) fn obstacle_to(ns: Reader<'_>, group: &BlockGroup) -> Option<String> {
+pub(crate) fn obstacle_to(ns: Reader<'_>, group: &BlockGroup) -> Option<String> {
     let (needed, parity) = (group.members().count(), group.policy.parity());
     let topology = ns.blocks.topology();
     let datanodes = topology.datanodes();
@@ -84,7 +84,7 @@ pub(super) fn obstacle_to(ns: Reader<'_>, group: &BlockGroup) -> Option<String> 
     })
 }
 
-pub(super) fn plan_conversion(tx: &Transaction<'_>, files: &[InodeId], policy: EcPolicy) -> Plan {
+pub(crate) fn plan_conversion(tx: &Transaction<'_>, files: &[InodeId], policy: EcPolicy) -> Plan {
     let mut plan = Plan::default();
     for file in files {
         // A file is only as safe as its weakest group, so a rule never mixes policies.
@@ -177,7 +177,7 @@ fn has_all_data(ns: Reader<'_>, group: &BlockGroup) -> bool {
 
 /// Starts as many of `groups` as there are slots for, leaving `reserved_percent` of the slots
 /// free. Returns whether there are groups left that are worth waiting for.
-pub(super) fn start_encoding(
+pub(crate) fn start_encoding(
     tx: &mut Transaction<'_>,
     mut groups: Vec<(InodeId, BlockGroup)>,
     reserved_percent: usize,

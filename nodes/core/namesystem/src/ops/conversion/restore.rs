@@ -6,15 +6,15 @@
 
 use super::encode::is_available;
 use super::{GROUPS_PER_PAGE, is_cold};
-use crate::groups::ConvertedGroup;
-use crate::inherited::Inherited;
 use crate::ops::quota::check_restore_quota;
 use crate::ops::refused;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::vec::Vec;
 use hadal_blocks::ConversionPhase;
+use hadal_namespace::path::inherited::Inherited;
+use hadal_namespace::tree::groups::ConvertedGroup;
 use hadal_proto::edit::EditOp;
 use hadal_proto::erasure::{ConversionPage, GroupHealth};
 use hadal_proto::{Fault, FaultClass};

@@ -5,16 +5,16 @@ use super::{
     OpenFile, ReportedTargets, Targets, block_is_complete, check_lease, display_block,
     file_by_block, located,
 };
-use crate::context::Context;
-use crate::lease::is_namenode;
 use crate::ops::quota::check_file_growth;
 use crate::ops::{refused, reused_call_id};
-use crate::reader::Reader;
-use crate::striping::{capacity, reserved_bytes, stable_prefix, stored_bytes};
 use crate::transaction::Transaction;
+use crate::transaction::context::Context;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::vec::Vec;
 use hadal_blocks::PlacementRequest;
+use hadal_namespace::inode::striping::{capacity, reserved_bytes, stable_prefix, stored_bytes};
+use hadal_namespace::lease::is_namenode;
 use hadal_proto::client::{BlockToken, ReplicaTarget, Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, JavaException, datanode};

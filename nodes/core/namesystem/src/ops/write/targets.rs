@@ -2,8 +2,8 @@
 
 use super::{OpenFile, Preferences, located};
 use crate::ops::locations::with_group;
-use crate::reader::Reader;
 use crate::transaction::Transaction;
+use crate::transaction::reader::Reader;
 use alloc::format;
 use alloc::vec::Vec;
 use hadal_blocks::{BlockManager, PlacementRequest};

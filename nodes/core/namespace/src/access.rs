@@ -1,0 +1,254 @@
+//! Puts the questions that an operation raises to the [`Authorizer`], in the same order as HDFS.
+
+pub mod acl;
+pub mod authorizer;
+pub mod caller;
+pub mod conceal;
+pub mod modes;
+
+use crate::path::Resolved;
+use crate::tree::ancestors::Ancestry;
+use crate::tree::snapshot::Snapshot;
+use crate::tree::{Entry, Tree};
+use alloc::format;
+use alloc::string::String;
+use authorizer::{
+    Action, Actor, Authorizer, EXECUTE, Lookup, Privilege, READ, SubtreeRules, Target, WRITE,
+};
+use hadal_proto::{Fault, FaultClass, JavaException, check_new_path};
+use hadal_types::InodeId;
+
+/// The permissions that an operation requires. Zero means no requirement.
+#[derive(Clone, Copy)]
+pub struct Access {
+    /// The caller must own the target.
+    pub(crate) owner: bool,
+    /// The permission bits required on the target's deepest existing ancestor.
+    pub(crate) ancestor: u16,
+    /// The permission bits required on the target's parent. If they include [`WRITE`], the sticky
+    /// bit also applies.
+    pub(crate) parent: u16,
+    /// The permission bits required on the target, if it exists. [`crate::walk`] checks its
+    /// descendants.
+    pub(crate) target: u16,
+}
+
+impl Access {
+    /// Requires ownership of the target.
+    pub const OWNER: Self = Self {
+        owner: true,
+        ..Self::target(0)
+    };
+    /// Requires permission to add an entry to the deepest existing directory.
+    pub const ADD: Self = Self {
+        ancestor: WRITE,
+        ..Self::target(0)
+    };
+    /// Requires permission to remove the target from its directory.
+    pub const REMOVE: Self = Self {
+        parent: WRITE,
+        ..Self::target(0)
+    };
+
+    /// Requires the given permission bits on the target.
+    pub const fn target(bits: u16) -> Self {
+        Self {
+            owner: false,
+            ancestor: 0,
+            parent: 0,
+            target: bits,
+        }
+    }
+}
+
+/// What a call intends to do with a path. HDFS resolves paths differently for each intent
+/// (`FSDirectory.DirOp`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Intent {
+    Read,
+    /// Modify or remove an existing inode.
+    Write,
+    /// Create a new inode.
+    Create,
+}
+
+/// Checks permissions for one call.
+#[derive(Clone, Copy)]
+pub struct Checker<'a> {
+    /// The tree to read owners and modes from.
+    pub tree: &'a Tree,
+    authorizer: &'a dyn Authorizer,
+    actor: Actor<'a>,
+}
+
+impl<'a> Checker<'a> {
+    pub fn new(tree: &'a Tree, authorizer: &'a dyn Authorizer, actor: Actor<'a>) -> Self {
+        Self {
+            tree,
+            authorizer,
+            actor,
+        }
+    }
+
+    pub fn has_privilege(&self, privilege: Privilege) -> bool {
+        self.authorizer.has_privilege(&self.actor, privilege)
+    }
+
+    /// Returns what decides access at and below a directory of the current tree.
+    pub fn subtree(&self, top: Entry<'_>) -> SubtreeRules {
+        self.authorizer
+            .subtree(&self.actor, &Target::new(self.tree, top, None))
+    }
+
+    pub fn authorize(&self, target: &Target<'_>, action: Action<'_>) -> Result<(), Fault> {
+        match action {
+            Action::Access(0) => Ok(()),
+            _ => self.authorizer.check(&self.actor, target, action),
+        }
+    }
+
+    /// Checks an action on an entry of the current tree.
+    pub fn require(&self, entry: Entry<'_>, action: Action<'_>) -> Result<(), Fault> {
+        self.authorize(&Target::new(self.tree, entry, None), action)
+    }
+
+    pub fn require_access(&self, entry: Entry<'_>, access: u16) -> Result<(), Fault> {
+        self.require(entry, Action::Access(access))
+    }
+
+    /// Like [`Self::require_access`], but checks the inode as of a snapshot that contains it.
+    pub fn require_access_in(
+        &self,
+        id: InodeId,
+        snapshot: Option<&Snapshot>,
+        access: u16,
+    ) -> Result<(), Fault> {
+        self.authorize(
+            &Target::with_id(self.tree, id, snapshot),
+            Action::Access(access),
+        )
+    }
+
+    pub fn require_removable(
+        &self,
+        parent: Entry<'_>,
+        entry: Entry<'_>,
+    ) -> Result<(), Fault> {
+        self.require(
+            entry,
+            Action::RemoveFrom(&Target::new(self.tree, parent, None)),
+        )
+    }
+
+    /// Resolves a path for the caller, who needs execute permission on every ancestor directory.
+    /// The target itself does not have to exist.
+    pub fn resolve(&self, path: &'a str, intent: Intent) -> Result<Resolved<'a>, Fault> {
+        if intent == Intent::Create {
+            check_new_path(path)?;
+        }
+        let resolved = Resolved::unchecked(self.tree, path)?;
+        if resolved.is_raw && intent != Intent::Read {
+            self.superuser()?;
+        }
+        self.traverse(&resolved, intent)?;
+        if intent != Intent::Read && resolved.is_in_snapshots() {
+            let fault = denied("Modification on a read-only snapshot is disallowed".into());
+            return Err(fault.thrown_as(JavaException::SnapshotAccessControl));
+        }
+        Ok(resolved)
+    }
+
+    /// [Resolves](Self::resolve) a path and [checks](Self::check) the required permissions.
+    pub fn resolve_for(
+        &self,
+        path: &'a str,
+        intent: Intent,
+        access: Access,
+    ) -> Result<Resolved<'a>, Fault> {
+        let resolved = self.resolve(path, intent)?;
+        self.check(&resolved, access)?;
+        Ok(resolved)
+    }
+
+    /// Checks execute permission on every ancestor of the target. An ancestor that is a file is an
+    /// error regardless of the caller.
+    pub fn traverse(&self, resolved: &Resolved<'_>, intent: Intent) -> Result<(), Fault> {
+        self.authorizer
+            .check_lookup(&self.actor, Lookup::new(resolved))?;
+        // Resolution stops at a file, so only the last ancestor can be one.
+        if let [above @ .., last] = resolved.ancestors()
+            && !last.inode.is_dir()
+        {
+            let message = format!("{} (is not a directory)", resolved.prefix(above.len()));
+            let fault = Fault::new(FaultClass::ParentNotDirectory, message);
+            return Err(match intent {
+                Intent::Create => fault,
+                Intent::Read | Intent::Write => fault.thrown_as(JavaException::AccessControl),
+            });
+        }
+        Ok(())
+    }
+
+    /// Checks the permissions that an operation requires beyond traversal, in the same order as
+    /// HDFS.
+    pub fn check(&self, resolved: &Resolved<'_>, access: Access) -> Result<(), Fault> {
+        let (target, parent) = (resolved.target(), resolved.parent());
+        if access.parent & WRITE != 0
+            && let (Some(parent), Some(target)) = (parent, target)
+        {
+            self.require_removable(parent, target)?;
+        }
+        if let Some(ancestor) = resolved.ancestors().last() {
+            self.require_access(*ancestor, access.ancestor)?;
+        }
+        if let Some(parent) = parent {
+            self.require_access(parent, access.parent)?;
+        }
+        if target.is_some() {
+            let target = Target::last_of(resolved);
+            self.authorize(&target, Action::Access(access.target))?;
+            if access.owner {
+                self.authorize(&target, Action::Own)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the caller may read an inode and traverse all its ancestors.
+    pub fn may_read(&self, id: InodeId) -> bool {
+        let tree = self.tree;
+        if let Some(snapshot) = tree.retaining_snapshot(id) {
+            let path = tree.path_in(id, Some(snapshot));
+            return self
+                .resolve_for(&path, Intent::Read, Access::target(READ))
+                .is_ok();
+        }
+        let allows = |current: InodeId| {
+            let access = if current == id { READ } else { EXECUTE };
+            let entry = tree.get(current);
+            entry.is_some_and(|it| self.require_access(it, access).is_ok())
+        };
+        tree.ancestry(id, InodeId::ROOT) == Ancestry::Within
+            && (self.is_unrestricted() || tree.self_and_ancestors(id).all(allows))
+    }
+
+    /// Returns whether the authorizer allows the caller everything, on every inode.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.subtree(self.tree.root()) == SubtreeRules::Unrestricted
+    }
+
+    /// Checks that the caller may make the calls that HDFS reserves for superusers.
+    pub fn superuser(&self) -> Result<(), Fault> {
+        if self.has_privilege(Privilege::Administer) {
+            return Ok(());
+        }
+        Err(denied(format!(
+            "Access denied for user {}. Superuser privilege is required",
+            self.actor.caller.user
+        )))
+    }
+}
+
+pub fn denied(message: String) -> Fault {
+    Fault::new(FaultClass::AccessDenied, message)
+}

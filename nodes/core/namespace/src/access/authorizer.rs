@@ -1,0 +1,260 @@
+//! The interface that decides who may do what. Operations know which questions to ask, and in which
+//! order. Every answer, including who is exempt, comes from an [`Authorizer`].
+
+use super::caller::{Caller, Peer};
+use crate::inode::page::InodeRef;
+use crate::path::{Resolved, names};
+use crate::tree::snapshot::Snapshot;
+use crate::tree::{Entry, Tree};
+use alloc::string::String;
+use core::fmt;
+use core::net::IpAddr;
+use hadal_proto::Fault;
+use hadal_proto::client::ClientCall;
+use hadal_proto::snapshot::SNAPSHOT_DIR;
+use hadal_types::InodeId;
+
+/// Read permission.
+pub const READ: u16 = 4;
+/// Write permission.
+pub const WRITE: u16 = 2;
+/// Execute permission, which allows traversing a directory.
+pub const EXECUTE: u16 = 1;
+/// Read, write and execute permission.
+pub const ALL: u16 = 7;
+
+/// An immutable set of access rules.
+///
+/// Answers must depend only on the arguments, and must not block: they are needed on the
+/// namespace's thread, and by walks on other cores. Every `Err` is a denial that may be sent to the
+/// caller, and should have the class `AccessDenied` so that it is audited.
+pub trait Authorizer: Send + Sync {
+    /// Decides whether a call may run at all. This is the first question for every call, including
+    /// retries, and the only one for calls that rely on a lease or involve no inode.
+    fn check_call(&self, actor: &Actor<'_>) -> Result<(), Fault>;
+
+    /// Decides whether a path may be looked up, which reveals its status or that it is missing.
+    fn check_lookup(&self, actor: &Actor<'_>, lookup: Lookup<'_>) -> Result<(), Fault>;
+
+    /// Decides on one use of an existing inode.
+    fn check(
+        &self,
+        actor: &Actor<'_>,
+        target: &Target<'_>,
+        action: Action<'_>,
+    ) -> Result<(), Fault>;
+
+    /// Says what [`Self::check`] depends on for a directory and everything below it, so that
+    /// recursive calls know which questions they may skip.
+    fn subtree(&self, actor: &Actor<'_>, top: &Target<'_>) -> SubtreeRules;
+
+    /// Returns whether the caller has a right that is not tied to an inode.
+    fn has_privilege(&self, actor: &Actor<'_>, privilege: Privilege) -> bool;
+}
+
+/// Who is making which call, and from where.
+#[derive(Clone, Copy, Debug)]
+pub struct Actor<'a> {
+    /// The effective user, after any impersonation.
+    pub caller: &'a Caller,
+    /// The client's address, even if a node relayed the call. `None` for a call that did not come
+    /// from the network.
+    pub address: Option<IpAddr>,
+    /// The call's [name](hadal_proto::client::Request::name) in the call table.
+    pub operation: &'static str,
+}
+
+impl<'a> Actor<'a> {
+    pub fn new(peer: Peer<'a>, call: &ClientCall) -> Self {
+        let client = call.proxied.as_ref().and_then(|it| it.client.as_ref());
+        Self {
+            caller: peer.caller,
+            address: client.map(|it| it.address).or(peer.address),
+            operation: call.request.name(),
+        }
+    }
+}
+
+/// What a caller wants to do with an inode.
+#[derive(Clone, Copy)]
+pub enum Action<'a> {
+    /// Use it in a way that needs a nonempty combination of [`READ`], [`WRITE`] and [`EXECUTE`].
+    Access(u16),
+    /// Obtain a file's data. [`READ`] is checked separately.
+    ReadData,
+    /// Do something that is reserved for its owner.
+    Own,
+    /// Set its owner and group. [`Self::Own`] is checked separately.
+    Chown {
+        /// The new owner, or empty to keep the current one.
+        owner: &'a str,
+        /// The new group, or empty to keep the current one.
+        group: &'a str,
+    },
+    /// Delete it from the given parent, or move it away. [`WRITE`] on the parent is checked
+    /// separately. A plain rename does not visit what it moves, so an authorizer must refuse this
+    /// if a directory may not take its contents out from under a rule.
+    RemoveFrom(&'a Target<'a>),
+    /// See it in the list of snapshottable directories.
+    ListSnapshottable,
+}
+
+/// A right that is not tied to an inode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Privilege {
+    /// Make the calls that HDFS reserves for superusers. Some of them, such as the change feed,
+    /// reveal paths from the whole namespace.
+    Administer,
+    /// Read and change extended attributes in the `trusted` namespace.
+    TrustedXattrs,
+    /// Get "not found" instead of an error for the status of a path that leads through a file.
+    LookBelowFiles,
+}
+
+/// What decides whether one caller may list and remove the inodes of a subtree.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SubtreeRules {
+    /// Everything is allowed, so nothing has to be visited.
+    Unrestricted,
+    /// Whatever modes and ACLs allow is allowed, and inodes with the same owner, group, mode and
+    /// ACL get the same answers.
+    ByMode,
+    /// Any inode may have a rule of its own. This answer is always safe.
+    ByPath,
+}
+
+/// A path that a caller has named. It does not have to exist.
+#[derive(Clone, Copy)]
+pub struct Lookup<'a> {
+    tree: &'a Tree,
+    components: &'a [&'a str],
+    ancestors: &'a [Entry<'a>],
+}
+
+impl<'a> Lookup<'a> {
+    pub(crate) fn new(path: &'a Resolved<'_>) -> Self {
+        Self {
+            tree: path.tree,
+            components: &path.components,
+            ancestors: path.ancestors(),
+        }
+    }
+
+    /// Builds the path in the same form as [`Target::path`].
+    #[must_use]
+    pub fn path(self) -> String {
+        without_snapshot(self.components.iter().copied())
+    }
+
+    /// Iterates over the existing directories above the last component, starting from the root.
+    pub fn directories(self) -> impl Iterator<Item = Target<'a>> {
+        let ancestors = self.ancestors.iter().enumerate();
+        let targets = ancestors.map(move |(depth, entry)| Target {
+            tree: self.tree,
+            inode: entry.inode,
+            place: Place::Named(&self.components[..depth]),
+        });
+        targets.filter(Target::is_dir)
+    }
+}
+
+/// An inode that a question is about. Its path is built only on demand, because modes and ACLs need
+/// it only to report a denial. `Display` prints the path to use in messages.
+#[derive(Clone, Copy)]
+pub struct Target<'a> {
+    tree: &'a Tree,
+    pub(crate) inode: InodeRef<'a>,
+    place: Place<'a>,
+}
+
+/// Where a [`Target`] gets its path.
+#[derive(Clone, Copy)]
+enum Place<'a> {
+    /// The components of a resolved path.
+    Named(&'a [&'a str]),
+    Inode(InodeId, Option<&'a Snapshot>),
+}
+
+impl<'a> Target<'a> {
+    /// Refers to an entry that was found in `snapshot`, or in the current tree.
+    pub fn new(tree: &'a Tree, entry: Entry<'a>, snapshot: Option<&'a Snapshot>) -> Self {
+        Self {
+            tree,
+            inode: entry.inode,
+            place: Place::Inode(entry.id, snapshot),
+        }
+    }
+
+    /// Refers to an inode as of a snapshot that contains it, or as it is now.
+    pub(crate) fn with_id(tree: &'a Tree, id: InodeId, snapshot: Option<&'a Snapshot>) -> Self {
+        Self {
+            tree,
+            inode: tree.inode_in(id, snapshot),
+            place: Place::Inode(id, snapshot),
+        }
+    }
+
+    /// Refers to the target of a path, which must exist.
+    pub fn last_of(path: &'a Resolved<'_>) -> Self {
+        debug_assert!(path.target().is_some(), "{path} does not exist");
+        Self {
+            tree: path.tree,
+            inode: path.last().inode,
+            place: Place::Named(&path.components),
+        }
+    }
+
+    /// Substitutes another version of the inode, but keeps the path.
+    pub fn with_attributes(self, inode: InodeRef<'a>) -> Self {
+        Self { inode, ..self }
+    }
+
+    /// Builds the absolute path to match rules against. It has no `/.reserved/raw`, inode ID or
+    /// `.snapshot/NAME` in it, so a caller cannot escape a rule by spelling the path differently.
+    /// The cost is proportional to the depth.
+    #[must_use]
+    pub fn path(&self) -> String {
+        let tree = self.tree;
+        match self.place {
+            Place::Named(components) => without_snapshot(components.iter().copied()),
+            Place::Inode(id, snapshot) => match snapshot.or_else(|| tree.retaining_snapshot(id)) {
+                None => tree.full_path_of(id),
+                snapshot => without_snapshot(names(&tree.path_in(id, snapshot))),
+            },
+        }
+    }
+
+    /// Returns the names of the owner and the group.
+    #[must_use]
+    pub fn owner(&self) -> (&'a str, &'a str) {
+        self.tree.owner(self.inode)
+    }
+
+    /// Returns whether the inode is a directory.
+    #[must_use]
+    pub fn is_dir(&self) -> bool {
+        self.inode.is_dir()
+    }
+}
+
+impl fmt::Display for Target<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.place {
+            Place::Named(components) => write!(f, "/{}", components.join("/")),
+            Place::Inode(id, snapshot) => f.write_str(&self.tree.path_in(id, snapshot)),
+        }
+    }
+}
+
+/// Joins components into an absolute path, leaving out `.snapshot/NAME`.
+fn without_snapshot<'a>(mut components: impl Iterator<Item = &'a str>) -> String {
+    let mut path = String::new();
+    while let Some(name) = components.next() {
+        if name == SNAPSHOT_DIR {
+            components.next();
+        } else {
+            path.extend(["/", name]);
+        }
+    }
+    if path.is_empty() { "/".into() } else { path }
+}

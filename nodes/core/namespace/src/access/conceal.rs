@@ -1,0 +1,153 @@
+//! Keeps names out of replies to callers who may not list them.
+//!
+//! A caller who spells out a path already knows its names. An inode ID is easy to guess, however,
+//! and it leads through directories that the caller may only traverse. Such calls work as in HDFS,
+//! but their replies are stripped here, so that no operation has to watch its own messages.
+
+use super::authorizer::{EXECUTE, READ};
+use super::{Checker, Intent};
+use crate::path::{Resolved, has_reserved_prefix, names};
+use crate::tree::Entry;
+use alloc::format;
+use alloc::string::{String, ToString};
+use hadal_proto::client::{FileStatus, Listing, PATH_DEPTH_MAX, Request, Response};
+use hadal_proto::{Fault, inode_path};
+use hadal_types::{InodeId, Planted};
+
+/// What to leave out of the reply to a call on an inode path.
+pub struct Concealment {
+    /// The path as the caller spelled it.
+    path: String,
+    /// Whether the hidden names include the target's own.
+    hides_target: bool,
+}
+
+impl Concealment {
+    /// Replaces a fault's message. Clients act on its class, which is kept.
+    pub fn fault(&self, fault: Fault) -> Fault {
+        without_details(&self.path, fault)
+    }
+
+    pub fn response(&self, mut response: Response) -> Response {
+        if let Response::Listing { listing: Some(it) } = &mut response {
+            self.listing(it);
+        } else if self.hides_target
+            && let Some(status) = target_of(&mut response)
+        {
+            hide_name(status);
+        }
+        response
+    }
+
+    pub fn listing(&self, listing: &mut Listing) {
+        if self.hides_target && listing.is_file {
+            listing.entries.iter_mut().for_each(hide_name);
+        }
+    }
+}
+
+impl Checker<'_> {
+    fn may_list(&self, directory: Entry<'_>) -> bool {
+        self.require_access(directory, READ | EXECUTE).is_ok() || Planted::RevealNames.is_on()
+    }
+
+    /// Returns whether the caller may list every directory on the way from `top` to an inode.
+    pub fn may_find(&self, top: InodeId, id: InodeId) -> bool {
+        if self.is_unrestricted() {
+            return true;
+        }
+        let tree = self.tree;
+        let route = tree.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
+        route.take_while(|at| *at != top).all(|at| {
+            let parent = tree
+                .get(at)
+                .and_then(|it| tree.get(InodeId(it.inode.parent())));
+            parent.is_some_and(|it| self.may_list(it))
+        })
+    }
+
+    /// Returns how to refer to an inode under `top`, whose path the caller knows.
+    pub fn path_under(&self, top: InodeId, id: InodeId) -> String {
+        if self.may_find(top, id) {
+            self.tree.path_of(id)
+        } else {
+            inode_path(id)
+        }
+    }
+
+    /// Returns whether the caller neither gave the last name of a path nor may list it.
+    pub fn is_name_hidden(&self, resolved: &Resolved<'_>) -> bool {
+        resolved.implied == resolved.components.len()
+            && resolved.parent().is_some_and(|it| !self.may_list(it))
+    }
+
+    /// Decides what to hide from the reply to a call. Use this before the call changes the tree.
+    pub fn concealment_for(&self, request: &Request) -> Option<Concealment> {
+        let mut paths = request.paths().into_iter();
+        paths.find_map(|path| self.concealment(path.single()?))
+    }
+
+    pub fn concealment(&self, path: &str) -> Option<Concealment> {
+        if !has_reserved_prefix(path) {
+            return None;
+        }
+        let resolved = Resolved::unchecked(self.tree, path).ok()?;
+        let directories = &resolved.entries[..resolved.implied];
+        let unlistable = directories.iter().find(|it| !self.may_list(**it))?;
+        // Without execute permission, the call is denied there, and its error names nothing below.
+        self.require_access(*unlistable, EXECUTE)
+            .is_ok()
+            .then(|| Concealment {
+                path: path.into(),
+                hides_target: self.is_name_hidden(&resolved),
+            })
+    }
+
+    /// Strips a fault about an open file if the file has moved from `path`, where its writer knows
+    /// it, to a place that the writer may not list.
+    pub fn conceal_moved(&self, path: &str, file: InodeId, fault: Fault) -> Fault {
+        let found = self.resolve(path, Intent::Read).ok();
+        if found
+            .filter(|it| !it.is_in_snapshots())
+            .and_then(|it| it.target())
+            .is_some_and(|it| it.id == file)
+            || self.may_find(InodeId::ROOT, file)
+        {
+            return fault;
+        }
+        without_details(&inode_path(file), fault)
+    }
+}
+
+/// Names the file in the response to a retry as the request does. The file may have been renamed
+/// since, and the request need not have the original path.
+pub fn named_as_requested(request: &Request, mut response: Response) -> Response {
+    if let Some(status) = target_of(&mut response)
+        && let Some(path) = request.paths()[0].single()
+    {
+        status.name = names(path).last().unwrap_or_default().into();
+    }
+    response
+}
+
+/// Replaces a name with the last component of the inode path.
+pub fn hide_name(status: &mut FileStatus) {
+    status.name = status.inode.0.to_string();
+}
+
+fn target_of(response: &mut Response) -> Option<&mut FileStatus> {
+    match response {
+        Response::FileInfo { status } => status.as_mut(),
+        Response::Acl { status, .. } => Some(status),
+        Response::Created { status, .. } | Response::Appended { status, .. } => Some(status),
+        _ => None,
+    }
+}
+
+fn without_details(path: &str, fault: Fault) -> Fault {
+    let message = format!(
+        "{path}: the operation failed. The details are withheld, because you may not list a \
+         directory above this inode"
+    );
+    Fault { message, ..fault }
+}

@@ -1,0 +1,79 @@
+//! The attributes that most inodes do not have.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use hadal_proto::client::{AclEntry, XAttr};
+use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
+use hadal_proto::quota::Quota;
+use hadal_proto::storage::StoragePolicy;
+use hadal_proto::wire_struct;
+
+wire_struct! {
+    /// An inode's optional attributes. An inode that has none of them uses no memory for them, and
+    /// inodes in the same page share equal values.
+    #[derive(Default)]
+    pub struct Extras {
+        /// The ACL entries that the permission bits do not represent, access entries first. If there
+        /// are access entries, the group bits hold the mask.
+        pub acl: Vec<AclEntry>,
+        /// The extended attributes, most recently set first, as in HDFS.
+        pub xattrs: Vec<XAttr>,
+        /// The inode's own storage policy. If `None`, the inode inherits its parent's.
+        pub storage_policy: Option<StoragePolicy>,
+        /// The directory's quotas, if it has at least one.
+        pub quota: Option<Box<Quota>>,
+        /// A directory's own erasure coding setting, or the policy of a striped file.
+        pub layout: Option<FileLayout>,
+        /// The directory's own rule for converting cold files to erasure coding.
+        pub conversion: Option<ConversionRule>,
+    }
+}
+
+impl Extras {
+    /// Returns whether any attribute is set that directories pass down.
+    pub(crate) fn is_inheritable(&self) -> bool {
+        self.storage_policy.is_some() || self.layout.is_some() || self.conversion.is_some()
+    }
+
+    pub fn has_xattr(&self, name: &str) -> bool {
+        self.xattrs.iter().any(|it| it.name == name)
+    }
+
+    pub(crate) fn has_type_quota(&self) -> bool {
+        self.quota.as_ref().is_some_and(|it| !it.types.is_empty())
+    }
+
+    /// Returns the policy of a striped file, or a directory's own erasure coding policy.
+    #[must_use]
+    pub fn ec_policy(&self) -> Option<EcPolicy> {
+        match self.layout? {
+            FileLayout::Replicated => None,
+            FileLayout::Striped { policy } => Some(policy),
+        }
+    }
+
+    /// Returns a copy of the quotas, with no limits if the inode has none.
+    pub fn quota_or_unlimited(&self) -> Quota {
+        self.quota.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// Returns the approximate memory used, in bytes.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let acl = self.acl.iter().map(|it| size_of_val(it) + it.name.len());
+        let xattrs = self
+            .xattrs
+            .iter()
+            .map(|it| size_of_val(it) + it.name.len() + it.value.len());
+        size_of::<Self>() + acl.chain(xattrs).sum::<usize>()
+    }
+}
+
+/// The value for inodes that have no optional attributes.
+pub(crate) static NO_EXTRAS: Extras = Extras {
+    acl: Vec::new(),
+    xattrs: Vec::new(),
+    storage_policy: None,
+    quota: None,
+    layout: None,
+    conversion: None,
+};

@@ -1,0 +1,113 @@
+//! The attributes that directories pass down to everything below them.
+//!
+//! To add one, give [`Inherited`] a field, and include it in `Extras::is_inheritable`.
+
+use super::Resolved;
+use crate::inode::page::InodeRef;
+use crate::tree::{Entry, Tree};
+use hadal_proto::client::PATH_DEPTH_MAX;
+use hadal_proto::erasure::{ConversionRule, EcPolicy, FileLayout};
+use hadal_proto::storage::StoragePolicy;
+use hadal_types::InodeId;
+
+/// The attributes in effect at an inode. Each comes from the nearest inode that sets it, starting
+/// with the inode itself.
+#[derive(Clone, Copy, Default)]
+pub struct Inherited {
+    pub(crate) storage_policy: Option<StoragePolicy>,
+    /// Only directories inherit this, because a file keeps the layout that it was created with.
+    pub(crate) layout: Option<FileLayout>,
+    /// The conversion rule, and the directory that it is set on.
+    pub conversion: Option<(InodeId, ConversionRule)>,
+}
+
+impl Inherited {
+    fn set_on(id: InodeId, inode: InodeRef<'_>) -> Self {
+        let extras = inode.extras();
+        Self {
+            storage_policy: extras.storage_policy,
+            layout: extras.layout,
+            conversion: extras.conversion.map(|rule| (id, rule)),
+        }
+    }
+
+    /// Fills the gaps in the attributes of a file or directory from those of an ancestor.
+    fn or(self, above: Self, is_dir: bool) -> Self {
+        Self {
+            storage_policy: self.storage_policy.or(above.storage_policy),
+            layout: self.layout.or(above.layout.filter(|_| is_dir)),
+            conversion: self.conversion.or(above.conversion),
+        }
+    }
+
+    /// Returns the attributes of the first inode in `lineage`, which continues with its ancestors.
+    pub(crate) fn along<'a>(mut lineage: impl Iterator<Item = (InodeId, InodeRef<'a>)>) -> Self {
+        let Some((id, first)) = lineage.next() else {
+            return Self::default();
+        };
+        let ancestors = lineage.filter(|(_, inode)| inode.shared_extras().is_some());
+        ancestors.fold(Self::set_on(id, first), |found, (id, inode)| {
+            found.or(Self::set_on(id, inode), first.is_dir())
+        })
+    }
+
+    /// Given a directory's attributes, returns those of one of its entries.
+    pub(crate) fn passed_to(self, entry: Entry<'_>) -> Self {
+        Self::set_on(entry.id, entry.inode).or(self, entry.inode.is_dir())
+    }
+
+    /// Returns the erasure coding policy, or `None` for replication.
+    pub fn ec_policy(self) -> Option<EcPolicy> {
+        match self.layout? {
+            FileLayout::Replicated => None,
+            FileLayout::Striped { policy } => Some(policy),
+        }
+    }
+
+    pub fn conversion_rule(self) -> Option<ConversionRule> {
+        self.conversion.map(|(_, rule)| rule)
+    }
+
+    /// Returns an inode's current attributes. A retained inode inherits from its former parent.
+    pub fn of(tree: &Tree, id: InodeId) -> Self {
+        if tree.features.inheritable == 0 {
+            return Self::default();
+        }
+        let find = |id| Some((InodeId(id), tree.inode(id)?));
+        let lineage = core::iter::successors(find(id.0), |(_, inode)| find(inode.parent()));
+        Self::along(lineage.take(PATH_DEPTH_MAX + 1))
+    }
+
+    /// Returns the attributes of the deepest existing inode on a path.
+    pub fn at(path: &Resolved<'_>) -> Self {
+        let mut found = Self::on_path(path, &path.entries);
+        // Snapshots share their blocks, so only the current policy says where the data is.
+        if path.snapshot().is_some() {
+            found.storage_policy = path.tree.storage_policy(path.last().id);
+        }
+        found
+    }
+
+    /// Returns what a new inode at a path would inherit.
+    pub fn above(path: &Resolved<'_>) -> Self {
+        Self::on_path(path, path.ancestors())
+    }
+
+    fn on_path(path: &Resolved<'_>, entries: &[Entry<'_>]) -> Self {
+        // The count does not include the earlier versions of inodes that snapshots show.
+        if path.tree.features.inheritable == 0 && path.snapshot().is_none() {
+            return Self::default();
+        }
+        Self::along(entries.iter().rev().map(|it| (it.id, it.inode)))
+    }
+}
+
+impl Tree {
+    /// Returns the storage policy in effect at an inode. Every write needs it, so this skips the
+    /// lookup in a namespace that uses only the other attributes.
+    pub fn storage_policy(&self, id: InodeId) -> Option<StoragePolicy> {
+        self.has_storage_policies()
+            .then(|| Inherited::of(self, id))?
+            .storage_policy
+    }
+}

@@ -1,0 +1,106 @@
+//! File status as reported to clients.
+
+use super::Resolved;
+use super::inherited::Inherited;
+use crate::tree::snapshot::Snapshot;
+use crate::tree::{Entry, Tree};
+use alloc::string::String;
+use hadal_proto::client::FileStatus;
+use hadal_proto::storage::StoragePolicy;
+use hadal_types::InodeId;
+
+/// Returns the status of a path's target, if it exists.
+pub fn target_status(resolved: &Resolved<'_>) -> Option<FileStatus> {
+    Some(without_unused_policy(status_in(
+        resolved.tree,
+        resolved.target()?,
+        resolved.snapshot(),
+        Inherited::above(resolved),
+    )))
+}
+
+/// Returns the current status of an inode, without an inherited erasure coding policy.
+pub fn inode_status(tree: &Tree, id: InodeId) -> FileStatus {
+    let above = Inherited {
+        storage_policy: tree.storage_policy(id),
+        ..Inherited::default()
+    };
+    let status = status_in(tree, tree.expect(id), None, above);
+    without_unused_policy(status)
+}
+
+/// Hides a storage policy that a striped file ignores. As in HDFS, listings still show it.
+pub fn without_unused_policy(mut status: FileStatus) -> FileStatus {
+    if !status.is_dir && status.ec_policy.is_some() {
+        status.storage_policy = status.storage_policy.and_then(StoragePolicy::for_groups);
+    }
+    status
+}
+
+/// Returns the status of an entry that was found in `snapshot`, or in the current tree.
+pub fn status_in(
+    tree: &Tree,
+    entry: Entry<'_>,
+    snapshot: Option<&Snapshot>,
+    above: Inherited,
+) -> FileStatus {
+    let (inode, extras) = (entry.inode, entry.inode.extras());
+    let inherited = above.passed_to(entry);
+    let as_top = snapshot.filter(|snapshot| snapshot.directory == entry.id);
+    let (owner, group) = tree.owner(inode);
+    let file = inode.file();
+    FileStatus {
+        name: String::from(entry.name()),
+        inode: entry.id,
+        is_dir: inode.is_dir(),
+        length: file.map_or(0, |file| file.blocks.length()),
+        replication: file.map_or(0, |file| file.replication),
+        block_size: file.map_or(0, |file| file.block_size),
+        modified_ms: as_top.map_or(inode.modified_ms(), |snapshot| snapshot.modified_ms),
+        accessed_ms: inode.accessed_ms(),
+        permission: inode.permission(),
+        owner: String::from(owner),
+        group: String::from(group),
+        children: inode.child_count() as u64,
+        under_construction: snapshot.is_none() && file.is_some_and(|file| file.is_open),
+        has_acl: !extras.acl.is_empty(),
+        is_snapshottable: snapshot.is_none()
+            && inode.is_dir()
+            && tree.snapshots.has_snapshot_dir(entry.id),
+        storage_policy: match snapshot {
+            // As in HDFS, the top of a snapshot keeps a policy that was set on it.
+            Some(_) if as_top.is_some() && extras.storage_policy.is_some() => extras.storage_policy,
+            // Snapshots share their blocks, so only the current policy says where the data is.
+            Some(_) => tree.storage_policy(entry.id),
+            None => inherited.storage_policy,
+        },
+        ec_policy: inherited.ec_policy(),
+        locations: None,
+    }
+}
+
+/// Builds the status of a virtual directory: `.snapshot`, `/.reserved`, or an entry in
+/// `/.reserved`.
+pub fn reserved_status(name: &str, permission: u16, group: &str) -> FileStatus {
+    FileStatus {
+        name: name.into(),
+        // HDFS reports an inode ID of -1 for these directories.
+        inode: InodeId(u64::MAX),
+        is_dir: true,
+        length: 0,
+        replication: 0,
+        block_size: 0,
+        modified_ms: 0,
+        accessed_ms: 0,
+        permission,
+        owner: String::new(),
+        group: group.into(),
+        children: 0,
+        under_construction: false,
+        locations: None,
+        has_acl: false,
+        is_snapshottable: false,
+        storage_policy: None,
+        ec_policy: None,
+    }
+}

@@ -1,0 +1,100 @@
+//! Tells the block manager what it needs to know about the namespace, apart from the
+//! [effects](crate::tree::effect) of edits on individual blocks.
+
+use super::State;
+use crate::tree::effect::GroupEffect;
+use alloc::sync::Arc;
+use hadal_blocks::BlockManager;
+use hadal_proto::edit::EditOp;
+use hadal_types::{BlockId, InodeId};
+
+impl State {
+    /// Passes on the format and the state of an import. A new block manager needs these first.
+    pub fn announce_format(&self, blocks: &mut BlockManager) {
+        blocks.set_format(self.format.version, self.format.upgrade);
+        self.announce_import(blocks);
+    }
+
+    /// Passes on the counters and the history of a namespace that has just been loaded.
+    pub fn announce_loaded(&self, blocks: &mut BlockManager) {
+        self.announce_counters(blocks);
+        self.announce_history(blocks);
+    }
+
+    /// Passes on what an edit has just changed.
+    pub fn announce_edit(&self, op: &EditOp, blocks: &mut BlockManager) {
+        self.announce_counters(blocks);
+        match op {
+            EditOp::EndImport { .. } => self.announce_import(blocks),
+            EditOp::StartUpgrade => blocks.set_format(self.format.version, self.format.upgrade),
+            EditOp::RollBack { .. } | EditOp::FinishUpgrade { .. } => {
+                self.announce_history(blocks);
+                blocks.set_format(self.format.version, self.format.upgrade);
+            }
+            EditOp::StartSegment { .. }
+            | EditOp::StaleMetadata { .. }
+            | EditOp::KeepOlder { .. } => self.announce_history(blocks),
+            _ => {}
+        }
+        if blocks.lineage().skipped.last() != self.history.lineage.skipped.last() {
+            self.announce_history(blocks);
+        }
+    }
+
+    /// Passes on an image's groups. The block map must have been sorted.
+    pub fn announce_groups(&self, blocks: &mut BlockManager) {
+        for converted in self.tree.groups.all() {
+            GroupEffect::Added(Arc::clone(converted)).forward(self.counters.txid, blocks);
+        }
+        for (_, record) in self.tree.groups.verifications.range(0) {
+            blocks.set_verification(record.group, Arc::clone(&record.verification));
+        }
+    }
+
+    /// Passes the pipelines of the image's open files to the block manager.
+    pub fn announce_pipelines(&self, blocks: &mut BlockManager) {
+        for (inode, lease) in self.leases.view().range(0) {
+            let file = self.tree.inode(inode).and_then(|inode| inode.file());
+            if let Some(last) = file.and_then(|file| file.blocks.last())
+                && !lease.pipeline.is_empty()
+            {
+                blocks.set_pipeline(last.id, lease.pipeline.clone());
+            }
+        }
+    }
+
+    /// Keeps the last two blocks of open files from prolonging startup safe mode. A writer commits
+    /// these before any DataNode has confirmed them, and the journal does not record whether one did.
+    /// The same goes for blocks that were written off when lease recovery closed their files.
+    pub fn excuse_unconfirmed_blocks(&self, blocks: &mut BlockManager) {
+        let tree = &self.tree;
+        let tails = self.leases.open_from(InodeId(0)).flat_map(|(inode, _)| {
+            let blocks = tree.expect_file(inode).blocks;
+            [blocks.penultimate(), blocks.last()]
+        });
+        let written_off = &self.history.written_off;
+        let ids = tails
+            .flatten()
+            .map(|it| it.id)
+            .filter(|it| !written_off.contains(it));
+        let ids = ids.chain(written_off.iter().copied());
+        // A block that has been converted was certainly written.
+        blocks.excuse_from_safe_mode(ids.filter(|it| tree.groups.containing(*it).is_none()));
+    }
+
+    fn announce_counters(&self, blocks: &mut BlockManager) {
+        let last = self.counters;
+        blocks.applied(last.txid, BlockId(last.block.0 + 1), last.generation_stamp);
+    }
+
+    fn announce_history(&self, blocks: &mut BlockManager) {
+        let stale = self.history.stale_metadata.as_ref();
+        blocks.set_history(self.history.epoch, stale, &self.history.lineage);
+    }
+
+    fn announce_import(&self, blocks: &mut BlockManager) {
+        if let Some(info) = self.tree.import {
+            blocks.set_import(self.counters.txid, info);
+        }
+    }
+}

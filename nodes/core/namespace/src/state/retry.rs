@@ -1,0 +1,524 @@
+//! The retry cache, which ensures that a mutating call runs at most once, even if its response is
+//! lost and the client retries on another NameNode.
+//!
+//! Every edit records the call that caused it, and the response can be derived from the edit alone.
+//! Replay therefore rebuilds the cache, and images include it. The cache stores the parts of the
+//! edit that the response needs ([`Outcome`]), and the protocol's table of calls specifies which
+//! response to build from those parts ([`Retry`]). If a call writes several edits, only one of them
+//! records the call ID.
+//!
+//! A call that changes nothing (it fails, returns `false`, or creates a directory that already
+//! exists) leaves no edit and no entry. Running such a call again is safe, because the result is
+//! the same as if the original call had been delayed until then.
+//!
+//! # Expiry
+//!
+//! Outcomes expire according to the cache's own clock, the [`EditClock`]. With each edit, the clock
+//! advances by the time elapsed since the previous edit's timestamp. It does not advance if time
+//! goes backward, and each step is capped at the retention time divided by [`STEPS`].
+//!
+//! * The clock depends only on the edits, so it is the same on the active, on the standby and
+//!   during replay.
+//! * A forward jump of the wall clock shortens an outcome's ten-minute lifetime by only one second,
+//!   instead of expiring the outcome.
+//! * The clock never runs faster than real time. Clients stop retrying before an outcome expires,
+//!   so a retry always finds its outcome.
+//! * In an idle namespace, the clock lags behind real time. As a result, up to [`STEPS`] outcomes
+//!   may be kept longer than necessary.
+
+mod call_index;
+
+use alloc::boxed::Box;
+use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use call_index::CallIndex;
+use hadal_proto::client::{Response, Retry};
+use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::erasure::EcPolicy;
+use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
+
+const CHUNK: usize = 256;
+
+/// Minimum number of edits that must follow an outcome before it can expire.
+pub(crate) const STEPS: u64 = 600;
+
+/// The result of a call, in a form that can be derived from its edit.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Outcome {
+    /// The edit was applied, and the response needs no data from it.
+    Applied,
+    /// A truncate that started a block recovery.
+    Recovering,
+    /// A file was created.
+    Created(Box<CreatedFile>),
+    /// A block was added to a file.
+    Block {
+        inode: InodeId,
+        block: BlockId,
+        generation_stamp: GenerationStamp,
+    },
+    /// A generation stamp was allocated.
+    Stamp(GenerationStamp),
+    /// A delegation token with this sequence number was issued.
+    Token(u32),
+}
+
+/// A file's attributes at the time it was created.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CreatedFile {
+    pub inode: InodeId,
+    pub name: String,
+    /// The permission bits, combined with [`Self::HAS_ACL`].
+    pub permission: u16,
+    pub owner: String,
+    pub group: String,
+    pub replication: u16,
+    pub block_size: u64,
+    /// The ID of a striped file's policy. Unlike the policy itself, it fits in the padding.
+    pub ec_policy: Option<u8>,
+}
+
+impl CreatedFile {
+    /// Set if the file inherited an ACL. Using a spare permission bit, as HDFS does, keeps the
+    /// outcome's encoding the same in all format versions.
+    pub const HAS_ACL: u16 = 1 << 12;
+}
+
+/// One call and its outcome.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RetryEntry {
+    pub(crate) client: ClientId,
+    pub(crate) call: CallId,
+    pub txid: TxId,
+    pub time_ms: u64,
+    /// The cache clock's time when the outcome was recorded.
+    pub(crate) recorded_ms: u64,
+    pub outcome: Outcome,
+}
+
+/// The clock used to expire outcomes, which is driven by edit timestamps.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct EditClock {
+    /// Milliseconds since the namespace was formatted, as measured by edit timestamps.
+    pub(crate) now_ms: u64,
+    /// The timestamp of the last edit, or `None` before the first edit.
+    pub(crate) last_edit_ms: Option<u64>,
+}
+
+impl EditClock {
+    fn advance(&mut self, time_ms: u64, step_ms: u64) {
+        let elapsed = self
+            .last_edit_ms
+            .map_or(0, |last| time_ms.saturating_sub(last));
+        self.now_ms = self.now_ms.saturating_add(elapsed.min(step_ms));
+        self.last_edit_ms = Some(time_ms);
+    }
+}
+
+/// Returns the outcome of the call that caused an edit, or `None` if the NameNode initiated the
+/// edit.
+pub fn outcome_of(edit: &Edit) -> Option<Outcome> {
+    if edit.client == ClientId::default() {
+        return None;
+    }
+    Some(match &edit.op {
+        EditOp::Create {
+            inode,
+            name,
+            permission,
+            acl,
+            owner,
+            group,
+            replication,
+            block_size,
+            ec_policy,
+            ..
+        } => Outcome::Created(Box::new(CreatedFile {
+            inode: *inode,
+            name: name.clone(),
+            permission: if acl.is_empty() {
+                *permission
+            } else {
+                *permission | CreatedFile::HAS_ACL
+            },
+            owner: owner.clone(),
+            group: group.clone(),
+            replication: *replication,
+            block_size: *block_size,
+            ec_policy: ec_policy.map(EcPolicy::id),
+        })),
+        EditOp::AddBlock {
+            inode,
+            block,
+            generation_stamp,
+            ..
+        } => Outcome::Block {
+            inode: *inode,
+            block: *block,
+            generation_stamp: *generation_stamp,
+        },
+        EditOp::Append { inode, block, .. } => Outcome::Block {
+            inode: *inode,
+            block: block.map_or(BlockId(0), |block| block.id),
+            generation_stamp: block.map_or(GenerationStamp(0), |block| block.generation_stamp),
+        },
+        EditOp::AllocateStamp { generation_stamp } => Outcome::Stamp(*generation_stamp),
+        EditOp::IssueToken { holder, .. } => Outcome::Token(holder.sequence),
+        EditOp::Truncate {
+            recovering: Some(_),
+            ..
+        } => Outcome::Recovering,
+        EditOp::Truncate {
+            recovering: None, ..
+        }
+        | EditOp::Mkdir { .. }
+        | EditOp::AbandonBlock { .. }
+        | EditOp::Close { .. }
+        | EditOp::UpdateLength { .. }
+        | EditOp::UpdatePipeline { .. }
+        | EditOp::Rename { .. }
+        | EditOp::Delete { .. }
+        | EditOp::Detach { .. }
+        | EditOp::SetPermission { .. }
+        | EditOp::PutPolicy { .. }
+        | EditOp::SetFileLayout { .. }
+        | EditOp::SetAcl { .. }
+        | EditOp::SetXAttr { .. }
+        | EditOp::RemoveXAttr { .. }
+        | EditOp::SetOwner { .. }
+        | EditOp::SetTimes { .. }
+        | EditOp::SetReplication { .. }
+        | EditOp::Concat { .. }
+        | EditOp::SetConversionRule { .. }
+        | EditOp::SetQuota { .. }
+        | EditOp::SetStoragePolicy { .. }
+        | EditOp::SetSnapshottable { .. }
+        | EditOp::CreateSnapshot { .. }
+        | EditOp::RenameSnapshot { .. }
+        | EditOp::DeleteSnapshot { .. }
+        | EditOp::RemoveTokens { .. }
+        | EditOp::Outcome => Outcome::Applied,
+        // A call that causes one of these edits can safely run again.
+        EditOp::BeginConversion { .. }
+        | EditOp::BeginRestore { .. }
+        | EditOp::RenewToken { .. }
+        | EditOp::EndImport { .. }
+        | EditOp::DissolveGroup { .. } => return None,
+        // These edits never result from a client call.
+        EditOp::StartSegment { .. }
+        | EditOp::WriteOff { .. }
+        | EditOp::LowerCharge { .. }
+        | EditOp::EndSegment
+        | EditOp::ReassignLease { .. }
+        | EditOp::BeginAppend { .. }
+        | EditOp::Reclaim { .. }
+        | EditOp::RecordVerification { .. }
+        | EditOp::FinishConversion { .. }
+        | EditOp::AddTokenKey { .. }
+        | EditOp::StaleMetadata { .. }
+        | EditOp::KeepOlder { .. }
+        | EditOp::StartUpgrade
+        | EditOp::FinishUpgrade { .. }
+        | EditOp::RollBack { .. } => return None,
+        #[cfg(debug_assertions)]
+        EditOp::Note { .. } => return None,
+    })
+}
+
+impl Outcome {
+    /// Returns whether a retry of the given kind would reproduce `response` from this outcome.
+    pub fn can_reproduce(&self, retry: Retry, response: &Response) -> bool {
+        matches!(
+            (retry, self, response),
+            (Retry::Done, Self::Applied, Response::Done)
+                | (
+                    Retry::True | Retry::Truncated,
+                    Self::Applied,
+                    Response::Flag { value: true }
+                )
+                | (
+                    Retry::Truncated,
+                    Self::Recovering,
+                    Response::Flag { value: false }
+                )
+                | (Retry::Created, Self::Created(_), Response::Created { .. })
+                | (
+                    Retry::Appended,
+                    Self::Block { .. },
+                    Response::Appended { .. }
+                )
+                | (
+                    Retry::NewBlock,
+                    Self::Block { .. },
+                    Response::LocatedBlock { .. }
+                )
+                | (
+                    Retry::Snapshot,
+                    Self::Applied,
+                    Response::SnapshotCreated { .. }
+                )
+                | (Retry::NewStamp, Self::Stamp(_), Response::NewStamp { .. })
+                | (
+                    Retry::Token,
+                    Self::Token(_),
+                    Response::DelegationToken { .. }
+                )
+        )
+    }
+}
+
+/// Outcomes in edit order, indexed by (client, call).
+pub struct RetryCache {
+    retention_ms: u64,
+    max: usize,
+    chunks: VecDeque<Arc<Vec<RetryEntry>>>,
+    /// Number of expired entries at the start of the first chunk.
+    skipped: usize,
+    /// The sequence number of the first entry in the first chunk. Numbering starts with the first
+    /// entry ever added.
+    base: u64,
+    /// Maps a client and call to the entry's sequence number. A B-tree is used because a large hash
+    /// table would have to move all its entries when it grows, stalling every call.
+    index: BTreeMap<ClientId, CallIndex>,
+    clock: EditClock,
+}
+
+/// A point-in-time view of the cache's entries.
+#[derive(Clone, Default)]
+pub(crate) struct RetryView {
+    chunks: VecDeque<Arc<Vec<RetryEntry>>>,
+    skipped: usize,
+    pub(crate) clock: EditClock,
+}
+
+impl RetryView {
+    /// Iterates over the entries, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RetryEntry> {
+        self.from(0)
+    }
+
+    /// Iterates over the entries, skipping the oldest `number`.
+    pub(crate) fn from(&self, number: usize) -> impl Iterator<Item = &RetryEntry> {
+        let start = self.skipped + number;
+        self.chunks
+            .iter()
+            .skip(start / CHUNK)
+            .flat_map(|chunk| chunk.iter())
+            .skip(start % CHUNK)
+    }
+}
+
+impl RetryCache {
+    /// Creates an empty cache that keeps up to `max` outcomes, each for `retention_ms` on the edit
+    /// clock.
+    pub fn new(retention_ms: u64, max: usize) -> Self {
+        Self {
+            retention_ms,
+            max: max.max(1),
+            chunks: VecDeque::new(),
+            skipped: 0,
+            base: 0,
+            index: BTreeMap::new(),
+            clock: EditClock::default(),
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        // Every chunk except the last is full.
+        let full = self.chunks.len().saturating_sub(1) * CHUNK;
+        full + self.chunks.back().map_or(0, |chunk| chunk.len()) - self.skipped
+    }
+
+    /// Returns the outcome of a call that has already run.
+    pub fn get(&self, client: ClientId, call: CallId) -> Option<&RetryEntry> {
+        let number = self.index.get(&client)?.get(call)? - self.base;
+        let number = usize::try_from(number).expect("the index is bounded by the cache size");
+        Some(&self.chunks[number / CHUNK][number % CHUNK])
+    }
+
+    /// Records the edit's outcome, if it has one, and evicts expired outcomes.
+    pub(crate) fn record(&mut self, txid: TxId, edit: &Edit) {
+        self.clock
+            .advance(edit.time_ms, (self.retention_ms / STEPS).max(1));
+        if let Some(outcome) = outcome_of(edit) {
+            self.push(RetryEntry {
+                client: edit.client,
+                call: edit.call,
+                txid,
+                time_ms: edit.time_ms,
+                recorded_ms: self.clock.now_ms,
+                outcome,
+            });
+        }
+        while self.front().is_some_and(|entry| {
+            entry.recorded_ms.saturating_add(self.retention_ms) < self.clock.now_ms
+        }) {
+            self.pop();
+        }
+    }
+
+    /// Appends an entry, evicting the oldest one if the cache is full.
+    pub(crate) fn push(&mut self, entry: RetryEntry) {
+        let (client, call) = (entry.client, entry.call);
+        let number = self.base + (self.skipped + self.len()) as u64;
+        match self.chunks.back_mut() {
+            Some(chunk) if chunk.len() < CHUNK => Arc::make_mut(chunk).push(entry),
+            _ => {
+                let mut chunk = Vec::with_capacity(CHUNK);
+                chunk.push(entry);
+                self.chunks.push_back(Arc::new(chunk));
+            }
+        }
+        self.index.entry(client).or_default().insert(call, number);
+        while self.len() > self.max {
+            self.pop();
+        }
+    }
+
+    /// Restores the clock from an image.
+    pub(crate) fn set_clock(&mut self, clock: EditClock) {
+        self.clock = clock;
+    }
+
+    fn front(&self) -> Option<&RetryEntry> {
+        self.chunks.front()?.get(self.skipped)
+    }
+
+    fn pop(&mut self) {
+        let Some(entry) = self.front() else {
+            return;
+        };
+        let (client, call) = (entry.client, entry.call);
+        let number = self.base + self.skipped as u64;
+        if let Entry::Occupied(mut calls) = self.index.entry(client) {
+            calls.get_mut().remove_oldest(call, number);
+            if calls.get().is_empty() {
+                calls.remove();
+            }
+        }
+        self.skipped += 1;
+        if self.skipped == self.chunks[0].len() {
+            self.base += self.skipped as u64;
+            self.skipped = 0;
+            self.chunks.pop_front();
+        }
+    }
+
+    pub(crate) fn view(&self) -> RetryView {
+        RetryView {
+            chunks: self.chunks.clone(),
+            skipped: self.skipped,
+            clock: self.clock,
+        }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(self.retention_ms, self.max);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn edit(call: u64, time_ms: u64) -> Edit {
+        Edit {
+            subject: None,
+            time_ms,
+            client: ClientId(1),
+            call: CallId(call),
+            op: EditOp::Delete { inode: InodeId(7) },
+        }
+    }
+
+    /// Outcomes expire according to edit timestamps, not any node's clock.
+    #[test]
+    fn outcomes_expire_by_edit_timestamps() {
+        let mut cache = RetryCache::new(1_000, 1_000_000);
+        for call in 0..2_000 {
+            cache.record(TxId(call + 1), &edit(call, call));
+        }
+        assert_eq!(cache.len(), 1_001);
+        assert!(cache.get(ClientId(1), CallId(998)).is_none());
+        let oldest = cache.get(ClientId(1), CallId(999)).unwrap();
+        assert_eq!(
+            (oldest.txid, &oldest.outcome),
+            (TxId(1_000), &Outcome::Applied)
+        );
+        let view = cache.view();
+        for call in 2_000..3_500 {
+            cache.record(TxId(call + 1), &edit(call, call));
+        }
+        assert_eq!(cache.get(ClientId(1), CallId(2_498)), None);
+        assert_eq!(cache.len(), 1_001);
+        assert_eq!(view.iter().count(), 1_001);
+        assert_eq!(view.iter().next().unwrap().call, CallId(999));
+    }
+
+    /// A forward or backward clock jump shortens an outcome's lifetime by at most one step.
+    #[test]
+    fn clock_jump_does_not_expire_recent_outcomes() {
+        const MINUTE: u64 = 60_000;
+        for jump in [1 << 62, 3_600_000, -3_600_000, -(1 << 62)] {
+            let mut cache = RetryCache::new(10 * MINUTE, 1_000_000);
+            let mut wall = 1u64 << 62;
+            let mut call = 0;
+            // Write an edit every 100 ms. The clock jumps after the first minute.
+            let mut run = |cache: &mut RetryCache, wall: &mut u64, ms: u64| {
+                for _ in 0..ms / 100 {
+                    *wall = wall.saturating_add(100);
+                    call += 1;
+                    cache.record(TxId(call), &edit(call, *wall));
+                }
+            };
+            run(&mut cache, &mut wall, MINUTE);
+            wall = wall.saturating_add_signed(jump);
+            run(&mut cache, &mut wall, 9 * MINUTE - 1_000);
+            assert!(
+                cache.get(ClientId(1), CallId(1)).is_some(),
+                "the outcome expired too early after a clock jump of {jump} ms"
+            );
+            run(&mut cache, &mut wall, 2_000);
+            assert!(
+                cache.get(ClientId(1), CallId(1)).is_none(),
+                "the outcome did not expire after a clock jump of {jump} ms"
+            );
+            assert!(cache.len() >= 5_990, "jump {jump}: {}", cache.len());
+        }
+    }
+
+    /// An idle namespace keeps outcomes longer, but their number stays bounded.
+    #[test]
+    fn sparse_edits_keep_a_bounded_number_of_outcomes() {
+        let mut cache = RetryCache::new(600_000, 1_000_000);
+        for call in 0..5_000 {
+            cache.record(TxId(call + 1), &edit(call, call * 3_600_000));
+        }
+        assert_eq!(cache.len() as u64, STEPS + 1);
+    }
+
+    #[test]
+    fn full_cache_evicts_the_oldest_outcome() {
+        let mut cache = RetryCache::new(1_000, 300);
+        for call in 0..1_000 {
+            cache.record(TxId(call + 1), &edit(call, 5));
+        }
+        assert_eq!(cache.len(), 300);
+        assert!(cache.get(ClientId(1), CallId(699)).is_none());
+        assert!(cache.get(ClientId(1), CallId(700)).is_some());
+    }
+
+    #[test]
+    fn namenode_initiated_edits_have_no_outcome() {
+        let mut cache = RetryCache::new(1_000, 300);
+        let internal = Edit {
+            client: ClientId::default(),
+            ..edit(1, 1)
+        };
+        cache.record(TxId(1), &internal);
+        assert_eq!(cache.len(), 0);
+    }
+}
