@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 /// An opaque 16-byte digest.
 pub type Digest = [u8; 16];
 
-/// Identifies a section. `nodes/core/namesystem` defines what each ID means.
+/// Identifies a section. `nodes/core/namespace` defines what each ID means.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SectionId(pub u32);
 

@@ -1,7 +1,7 @@
 //! Checkpoint images of the namespace. An image is a file of independent, checksummed sections, and
 //! is published atomically.
 //!
-//! `nodes/core/namesystem` defines what the sections contain. This crate treats each section as an
+//! `nodes/core/namespace` defines what the sections contain. This crate treats each section as an
 //! opaque byte stream. Reading a section either returns exactly what was written or fails.
 //!
 //! # Files in an image directory

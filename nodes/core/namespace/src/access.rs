@@ -65,6 +65,7 @@ impl Access {
 /// (`FSDirectory.DirOp`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
+    /// Looking at the target without changing it.
     Read,
     /// Modify or remove an existing inode.
     Write,
@@ -82,6 +83,8 @@ pub struct Checker<'a> {
 }
 
 impl<'a> Checker<'a> {
+    /// Creates a checker for one call.
+    #[inline]
     pub fn new(tree: &'a Tree, authorizer: &'a dyn Authorizer, actor: Actor<'a>) -> Self {
         Self {
             tree,
@@ -90,6 +93,8 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// Returns whether the authorizer grants the caller `privilege`.
+    #[inline]
     pub fn has_privilege(&self, privilege: Privilege) -> bool {
         self.authorizer.has_privilege(&self.actor, privilege)
     }
@@ -100,6 +105,8 @@ impl<'a> Checker<'a> {
             .subtree(&self.actor, &Target::new(self.tree, top, None))
     }
 
+    /// Asks the authorizer about one inode, and returns its denial, if any.
+    #[inline]
     pub fn authorize(&self, target: &Target<'_>, action: Action<'_>) -> Result<(), Fault> {
         match action {
             Action::Access(0) => Ok(()),
@@ -112,6 +119,7 @@ impl<'a> Checker<'a> {
         self.authorize(&Target::new(self.tree, entry, None), action)
     }
 
+    /// Fails unless the caller has all of the permission bits in `access` on a live inode.
     pub fn require_access(&self, entry: Entry<'_>, access: u16) -> Result<(), Fault> {
         self.require(entry, Action::Access(access))
     }
@@ -129,11 +137,8 @@ impl<'a> Checker<'a> {
         )
     }
 
-    pub fn require_removable(
-        &self,
-        parent: Entry<'_>,
-        entry: Entry<'_>,
-    ) -> Result<(), Fault> {
+    /// Fails unless the caller may take `entry` out of `parent`, which may be sticky.
+    pub fn require_removable(&self, parent: Entry<'_>, entry: Entry<'_>) -> Result<(), Fault> {
         self.require(
             entry,
             Action::RemoveFrom(&Target::new(self.tree, parent, None)),
@@ -159,6 +164,7 @@ impl<'a> Checker<'a> {
     }
 
     /// [Resolves](Self::resolve) a path and [checks](Self::check) the required permissions.
+    #[inline]
     pub fn resolve_for(
         &self,
         path: &'a str,
@@ -249,6 +255,7 @@ impl<'a> Checker<'a> {
     }
 }
 
+/// Builds an `AccessDenied` fault.
 pub fn denied(message: String) -> Fault {
     Fault::new(FaultClass::AccessDenied, message)
 }

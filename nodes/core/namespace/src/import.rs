@@ -384,7 +384,8 @@ impl Builder {
             .collect()
     }
 
-    /// Returns the namespace, ready for [`hadal_namesystem::ImageSource`]. `imported_ms` is the wall time.
+    /// Returns the namespace, ready for [`crate::image::ImageSource`]. `imported_ms` is the wall
+    /// time.
     pub fn finish(&mut self, imported_ms: u64) -> Result<View, BuildError> {
         self.check_blocks()?;
         snapshots::reclaim_unlisted(&mut self.tree, &mut self.leases);

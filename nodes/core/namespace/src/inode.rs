@@ -103,6 +103,7 @@ impl Inode {
 
 /// A read-only view of a file.
 #[derive(Clone, Copy)]
+#[allow(missing_docs)]
 pub struct FileRef<'a> {
     pub block_size: u64,
     /// The replication factor.
@@ -143,12 +144,18 @@ pub enum BlocksRef<'a> {
 
 impl<'a> BlocksRef<'a> {
     /// Returns the number of blocks.
+    #[inline]
     pub fn len(self) -> usize {
         match self {
             Self::Empty => 0,
             Self::One(_) => 1,
             Self::Many(blocks) => blocks.len(),
         }
+    }
+
+    /// Returns whether the file has no blocks.
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
     }
 
     /// Returns the block at index `index`.
@@ -161,11 +168,13 @@ impl<'a> BlocksRef<'a> {
     }
 
     /// Returns the last block.
+    #[inline]
     pub fn last(self) -> Option<Block> {
         self.get(self.len().checked_sub(1)?)
     }
 
     /// Returns the second-to-last block.
+    #[inline]
     pub fn penultimate(self) -> Option<Block> {
         self.get(self.len().checked_sub(2)?)
     }

@@ -34,7 +34,7 @@ pub(crate) struct Lease {
     /// The pipeline of the last block. Empty unless a writer has that block open.
     pub(crate) pipeline: Pipeline,
     /// The old generation stamp of a reopened block. A holder that appended without requesting a
-    /// new stamp keeps using this one. See `ops/kept_stamp.rs`.
+    /// new stamp keeps using this one. See the namesystem's `ops/kept_stamp.rs`.
     pub(crate) kept_stamp: Option<GenerationStamp>,
     /// The user who reopened the file, which the holder ID does not reveal. Format version 6 does
     /// not record this.
@@ -69,6 +69,7 @@ pub struct Leases {
 
 impl Leases {
     /// Sets the start time for leases created by subsequent edits.
+    #[inline]
     pub fn set_now(&mut self, now: Tick) {
         self.now = self.now.max(now);
     }
@@ -129,6 +130,7 @@ impl Leases {
         self.update(inode, |lease| lease.appender = user);
     }
 
+    /// Remembers who is appending, in a format version whose edits do not record that.
     pub fn set_unrecorded_appender(&mut self, inode: InodeId, user: &str) {
         self.unrecorded_appenders.insert(inode, user.into());
     }
@@ -198,12 +200,7 @@ impl Leases {
     /// Checks up to `max_checks` client leases, oldest first, and returns the files whose leases
     /// are older than `limit_ms`. Also returns whether the caller should check again soon. That is
     /// the case if the limit was reached and some of the checked leases had been renewed in bulk.
-    pub fn expired(
-        &mut self,
-        now: Tick,
-        limit_ms: u64,
-        max_checks: usize,
-    ) -> (Vec<InodeId>, bool) {
+    pub fn expired(&mut self, now: Tick, limit_ms: u64, max_checks: usize) -> (Vec<InodeId>, bool) {
         let oldest = self.by_age.iter().take(max_checks);
         let candidates = oldest.take_while(|(renewed, _)| self.is_old(*renewed, now, limit_ms));
         let candidates: Vec<(Tick, InodeId)> = candidates.copied().collect();
@@ -259,10 +256,7 @@ impl Leases {
     }
 
     /// Iterates over open files in inode ID order, starting at `inode`.
-    pub fn open_from(
-        &self,
-        inode: InodeId,
-    ) -> impl Iterator<Item = (InodeId, ClientId)> + '_ {
+    pub fn open_from(&self, inode: InodeId) -> impl Iterator<Item = (InodeId, ClientId)> + '_ {
         self.open
             .range(inode.0)
             .map(|(inode, lease)| (InodeId(inode), lease.holder))

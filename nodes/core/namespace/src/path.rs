@@ -30,6 +30,7 @@ pub const RAW: &str = "raw";
 const LOOKUP_LEN_MAX: usize = 4 * PATH_LEN_MAX;
 
 /// Splits a path into its non-empty components.
+#[inline]
 pub fn names(path: &str) -> impl Iterator<Item = &str> {
     // Names are short, so a plain byte loop is faster than the search routines in `str`.
     let mut start = 0;
@@ -111,6 +112,7 @@ pub fn invalid_path(detail: impl fmt::Display) -> Fault {
 
 /// A path resolved as far as it exists in the tree. `Display` prints the canonical form.
 pub struct Resolved<'a> {
+    /// The tree in which the path was resolved.
     pub tree: &'a Tree,
     snapshot: Option<&'a Snapshot>,
     /// The path components, starting from the root, with any special prefix expanded.
@@ -275,11 +277,13 @@ impl<'a> Resolved<'a> {
     }
 
     /// Returns the inode that the full path refers to, if it exists.
+    #[inline]
     pub fn target(&self) -> Option<Entry<'a>> {
         (self.entries.len() > self.components.len()).then(|| self.last())
     }
 
     /// Returns the deepest inode that exists.
+    #[inline]
     pub fn last(&self) -> Entry<'a> {
         self.entries[self.entries.len() - 1]
     }
@@ -291,17 +295,20 @@ impl<'a> Resolved<'a> {
 
     /// Returns the target's parent, or `None` if the parent does not exist or the target is the
     /// root.
+    #[inline]
     pub fn parent(&self) -> Option<Entry<'a>> {
         let at = self.components.len().checked_sub(1)?;
         self.entries.get(at).copied()
     }
 
     /// Returns whether the path is `/`.
+    #[inline]
     pub fn is_root(&self) -> bool {
         self.components.is_empty()
     }
 
     /// Returns whether the path is `/.reserved`.
+    #[inline]
     pub fn is_reserved(&self) -> bool {
         self.components[..] == [RESERVED]
     }
@@ -314,6 +321,7 @@ impl<'a> Resolved<'a> {
     }
 
     /// Returns whether the path is a directory's `.snapshot`, which has no inode of its own.
+    #[inline]
     pub fn is_snapshot_dir(&self) -> bool {
         self.snapshot.is_none()
             && self.entries.len() == self.components.len()
@@ -321,11 +329,13 @@ impl<'a> Resolved<'a> {
     }
 
     /// Returns the snapshot that the path leads into, if any.
+    #[inline]
     pub fn snapshot(&self) -> Option<&'a Snapshot> {
         self.snapshot
     }
 
     /// Returns a file at or under the path as clients see it. In a snapshot, no file is open.
+    #[inline]
     pub fn view_of<'f>(&self, file: FileRef<'f>) -> FileRef<'f> {
         if self.snapshot.is_some() {
             file.captured()
@@ -335,6 +345,7 @@ impl<'a> Resolved<'a> {
     }
 
     /// Returns the target's name, which is empty for the root.
+    #[inline]
     pub fn name(&self) -> &'a str {
         self.components.last().copied().unwrap_or("")
     }

@@ -77,12 +77,45 @@ impl Format {
 
 /// The namespace state, which is determined entirely by the applied edits.
 pub struct State {
-    pub tree: Tree,
-    pub leases: Leases,
-    pub retry: RetryCache,
-    pub counters: Counters,
-    pub format: Format,
-    pub history: History,
+    pub(crate) tree: Tree,
+    pub(crate) leases: Leases,
+    pub(crate) retry: RetryCache,
+    pub(crate) counters: Counters,
+    pub(crate) format: Format,
+    pub(crate) history: History,
+}
+
+/// Read-only access for other crates, which can change the namespace only by applying edits.
+impl State {
+    /// Returns the inodes, and everything that is recorded about them.
+    pub fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
+    /// Returns the leases of all open files.
+    pub fn leases(&self) -> &Leases {
+        &self.leases
+    }
+
+    /// Returns the outcomes of recent calls.
+    pub fn retry(&self) -> &RetryCache {
+        &self.retry
+    }
+
+    /// Returns the highest IDs allocated so far.
+    pub fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    /// Returns the format version and the rolling upgrade in progress.
+    pub fn format(&self) -> &Format {
+        &self.format
+    }
+
+    /// Returns what is known about newer and discarded metadata.
+    pub fn history(&self) -> &History {
+        &self.history
+    }
 }
 
 /// The approximate number of bytes that each inode and each block adds to an image, including block

@@ -36,6 +36,7 @@ pub const NO_PARENT: InodeId = InodeId(0);
 
 /// Inode and block counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[allow(missing_docs)]
 pub struct Counts {
     pub directories: u64,
     pub files: u64,
@@ -53,11 +54,11 @@ impl Counts {
 /// The number of inodes that use each optional feature. While a count is zero, calls skip the
 /// feature's lookups.
 #[derive(Clone, Copy, Default)]
-pub struct FeatureCounts {
+pub(crate) struct FeatureCounts {
     pub(crate) extras: i64,
     pub(crate) inheritable: i64,
     ec_policies: i64,
-    pub quotas: i64,
+    quotas: i64,
     storage_policies: i64,
 }
 
@@ -81,26 +82,76 @@ pub struct Tree {
     /// Deleted directories whose contents have not been reclaimed yet. They are unreachable by
     /// path, and their parent is 0.
     detached: RedBlackTreeSetSync<u64>,
-    /// Totals for the whole tree, including detached directories and what snapshots retain.
-    pub counts: Counts,
-    pub ec_policies: EcPolicies,
-    pub tokens: TokenTable,
-    /// Set if the namespace was imported from HDFS.
-    pub import: Option<ImportInfo>,
-    pub features: FeatureCounts,
-    pub snapshots: Snapshots,
-    pub counters: UsageCounters,
-    pub groups: Groups,
-    /// The directories that have a conversion rule.
-    pub conversion_rules: RedBlackTreeSetSync<InodeId>,
-    /// The directories that have a storage type quota.
-    pub type_quotas: RedBlackTreeSetSync<InodeId>,
+    pub(crate) counts: Counts,
+    pub(crate) ec_policies: EcPolicies,
+    pub(crate) tokens: TokenTable,
+    pub(crate) import: Option<ImportInfo>,
+    pub(crate) features: FeatureCounts,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) counters: UsageCounters,
+    pub(crate) groups: Groups,
+    pub(crate) conversion_rules: RedBlackTreeSetSync<InodeId>,
+    pub(crate) type_quotas: RedBlackTreeSetSync<InodeId>,
     /// The lookup cache used by [`crate::path::Resolved`].
     pub(crate) hints: Arc<PathHints>,
 }
 
+/// Read-only access for other crates, which can change the namespace only by applying edits.
+impl Tree {
+    /// Returns the totals, including detached directories and what snapshots retain.
+    pub fn counts(&self) -> Counts {
+        self.counts
+    }
+
+    /// Returns the built-in and user-defined erasure coding policies.
+    pub fn ec_policies(&self) -> &EcPolicies {
+        &self.ec_policies
+    }
+
+    /// Returns the delegation tokens and their keys.
+    pub fn tokens(&self) -> &TokenTable {
+        &self.tokens
+    }
+
+    /// Returns the snapshots of all directories.
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// Returns the converted groups and verification records.
+    pub fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
+    /// Returns the directories that have a conversion rule.
+    pub fn conversion_rules(&self) -> &RedBlackTreeSetSync<InodeId> {
+        &self.conversion_rules
+    }
+
+    /// Returns the directories that have a storage type quota.
+    pub fn type_quotas(&self) -> &RedBlackTreeSetSync<InodeId> {
+        &self.type_quotas
+    }
+
+    /// Returns the state of the import, if the namespace was imported from HDFS.
+    pub fn import(&self) -> Option<ImportInfo> {
+        self.import
+    }
+
+    /// Returns whether any directory has a quota.
+    pub fn has_quotas(&self) -> bool {
+        self.features.quotas > 0
+    }
+
+    /// Returns whether an open file's last block is complete, and its writer has yet to add one.
+    pub fn is_between_blocks(&self, file: InodeId) -> bool {
+        self.counters.is_between_blocks(file)
+    }
+}
+
 /// An inode with its ID and name.
 #[derive(Clone, Copy)]
+#[allow(missing_docs)]
 pub struct Entry<'a> {
     pub id: InodeId,
     pub inode: InodeRef<'a>,
@@ -173,6 +224,7 @@ impl Tree {
     }
 
     /// Returns the policy of an existing file if the file is striped.
+    #[inline]
     pub fn striping(&self, file: InodeId) -> Option<EcPolicy> {
         if self.features.ec_policies == 0 {
             return None;

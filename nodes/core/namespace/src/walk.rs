@@ -28,6 +28,7 @@ use summary::SummaryWalk;
 /// An inode to visit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Visit {
+    /// It may have been deleted or moved since the visit was queued.
     pub inode: InodeId,
     /// Whether to visit the inode's descendants too.
     pub deep: bool,
@@ -185,6 +186,7 @@ impl Walker {
 }
 
 /// A position in a long run of names that a directory does not have in a snapshot.
+#[allow(missing_docs)]
 pub struct Gap {
     pub directory: InodeId,
     pub snapshot: Snapshot,
@@ -207,6 +209,7 @@ impl Gap {
 }
 
 /// A walk that is too long to finish on the namespace's thread.
+#[allow(missing_docs)]
 pub enum Task {
     Delete(Walker),
     Summary(Box<SummaryWalk>),
@@ -215,6 +218,7 @@ pub enum Task {
 }
 
 /// The result of a [`Task`].
+#[allow(missing_docs)]
 pub enum TaskResult {
     /// The caller may delete everything under `top`.
     Deletable {
@@ -237,6 +241,7 @@ pub enum TaskResult {
 const STEP: u64 = 1_000;
 
 /// A [`Task`] bundled with everything it needs to run on another thread.
+#[allow(missing_docs)]
 pub struct TreeWalk {
     pub tree: Tree,
     pub caller: Caller,

@@ -1,5 +1,6 @@
-//! The NameNode's namespace: inodes, leases, edits, the retry cache and the commit barrier. This
-//! crate never touches clocks, sockets or files. Its `README.md` explains the rules.
+//! Serves the NameNode's namespace ([`hadal_namespace`]): calls, background jobs, the HA role and
+//! the commit barrier. This crate never touches clocks, sockets or files. Its `README.md` explains
+//! the rules.
 //!
 //! # Driving the namespace
 //!
@@ -29,7 +30,22 @@
 //! replay all apply edits with the same function, and nothing else modifies the tree.
 //!
 //! Operations check their arguments in the same order as HDFS and fail with the same messages,
-//! because applications depend on both. `CHANGELOG.md` lists the deliberate differences.
+//! because applications depend on both. `nodes/handbook/differences.md` lists the differences.
+//!
+//! # Layers
+//!
+//! Each module imports only the modules below it:
+//!
+//! * `checkpointer`: decides when to save an image, and where to send it.
+//! * `namesystem`: owns all state, and has the driver's entry points and the table of timers.
+//! * `jobs`: the active NameNode's background work.
+//! * `ops`: the operations, as functions of a `Reader` or a `Transaction`.
+//! * `transaction`: those two contexts, and the hooks that follow every edit.
+//! * `parked`: the calls that wait for something other than a commit.
+//! * `backlog`: the work that edits and operations leave for jobs.
+//! * `barrier`: holds replies until the edits that they could have seen are committed.
+//! * `output`: what the driver is asked to do.
+//! * `config`: settings.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
@@ -62,7 +78,6 @@ pub use hadal_namespace::import;
 pub use hadal_namespace::inode::extras::Extras;
 pub use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 pub use hadal_namespace::state::View;
-pub use namesystem::MemoryEstimate;
-pub use namesystem::Namesystem;
+pub use namesystem::{MemoryEstimate, Namesystem};
 pub use output::{Answer, Event, Output};
 pub use parked::walks::{Walk, Walked};

@@ -119,20 +119,20 @@ impl Namesystem {
 
     fn new(config: NamesystemConfig, blocks: BlockManager, seed: u64, state: State) -> Self {
         let mut barrier = Barrier::default();
-        barrier.commit(state.counters.txid);
+        barrier.commit(state.counters().txid);
         let enabled = config.permissions_enabled;
         Self {
             authorizer: Arc::new(Modes { enabled }),
             role: Role::STARTING,
             log: EditLog::new(seed),
-            backlog: Backlog::new(&state.tree),
+            backlog: Backlog::new(state.tree()),
             parked: Parked::default(),
             jobs: Jobs::default(),
             holders: Holders::default(),
-            has_unannounced_groups: !state.tree.groups.is_empty(),
+            has_unannounced_groups: !state.tree().groups().is_empty(),
             has_caught_up: false,
             next_excuse: Tick::default(),
-            last_checkpoint: state.counters.txid,
+            last_checkpoint: state.counters().txid,
             format_limit: config.formats.newest,
             config,
             state,
@@ -235,7 +235,7 @@ impl Namesystem {
     /// Returns the txid of the last edit applied locally.
     #[must_use]
     pub fn applied(&self) -> TxId {
-        self.state.counters.txid
+        self.state.counters().txid
     }
 
     /// Returns the txid of the last edit known to be on a majority of JournalNodes.
@@ -295,14 +295,16 @@ impl Namesystem {
     /// Returns `None` if the path does not exist.
     #[must_use]
     pub fn ownership(&self, path: &str) -> Option<(&str, &str, u16)> {
-        let target = Resolved::unchecked(&self.state.tree, path).ok()?.target()?;
+        let target = Resolved::unchecked(self.state.tree(), path)
+            .ok()?
+            .target()?;
         self.ownership_of(target.id)
     }
 
     /// Like [`Self::ownership`], but looks up an inode by ID.
     #[must_use]
     pub fn ownership_of(&self, inode: InodeId) -> Option<(&str, &str, u16)> {
-        let tree = &self.state.tree;
+        let tree = self.state.tree();
         let inode = tree.inode(inode.0)?;
         let (owner, group) = tree.owner(inode);
         Some((owner, group, inode.permission()))
@@ -311,7 +313,7 @@ impl Namesystem {
     /// Returns the ID of the most recently created inode.
     #[must_use]
     pub fn newest_inode(&self) -> InodeId {
-        self.state.counters.inode
+        self.state.counters().inode
     }
 
     /// Returns a point-in-time view for a checkpoint or digest. Views are cheap to take and can be
@@ -391,7 +393,7 @@ impl Namesystem {
 
     /// Starts a transaction for an entry point that is not given the monotonic time.
     fn transaction_at(&mut self, wall_ms: u64) -> Transaction<'_> {
-        self.transaction(self.state.leases.now(), wall_ms)
+        self.transaction(self.state.leases().now(), wall_ms)
     }
 
     fn jobs_and_transaction(&mut self, now: Tick, wall_ms: u64) -> (&mut Jobs, Transaction<'_>) {

@@ -1,5 +1,6 @@
 //! The ClientProtocol operations. Each one validates its arguments, checks the caller's
-//! permissions, and logs edits. One that only reads takes a [`Reader`] instead of a [`Transaction`].
+//! permissions, and logs edits. One that only reads takes a [`Reader`] instead of a
+//! [`Transaction`].
 
 mod acl;
 pub(crate) mod admin;
@@ -367,7 +368,7 @@ fn dispatch(
             storage_policy::satisfy_storage_policy(tx.reader(), context, &path)
         }
         Request::ListErasureCodingPolicies => Ok(Response::ErasureCodingPolicies {
-            policies: tx.tree().ec_policies.sorted(),
+            policies: tx.tree().ec_policies().sorted(),
         }),
         Request::AddErasureCodingPolicies { policies } => {
             ec_policy::add_ec_policies(tx, context, &policies)
@@ -517,7 +518,7 @@ fn fault_for_writer(
     fault: Fault,
 ) -> Fault {
     // Other callers fail the lease check, whose errors only repeat their arguments.
-    if ns.state.leases.holder(inode) != Some(context.client()) {
+    if ns.state.leases().holder(inode) != Some(context.client()) {
         return fault;
     }
     ns.checker(context).conceal_moved(path, inode, fault)
@@ -607,7 +608,7 @@ pub(crate) fn created_status(tree: &Tree, time_ms: u64, file: CreatedFile) -> Fi
 
         is_snapshottable: false,
         storage_policy: tree.storage_policy(file.inode),
-        ec_policy: file.ec_policy.and_then(|id| tree.ec_policies.with_id(id)),
+        ec_policy: file.ec_policy.and_then(|id| tree.ec_policies().with_id(id)),
     })
 }
 

@@ -65,8 +65,8 @@ impl Parked {
         self.restores.after_edit(effects);
     }
 
-    /// Fails the calls that the NameNode `name` cannot finish in its new role, so that their clients
-    /// retry. Returns how many of them needed a walk.
+    /// Fails the calls that the NameNode `name` cannot finish in its new role, so that their
+    /// clients retry. Returns how many of them needed a walk.
     pub(crate) fn change_role(&mut self, to: HaState, name: &str, barrier: &mut Barrier) -> usize {
         // Name every queue, so that a new one cannot be forgotten.
         let Self {

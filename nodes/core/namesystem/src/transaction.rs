@@ -63,7 +63,7 @@ impl EditLog {
     fn after_edit(&mut self, state: &State, op: &EditOp) {
         if let EditOp::StartUpgrade | EditOp::FinishUpgrade { .. } | EditOp::RollBack { .. } = op {
             self.rollback_view = matches!(op, EditOp::StartUpgrade).then(|| state.view());
-            self.last_upgrade_edit = state.counters.txid;
+            self.last_upgrade_edit = state.counters().txid;
         }
         if let Some(committed_view) = &mut self.committed_view {
             committed_view.edited(state, op);
@@ -143,9 +143,9 @@ impl Transaction<'_> {
         let Journaled { state, log, .. } = &mut self.namespace;
         // Read the version before applying the edit, because the edit that finishes an upgrade is
         // itself stored in the old version.
-        let version = state.format.version;
+        let version = state.format().version;
         let edit = Edit {
-            subject: subject_of(&state.tree, &op, option, &mut log.spare_subject),
+            subject: subject_of(state.tree(), &op, option, &mut log.spare_subject),
             time_ms: self.wall_ms,
             client,
             call,
@@ -180,19 +180,20 @@ impl Transaction<'_> {
     fn apply(&mut self, edit: &Edit) -> TxId {
         let Journaled { state, log, .. } = &mut self.namespace;
         let (op, effects) = (&edit.op, &mut log.effects);
-        self.backlog.policy_walk.before_edit(&state.tree, op);
+        self.backlog.policy_walk.before_edit(state.tree(), op);
         let txid = state.apply(edit, effects);
         self.parked.after_edit(op, effects);
-        // A standby queues no work for jobs. It finds that work in the namespace when it takes over.
+        // A standby queues no work for jobs. It finds that work in the namespace when it takes
+        // over.
         if self.role.is_active() {
             self.backlog.recounts.after_edit(state, op, effects);
             self.backlog.lease_monitor.after_edit(effects);
         }
         let policy_walk = &mut self.backlog.policy_walk;
-        policy_walk.after_edit(&state.tree, effects);
+        policy_walk.after_edit(state.tree(), effects);
         forward(effects, txid, self.blocks);
         state.announce_edit(op, self.blocks);
-        policy_walk.set_policy_of_new_block(&state.tree, op, self.blocks);
+        policy_walk.set_policy_of_new_block(state.tree(), op, self.blocks);
         log.after_edit(state, op);
         txid
     }
@@ -209,7 +210,7 @@ impl Transaction<'_> {
 /// The IDs for the next edit to allocate.
 impl Transaction<'_> {
     pub(crate) fn next_inode(&self) -> InodeId {
-        InodeId(self.state().counters.inode.0 + 1)
+        InodeId(self.state().counters().inode.0 + 1)
     }
 
     pub(crate) fn next_block(&self) -> BlockId {

@@ -68,6 +68,7 @@ pub fn inherit(default: &[AclEntry], mode: u16, is_dir: bool) -> (u16, Vec<AclEn
 
 /// A requested change to an ACL.
 #[derive(Clone, Copy)]
+#[allow(missing_docs)]
 pub enum AclChange<'a> {
     /// Replaces the scopes (access, default or both) that occur in the list.
     Replace(&'a [AclEntry]),

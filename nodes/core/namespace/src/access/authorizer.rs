@@ -65,6 +65,8 @@ pub struct Actor<'a> {
 }
 
 impl<'a> Actor<'a> {
+    /// Describes who is making `call`, and from where.
+    #[inline]
     pub fn new(peer: Peer<'a>, call: &ClientCall) -> Self {
         let client = call.proxied.as_ref().and_then(|it| it.client.as_ref());
         Self {
@@ -177,6 +179,7 @@ enum Place<'a> {
 
 impl<'a> Target<'a> {
     /// Refers to an entry that was found in `snapshot`, or in the current tree.
+    #[inline]
     pub fn new(tree: &'a Tree, entry: Entry<'a>, snapshot: Option<&'a Snapshot>) -> Self {
         Self {
             tree,

@@ -28,6 +28,7 @@ impl Concealment {
         without_details(&self.path, fault)
     }
 
+    /// Removes the hidden names from a response.
     pub fn response(&self, mut response: Response) -> Response {
         if let Response::Listing { listing: Some(it) } = &mut response {
             self.listing(it);
@@ -39,6 +40,7 @@ impl Concealment {
         response
     }
 
+    /// Removes the hidden names from a listing.
     pub fn listing(&self, listing: &mut Listing) {
         if self.hides_target && listing.is_file {
             listing.entries.iter_mut().for_each(hide_name);
@@ -87,6 +89,7 @@ impl Checker<'_> {
         paths.find_map(|path| self.concealment(path.single()?))
     }
 
+    /// Returns what replies about `path` must hide from the caller, if anything.
     pub fn concealment(&self, path: &str) -> Option<Concealment> {
         if !has_reserved_prefix(path) {
             return None;

@@ -35,6 +35,7 @@ impl Extras {
         self.storage_policy.is_some() || self.layout.is_some() || self.conversion.is_some()
     }
 
+    /// Returns whether an extended attribute has this full name, such as `user.a`.
     pub fn has_xattr(&self, name: &str) -> bool {
         self.xattrs.iter().any(|it| it.name == name)
     }

@@ -216,21 +216,25 @@ impl<'a> InodeRef<'a> {
     }
 
     /// Returns the ID of the parent directory.
+    #[inline]
     pub fn parent(self) -> u64 {
         self.common().parent.get()
     }
 
     /// Modification time, in milliseconds since the Unix epoch.
+    #[inline]
     pub fn modified_ms(self) -> u64 {
         self.record.modified.get()
     }
 
     /// Access time, in milliseconds since the Unix epoch.
+    #[inline]
     pub fn accessed_ms(self) -> u64 {
         self.record.accessed.get()
     }
 
     /// Permission bits.
+    #[inline]
     pub fn permission(self) -> u16 {
         self.common().permission
     }
@@ -271,6 +275,7 @@ impl<'a> InodeRef<'a> {
     }
 
     /// Returns whether the inode is a directory.
+    #[inline]
     pub fn is_dir(self) -> bool {
         matches!(
             self.record.kind,
@@ -283,6 +288,7 @@ impl<'a> InodeRef<'a> {
     }
 
     /// Returns the file's fields, or `None` for a directory.
+    #[inline]
     pub fn file(self) -> Option<FileRef<'a>> {
         if self.is_dir() {
             return None;
@@ -316,6 +322,7 @@ impl<'a> InodeRef<'a> {
     }
 
     /// Returns the number of entries in the directory.
+    #[inline]
     pub fn child_count(self) -> usize {
         match self.record.kind {
             Kind::SavedDirectory => self.record.length() as usize,
@@ -334,6 +341,7 @@ impl<'a> InodeRef<'a> {
     }
 
     /// Returns the inode's optional attributes.
+    #[inline]
     pub fn extras(self) -> &'a Extras {
         self.shared_extras().map_or(&NO_EXTRAS, |extras| extras)
     }

@@ -57,6 +57,7 @@ impl Inherited {
     }
 
     /// Returns the erasure coding policy, or `None` for replication.
+    #[inline]
     pub fn ec_policy(self) -> Option<EcPolicy> {
         match self.layout? {
             FileLayout::Replicated => None,
@@ -64,6 +65,7 @@ impl Inherited {
         }
     }
 
+    /// Returns the rule of the nearest directory that has one.
     pub fn conversion_rule(self) -> Option<ConversionRule> {
         self.conversion.map(|(_, rule)| rule)
     }

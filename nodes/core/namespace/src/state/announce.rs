@@ -64,8 +64,8 @@ impl State {
     }
 
     /// Keeps the last two blocks of open files from prolonging startup safe mode. A writer commits
-    /// these before any DataNode has confirmed them, and the journal does not record whether one did.
-    /// The same goes for blocks that were written off when lease recovery closed their files.
+    /// these before any DataNode has confirmed them, and the journal does not record whether one
+    /// did. The same goes for blocks that were written off when lease recovery closed their files.
     pub fn excuse_unconfirmed_blocks(&self, blocks: &mut BlockManager) {
         let tree = &self.tree;
         let tails = self.leases.open_from(InodeId(0)).flat_map(|(inode, _)| {

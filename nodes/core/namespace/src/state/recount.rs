@@ -17,6 +17,7 @@ const WAITING_MAX: usize = 100_000;
 const COUNTED_MAX: usize = 64;
 
 /// A change to the charge of a former entry.
+#[allow(missing_docs)]
 pub struct Raise {
     key: EntryKey,
     pub payer: InodeId,
@@ -49,7 +50,8 @@ impl State {
                 let entry = tree.newest_entry(ancestor.id);
                 let key = (entry.holder, ancestor.id);
                 let raised = entry.charge.combine(members, u64::saturating_sub) + replicas;
-                // If the file was converted after the move, the charge includes its replicas already.
+                // If the file was converted after the move, the charge includes its replicas
+                // already.
                 let shown = SnapshotCount::at_once(tree, key, &mut budget);
                 let growth = raised.capped_at(shown.unwrap_or(raised)) - entry.charge;
                 raises.push(Raise {
@@ -103,6 +105,7 @@ pub struct Recounts {
 }
 
 impl Recounts {
+    /// Queues the counts that were too large for an edit to carry out itself.
     pub fn after_edit(&mut self, state: &State, op: &EditOp, effects: &[Effect]) {
         for effect in effects {
             if let Effect::Recount { holder, inode } = *effect {
@@ -123,12 +126,14 @@ impl Recounts {
         }
     }
 
+    /// Keeps the result of a [`MoveCount`] until its rename runs again.
     pub fn remember(&mut self, key: EntryKey, shown: Amount) {
         self.counted.push_front((key, shown));
         self.counted.truncate(COUNTED_MAX);
     }
 
     /// Returns whether nothing is left to count.
+    #[inline]
     pub fn is_idle(&self) -> bool {
         self.current.is_none() && self.waiting.is_empty() && self.sweep.is_none()
     }

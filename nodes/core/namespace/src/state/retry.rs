@@ -47,6 +47,7 @@ pub(crate) const STEPS: u64 = 600;
 
 /// The result of a call, in a form that can be derived from its edit.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
 pub enum Outcome {
     /// The edit was applied, and the response needs no data from it.
     Applied,
@@ -68,6 +69,7 @@ pub enum Outcome {
 
 /// A file's attributes at the time it was created.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
 pub struct CreatedFile {
     pub inode: InodeId,
     pub name: String,
@@ -89,6 +91,7 @@ impl CreatedFile {
 
 /// One call and its outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
 pub struct RetryEntry {
     pub(crate) client: ClientId,
     pub(crate) call: CallId,
@@ -326,7 +329,8 @@ impl RetryCache {
         }
     }
 
-    pub fn len(&self) -> usize {
+    /// Returns the number of cached outcomes.
+    pub fn count(&self) -> usize {
         // Every chunk except the last is full.
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         full + self.chunks.back().map_or(0, |chunk| chunk.len()) - self.skipped
@@ -363,7 +367,7 @@ impl RetryCache {
     /// Appends an entry, evicting the oldest one if the cache is full.
     pub(crate) fn push(&mut self, entry: RetryEntry) {
         let (client, call) = (entry.client, entry.call);
-        let number = self.base + (self.skipped + self.len()) as u64;
+        let number = self.base + (self.skipped + self.count()) as u64;
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK => Arc::make_mut(chunk).push(entry),
             _ => {
@@ -373,7 +377,7 @@ impl RetryCache {
             }
         }
         self.index.entry(client).or_default().insert(call, number);
-        while self.len() > self.max {
+        while self.count() > self.max {
             self.pop();
         }
     }
@@ -441,7 +445,7 @@ mod tests {
         for call in 0..2_000 {
             cache.record(TxId(call + 1), &edit(call, call));
         }
-        assert_eq!(cache.len(), 1_001);
+        assert_eq!(cache.count(), 1_001);
         assert!(cache.get(ClientId(1), CallId(998)).is_none());
         let oldest = cache.get(ClientId(1), CallId(999)).unwrap();
         assert_eq!(
@@ -453,7 +457,7 @@ mod tests {
             cache.record(TxId(call + 1), &edit(call, call));
         }
         assert_eq!(cache.get(ClientId(1), CallId(2_498)), None);
-        assert_eq!(cache.len(), 1_001);
+        assert_eq!(cache.count(), 1_001);
         assert_eq!(view.iter().count(), 1_001);
         assert_eq!(view.iter().next().unwrap().call, CallId(999));
     }
@@ -486,7 +490,7 @@ mod tests {
                 cache.get(ClientId(1), CallId(1)).is_none(),
                 "the outcome did not expire after a clock jump of {jump} ms"
             );
-            assert!(cache.len() >= 5_990, "jump {jump}: {}", cache.len());
+            assert!(cache.count() >= 5_990, "jump {jump}: {}", cache.count());
         }
     }
 
@@ -497,7 +501,7 @@ mod tests {
         for call in 0..5_000 {
             cache.record(TxId(call + 1), &edit(call, call * 3_600_000));
         }
-        assert_eq!(cache.len() as u64, STEPS + 1);
+        assert_eq!(cache.count() as u64, STEPS + 1);
     }
 
     #[test]
@@ -506,7 +510,7 @@ mod tests {
         for call in 0..1_000 {
             cache.record(TxId(call + 1), &edit(call, 5));
         }
-        assert_eq!(cache.len(), 300);
+        assert_eq!(cache.count(), 300);
         assert!(cache.get(ClientId(1), CallId(699)).is_none());
         assert!(cache.get(ClientId(1), CallId(700)).is_some());
     }
@@ -519,6 +523,6 @@ mod tests {
             ..edit(1, 1)
         };
         cache.record(TxId(1), &internal);
-        assert_eq!(cache.len(), 0);
+        assert_eq!(cache.count(), 0);
     }
 }

@@ -80,8 +80,8 @@ fn check_past(tree: &Tree, id: InodeId, past: &Past) -> Result<(), &'static str>
 }
 
 impl View {
-    /// Checks that the usage counters equal a recount, that the snapshot records are consistent, and
-    /// that every block has one owner. This visits the whole tree, so it is meant for tests.
+    /// Checks that the usage counters equal a recount, that the snapshot records are consistent,
+    /// and that every block has one owner. This visits the whole tree, so it is meant for tests.
     ///
     /// # Errors
     /// Returns a description of the first violation.

@@ -21,6 +21,7 @@ const STEPS_PER_VISIT: usize = 16;
 pub enum Ancestry {
     /// The inode is the directory itself or one of its descendants.
     Within,
+    /// The inode is not in the subtree.
     Outside,
     /// The inode is deeper than the maximum path depth, and the directory was not found among the
     /// ancestors that were checked.

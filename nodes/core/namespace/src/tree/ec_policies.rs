@@ -26,6 +26,7 @@ impl EcPolicies {
         self.edited.values().copied()
     }
 
+    /// Iterates over all policies, including disabled and removed ones.
     pub fn iter(&self) -> impl Iterator<Item = PolicyInfo> {
         let initial = |policy: EcPolicy| PolicyInfo {
             policy,
@@ -42,10 +43,12 @@ impl EcPolicies {
             .chain(self.edited())
     }
 
+    /// Looks up a policy by ID, whatever its state.
     pub fn with_id(&self, id: u8) -> Option<EcPolicy> {
         self.iter().map(|it| it.policy).find(|it| it.id() == id)
     }
 
+    /// Looks up a policy by its HDFS name, such as `RS-6-3-1024k`.
     pub fn named(&self, name: &str) -> Option<PolicyInfo> {
         self.iter().find(|it| it.policy.to_string() == name)
     }

@@ -12,6 +12,7 @@ use hadal_types::{Block, BlockId, InodeId, TxId};
 
 /// A side effect of an applied edit on state outside the tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
 pub enum Effect {
     /// A new block was appended to an open file.
     Allocated {
@@ -133,6 +134,7 @@ pub fn forward(effects: &mut Vec<Effect>, txid: TxId, blocks: &mut BlockManager)
 
 /// A change to a group that the block manager needs to know about.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)]
 pub enum GroupEffect {
     Added(Arc<ConvertedGroup>),
     Phase {

@@ -1,5 +1,5 @@
 //! What the namespace records about erasure coding groups: which blocks have been converted, and
-//! what is known about each group's contents. The crate's `README.md` describes the phases.
+//! what is known about each group's contents. The namesystem's `README.md` describes the phases.
 //!
 //! Files list only their data blocks, so converting a file changes neither its inode nor its
 //! snapshots.
@@ -19,6 +19,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 wire_struct! {
     /// A group that adds parity to some of a file's blocks.
+    #[allow(missing_docs)]
     pub struct ConvertedGroup {
         /// The file that owns every data block except the orphans.
         pub inode: InodeId,
@@ -31,6 +32,7 @@ wire_struct! {
 }
 
 impl ConvertedGroup {
+    /// Returns the group's own ID, which no file lists.
     pub fn id(&self) -> BlockId {
         self.group.block.id
     }
@@ -131,10 +133,12 @@ pub struct Groups {
 
 /// Lookups.
 impl Groups {
+    /// Returns whether nothing is recorded about any group.
     pub fn is_empty(&self) -> bool {
         self.heap_bytes == 0
     }
 
+    /// Looks up a converted group by its own ID.
     pub fn get(&self, group: BlockId) -> Option<&Arc<ConvertedGroup>> {
         self.converted.get(group.serial().0)
     }
@@ -156,6 +160,7 @@ impl Groups {
         self.verifications.get(group.serial().0)
     }
 
+    /// Returns whether any version of a file has a converted group.
     pub fn has_converted(&self, file: InodeId) -> bool {
         self.files.get(file.0).is_some()
     }

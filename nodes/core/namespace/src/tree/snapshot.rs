@@ -1,4 +1,4 @@
-//! Snapshots. The crate's `README.md` explains the design and who owns a block.
+//! Snapshots. The namesystem's `README.md` explains the design and who owns a block.
 //!
 //! Taking a snapshot records only its ID and the last inode ID. Afterward, just before an inode
 //! that a snapshot contains is changed, moved or deleted, its old state goes into the inode's
@@ -34,6 +34,7 @@ pub type SnapshotId = u32;
 
 wire_struct! {
     /// A read-only state of a directory and everything under it.
+    #[allow(missing_docs)]
     pub struct Snapshot {
         pub id: SnapshotId,
         pub directory: InodeId,
@@ -164,6 +165,7 @@ struct Snapshottable {
 /// All snapshots and their records. Like the rest of the tree, this is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Snapshots {
+    /// The ID that the next snapshot gets.
     pub next_id: SnapshotId,
     directories: Map<InodeId, Snapshottable>,
     by_id: Map<SnapshotId, Snapshot>,
@@ -193,6 +195,7 @@ impl Snapshots {
         !self.directories.is_empty()
     }
 
+    /// Returns whether a directory is snapshottable.
     pub fn is_allowed(&self, directory: InodeId) -> bool {
         self.directories.contains_key(&directory)
     }
@@ -222,6 +225,7 @@ impl Snapshots {
         self.by_id.iter().map(|(_, snapshot)| snapshot)
     }
 
+    /// Returns the number of snapshots taken of this very directory.
     pub fn count_of(&self, directory: InodeId) -> usize {
         self.directories
             .get(&directory)
@@ -232,6 +236,7 @@ impl Snapshots {
         self.by_id.get(&id)
     }
 
+    /// Looks up one of a directory's snapshots.
     pub fn named(&self, directory: InodeId, name: &str) -> Option<&Snapshot> {
         let names = &self.directories.get(&directory)?.names;
         self.get(*names.get(&Name(name.into()))?)

@@ -11,6 +11,7 @@ use sha2::Sha256;
 
 wire_struct! {
     /// A token without its password, which is derived when it is needed.
+    #[allow(missing_docs)]
     pub struct StoredToken {
         pub identifier: TokenIdentifier,
         pub holder: TokenHolder,
@@ -27,6 +28,7 @@ pub struct TokenTable {
     expiries: Set<(u64, u32)>,
     count_by_key: Map<u32, usize>,
     count_by_user: Map<String, usize>,
+    /// The sequence number of the most recently issued token.
     pub last_sequence: u32,
 }
 
@@ -45,10 +47,13 @@ fn adjust<K: Ord>(counts: &mut Map<K, usize>, key: K, change: isize) {
 }
 
 impl TokenTable {
+    /// Returns the number of tokens, including expired ones that have not been removed.
+    #[inline]
     pub fn count(&self) -> usize {
         self.tokens.size()
     }
 
+    /// Like [`Self::count`], for the tokens that `user` owns.
     pub fn count_of(&self, user: &str) -> usize {
         self.count_by_user.get(user).copied().unwrap_or(0)
     }
@@ -66,6 +71,7 @@ impl TokenTable {
         self.keys.last().map(|(_, key)| key)
     }
 
+    /// Looks up a token, even if it has expired.
     pub fn get(&self, sequence: u32) -> Option<&StoredToken> {
         self.tokens.get(&sequence)
     }
@@ -99,6 +105,7 @@ impl TokenTable {
             .chain_update(stored.identifier.to_hadoop())
     }
 
+    /// Derives a token's password from its key.
     pub fn with_password(&self, stored: &StoredToken) -> DelegationToken {
         DelegationToken {
             identifier: stored.identifier.to_hadoop().into(),

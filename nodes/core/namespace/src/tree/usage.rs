@@ -39,6 +39,7 @@ pub struct Usage {
 }
 
 impl Usage {
+    /// Returns what counts toward quotas: the live inodes and what snapshots retain.
     pub fn total(&self) -> Amount {
         self.live + self.retained
     }

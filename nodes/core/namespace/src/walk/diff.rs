@@ -25,6 +25,7 @@ const PAGE_BYTES: usize = 1 << 20;
 const FORMER_ENTRIES_MAX: usize = 100_000;
 
 /// A comparison of two states of the directory `top`, which exists in both.
+#[allow(missing_docs)]
 pub struct Diff<'a> {
     pub checker: Checker<'a>,
     pub top: InodeId,

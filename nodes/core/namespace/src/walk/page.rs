@@ -19,6 +19,7 @@ const HIDDEN: &str = "::";
 
 /// Which entries of each directory to visit.
 #[derive(Clone, Copy)]
+#[allow(missing_docs)]
 pub enum Scope<'a> {
     Live,
     /// The live entries, followed by the deleted ones that snapshots still hold.
@@ -105,6 +106,7 @@ impl<'a> Scope<'a> {
 /// Some of the files under a directory, in depth-first order.
 #[derive(Default)]
 pub struct FilePage {
+    /// Only the files that the caller chose to include.
     pub files: Vec<InodeId>,
     /// The relative path of the last inode visited, unless the subtree is finished. Unlike a
     /// position, a path remains valid however the tree changes.

@@ -52,6 +52,7 @@ pub struct PolicyWalk {
 }
 
 impl PolicyWalk {
+    /// Creates the walk for a tree that has just been loaded or formatted.
     pub fn new(tree: &Tree) -> Self {
         Self {
             needs_sweep: tree.has_storage_policies(),
@@ -61,6 +62,8 @@ impl PolicyWalk {
         }
     }
 
+    /// Returns whether no inode is waiting to be visited.
+    #[inline]
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty()
             && self.stack.is_empty()
@@ -73,6 +76,8 @@ impl PolicyWalk {
         self.awaits_tiers && self.is_idle() && !tree.has_storage_policies()
     }
 
+    /// Returns when [`Self::step`] is due.
+    #[inline]
     pub fn poll_timeout(&self) -> Option<Tick> {
         (!self.is_idle()).then_some(self.next_step)
     }
@@ -204,12 +209,7 @@ impl PolicyWalk {
     }
 
     /// Sets the policy of the block that an edit has just allocated, if it allocated one.
-    pub fn set_policy_of_new_block(
-        &mut self,
-        tree: &Tree,
-        op: &EditOp,
-        blocks: &mut BlockManager,
-    ) {
+    pub fn set_policy_of_new_block(&mut self, tree: &Tree, op: &EditOp, blocks: &mut BlockManager) {
         let (inode, block) = match op {
             EditOp::AddBlock { inode, block, .. } => (*inode, *block),
             EditOp::Truncate {

@@ -1,8 +1,8 @@
 //! Content summaries.
 //!
-//! The totals for the current tree come from [`crate::tree::usage`]. A walk is needed only to check that
-//! the caller may list every directory. Where the authorizer goes by modes alone, the walk skips
-//! each subtree whose counter proves that.
+//! The totals for the current tree come from [`crate::tree::usage`]. A walk is needed only to check
+//! that the caller may list every directory. Where the authorizer goes by modes alone, the walk
+//! skips each subtree whose counter proves that.
 //!
 //! Snapshots have no counters, so for a path in a snapshot the walk also adds up the totals.
 
@@ -25,6 +25,7 @@ use hadal_types::InodeId;
 
 /// The call that a summary answers.
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
 pub enum SummaryKind {
     Content,
     QuotaUsage,
@@ -40,7 +41,8 @@ struct Cursor {
 
 /// A content summary in progress.
 pub struct SummaryWalk {
-    /// What counts toward the directory's quota, if the answer is to report that instead of `usage`.
+    /// What counts toward the directory's quota, if the answer is to report that instead of
+    /// `usage`.
     charged: Option<Usage>,
     snapshot: Option<Snapshot>,
     usage: Usage,
@@ -169,8 +171,8 @@ fn reported_policy(tree: &Tree, id: InodeId) -> Option<StoragePolicy> {
     Inherited::along(payers.map(|it| (it, tree.expect_inode(it)))).storage_policy
 }
 
-/// Checks one inode, and adds it to `usage` if it is in a snapshot. Returns a cursor if the walk has
-/// to visit the inode's entries.
+/// Checks one inode, and adds it to `usage` if it is in a snapshot. Returns a cursor if the walk
+/// has to visit the inode's entries.
 fn visit(
     checker: &Checker<'_>,
     snapshot: Option<&Snapshot>,

@@ -44,7 +44,7 @@ impl RuleSchedule {
 
     /// Returns the time and the directory of the next pass, which is not before `earliest`.
     pub(crate) fn next(&self, tree: &Tree, earliest: Tick) -> Option<(Tick, InodeId)> {
-        let unseen = tree.conversion_rules.range(self.unseen..).take(1);
+        let unseen = tree.conversion_rules().range(self.unseen..).take(1);
         let unseen = unseen.map(|it| (earliest, *it));
         let (due, directory) = unseen.chain(self.queue.first().copied()).min()?;
         Some((due.max(earliest), directory))

@@ -42,7 +42,7 @@ impl GroupEdits {
                 return;
             };
             if let EditOp::FinishConversion { group } = op
-                && let Some(converted) = tx.tree().groups.get(group).cloned()
+                && let Some(converted) = tx.tree().groups().get(group).cloned()
                 && check_conversion_quota(tx, converted.inode, &converted.group).is_err()
             {
                 op = EditOp::DissolveGroup { group };

@@ -48,7 +48,7 @@ impl LeaseCheck {
         due.extend(expired.filter(is_new).take(max_files - due.len()));
         has_more |= due.len() == max_files;
         for inode in due {
-            if tx.state().leases.holder(inode).is_none() {
+            if tx.state().leases().holder(inode).is_none() {
                 tx.backlog.lease_monitor.remove(inode);
                 continue;
             }

@@ -27,7 +27,7 @@ impl Recounter {
         let mut budget = COUNT_BUDGET;
         while budget > 0 && !tx.backlog.recounts.is_idle() {
             budget -= 1;
-            let tree = &tx.namespace.state().tree;
+            let tree = tx.namespace.state().tree();
             if let Some(op) = tx.backlog.recounts.advance(tree, &mut budget) {
                 self.last_edit = tx.internal_edit(op);
                 budget = budget.saturating_sub(EDIT_COST);

@@ -47,8 +47,8 @@ pub(crate) struct RuleSweep {
 impl RuleSweep {
     /// Returns the time and the directory of the next step.
     pub(crate) fn next(&self, ns: Reader<'_>, schedule: &RuleSchedule) -> Option<(Tick, InodeId)> {
-        let rules = &ns.tree().conversion_rules;
-        if rules.is_empty() || ns.state.format.upgrade.is_some() || !may_edit_groups(ns) {
+        let rules = ns.tree().conversion_rules();
+        if rules.is_empty() || ns.state.format().upgrade.is_some() || !may_edit_groups(ns) {
             return None;
         }
         if let Some(pass) = &self.current {
@@ -96,7 +96,7 @@ impl RuleSweep {
             });
             return;
         }
-        let rules = tx.tree().conversion_rules.size() as u64;
+        let rules = tx.tree().conversion_rules().size() as u64;
         let rest_ms = pass.visited * REST_PER_VISIT_MS + rules * REST_PER_RULE_MS;
         let period_ms = rest_ms
             .max(rule.after_ms / PASSES_PER_AGE)

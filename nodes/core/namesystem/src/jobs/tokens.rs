@@ -23,7 +23,7 @@ pub(crate) struct TokenSweep {
 
 impl TokenSweep {
     pub(crate) fn deadline(&self, ns: Reader<'_>) -> Option<Tick> {
-        (ns.tree().tokens.count() > 0 && ns.may_edit()).then_some(self.next_sweep)
+        (ns.tree().tokens().count() > 0 && ns.may_edit()).then_some(self.next_sweep)
     }
 
     /// Removes one batch of expired tokens.
@@ -31,7 +31,7 @@ impl TokenSweep {
         let cutoff_ms = tx.wall_ms.saturating_sub(EXPIRED_RETENTION_MS);
         let sequences: Vec<u32> = tx
             .tree()
-            .tokens
+            .tokens()
             .expired_before(cutoff_ms)
             .take(TOKENS_PER_STEP)
             .collect();

@@ -122,14 +122,14 @@ impl Namesystem {
     pub fn metasave_part(&self, part: usize) -> Result<Option<String>, Fault> {
         self.reader().require_active()?;
         let Some(part) = part.checked_sub(1) else {
-            let counts = self.state.tree.counts;
+            let counts = self.state.tree().counts();
             let (inodes, blocks) = (counts.directories + counts.files, counts.blocks);
             return Ok(Some(format!(
                 "{inodes} files and directories, {blocks} blocks = {} total filesystem objects\n",
                 inodes + blocks
             )));
         };
-        let path_of = |inode| self.state.tree.path_of(inode);
+        let path_of = |inode| self.state.tree().path_of(inode);
         Ok(self.blocks.metasave_part(part, path_of))
     }
 
@@ -146,36 +146,36 @@ impl Namesystem {
     /// known here.
     #[must_use]
     pub fn namenode_stats(&self) -> NamenodeStats {
-        let counts = self.state.tree.counts;
+        let counts = self.state.tree().counts();
         let mut stats = NamenodeStats::default();
         self.blocks.fill_namenode_stats(&mut stats);
         stats.is_checking_policies |= !self.backlog.policy_walk.is_idle();
         stats.state = self.role.ha;
         stats.epoch = self.role.epoch;
         stats.inodes = counts.directories + counts.files;
-        stats.open_files = self.state.leases.count();
-        stats.leases_in_recovery = self.state.leases.recovering_count();
-        stats.delegation_tokens = self.state.tree.tokens.count() as u64;
+        stats.open_files = self.state.leases().count();
+        stats.leases_in_recovery = self.state.leases().recovering_count();
+        stats.delegation_tokens = self.state.tree().tokens().count() as u64;
         stats.last_written = self.applied();
         stats.last_applied = self.applied();
         stats.committed = self.committed();
         stats.last_checkpoint = self.last_checkpoint;
-        stats.format = self.state.format.version;
-        stats.upgrade = self.state.format.upgrade;
+        stats.format = self.state.format().version;
+        stats.upgrade = self.state.format().upgrade;
         #[cfg(debug_assertions)]
-        stats.note.clone_from(&self.state.format.note);
+        stats.note.clone_from(&self.state.format().note);
         stats
     }
 
     /// Computes memory usage by walking the whole tree. This is slow, so avoid calling it often.
     #[must_use]
     pub fn memory_estimate(&self) -> MemoryEstimate {
-        let counts = self.state.tree.counts;
+        let counts = self.state.tree().counts();
         MemoryEstimate {
             inodes: counts.directories + counts.files,
             blocks: counts.blocks,
-            tree_bytes: self.state.tree.heap_bytes() as u64,
-            retry_entries: self.state.retry.len() as u64,
+            tree_bytes: self.state.tree().heap_bytes() as u64,
+            retry_entries: self.state.retry().count() as u64,
         }
     }
 
@@ -204,7 +204,7 @@ impl Namesystem {
     /// until the latest change to either one is committed.
     #[must_use]
     pub fn settled_format(&self) -> Option<(FormatVersion, Option<OpenUpgrade>)> {
-        let format = &self.state.format;
+        let format = self.state.format();
         (self.committed() >= self.log.last_upgrade_edit).then_some((format.version, format.upgrade))
     }
 

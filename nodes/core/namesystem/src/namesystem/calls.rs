@@ -194,7 +194,8 @@ impl Namesystem {
             }
         });
         debug_assert_eq!(
-            committed.counters.txid, txid,
+            committed.counters().txid,
+            txid,
             "a read must not modify the state"
         );
         committed_view.keep(committed);
@@ -335,7 +336,7 @@ impl Namesystem {
     /// Returns a number that changes whenever a token is cancelled or removed after expiring.
     #[must_use]
     pub fn token_removal_mark(&self) -> u32 {
-        let tokens = &self.state.tree.tokens;
+        let tokens = self.state.tree().tokens();
         tokens.last_sequence.wrapping_sub(tokens.count() as u32)
     }
 }

@@ -7,7 +7,7 @@ use hadal_types::ClientId;
 /// Number of clients the cache can hold.
 const SLOTS: usize = 1_024;
 
-/// Caches the result of [`Caller::holder`](hadal_namespace::access::caller::Caller::holder) for recent clients, to
+/// Caches the result of [`Caller::holder`](crate::Caller::holder) for recent clients, to
 /// avoid computing a digest on every call.
 #[derive(Default)]
 pub(crate) struct Holders(Vec<Option<CachedHolder>>);

@@ -49,7 +49,7 @@ impl Namesystem {
 
         let actor = pending.actor();
         let tree_walk = TreeWalk {
-            tree: self.state.tree.clone(),
+            tree: self.state.tree().clone(),
             caller: pending.caller.clone(),
             address: actor.address,
             operation: actor.operation,
@@ -141,7 +141,7 @@ impl Namesystem {
     }
 
     fn concealed(&self, pending: &PendingCall, fault: Fault) -> Fault {
-        let checker = Checker::new(&self.state.tree, &*self.authorizer, pending.actor());
+        let checker = Checker::new(self.state.tree(), &*self.authorizer, pending.actor());
         match checker.concealment_for(&pending.call.request) {
             Some(concealment) => concealment.fault(fault),
             None => fault,
@@ -163,7 +163,7 @@ impl Namesystem {
 /// Calls that wait for a converted group to be restored.
 impl Namesystem {
     pub(super) fn hold_for_restore(&mut self, now: Tick, pending: PendingCall, group: BlockId) {
-        let (ticket, groups) = (pending.ticket, &self.state.tree.groups);
+        let (ticket, groups) = (pending.ticket, self.state.tree().groups());
         let group = groups.get(group).expect("the group is being restored");
         if let Err(fault) = self.parked.restores.hold(now, pending, group) {
             self.reply_as_of(self.applied(), ticket, Answer::Client(Err(fault)));
@@ -172,9 +172,9 @@ impl Namesystem {
 
     /// Reruns the calls whose groups are gone, and fails those that have waited too long.
     pub(super) fn resume_held_calls(&mut self, now: Tick, wall_ms: u64) {
-        let groups = &self.state.tree.groups;
+        let groups = self.state.tree().groups();
         for (pending, group) in self.parked.restores.take_due(now, groups) {
-            if self.state.tree.groups.get(group).is_none() {
+            if self.state.tree().groups().get(group).is_none() {
                 self.rerun(now, wall_ms, pending);
                 continue;
             }

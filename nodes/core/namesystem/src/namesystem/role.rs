@@ -154,14 +154,14 @@ impl Namesystem {
     /// epoch, even in a new journal.
     #[must_use]
     pub fn known_epoch(&self) -> Epoch {
-        self.state.history.epoch
+        self.state.history().epoch
     }
 
     /// Returns whether the metadata is known to be older than what DataNodes have seen and no
     /// operator has intervened yet.
     #[must_use]
     pub fn has_stale_metadata(&self) -> bool {
-        self.state.history.stale_metadata.is_some()
+        self.state.history().stale_metadata.is_some()
     }
 
     /// Returns whether discarded metadata used an epoch at least as high as this NameNode's. If so,
@@ -169,7 +169,7 @@ impl Namesystem {
     /// a higher epoch.
     #[must_use]
     pub fn needs_higher_epoch(&self) -> bool {
-        let history = &self.state.history;
+        let history = self.state.history();
         self.role.is_active()
             && (history.epoch > self.role.epoch || history.discarded_epoch() >= self.role.epoch)
     }

@@ -88,7 +88,7 @@ impl Namesystem {
         let (jobs, mut tx) = self.jobs_and_transaction(now, wall_ms);
         match timer {
             Timer::PolicyWalk => {
-                let tree = &self.state.tree;
+                let tree = self.state.tree();
                 self.backlog.policy_walk.step(now, tree, &mut self.blocks);
             }
             Timer::Blocks => {

@@ -78,11 +78,11 @@ pub(crate) fn datanode_report(ns: Reader<'_>, now: Tick) -> Vec<DatanodeStatus> 
 }
 
 pub(crate) fn current_fs_stats(ns: Reader<'_>) -> FsStats {
-    let counts = ns.tree().counts;
+    let counts = ns.tree().counts();
     FsStats {
         inodes: counts.directories + counts.files,
         blocks: counts.blocks,
-        tree_bytes: ns.tree().estimate_heap_bytes(ns.state.counters.inode),
+        tree_bytes: ns.tree().estimate_heap_bytes(ns.state.counters().inode),
         ..ns.blocks.fs_stats()
     }
 }

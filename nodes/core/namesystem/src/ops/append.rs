@@ -46,7 +46,7 @@ pub(super) fn append(
         |last: &Block| last.length < block_size && !tx.blocks.is_needed_for_rollback(last.id);
     // A 0.3.0 DataNode lets every writer read. While the cluster may have one, a user without
     // read permission gets no token for existing data.
-    let may_reopen = tx.state().format.version >= FormatVersion::V7
+    let may_reopen = tx.state().format().version >= FormatVersion::V7
         || may_read_data(tx.reader(), context, inode);
     let reopened = last.filter(|last| !new_block && may_reopen && can_reopen(last));
     // As in HDFS, this applies even if the last block stays closed. A new one would not fit
@@ -77,7 +77,7 @@ pub(super) fn append(
     }
 
     let user = &context.caller.user;
-    let records_user = tx.state().format.version >= FormatVersion::V7;
+    let records_user = tx.state().format().version >= FormatVersion::V7;
     tx.edit_with_option(
         context,
         new_block,
@@ -197,7 +197,7 @@ pub(super) fn respond_to_append_retry(
 ) -> Result<Response, Fault> {
     let entry = ns.tree().get(inode);
     let file = entry.and_then(|entry| entry.inode.file());
-    let holds_lease = ns.state.leases.holder(inode) == Some(context.client());
+    let holds_lease = ns.state.leases().holder(inode) == Some(context.client());
     if holds_lease && file.is_some_and(|file| file.is_open) {
         return Ok(append_response(ns, context, inode, reopened, writer_host));
     }

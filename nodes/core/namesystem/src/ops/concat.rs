@@ -148,7 +148,7 @@ fn check_source(
             "concat: the src file {source} is the same with the target file {resolved}"
         )));
     }
-    if file.is_open || file.blocks.len() == 0 {
+    if file.is_open || file.blocks.is_empty() {
         return Err(illegal(format!(
             "concat: source file {source} is invalid or empty or underConstruction"
         )));

@@ -1,6 +1,5 @@
 //! The operations that convert replicated files to erasure coding in place, and back.
 //!
-//! * [`page`] divides a subtree into pages of files.
 //! * [`encode`] chooses the groups, and limits how many are encoded at a time.
 //! * [`restore`] undoes conversions.
 
@@ -109,7 +108,7 @@ fn check_convert(
         (Some(""), Some(inherited)) => Some(inherited),
         (Some(name), _) => Some(enabled_policy(ns, name)?),
     };
-    if policy.is_some() && ns.state.format.upgrade.is_some() {
+    if policy.is_some() && ns.state.format().upgrade.is_some() {
         return Err(refused(format!(
             "Cannot convert {resolved} during a rolling upgrade, because a rollback would need \
              the replicas; finalize the upgrade first (hadal dfsadmin -rollingUpgrade finalize)"
@@ -126,7 +125,7 @@ fn check_convert(
         let checked = checker.authorize(&target, Action::Access(access));
         // Leave a deleted inode to the superuser if version 6 would not charge for it,
         // or if access is denied, since its permissions can no longer be changed.
-        let is_uncounted = !is_admin && checker.tree.snapshots.has_fixed_charge(entry.id);
+        let is_uncounted = !is_admin && checker.tree.snapshots().has_fixed_charge(entry.id);
         if (is_uncounted || checked.is_err()) && checker.tree.is_detached(entry.id) {
             return Ok(false);
         }

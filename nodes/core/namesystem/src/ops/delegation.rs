@@ -24,7 +24,7 @@ pub(super) fn check_token_login(ns: Reader<'_>, context: Context<'_>) -> Result<
         return Ok(());
     };
     let user = &context.caller.user;
-    match ns.tree().tokens.get(sequence) {
+    match ns.tree().tokens().get(sequence) {
         Some(stored) if stored.holder.user == *user => Ok(()),
         _ => Err(unusable_token(
             ns,
@@ -77,7 +77,7 @@ pub(super) fn issue_token(
         }
     }
     check_token_limits(tx.reader(), user)?;
-    let (issued_ms, sequence) = (tx.wall_ms, tx.tree().tokens.next_sequence());
+    let (issued_ms, sequence) = (tx.wall_ms, tx.tree().tokens().next_sequence());
     let identifier = Box::new(TokenIdentifier {
         owner,
         renewer,
@@ -106,17 +106,17 @@ pub(super) fn issued_token(
     // Call IDs are not secret, so a task could otherwise obtain its user's other tokens by
     // posing as a retry.
     require_primary_credentials(context, "issued")?;
-    let Some(stored) = ns.tree().tokens.get(sequence) else {
+    let Some(stored) = ns.tree().tokens().get(sequence) else {
         return Err(invalid_token(format!(
             "token {sequence} was issued, but has since been cancelled or has expired"
         )));
     };
-    let token = Some(ns.tree().tokens.with_password(stored));
+    let token = Some(ns.tree().tokens().with_password(stored));
     Ok(Response::DelegationToken { token })
 }
 
 fn check_token_limits(ns: Reader<'_>, user: &str) -> Result<(), Fault> {
-    let (tokens, config) = (&ns.tree().tokens, &ns.config.tokens);
+    let (tokens, config) = (ns.tree().tokens(), &ns.config.tokens);
     for (subject, count, limit, setting) in [
         (
             user,
@@ -146,7 +146,7 @@ fn check_token_limits(ns: Reader<'_>, user: &str) -> Result<(), Fault> {
 /// are generated on demand, so a cluster that never issues a token stores no secrets.
 fn current_token_key(tx: &mut Transaction<'_>) -> Result<u32, Fault> {
     let interval_ms = tx.config.tokens.key_interval_ms;
-    let id = match tx.tree().tokens.newest_key() {
+    let id = match tx.tree().tokens().newest_key() {
         // A key from a NameNode whose clock was far ahead must not stay in use until that time.
         Some(key) if tx.wall_ms.abs_diff(key.created_ms) < interval_ms => return Ok(key.id),
         Some(key) => key.id.checked_add(1),
@@ -195,12 +195,12 @@ pub(super) fn renew_token(
             id.renewer
         )));
     }
-    let Some(stored) = tx.tree().tokens.find(&id) else {
+    let Some(stored) = tx.tree().tokens().find(&id) else {
         return Err(invalid_token(format!(
             "Renewal request for unknown token ({id})"
         )));
     };
-    if !tx.tree().tokens.has_password(stored, &token.password) {
+    if !tx.tree().tokens().has_password(stored, &token.password) {
         return Err(denied(format!(
             "{user} is trying to renew a token ({id}) with wrong password"
         )));
@@ -221,7 +221,7 @@ pub(super) fn cancel_token(
     identifier: &[u8],
 ) -> Result<Response, Fault> {
     let (id, user) = (decode(identifier)?, &context.caller.user);
-    let Some(stored) = tx.tree().tokens.find(&id) else {
+    let Some(stored) = tx.tree().tokens().find(&id) else {
         return Err(invalid_token(format!("Token not found ({id})")));
     };
     if stored.holder.user != *user && id.renewer != *user {
@@ -240,7 +240,7 @@ pub(super) fn verify_token(
     token: &DelegationToken,
 ) -> Result<Response, Fault> {
     let stored = live_token(ns, wall_ms, &token.identifier)?;
-    if !ns.tree().tokens.has_password(stored, &token.password) {
+    if !ns.tree().tokens().has_password(stored, &token.password) {
         return Err(invalid_token(format!(
             "token ({}) is invalid, password doesn't match",
             stored.identifier
@@ -259,7 +259,7 @@ pub(super) fn look_up_token(
     let stored = live_token(ns, wall_ms, identifier)?;
     Ok(Response::TokenSecret {
         holder: stored.holder.clone(),
-        password: ns.tree().tokens.with_password(stored).password,
+        password: ns.tree().tokens().with_password(stored).password,
     })
 }
 
@@ -270,7 +270,7 @@ fn live_token<'a>(
 ) -> Result<&'a StoredToken, Fault> {
     require_kerberos(ns)?;
     let id = decode(identifier)?;
-    match ns.tree().tokens.find(&id) {
+    match ns.tree().tokens().find(&id) {
         Some(stored) if wall_ms <= stored.holder.expires_ms => Ok(stored),
         Some(stored) => Err(unusable_token(
             ns,

@@ -68,5 +68,5 @@ fn is_unchanged(
         }
         _ => false,
     };
-    is_same_block && ns.state.leases.holder(entry.id) == Some(context.client())
+    is_same_block && ns.state.leases().holder(entry.id) == Some(context.client())
 }

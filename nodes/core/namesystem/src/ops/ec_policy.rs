@@ -38,7 +38,7 @@ pub(super) fn enabled_policy(ns: Reader<'_>, name: &str) -> Result<EcPolicy, Fau
     if name.is_empty() {
         return enabled_policy(ns, &DEFAULT_POLICY.to_string());
     }
-    let policies = &ns.tree().ec_policies;
+    let policies = ns.tree().ec_policies();
     match policies.named(name) {
         Some(info) if info.state == PolicyState::Enabled => Ok(info.policy),
         _ => Err(illegal(format!(
@@ -153,7 +153,7 @@ fn add_ec_policy(
     context: Context<'_>,
     spec: &PolicySpec,
 ) -> Result<EcPolicy, String> {
-    let policies = &tx.tree().ec_policies;
+    let policies = tx.tree().ec_policies();
     let ids = policies.iter().map(|it| it.policy.id().saturating_add(1));
     let policy = parse(spec, ids.fold(*USER_IDS.start(), u8::max))?;
     if let Some(existing) = policies.named(&policy.to_string()) {
@@ -182,7 +182,7 @@ pub(super) fn set_policy_state(
     state: PolicyState,
 ) -> Result<Response, Fault> {
     tx.checker(context).superuser()?;
-    let Some(old) = tx.tree().ec_policies.named(name) else {
+    let Some(old) = tx.tree().ec_policies().named(name) else {
         return Err(illegal(format!("The policy name {name} does not exist")));
     };
     if state == PolicyState::Removed && !USER_IDS.contains(&old.policy.id()) {
@@ -206,7 +206,7 @@ pub(super) fn check_ec_topology(
 ) -> Result<Response, Fault> {
     ns.checker(context).superuser()?;
     check_count(requested.len())?;
-    let known = &ns.tree().ec_policies;
+    let known = ns.tree().ec_policies();
     let mut policies = Vec::new();
     for name in requested {
         let missing = || {

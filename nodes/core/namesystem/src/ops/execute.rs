@@ -40,7 +40,7 @@ pub(crate) fn client_call(
                 ),
             )));
         }
-        if let Some(entry) = tx.state().retry.get(context.client(), context.call)
+        if let Some(entry) = tx.state().retry().get(context.client(), context.call)
             && !Planted::ForgetRetries.is_on()
         {
             let (txid, outcome) = (entry.txid, entry.outcome.clone());
@@ -80,7 +80,7 @@ pub(crate) fn client_call(
     let response = begin_call(tx, context, request, checked)?;
     if cfg!(debug_assertions)
         && let Kind::Mutation { retry, .. } = kind
-        && let Some(entry) = tx.state().retry.get(context.client(), context.call)
+        && let Some(entry) = tx.state().retry().get(context.client(), context.call)
         && entry.txid > applied_before
     {
         assert!(

@@ -55,17 +55,17 @@ pub(crate) fn journal_newer_history(tx: &mut Transaction<'_>) {
 /// missing. If this NameNode is active and its metadata is stale, it keeps the stale metadata
 /// and discards the newer state that DataNodes have seen.
 pub(crate) fn force_exit(tx: &mut Transaction<'_>) {
-    if tx.role.is_active() && tx.state().history.stale_metadata.is_some() {
+    if tx.role.is_active() && tx.state().history().stale_metadata.is_some() {
         let newest = tx.blocks.newest();
         let epoch = newest.epoch.max(newest.txid_epoch).max(tx.role.epoch);
-        discard_newer_history(tx, epoch.max(tx.state().history.epoch));
+        discard_newer_history(tx, epoch.max(tx.state().history().epoch));
     }
     tx.blocks.leave_safe_mode(tx.now);
 }
 
 /// Returns the highest block ID and generation stamp that were allocated here or reported.
 fn highest_ids(ns: Reader<'_>) -> (BlockId, GenerationStamp) {
-    let (newest, counters) = (ns.blocks.newest(), ns.state.counters);
+    let (newest, counters) = (ns.blocks.newest(), ns.state.counters());
     (
         newest.block.max(counters.block),
         newest.generation_stamp.max(counters.generation_stamp),

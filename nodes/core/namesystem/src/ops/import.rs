@@ -27,7 +27,7 @@ pub(super) fn import_status(ns: Reader<'_>, context: Context<'_>) -> Result<Resp
 
 fn import_as_superuser(ns: Reader<'_>, context: Context<'_>) -> Result<ImportInfo, Fault> {
     ns.checker(context).superuser()?;
-    let import = ns.tree().import;
+    let import = ns.tree().import();
     import.ok_or_else(|| refused("This cluster was not imported from HDFS".into()))
 }
 
@@ -46,7 +46,7 @@ pub(super) fn end_import(
             "The import cannot be {phase}, because it has already been {current}"
         )));
     }
-    if tx.state().format.upgrade.is_some() {
+    if tx.state().format().upgrade.is_some() {
         return Err(refused(format!(
             "The import cannot be {phase} during a rolling upgrade, because rolling the \
              upgrade back would reopen the import; finalize the upgrade (hadal dfsadmin \

@@ -45,7 +45,7 @@ pub(super) fn confirm_append(
     generation_stamp: GenerationStamp,
     pipeline: &[DatanodeUuid],
 ) -> Result<Response, Fault> {
-    let latest_stamp = tx.state().counters.generation_stamp;
+    let latest_stamp = tx.state().counters().generation_stamp;
     if generation_stamp <= block.generation_stamp || !tx.state().has_issued(generation_stamp) {
         return Err(invalid(format!(
             "cannot append to {block} with generation stamp {generation_stamp}: it must be newer than the block's and at most {latest_stamp}"
@@ -61,12 +61,12 @@ pub(super) fn confirm_append(
         return Ok(Response::Done);
     }
     let inode = check_reopened(tx.reader(), block)?;
-    if tx.state().leases.kept_stamp(inode) != Some(block.generation_stamp) {
+    if tx.state().leases().kept_stamp(inode) != Some(block.generation_stamp) {
         return Err(invalid(format!("no append to {block} is in progress")));
     }
     // The Go client does not forward storage IDs, so use the pipeline members that the append
     // edit recorded.
-    let mut members = tx.state().leases.pipeline(inode).to_vec();
+    let mut members = tx.state().leases().pipeline(inode).to_vec();
     members.retain(|member| pipeline.contains(&member.datanode));
     let edit = EditOp::UpdatePipeline {
         inode,
@@ -109,7 +109,7 @@ pub(super) fn translate_kept_stamp(
     inode: InodeId,
     reported: Block,
 ) -> Result<Block, Fault> {
-    let is_kept = tx.state().leases.kept_stamp(inode) == Some(reported.generation_stamp);
+    let is_kept = tx.state().leases().kept_stamp(inode) == Some(reported.generation_stamp);
     let stored = tx.blocks.stored(reported.id).filter(|_| is_kept);
     let Some(generation_stamp) = stored.map(|stored| stored.block.generation_stamp) else {
         return Ok(reported);

@@ -172,7 +172,7 @@ fn list(
         let directory = require_snapshot_dir(&resolved)?;
         // HDFS requires this permission only in `getSnapshotListing`.
         checker.check(&resolved, Access::target(READ))?;
-        let mut snapshots = tree.snapshots.list(directory, start_after);
+        let mut snapshots = tree.snapshots().list(directory, start_after);
         let above = Inherited::above(&resolved);
         let page = snapshots.by_ref().take(budget.entries);
         let entries: Vec<_> = page

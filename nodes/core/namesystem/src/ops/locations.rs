@@ -69,7 +69,7 @@ pub(super) fn get_block_locations(
 /// is encoded, its blocks are ordinary replicated blocks.
 fn add_converted_groups(ns: Reader<'_>, locations: &mut LocatedBlocks) {
     for located in locations.blocks.iter_mut().chain(&mut locations.tail) {
-        if let Some(converted) = ns.tree().groups.containing(located.block.id)
+        if let Some(converted) = ns.tree().groups().containing(located.block.id)
             && converted.phase != ConversionPhase::Encoding
         {
             located.group = ns.blocks.locate_group(converted.id()).map(Box::new);

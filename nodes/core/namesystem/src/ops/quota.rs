@@ -1,4 +1,5 @@
-//! Setting and enforcing quotas. [`hadal_namespace::tree::usage`] maintains the usage that they limit.
+//! Setting and enforcing quotas. [`hadal_namespace::tree::usage`] maintains the usage that they
+//! limit.
 
 use super::{invalid, resolve_as_superuser};
 use crate::transaction::Transaction;
@@ -83,7 +84,7 @@ fn changed(old: Option<u64>, change: QuotaChange) -> Result<Option<u64>, Fault> 
 // The checks that precede an edit. Each returns immediately if no directory has a quota.
 
 fn tree_with_quotas<'t>(tx: &'t mut Transaction<'_>) -> Option<&'t mut Tree> {
-    Some(tx.tree_for_usage()).filter(|tree| tree.features.quotas > 0)
+    Some(tx.tree_for_usage()).filter(|tree| tree.has_quotas())
 }
 
 /// Checks that `parent` has room for a new inode, which may replace an existing one.
@@ -114,7 +115,7 @@ pub(super) fn check_file_growth(
     let replication = tree.replication_of(file, tree.expect_file(file));
     let mut growth = Amount::in_file(added.wrapping_sub(freed), replication, tree.striping(file));
     for group in restored {
-        let converted = tree.groups.get(group).expect("the group exists");
+        let converted = tree.groups().get(group).expect("the group exists");
         growth = growth + converted.encoded().savings(replication);
     }
     check_growth(tree, file, NO_PARENT, growth)
@@ -128,7 +129,7 @@ pub(super) fn check_truncate_quota(
     length: u64,
 ) -> Result<Option<BlockId>, Fault> {
     let tree = tx.tree();
-    if !tree.groups.has_converted(id) && !is_under_quota(tree, id) {
+    if !tree.groups().has_converted(id) && !is_under_quota(tree, id) {
         return Ok(None);
     }
     let (mut last_kept, mut split) = (None, None);
@@ -137,7 +138,7 @@ pub(super) fn check_truncate_quota(
     for (index, block) in file.blocks.iter().enumerate() {
         let is_last = end < length;
         end += block.length;
-        let group = tree.groups.containing(block.id).map(|it| it.id());
+        let group = tree.groups().containing(block.id).map(|it| it.id());
         if end <= length {
             last_kept = group;
             continue;
@@ -170,7 +171,7 @@ pub(super) fn check_replication_quota(
         return Ok(());
     };
     let old = tree.replication_of(file, tree.expect_file(file));
-    let replicated = tree.own_usage(file).live.space() - tree.groups.encoded(file).stored;
+    let replicated = tree.own_usage(file).live.space() - tree.groups().encoded(file).stored;
     let bytes = replicated / u64::from(old.max(1));
     let growth = Amount::replicas(bytes, replication) - Amount::replicas(bytes, old);
     check_growth(tree, file, NO_PARENT, growth)
@@ -195,7 +196,7 @@ pub(super) fn check_concat_quota(
         .under(inode.extras().storage_policy);
     let parent = InodeId(inode.parent());
     let new = sources.iter().fold(new, |new, it| {
-        let savings = tree.groups.encoded(*it).savings(replication);
+        let savings = tree.groups().encoded(*it).savings(replication);
         new - savings.under(inode.extras().storage_policy)
     });
     check_growth(tree, parent, NO_PARENT, new - old)
@@ -203,7 +204,7 @@ pub(super) fn check_concat_quota(
 
 /// Checks that a converted group's data may be stored as replicas again.
 pub(super) fn check_restore_quota(tx: &mut Transaction<'_>, group: BlockId) -> Result<(), Fault> {
-    let converted = tx.tree().groups.get(group).expect("the group exists");
+    let converted = tx.tree().groups().get(group).expect("the group exists");
     check_file_growth(tx, converted.inode, 0, 0, [group])?;
     for raise in tx.state().raises_for_restore(group) {
         check_growth(tx.tree_for_usage(), raise.payer, NO_PARENT, raise.growth)?;
@@ -234,7 +235,7 @@ pub(super) fn check_policy_quota(
     policy: Option<StoragePolicy>,
 ) -> Result<(), Fault> {
     let tree = tx.tree_for_usage();
-    if tree.type_quotas.is_empty() {
+    if tree.type_quotas().is_empty() {
         return Ok(());
     }
     let parent = InodeId(tree.expect_inode(id).parent());
@@ -299,7 +300,7 @@ fn check_policy_within(
         tree.inode(id.0)
             .is_some_and(|it| it.extras().storage_policy.is_some())
     };
-    for &id in &tree.type_quotas {
+    for &id in tree.type_quotas() {
         let mut ancestors = tree.self_and_ancestors(id).take(PATH_DEPTH_MAX + 1);
         if ancestors.find(|it| *it == top || has_policy(*it)) == Some(top) {
             let quota = tree.expect_inode(id).extras().quota_or_unlimited();
@@ -352,7 +353,8 @@ fn check_typed_growth(
             .flushed_usage(id)
             .total()
             .under(tree.storage_policy(id));
-        // A deleted directory's path leads through a snapshot that the caller may be unable to list.
+        // A deleted directory's path leads through a snapshot that the caller may be unable to
+        // list.
         let path = || {
             if tree.is_detached(id) {
                 inode_path(id)
@@ -365,7 +367,7 @@ fn check_typed_growth(
 }
 
 pub(super) fn is_under_quota(tree: &Tree, id: InodeId) -> bool {
-    tree.features.quotas > 0 && quotas(tree, id, NO_PARENT).next().is_some()
+    tree.has_quotas() && quotas(tree, id, NO_PARENT).next().is_some()
 }
 
 fn quotas(tree: &Tree, start: InodeId, end: InodeId) -> impl Iterator<Item = (InodeId, &Quota)> {

@@ -181,7 +181,7 @@ pub(super) fn list_open_files(
     let tree = ns.tree();
     let open = ns
         .state
-        .leases
+        .leases()
         .open_from(InodeId(after.0.saturating_add(1)));
     let (mut files, mut bytes) = (Vec::new(), 0);
     let mut budget = ns.config.inodes_per_step;
@@ -335,7 +335,7 @@ pub(crate) fn trash_interval_ms(ns: Reader<'_>) -> u64 {
     match ns.config.trash_interval_ms {
         Some(interval_ms) => interval_ms,
         // Users of an imported cluster may rely on a trash that nothing has ever emptied.
-        None if ns.state.format.is_trash_opt_in => 0,
+        None if ns.state.format().is_trash_opt_in => 0,
         None => DEFAULT_TRASH_INTERVAL_MS,
     }
 }

@@ -66,7 +66,7 @@ pub(super) fn release_own_lease(
     context: Context<'_>,
     inode: InodeId,
 ) -> Result<Response, Fault> {
-    let holder = tx.state().leases.holder(inode);
+    let holder = tx.state().leases().holder(inode);
     if holder != Some(context.client()) {
         let value = holder.is_none();
         return Ok(Response::Flag { value });
@@ -84,7 +84,7 @@ pub(super) fn recover_lease(
         let resolved = checker.resolve(path, Intent::Write)?;
         let inode = resolved.require_file()?.id;
         // A closed file needs no recovery, so no permission is required.
-        if tx.state().leases.holder(inode).is_some() || tx.parked.restores.contains(inode) {
+        if tx.state().leases().holder(inode).is_some() || tx.parked.restores.contains(inode) {
             checker.check(&resolved, Access::target(WRITE))?;
         }
         inode
@@ -113,7 +113,7 @@ pub(super) fn recover_for(
     inode: InodeId,
     operation: RecoverLeaseOp,
 ) -> Result<(), Fault> {
-    let Some(holder) = tx.state().leases.holder(inode) else {
+    let Some(holder) = tx.state().leases().holder(inode) else {
         return Ok(());
     };
     let caller_is_holder = holder == context.client();
@@ -144,7 +144,7 @@ pub(super) fn recover_for(
         );
     }
     let limit_ms = tx.config.lease_soft_limit_ms;
-    if !is_namenode(holder) && !tx.state().leases.is_expired(inode, tx.now, limit_ms) {
+    if !is_namenode(holder) && !tx.state().leases().is_expired(inode, tx.now, limit_ms) {
         return reject(
             FaultClass::AlreadyBeingCreated,
             &format!(
@@ -169,7 +169,7 @@ pub(super) fn recover_for(
 /// Closes an open file without involving its writer (`internalReleaseLease` in HDFS). Returns
 /// `true` if the file is now closed, or `false` if a block recovery is in progress.
 pub(crate) fn release_lease(tx: &mut Transaction<'_>, inode: InodeId) -> Result<bool, Fault> {
-    let Some(holder) = tx.state().leases.holder(inode) else {
+    let Some(holder) = tx.state().leases().holder(inode) else {
         tx.backlog.lease_monitor.remove(inode);
         return Ok(true);
     };
@@ -310,7 +310,7 @@ pub(super) fn close_without_replicas(
 }
 
 fn write_off(tx: &mut Transaction<'_>, block: BlockId) {
-    if tx.state().format.version >= FormatVersion::V7 {
+    if tx.state().format().version >= FormatVersion::V7 {
         tx.internal_edit(EditOp::WriteOff { block });
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn allow_snapshot(
     let inode = resolve_as_superuser(tx.reader(), context, path)
         .map_err(expose_file_in_path)?
         .id;
-    if tx.tree().snapshots.is_allowed(inode) {
+    if tx.tree().snapshots().is_allowed(inode) {
         return Ok(Response::Done);
     }
     let below = tx.tree_for_usage().snapshottable_within(inode);
@@ -71,7 +71,7 @@ pub(super) fn disallow_snapshot(
     let inode = resolve_as_superuser(tx.reader(), context, path)
         .map_err(expose_file_in_path)?
         .id;
-    let snapshots = &tx.tree().snapshots;
+    let snapshots = tx.tree().snapshots();
     if snapshots.count_of(inode) > 0 {
         return Err(snapshot_fault(format!(
             "The directory {path} has snapshot(s). Please redo the operation after removing \
@@ -97,7 +97,7 @@ pub(super) fn create_snapshot(
     check_length("createSnapshot", path)?;
     let name = name_or_default(name, tx.wall_ms);
     let inode = resolve_own_snapshots(tx.reader(), context, path, check_name(&name, path))?;
-    let snapshots = &tx.tree().snapshots;
+    let snapshots = tx.tree().snapshots();
     let refusal = if snapshots.next_id == ID_MAX {
         "Failed to create the snapshot. The FileSystem has run out of snapshot IDs".into()
     } else if snapshots.all().len() >= SNAPSHOTS_MAX as usize {
@@ -137,7 +137,7 @@ pub(super) fn rename_snapshot(
         false => check_name(&to, path),
     };
     let inode = resolve_own_snapshots(tx.reader(), context, path, checked)?;
-    let snapshots = &tx.tree().snapshots;
+    let snapshots = tx.tree().snapshots();
     if snapshots.named(inode, &from).is_none() {
         return Err(snapshot_fault(format!(
             "The snapshot {from} does not exist for directory {path}"
@@ -165,7 +165,7 @@ pub(super) fn delete_snapshot(
     }
     let inode = resolve_own_snapshots(tx.reader(), context, path, Ok(()))?;
     let tree = tx.tree();
-    if tree.snapshots.named(inode, &name).is_none() {
+    if tree.snapshots().named(inode, &name).is_none() {
         return Err(snapshot_fault(format!(
             "Cannot delete snapshot {name} from path {}: the snapshot does not exist.",
             tree.path_of(inode)
@@ -195,7 +195,7 @@ fn resolve_own_snapshots(
 fn snapshottable_above(ns: Reader<'_>, inode: InodeId) -> Option<InodeId> {
     let tree = ns.tree();
     tree.self_and_ancestors(inode)
-        .find(|id| tree.snapshots.is_allowed(*id))
+        .find(|id| tree.snapshots().is_allowed(*id))
 }
 
 /// Checks that no directory at or under an inode has snapshots. Returns whether any of those
@@ -209,7 +209,7 @@ pub(super) fn require_no_snapshots(
     let directories = tree.snapshottable_within(inode);
     let Some(directory) = directories
         .iter()
-        .find(|id| tree.snapshots.count_of(**id) > 0)
+        .find(|id| tree.snapshots().count_of(**id) > 0)
     else {
         return Ok(!directories.is_empty());
     };
@@ -261,11 +261,11 @@ pub(super) fn list_snapshottable(ns: Reader<'_>, context: Context<'_>) -> Respon
         SnapshottableDirectory {
             path: checker.path_under(InodeId::ROOT, id),
             status,
-            snapshots: tree.snapshots.count_of(id) as u32,
+            snapshots: tree.snapshots().count_of(id) as u32,
         }
     };
     let mut directories: Vec<_> = tree
-        .snapshots
+        .snapshots()
         .directories()
         .filter(is_visible)
         .map(describe)
@@ -287,7 +287,7 @@ pub(super) fn list_snapshots(
         .checker(context)
         .resolve_for(path, Intent::Read, Access::target(READ))
         .map_err(expose_file_in_path)?;
-    let snapshots = tree.snapshots.list(require_snapshot_dir(&resolved)?, "");
+    let snapshots = tree.snapshots().list(require_snapshot_dir(&resolved)?, "");
     let snapshots = snapshots.map(|it| SnapshotStatus {
         id: it.id,
         status: status_in(tree, tree.top_of(it), Some(it), Inherited::default()),
@@ -337,7 +337,7 @@ pub(super) fn diff_snapshots(
         if name.is_empty() {
             return Ok(None);
         }
-        let Some(snapshot) = tree.snapshots.named(root, name) else {
+        let Some(snapshot) = tree.snapshots().named(root, name) else {
             return Err(snapshot_fault(format!(
                 "Cannot find the snapshot of directory {} with name {name}",
                 tree.path_of(root)
@@ -388,7 +388,7 @@ pub(super) fn diff_snapshots(
 /// Returns a path's target, provided it is a directory that has a `.snapshot` entry.
 pub(super) fn require_snapshot_dir(resolved: &Resolved<'_>) -> Result<InodeId, Fault> {
     let id = resolved.require_directory()?.id;
-    if resolved.snapshot().is_none() && resolved.tree.snapshots.has_snapshot_dir(id) {
+    if resolved.snapshot().is_none() && resolved.tree.snapshots().has_snapshot_dir(id) {
         return Ok(id);
     }
     let message = format!("Directory is not a snapshottable directory: {resolved}");

@@ -62,7 +62,7 @@ pub(super) fn commit_synchronization(
     tx.blocks
         .check_recovery(block, recovery_id)
         .map_err(|error| stale(format!("{error}")))?;
-    if length > block_size || recovery_id > tx.state().counters.generation_stamp {
+    if length > block_size || recovery_id > tx.state().counters().generation_stamp {
         return Err(Fault::new(
             FaultClass::InvalidArgument,
             format!(
@@ -70,7 +70,7 @@ pub(super) fn commit_synchronization(
             ),
         ));
     }
-    let holder = tx.state().leases.holder(inode).expect("the file is open");
+    let holder = tx.state().leases().holder(inode).expect("the file is open");
     // A group without a whole stripe has nothing to keep.
     if delete || (policy.is_some() && length == 0) {
         close_without_replicas(tx, inode, holder, last_block);

@@ -33,7 +33,7 @@ pub(super) fn truncate(
     let inode = check_truncate(tx.reader(), context, path)?;
     let current_length = |tree: &Tree| tree.expect_file(inode).blocks.length();
     // Repeating the same truncate while its recovery is running is not an error.
-    if tx.state().leases.holder(inode) == Some(TRUNCATE_HOLDER)
+    if tx.state().leases().holder(inode) == Some(TRUNCATE_HOLDER)
         && current_length(tx.tree()) == length
     {
         return Ok(Progress::Done(Response::Flag { value: false }));

@@ -15,10 +15,10 @@ use hadal_types::FormatVersion;
 /// Returns the rolling upgrade status, except for the state of the rollback image.
 pub(crate) fn upgrade_status(ns: Reader<'_>) -> UpgradeStatus {
     UpgradeStatus {
-        upgrade: ns.state.format.upgrade,
+        upgrade: ns.state.format().upgrade,
         finalized_ms: None,
         has_image: false,
-        format: ns.state.format.version,
+        format: ns.state.format().version,
     }
 }
 

@@ -144,7 +144,7 @@ fn check_lease(
     }
     let holder = ns
         .state
-        .leases
+        .leases()
         .holder(inode)
         .expect("an open file has a lease holder");
     if holder != context.client() {
@@ -167,7 +167,7 @@ fn has_redundancy(ns: Reader<'_>, block: Option<Block>) -> bool {
 /// Returns how long a file's last block may become.
 fn max_length(ns: Reader<'_>, open: &OpenFile, last: Block) -> u64 {
     // A block that the writer has moved on from has no quota reserved for it anymore.
-    if ns.tree().counters.is_between_blocks(open.inode) {
+    if ns.tree().is_between_blocks(open.inode) {
         last.length
     } else {
         capacity(open.policy, open.block_size)
@@ -264,7 +264,7 @@ fn allocate(
     }
     let targets = choose_targets(tx, path, open, preferences)?;
     // Committing the previous block releases the space that it did not use.
-    let committed = previous.filter(|_| !tx.tree().counters.is_between_blocks(open.inode));
+    let committed = previous.filter(|_| !tx.tree().is_between_blocks(open.inode));
     let reserved = reserved_bytes(open.policy, open.block_size);
     let unused = committed.map_or(0, |it| {
         reserved.saturating_sub(stored_bytes(open.policy, it))
@@ -333,7 +333,7 @@ pub(super) fn first_block_for_retry(
     else {
         return None;
     };
-    if tx.state().leases.holder(inode) != Some(context.client()) {
+    if tx.state().leases().holder(inode) != Some(context.client()) {
         return None;
     }
     let open = open_file(tx.reader(), inode)?;
@@ -375,7 +375,7 @@ fn locate_last(
         // Keep the old pipeline members too. This call may be a delayed duplicate, in which
         // case the writer is still using the original pipeline.
         let mut pipeline = targets.to_members(tx.blocks);
-        pipeline.extend_from_slice(&tx.state().leases.pipeline(open.inode));
+        pipeline.extend_from_slice(&tx.state().leases().pipeline(open.inode));
         pipeline.truncate(PIPELINE_MAX);
         let op = EditOp::UpdatePipeline {
             inode: open.inode,

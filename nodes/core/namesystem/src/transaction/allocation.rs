@@ -83,22 +83,22 @@ impl Allocator {
 
     /// Picks the next block ID and generation stamp at random, if the format allows gaps.
     pub(crate) fn start_id_ranges(&mut self, state: &State) {
-        if state.format.version < FormatVersion::V7 || Planted::ReuseIds.is_on() {
+        if state.format().version < FormatVersion::V7 || Planted::ReuseIds.is_on() {
             return;
         }
-        let (last, random) = (state.counters, &mut self.random);
+        let (last, random) = (state.counters(), &mut self.random);
         self.first_block = BlockId(BLOCKS.skip_from(last.block.0, random));
         self.first_stamp = GenerationStamp(STAMPS.skip_from(last.generation_stamp.0, random));
     }
 
     /// Returns the next block ID to allocate.
     pub(crate) fn next_block(&self, state: &State) -> BlockId {
-        BlockId(state.counters.block.0 + 1).max(self.first_block)
+        BlockId(state.counters().block.0 + 1).max(self.first_block)
     }
 
     /// Returns the next generation stamp to allocate.
     pub(crate) fn next_stamp(&self, state: &State) -> GenerationStamp {
-        let next = state.counters.generation_stamp.next();
+        let next = state.counters().generation_stamp.next();
         next.max(self.first_stamp)
     }
 }

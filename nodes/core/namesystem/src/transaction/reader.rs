@@ -48,12 +48,12 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn tree(self) -> &'a Tree {
-        &self.state.tree
+        self.state.tree()
     }
 
     /// Returns the txid of the last applied edit.
     pub(crate) fn applied(self) -> TxId {
-        self.state.counters.txid
+        self.state.counters().txid
     }
 
     /// Returns whether a job may write edits.
@@ -150,13 +150,13 @@ impl<'a> Reader<'a> {
         min_version: FormatVersion,
         operation: &str,
     ) -> Result<(), Fault> {
-        let version = self.state.format.version;
+        let version = self.state.format().version;
         if version >= min_version {
             return Ok(());
         }
         // The version can be too old even with no upgrade in progress, if some node was still
         // running old software when the last upgrade was finalized.
-        let remedy = match self.state.format.upgrade {
+        let remedy = match self.state.format().upgrade {
             Some(_) => {
                 "finalize the rolling upgrade first (hadal dfsadmin -rollingUpgrade finalize)"
             }

@@ -96,6 +96,7 @@ impl Tree {
     }
 
     /// Returns whether [`Self::collect`] has work to do.
+    #[inline]
     pub fn has_snapshot_garbage(&self) -> bool {
         let snapshots = &self.snapshots;
         snapshots.has_stale_records()

@@ -28,7 +28,7 @@ const BATCH: usize = 512;
 
 /// The usage counters of a tree.
 #[derive(Clone, Default)]
-pub struct UsageCounters {
+pub(crate) struct UsageCounters {
     /// The usage of each counted directory's contents, before its own storage policy is applied.
     counted: RedBlackTreeMapSync<InodeId, Usage>,
     /// Changes to directories' contents that counters and weights do not include yet.
@@ -49,7 +49,7 @@ pub(crate) struct Change {
 }
 
 impl UsageCounters {
-    pub fn is_between_blocks(&self, file: InodeId) -> bool {
+    pub(crate) fn is_between_blocks(&self, file: InodeId) -> bool {
         self.between_blocks.get(file.0).is_some()
     }
 

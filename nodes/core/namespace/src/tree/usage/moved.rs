@@ -179,12 +179,9 @@ impl Tree {
         self.change_charge(key, |old| old.capped_at(limit));
     }
 
-    /// Returns the edit that lowers a charge to what its snapshot shows, unless it is that low already.
-    pub fn edit_to_lower(
-        &self,
-        key @ (holder, inode): EntryKey,
-        shown: Amount,
-    ) -> Option<EditOp> {
+    /// Returns the edit that lowers a charge to what its snapshot shows, unless it is that low
+    /// already.
+    pub fn edit_to_lower(&self, key @ (holder, inode): EntryKey, shown: Amount) -> Option<EditOp> {
         let (_, old) = self.charged_entry(key)?;
         let charge = old.capped_at(shown);
         (charge != old).then_some(EditOp::LowerCharge {

@@ -108,7 +108,7 @@ fn plan_file(tx: &Transaction<'_>, inode: InodeId, policy: EcPolicy, plan: &mut 
     let replication = u64::from(tree.replication_of(inode, file));
     let is_changing = file.is_open || tx.parked.restores.contains(inode);
     let is_plain = |block: &Block| {
-        block.length > 0 && !block.id.is_grouped() && tree.groups.containing(block.id).is_none()
+        block.length > 0 && !block.id.is_grouped() && tree.groups().containing(block.id).is_none()
     };
     // A group ends where a snapshot's version does. Otherwise, a delete could free part of the
     // group and turn the rest back into replicas, and no quota can reject a delete.
@@ -116,7 +116,7 @@ fn plan_file(tx: &Transaction<'_>, inode: InodeId, policy: EcPolicy, plan: &mut 
     let progress = &mut plan.progress;
     let mut blocks = file.blocks.iter().peekable();
     while let Some(first) = blocks.next() {
-        if let Some(converted) = tree.groups.containing(first.id) {
+        if let Some(converted) = tree.groups().containing(first.id) {
             // Callers wait for pending bytes, so those must not include groups that are stuck.
             let total = match converted.phase {
                 ConversionPhase::Encoded => &mut progress.done,
@@ -190,7 +190,7 @@ pub(crate) fn start_encoding(
     let slots = SLOTS_MAX.min(SLOTS_PER_DATANODE * datanodes);
     let mut taken = core::mem::take(&mut tx.backlog.encoding_slots);
     taken.retain(|(id, until)| {
-        let converted = tx.tree().groups.get(*id).filter(|_| tx.now < *until);
+        let converted = tx.tree().groups().get(*id).filter(|_| tx.now < *until);
         converted.is_some_and(|it| {
             it.phase == ConversionPhase::Encoding && has_all_data(tx.reader(), &it.group)
         })
@@ -199,7 +199,7 @@ pub(crate) fn start_encoding(
     let count = free.min(GROUPS_PER_PAGE);
     let mut should_wait = groups.len() > count;
     for (inode, mut group) in groups.into_iter().take(count) {
-        if tx.tree().groups.encoding.size() >= UNFINISHED_PER_SLOT * slots {
+        if tx.tree().groups().encoding.size() >= UNFINISHED_PER_SLOT * slots {
             cancel_oldest_encoding(tx);
             // These files may be the ones that never finish, so let others have a turn.
             should_wait = false;
@@ -213,7 +213,7 @@ pub(crate) fn start_encoding(
 }
 
 fn cancel_oldest_encoding(tx: &mut Transaction<'_>) {
-    if let Some(group) = tx.tree().groups.encoding.first().copied() {
+    if let Some(group) = tx.tree().groups().encoding.first().copied() {
         tx.internal_edit(EditOp::DissolveGroup { group });
     }
 }
@@ -221,7 +221,7 @@ fn cancel_oldest_encoding(tx: &mut Transaction<'_>) {
 /// Dissolves the groups that are still being encoded. If one of them finished during a rolling
 /// upgrade, it would drop replicas that the rollback image counts on.
 pub(crate) fn cancel_encoding(tx: &mut Transaction<'_>) {
-    while !tx.tree().groups.encoding.is_empty() {
+    while !tx.tree().groups().encoding.is_empty() {
         cancel_oldest_encoding(tx);
     }
 }

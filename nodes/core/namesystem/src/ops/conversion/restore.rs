@@ -31,7 +31,7 @@ pub(super) fn restore_files(
         for block in tree.owned_blocks(file) {
             if block.id.is_grouped() {
                 progress.skipped += block.length;
-            } else if tree.groups.containing(block.id).is_none() {
+            } else if tree.groups().containing(block.id).is_none() {
                 progress.done += block.length;
             }
         }
@@ -56,7 +56,7 @@ pub(super) fn restore_files(
 
 fn check_restore_would_last(ns: Reader<'_>, wall_ms: u64, file: InodeId) -> Result<(), Fault> {
     let tree = ns.tree();
-    if tree.groups.has_converted(file)
+    if tree.groups().has_converted(file)
         && !tree.is_detached(file)
         && let Some((directory, rule)) = Inherited::of(tree, file).conversion
         && is_cold(tree, file, rule, wall_ms)
@@ -79,19 +79,19 @@ pub(super) fn can_restore(ns: Reader<'_>, converted: &ConvertedGroup) -> bool {
 
 /// Returns the ID of the converted group that a block belongs to.
 pub(crate) fn converted_group_of(ns: Reader<'_>, block: BlockId) -> Option<BlockId> {
-    ns.tree().groups.containing(block).map(|it| it.id())
+    ns.tree().groups().containing(block).map(|it| it.id())
 }
 
 /// Starts undoing a group's conversion. Returns whether the group is already dissolved.
 pub(crate) fn restore_group(tx: &mut Transaction<'_>, group: BlockId) -> bool {
-    let op = match tx.tree().groups.get(group).map(|it| it.phase) {
+    let op = match tx.tree().groups().get(group).map(|it| it.phase) {
         Some(ConversionPhase::Encoding) => EditOp::DissolveGroup { group },
         Some(ConversionPhase::Encoded) => EditOp::BeginRestore { group },
         Some(ConversionPhase::Restoring) => return false,
         None => return true,
     };
     tx.internal_edit(op);
-    tx.tree().groups.get(group).is_none()
+    tx.tree().groups().get(group).is_none()
 }
 
 /// Fails the calls that are waiting to change `file`. Applications recover a lease to fence the

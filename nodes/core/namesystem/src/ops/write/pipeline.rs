@@ -23,7 +23,7 @@ use hadal_types::{Block, BlockId, BlockState, DatanodeUuid, GenerationStamp, Ino
 /// Returns whether a client may still write a block.
 pub(crate) fn has_writer(ns: Reader<'_>, block: BlockId) -> bool {
     ns.blocks.stored(block).is_some_and(|stored| {
-        let holder = ns.state.leases.holder(stored.inode);
+        let holder = ns.state.leases().holder(stored.inode);
         stored.state == BlockState::UnderConstruction
             && holder.is_some_and(|holder| !is_namenode(holder))
     })
@@ -37,7 +37,7 @@ pub(crate) fn check_writable(
 ) -> Result<datanode::Response, Fault> {
     let id = block.split().map_or(block, |(group, _)| group);
     let file = ns.blocks.stored(id).map(|stored| stored.inode);
-    let appender = file.and_then(|file| ns.state.leases.appender(file));
+    let appender = file.and_then(|file| ns.state.leases().appender(file));
     if has_writer(ns, id) && (user.is_empty() || appender.is_none_or(|it| it == user)) {
         return Ok(datanode::Response::Done);
     }
@@ -142,7 +142,7 @@ pub(crate) fn update_pipeline(
 ) -> Result<Response, Fault> {
     let open = check_block_lease(tx.reader(), context, path, inode, old)?;
     let last = check_open_block(tx.reader(), path, &open, old)?;
-    let latest_stamp = tx.state().counters.generation_stamp;
+    let latest_stamp = tx.state().counters().generation_stamp;
     let max_length = capacity(open.policy, open.block_size);
     if new.id != old.id
         || new.generation_stamp <= last.generation_stamp
@@ -155,7 +155,7 @@ pub(crate) fn update_pipeline(
             last.length
         )));
     }
-    if tx.tree().counters.is_between_blocks(open.inode) {
+    if tx.tree().is_between_blocks(open.inode) {
         // The writer is returning to a block that it had finished, which counts as full again.
         let reserved = reserved_bytes(open.policy, open.block_size);
         check_file_growth(
@@ -169,7 +169,7 @@ pub(crate) fn update_pipeline(
     let mut pipeline = Targets::new(open.policy, targets).to_members(tx.blocks);
     if pipeline.is_empty() {
         // Without a pipeline, the block would stop counting toward quotas at its full size.
-        pipeline = tx.state().leases.pipeline(open.inode).to_vec();
+        pipeline = tx.state().leases().pipeline(open.inode).to_vec();
     }
     let op = EditOp::UpdatePipeline {
         inode: open.inode,
