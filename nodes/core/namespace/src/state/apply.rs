@@ -468,7 +468,9 @@ impl State {
                 generation_stamp,
             } => {
                 self.claim_generation_stamp(*generation_stamp);
-                let last = self.open_file(*inode).read().blocks.last();
+                let file = self.tree.expect_file(*inode);
+                assert!(file.is_open, "inode {inode} is not open for write");
+                let last = file.blocks.last();
                 let last = last.expect("an append requires a last block");
                 self.leases.keep_stamp(*inode, last.generation_stamp);
             }
