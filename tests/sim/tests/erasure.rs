@@ -119,7 +119,9 @@ fn nothing_is_rebuilt_if_parity_disagrees_and_no_fingerprint_decides() {
         // model must allow for that.
         let group = bed.model().groups_of(&path).remove(0);
         let forged = bed.model().disks_with(group.member(3));
-        bed.model().lose_disk(forged[0]);
+        for node in forged {
+            bed.model().lose_disk(node);
+        }
         assert!(!bed.model().has_forgery(&path));
         assert!(bed.model().may_be_unreadable(&path));
         bed.read_all(&[path]).await

@@ -1,7 +1,7 @@
 //! A test cluster of real NameNodes, JournalNodes and clients that runs in virtual time.
 
 use hadal_client_core::ClientError;
-use hadal_env::{Clock, Disk, Env, Expect};
+use hadal_env::{Disk, Env, Expect};
 use hadal_namenode::NamenodeConfig;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
 use hadal_types::{HaState, Role};
