@@ -27,9 +27,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
 use features::FeatureWriter;
-use hadal_types::{FormatRange, FormatVersion, InodeId};
-use thiserror::Error;
 #[cfg(debug_assertions)]
+use hadal_types::FormatVersion;
+use hadal_types::{FormatRange, InodeId};
+use thiserror::Error;
 
 /// Target chunk size. A chunk can exceed it by one record.
 const CHUNK_BYTES: usize = 256 << 10;

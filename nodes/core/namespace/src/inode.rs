@@ -1,4 +1,4 @@
-//! Types for creating and reading inodes. [`crate::inode::page`] stores inodes in memory in a more
+//! Types for creating and reading inodes. `page` stores inodes in memory in a more
 //! compact form.
 
 pub mod children;

@@ -153,7 +153,7 @@ impl Leases {
         self.update(inode, |lease| lease.pipeline = pipeline);
     }
 
-    /// See [`Lease::kept_stamp`].
+    /// See `Lease::kept_stamp`.
     pub fn kept_stamp(&self, inode: InodeId) -> Option<GenerationStamp> {
         self.open.get(inode.0)?.kept_stamp
     }

@@ -10,6 +10,7 @@ pub(crate) mod verify;
 
 use crate::lease::{Leases, OpenFiles};
 use crate::tree::Tree;
+#[cfg(debug_assertions)]
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_blocks::ConversionPhase;
@@ -20,7 +21,6 @@ use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{Block, BlockId, FormatVersion, GenerationStamp, InodeId, Planted, TxId};
 use history::History;
 use retry::{RetryCache, RetryView};
-#[cfg(debug_assertions)]
 
 /// The highest IDs allocated so far. They are journaled, so IDs are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

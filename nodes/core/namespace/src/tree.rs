@@ -1,4 +1,4 @@
-//! The inode tree. Only [`crate::state::apply`] modifies it.
+//! The inode tree. Only [`crate::state::State::apply`] modifies it.
 
 pub mod ancestors;
 pub mod ec_policies;
@@ -566,7 +566,7 @@ impl Tree {
         self.entries_from(InodeId(0))
     }
 
-    /// Like [`Self::entries`], but skips the IDs below `first`.
+    /// Like `entries`, but skips the IDs below `first`.
     pub fn entries_from(&self, first: InodeId) -> impl Iterator<Item = Entry<'_>> {
         let mut from = Some(first.0);
         core::iter::from_fn(move || {

@@ -13,9 +13,9 @@
 //!
 //! # Expiry
 //!
-//! Outcomes expire according to the cache's own clock, the [`EditClock`]. With each edit, the clock
+//! Outcomes expire according to the cache's own clock, the `EditClock`. With each edit, the clock
 //! advances by the time elapsed since the previous edit's timestamp. It does not advance if time
-//! goes backward, and each step is capped at the retention time divided by [`STEPS`].
+//! goes backward, and each step is capped at the retention time divided by `STEPS`.
 //!
 //! * The clock depends only on the edits, so it is the same on the active, on the standby and
 //!   during replay.
@@ -23,7 +23,7 @@
 //!   instead of expiring the outcome.
 //! * The clock never runs faster than real time. Clients stop retrying before an outcome expires,
 //!   so a retry always finds its outcome.
-//! * In an idle namespace, the clock lags behind real time. As a result, up to [`STEPS`] outcomes
+//! * In an idle namespace, the clock lags behind real time. As a result, up to `STEPS` outcomes
 //!   may be kept longer than necessary.
 
 mod call_index;

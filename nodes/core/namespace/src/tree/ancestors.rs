@@ -45,7 +45,7 @@ impl Tree {
         self.self_and_ancestors(id).any(|at| at == ancestor)
     }
 
-    /// Like [`Self::is_within`], but limits the number of ancestors visited, so it is safe for any
+    /// Like `is_within`, but limits the number of ancestors visited, so it is safe for any
     /// inode.
     pub fn ancestry(&self, id: InodeId, ancestor: InodeId) -> Ancestry {
         for (steps, at) in self.self_and_ancestors(id).enumerate() {

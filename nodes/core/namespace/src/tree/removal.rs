@@ -67,7 +67,7 @@ impl Tree {
         }
     }
 
-    /// Returns whether [`Self::reclaim`] has work to do.
+    /// Returns whether `reclaim` has work to do.
     #[inline]
     pub fn has_garbage(&self) -> bool {
         !self.detached.is_empty() || self.has_snapshot_garbage()

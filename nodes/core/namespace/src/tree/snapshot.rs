@@ -2,14 +2,14 @@
 //!
 //! Taking a snapshot records only its ID and the last inode ID. Afterward, just before an inode
 //! that a snapshot contains is changed, moved or deleted, its old state goes into the inode's
-//! [`Past`]. Each record in a past names its *holder*, the newest snapshot that needs the record.
+//! `Past`. Each record in a past names its *holder*, the newest snapshot that needs the record.
 //! Deleting a snapshot hands each of its records to the next older snapshot that needs it, or drops
 //! the record if there is none.
 //!
-//! * [`lookup`] reads the tree as of a snapshot, and finds the snapshots that contain an inode.
-//! * [`preserve`] writes records before a change.
-//! * [`collect`] frees what no snapshot needs anymore.
-//! * [`diff`] compares two states of a directory.
+//! * `lookup` reads the tree as of a snapshot, and finds the snapshots that contain an inode.
+//! * `preserve` writes records before a change.
+//! * `collect` frees what no snapshot needs anymore.
+//! * [`crate::walk::diff`] compares two states of a directory.
 
 mod collect;
 mod lookup;

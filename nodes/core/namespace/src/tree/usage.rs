@@ -1,6 +1,6 @@
 //! What a subtree contains, for quotas and content summaries.
 //!
-//! Usage is a pure function of the tree, and [`counters`] caches it. A difference between two
+//! Usage is a pure function of the tree, and `counters` caches it. A difference between two
 //! usages has the same type as a usage, so all arithmetic here wraps.
 
 mod counters;

@@ -6,7 +6,7 @@ use crate::ops::admin::{
 };
 use crate::ops::history::{discard_newer_history, force_exit, roll_back};
 use crate::ops::unsupported;
-use crate::ops::upgrade::{rolling_upgrade, set_note, upgrade_status};
+use crate::ops::upgrade::{rolling_upgrade, upgrade_status};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -70,7 +70,9 @@ impl Namesystem {
                 rolling_upgrade(&mut self.transaction(now, wall_ms), action, limit)
             }
             #[cfg(debug_assertions)]
-            Request::SetNote { text } => set_note(&mut self.transaction(now, wall_ms), text),
+            Request::SetNote { text } => {
+                crate::ops::upgrade::set_note(&mut self.transaction(now, wall_ms), text)
+            }
             Request::DatanodeReport => Ok(Response::Datanodes {
                 stats: current_fs_stats(self.reader()),
                 nodes: datanode_report(self.reader(), now),

@@ -147,7 +147,7 @@ impl Namesystem {
     /// JournalNode quorum is unavailable.
     ///
     /// Returns `None` if the call needs the journal or a long walk, if this NameNode is not active,
-    /// or if [`NamesystemConfig::alone`] is false.
+    /// or if `NamesystemConfig::alone` is false.
     pub fn read_committed(
         &mut self,
         now: Tick,

@@ -95,7 +95,7 @@ impl Tree {
         self.snapshots.sweeps.remove_mut(&id);
     }
 
-    /// Returns whether [`Self::collect`] has work to do.
+    /// Returns whether `collect` has work to do.
     #[inline]
     pub fn has_snapshot_garbage(&self) -> bool {
         let snapshots = &self.snapshots;
