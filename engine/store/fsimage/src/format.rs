@@ -316,13 +316,8 @@ mod tests {
     /// Decoding it must not panic, and every accepted section must be located before the table.
     #[test]
     fn random_fields_with_valid_checksums_do_not_panic() {
-        let mut random = 88_172_645_463_325_252u64;
-        let mut next = move || {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random
-        };
+        let mut rng = test_support::Rng::new(1);
+        let mut next = || rng.next_u64();
         let footer = |table: &[u8], sections| Footer {
             version: FormatVersion::OLDEST,
             txid: TxId(7),

@@ -4,14 +4,13 @@
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_types::{BlockPoolId, ClusterId, FormatVersion, NamespaceInfo, TxId};
-use std::future::Future;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use store_fsimage::{
     CHUNK_LEN, Image, ImageCopy, ImageError, ImageInfo, ImageWriter, SectionId, list,
     list_rollback, newest, newest_read, retain, retain_rollback,
 };
-use store_record::testing::MemDisk;
+use test_support::{Fault, Keep, MemDisk, block_on};
 
 const DIRECTORY: &str = "/nn/current";
 const NAMESPACE: u64 = 7;
@@ -39,13 +38,9 @@ fn namespace() -> NamespaceInfo {
 }
 
 fn new_disk() -> MemDisk {
-    let disk = MemDisk::new();
-    disk.run(disk.create_dir_all(directory())).unwrap().unwrap();
+    let disk = MemDisk::default();
+    block_on(disk.create_dir_all(directory())).unwrap();
     disk
-}
-
-fn run<T>(disk: &MemDisk, future: impl Future<Output = T>) -> T {
-    disk.run(future).expect("no crash was injected")
 }
 
 fn bytes(seed: u64, length: usize) -> Vec<u8> {
@@ -98,7 +93,7 @@ fn image_encoding_is_stable() {
         }
         writer.finish().await
     };
-    run(&disk, written).unwrap();
+    block_on(written).unwrap();
     let bytes = disk.content(published(9));
     let hex = |from, length| -> String {
         let bytes = bytes[from..from + length].iter();
@@ -165,9 +160,9 @@ async fn check_content(image: &Image<MemDisk>, txid: u64, size: usize) {
 fn published_image_round_trips() {
     for size in [0, 1, 500, 4096 - 16, CHUNK_LEN, CHUNK_LEN * 3 + 77] {
         let disk = new_disk();
-        let info = run(&disk, write(&disk, 42, size)).unwrap();
+        let info = block_on(write(&disk, 42, size)).unwrap();
         assert_eq!(disk.names(DIRECTORY), ["fsimage_00000000000000000042"]);
-        let loaded = run(&disk, newest(&disk, directory(), NAMESPACE))
+        let loaded = block_on(newest(&disk, directory(), NAMESPACE))
             .unwrap()
             .expect("an image should exist");
         assert!(loaded.skipped.is_empty());
@@ -178,8 +173,8 @@ fn published_image_round_trips() {
         );
         assert_eq!(info.namespace, namespace());
         assert_eq!(info.length, disk.content(published(42)).len() as u64);
-        run(&disk, check_content(&loaded.image, 42, size));
-        let single_pass = run(&disk, read_single_pass(&loaded.image)).unwrap();
+        block_on(check_content(&loaded.image, 42, size));
+        let single_pass = block_on(read_single_pass(&loaded.image)).unwrap();
         let written = sections(42, size).into_iter();
         let written = written.filter(|(_, _, content)| !content.is_empty());
         assert!(
@@ -204,7 +199,7 @@ fn published_image_round_trips() {
 fn content_digest_depends_only_on_content() {
     let digests = |edit: &dyn Fn(&mut Sections)| {
         let disk = new_disk();
-        run(&disk, async {
+        block_on(async {
             let mut all = sections(5, 600).to_vec();
             edit(&mut all);
             let mut writer =
@@ -243,8 +238,8 @@ fn content_digest_depends_only_on_content() {
 #[test]
 fn image_from_another_namespace_is_rejected() {
     let disk = new_disk();
-    run(&disk, write(&disk, 1, 10)).unwrap();
-    let rejected = run(&disk, newest(&disk, directory(), 8)).err();
+    block_on(write(&disk, 1, 10)).unwrap();
+    let rejected = block_on(newest(&disk, directory(), 8)).err();
     assert!(matches!(
         rejected,
         Some(ImageError::OtherNamespace {
@@ -260,19 +255,19 @@ fn image_from_another_namespace_is_rejected() {
 fn unreadable_image_is_skipped_and_reported() {
     let disk = new_disk();
     assert!(
-        run(&disk, newest(&disk, directory(), NAMESPACE))
+        block_on(newest(&disk, directory(), NAMESPACE))
             .unwrap()
             .is_none(),
         "an empty directory should not be an error"
     );
-    run(&disk, write(&disk, 10, 900)).unwrap();
-    run(&disk, write(&disk, 20, 900)).unwrap();
-    run(&disk, write(&disk, 30, 900)).unwrap();
+    block_on(write(&disk, 10, 900)).unwrap();
+    block_on(write(&disk, 20, 900)).unwrap();
+    block_on(write(&disk, 30, 900)).unwrap();
     let mut content = disk.content(published(30));
     content[5000] ^= 1;
-    disk.set_content(published(30), content);
-    disk.set_content(published(20), Vec::new());
-    let loaded = run(&disk, newest(&disk, directory(), NAMESPACE))
+    disk.put(published(30), content);
+    disk.put(published(20), Vec::new());
+    let loaded = block_on(newest(&disk, directory(), NAMESPACE))
         .unwrap()
         .unwrap();
     assert_eq!(loaded.image.info().txid, TxId(10));
@@ -290,9 +285,9 @@ fn unreadable_image_is_skipped_and_reported() {
             .to_string()
             .contains("image 30 is unreadable")
     );
-    run(&disk, check_content(&loaded.image, 10, 900));
-    disk.set_content(published(10), vec![0; 8192]);
-    match run(&disk, newest(&disk, directory(), NAMESPACE)) {
+    block_on(check_content(&loaded.image, 10, 900));
+    disk.put(published(10), vec![0; 8192]);
+    match block_on(newest(&disk, directory(), NAMESPACE)) {
         Err(ImageError::NoneReadable(skipped)) => assert_eq!(skipped.len(), 3),
         _ => panic!("unreadable images should not be treated as an empty directory"),
     }
@@ -303,11 +298,11 @@ fn unreadable_image_is_skipped_and_reported() {
 #[test]
 fn retain_keeps_newest_images_and_removes_leftovers() {
     let disk = new_disk();
-    assert_eq!(run(&disk, retain(&disk, directory(), 2)).unwrap(), None);
+    assert_eq!(block_on(retain(&disk, directory(), 2)).unwrap(), None);
     for txid in [10, 20, 30] {
-        run(&disk, write(&disk, txid, 10)).unwrap();
+        block_on(write(&disk, txid, 10)).unwrap();
     }
-    run(&disk, async {
+    block_on(async {
         for txid in [25, 40] {
             drop(
                 ImageWriter::create(&disk, directory(), &namespace(), TxId(txid), VERSION)
@@ -321,9 +316,9 @@ fn retain_keeps_newest_images_and_removes_leftovers() {
             );
         }
     });
-    disk.set_content(directory().join("VERSION"), vec![1]);
+    disk.put(directory().join("VERSION"), vec![1]);
     assert_eq!(
-        run(&disk, retain(&disk, directory(), 2)).unwrap(),
+        block_on(retain(&disk, directory(), 2)).unwrap(),
         Some(TxId(20)),
         "edits after the oldest retained image are still needed"
     );
@@ -336,11 +331,11 @@ fn retain_keeps_newest_images_and_removes_leftovers() {
     ];
     assert_eq!(disk.names(DIRECTORY), names);
     assert_eq!(
-        run(&disk, retain(&disk, directory(), 5)).unwrap(),
+        block_on(retain(&disk, directory(), 5)).unwrap(),
         Some(TxId(20))
     );
     assert_eq!(
-        run(&disk, list(&disk, directory()))
+        block_on(list(&disk, directory()))
             .unwrap()
             .iter()
             .map(|image| image.txid.0)
@@ -353,7 +348,7 @@ fn retain_keeps_newest_images_and_removes_leftovers() {
 #[test]
 fn abandoned_image_is_ignored_and_does_not_block_next_checkpoint() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let mut writer = ImageWriter::create(&disk, directory(), &namespace(), TxId(7), VERSION)
             .await
             .unwrap();
@@ -383,15 +378,11 @@ fn abandoned_image_is_ignored_and_does_not_block_next_checkpoint() {
 #[test]
 fn a_received_image_is_verified_before_it_is_published() {
     let source = new_disk();
-    let info = run(&source, write(&source, 9, CHUNK_LEN + 5)).unwrap();
+    let info = block_on(write(&source, 9, CHUNK_LEN + 5)).unwrap();
     let original = source.content(published(9));
-    let image = run(
-        &source,
-        Image::open(&source, directory(), TxId(9), NAMESPACE),
-    )
-    .unwrap();
+    let image = block_on(Image::open(&source, directory(), TxId(9), NAMESPACE)).unwrap();
     let receive = |disk: &MemDisk, flipped: Option<usize>, length: usize, digest| {
-        run(disk, async {
+        block_on(async {
             let mut copy = ImageCopy::create(disk, directory(), TxId(9)).await?;
             while copy.offset() < length as u64 {
                 let offset = usize::try_from(copy.offset()).unwrap();
@@ -446,18 +437,18 @@ fn a_received_image_is_verified_before_it_is_published() {
 #[test]
 fn corruption_anywhere_in_an_image_is_detected() {
     let disk = new_disk();
-    run(&disk, write(&disk, 3, 300)).unwrap();
+    block_on(write(&disk, 3, 300)).unwrap();
     let original = disk.content(published(3));
     let older = {
         let disk = new_disk();
-        run(&disk, write(&disk, 2, 300)).unwrap();
+        block_on(write(&disk, 2, 300)).unwrap();
         disk.content(published(2))
     };
     let cases = std::cell::Cell::new(0u32);
     let rejected = |content: Vec<u8>, context: &dyn Fn() -> String| {
         let corrupt_disk = new_disk();
-        corrupt_disk.set_content(published(3), content);
-        run(&corrupt_disk, async {
+        corrupt_disk.put(published(3), content);
+        block_on(async {
             assert!(
                 matches!(
                     newest(&corrupt_disk, directory(), NAMESPACE).await,
@@ -522,14 +513,14 @@ fn corruption_anywhere_in_an_image_is_detected() {
 fn crash_while_publishing_leaves_a_complete_image() {
     let size = CHUNK_LEN / 2 + 1000;
     let before = new_disk();
-    run(&before, write(&before, 10, size)).unwrap();
+    block_on(write(&before, 10, size)).unwrap();
     let checkpoint = async |disk: &MemDisk| {
         write(disk, 20, size).await?;
         retain(disk, directory(), 1).await?;
         Ok::<_, ImageError>(())
     };
     let check = |disk: &MemDisk, reported: bool, context: &str| {
-        let loaded = run(disk, newest(disk, directory(), NAMESPACE))
+        let loaded = block_on(newest(disk, directory(), NAMESPACE))
             .unwrap()
             .expect("an image should always exist");
         assert!(
@@ -542,16 +533,16 @@ fn crash_while_publishing_leaves_a_complete_image() {
             txid == 20 || (txid == 10 && !reported),
             "{context}: loaded unexpected image {txid}"
         );
-        run(disk, check_content(&loaded.image, txid, size));
-        run(disk, checkpoint(disk)).expect("the next checkpoint should succeed");
+        block_on(check_content(&loaded.image, txid, size));
+        block_on(checkpoint(disk)).expect("the next checkpoint should succeed");
         assert_eq!(disk.names(DIRECTORY), ["fsimage_00000000000000000020"]);
     };
     let (mut failures, mut crashes) = (0, 0);
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
         for k in 0.. {
             let disk = before.fork();
-            disk.fail_in(k, kind);
-            let result = run(&disk, checkpoint(&disk));
+            disk.inject(k, Fault::Error(kind));
+            let result = block_on(checkpoint(&disk));
             let Some(op) = disk.failed() else { break };
             failures += 1;
             assert!(
@@ -560,12 +551,12 @@ fn crash_while_publishing_leaves_a_complete_image() {
             );
             disk.heal();
             check(
-                &disk.killed(),
+                &disk.after_crash(Keep::Cached),
                 false,
                 &format!("operation {k} ({op:?}) failed"),
             );
             check(
-                &disk.crashed_torn(k),
+                &disk.after_crash(Keep::Sectors(k)),
                 false,
                 &format!("operation {k} ({op:?}) failed, then power lost"),
             );
@@ -573,7 +564,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
     }
     for k in 0.. {
         let disk = before.fork();
-        disk.crash_in(k);
+        disk.inject(k, Fault::Halt);
         let mut reported = false;
         let completed = disk.run(async {
             write(&disk, 20, size).await.unwrap();
@@ -581,7 +572,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
             retain(&disk, directory(), 1).await.unwrap();
         });
         check(
-            &disk.killed(),
+            &disk.after_crash(Keep::Cached),
             reported,
             &format!("killed in operation {k}"),
         );
@@ -604,7 +595,7 @@ fn crash_while_publishing_leaves_a_complete_image() {
 #[test]
 fn rollback_image_is_kept_until_the_upgrade_ends() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let mut writer =
             ImageWriter::create_rollback(&disk, directory(), &namespace(), TxId(9), VERSION)
                 .await

@@ -474,13 +474,11 @@ mod tests {
 
     #[test]
     fn random_bytes_are_rejected() {
-        let mut random = 88_172_645_463_325_252u64;
+        let mut rng = test_support::Rng::new(1);
         for round in 0..200_000 {
             let mut bytes = Vec::new();
             while bytes.len() < round % 97 {
-                random ^= random << 13;
-                random ^= random >> 7;
-                random ^= random << 17;
+                let random = rng.next_u64();
                 bytes.extend_from_slice(&(random & (random >> 32)).to_le_bytes());
             }
             assert!(Batch::verify(bytes.into(), TxId(1), EMPTY_DIGEST).is_err());

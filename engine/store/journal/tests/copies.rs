@@ -6,10 +6,7 @@ mod common;
 use common::*;
 use hadal_types::{Epoch, TxId};
 use store_journal::{EMPTY_DIGEST, End, InstallAs, JournalError};
-
-async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
-    try_open(disk, 0).await.unwrap()
-}
+use test_support::block_on;
 
 /// A copy is verified against the digest that recovery chose. Once installed, it replaces a local
 /// segment that has the same txids but different records.
@@ -17,7 +14,7 @@ async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
 fn copy_replaces_divergent_records() {
     let disk = new_disk();
     let source = batch(2, 1, 4, EMPTY_DIGEST);
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 4).await.unwrap();
@@ -63,7 +60,7 @@ fn copy_replaces_divergent_records() {
 #[test]
 fn uninstalled_copy_is_removed_on_open() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         let mut copy = journal
             .begin_copy(TxId(1), Epoch(2), EMPTY_DIGEST)
@@ -87,19 +84,19 @@ fn uninstalled_copy_is_removed_on_open() {
 #[test]
 fn cut_makes_truncated_segment_writable_again() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 60).await.unwrap();
     });
     let mut bytes = disk.content(in_progress(1));
     bytes.truncate(4096 + 100);
-    disk.set_content(in_progress(1), bytes);
+    disk.put(in_progress(1), bytes);
     let journal = open(&disk);
     let Some(End::Doubtful(from)) = journal.segment(TxId(1)).unwrap().end else {
         panic!("a truncated file should be doubtful")
     };
-    run(&disk, async {
+    block_on(async {
         let info = journal.cut(TxId(1), TxId(from.0 - 1)).await.unwrap();
         assert_eq!(info.end, Some(End::Clean));
         journal.resume(TxId(1)).await.unwrap();
@@ -117,7 +114,7 @@ fn cut_makes_truncated_segment_writable_again() {
 fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
     let disk = new_disk();
     let source = batch(1, 1, 50, EMPTY_DIGEST);
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 60).await.unwrap();
@@ -132,7 +129,7 @@ fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
     });
     assert_eq!(disk.names(DIRECTORY).len(), 1);
     flip(&disk, &finalized(1, 50), 5000 * 8);
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         let Some(End::Damaged(from)) = journal.segment(TxId(1)).unwrap().end else {
             panic!("corruption should be detected on open")
@@ -174,7 +171,7 @@ async fn read_until_error(journal: &MemJournal) -> Vec<u64> {
 fn purge_keeps_copy_that_is_being_fetched() {
     for finished in [false, true] {
         let disk = new_disk();
-        run(&disk, async {
+        block_on(async {
             let journal = open_async(&disk).await;
             segment(&journal, 1, 1, 3).await;
             segment(&journal, 1, 4, 6).await;

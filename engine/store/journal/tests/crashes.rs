@@ -9,7 +9,7 @@ use hadal_types::{Epoch, TxId};
 use std::cell::Cell;
 use std::io::ErrorKind;
 use store_journal::{EMPTY_DIGEST, End, InstallAs, JournalError, Start};
-use store_record::testing::MemDisk;
+use test_support::{Fault, Keep, MemDisk, block_on};
 
 /// The progress that the writer in epoch 1 has observed.
 #[derive(Clone, Copy, Default, Debug)]
@@ -161,7 +161,7 @@ fn check(disk: &MemDisk, progress: Progress, context: &str) {
         oldest == 1 || progress.finalized == 70,
         "{context}: purged too early"
     );
-    run(disk, async {
+    block_on(async {
         if last >= oldest {
             let served = read_all(&journal, oldest, last)
                 .await
@@ -213,8 +213,8 @@ fn edits_survive_any_failed_operation() {
         for k in 0.. {
             let disk = new_disk();
             let progress = Cell::default();
-            disk.fail_in(k, kind);
-            let result = run(&disk, workload(&disk, &progress));
+            disk.inject(k, Fault::Error(kind));
+            let result = block_on(workload(&disk, &progress));
             let Some(op) = disk.failed() else {
                 result.unwrap();
                 break;
@@ -228,9 +228,13 @@ fn edits_survive_any_failed_operation() {
             }
             disk.heal();
             let context = format!("operation {k} ({op:?}) failed with {kind:?}");
-            check(&disk.killed(), progress.get(), &context);
+            check(&disk.after_crash(Keep::Cached), progress.get(), &context);
             for seed in 0..3 {
-                check(&disk.crashed_torn(seed), progress.get(), &context);
+                check(
+                    &disk.after_crash(Keep::Sectors(seed)),
+                    progress.get(),
+                    &context,
+                );
             }
         }
         assert!(
@@ -248,11 +252,11 @@ fn edits_survive_any_crash() {
     for k in 0.. {
         let disk = new_disk();
         let progress = Cell::default();
-        disk.crash_in(k);
+        disk.inject(k, Fault::Halt);
         let completed = disk.run(workload(&disk, &progress));
         let progress = progress.get();
         check(
-            &disk.killed(),
+            &disk.after_crash(Keep::Cached),
             progress,
             &format!("killed in operation {k}"),
         );
@@ -262,7 +266,7 @@ fn edits_survive_any_crash() {
         });
         // Kill the process, reopen the journal, and then cut the power. Everything that the new
         // process saw as durable must survive.
-        let killed = disk.killed();
+        let killed = disk.after_crash(Keep::Cached);
         let seen = open(&killed).segments();
         killed.each_crash(2, |disk| {
             let now = open(&disk).segments();
@@ -280,7 +284,7 @@ fn edits_survive_any_crash() {
 #[test]
 fn a_crash_while_closing_a_gap_loses_nothing() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = try_open(&disk, 0).await.unwrap();
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 10).await.unwrap();
@@ -289,7 +293,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
     let end = 4096 + batch(1, 1, 10, EMPTY_DIGEST).bytes().len();
     let mut bytes = disk.content(in_progress(1));
     bytes[end..end.next_multiple_of(512)].fill(0);
-    disk.set_content(in_progress(1), bytes);
+    disk.put(in_progress(1), bytes);
     let progress = Progress {
         appended: 10,
         submitted: 400,
@@ -299,7 +303,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
     let mut crashes = 0;
     for k in 0.. {
         let disk = disk.fork();
-        disk.crash_in(k);
+        disk.inject(k, Fault::Halt);
         let completed = disk.run(try_open(&disk, 0));
         disk.each_crash(16, |disk| {
             crashes += 1;
@@ -321,7 +325,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
 #[test]
 fn crash_during_cut_leaves_records_doubtful_or_removed() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = try_open(&disk, 0).await.unwrap();
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 100).await.unwrap();
@@ -335,7 +339,7 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
             journal.segment(TxId(1)).unwrap().end,
             Some(End::Doubtful(TxId(10)))
         );
-        disk.crash_in(k);
+        disk.inject(k, Fault::Halt);
         let completed = disk.run(journal.cut(TxId(1), TxId(9)));
         disk.each_crash(16, |disk| {
             let info = open(&disk.fork()).segment(TxId(1)).unwrap();
@@ -367,7 +371,7 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
 #[test]
 fn crash_during_replacement_leaves_old_or_new_segment() {
     let base = new_disk();
-    run(&base, async {
+    block_on(async {
         let journal = try_open(&base, 0).await.unwrap();
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 80).await.unwrap();
@@ -382,7 +386,7 @@ fn crash_during_replacement_leaves_old_or_new_segment() {
         for k in 0.. {
             let disk = base.fork();
             let done = Cell::new(false);
-            disk.crash_in(k);
+            disk.inject(k, Fault::Halt);
             let completed = disk.run(async {
                 let journal = try_open(&disk, 0).await.unwrap();
                 if let Some(install_as) = install_mode {

@@ -7,7 +7,7 @@ use common::*;
 use hadal_types::{Epoch, TxId};
 use std::path::{Path, PathBuf};
 use store_journal::{EMPTY_DIGEST, End, Journal, SegmentInfo, Start};
-use store_record::testing::MemDisk;
+use test_support::{MemDisk, block_on};
 
 const LAST: u64 = 30;
 
@@ -15,7 +15,7 @@ const LAST: u64 = 30;
 /// two batches, `1..=20` and `21..=30`.
 fn disk_with_segment(finalize: bool) -> (MemDisk, PathBuf) {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = try_open(&disk, 0).await.unwrap();
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 20).await.unwrap();
@@ -46,14 +46,14 @@ fn inspect(disk: &MemDisk, committed: u64) -> SegmentInfo {
         End::Gap(from) | End::Doubtful(from) | End::Damaged(from) => from.0 - 1,
     };
     if readable > 0 {
-        let served = run(disk, read_all(&journal, 1, readable))
+        let served = block_on(read_all(&journal, 1, readable))
             .expect("records that the scan found readable should be served");
         assert_eq!(
             served,
             (1..=readable).map(|txid| (1, txid)).collect::<Vec<_>>()
         );
         assert_eq!(
-            run(disk, journal.digest_at(TxId(readable))).unwrap(),
+            block_on(journal.digest_at(TxId(readable))).unwrap(),
             digest(1, readable)
         );
     }
@@ -148,7 +148,7 @@ fn every_truncation_is_detected() {
         let used = 4096 + batch(1, 1, LAST, EMPTY_DIGEST).bytes().len();
         for length in 0..original.len() {
             let cut = disk.fork();
-            cut.set_content(&path, original[..length].to_vec());
+            cut.put(&path, original[..length].to_vec());
             let info = inspect(&cut, 0);
             if is_unchanged(&info) {
                 assert!(length >= used, "truncation at {length} went unnoticed");
@@ -177,7 +177,7 @@ fn every_misplaced_sector_is_detected() {
     let original = disk.content(&path);
     let before = {
         let disk = new_disk();
-        run(&disk, async {
+        block_on(async {
             let journal = try_open(&disk, 0).await.unwrap();
             start(&journal, 1, 1).await.unwrap();
             append(&journal, 1, 1, 20).await.unwrap();
@@ -188,7 +188,7 @@ fn every_misplaced_sector_is_detected() {
     };
     let other = {
         let disk = new_disk();
-        run(&disk, async {
+        block_on(async {
             let journal = try_open(&disk, 0).await.unwrap();
             journal
                 .start_segment(TxId(9), Epoch(2), EMPTY_DIGEST, Start::Fresh)
@@ -211,7 +211,7 @@ fn every_misplaced_sector_is_detected() {
                 let mut bytes = original.clone();
                 bytes[to..to + 512].copy_from_slice(&source[at..at + 512]);
                 let overwritten = disk.fork();
-                overwritten.set_content(&path, bytes.clone());
+                overwritten.put(&path, bytes.clone());
                 let info = inspect(&overwritten, 0);
                 let reported = matches!(info.end, Some(End::Doubtful(_) | End::Damaged(_)))
                     || info.closed_gap.is_some();
@@ -243,7 +243,7 @@ fn records_out_of_sequence_end_the_log() {
     let end = 4096 + batch(2, 1, 5, EMPTY_DIGEST).bytes().len();
     for (epoch, txid) in [(1, 6), (2, 5), (2, 7), (3, 1)] {
         let disk = new_disk();
-        run(&disk, async {
+        block_on(async {
             let journal = try_open(&disk, 0).await.unwrap();
             start(&journal, 2, 1).await.unwrap();
             append(&journal, 2, 1, 5).await.unwrap();
@@ -252,7 +252,7 @@ fn records_out_of_sequence_end_the_log() {
         let mut stray = Vec::new();
         store_journal::frame(&mut stray, Epoch(epoch), TxId(txid), &payload(epoch, txid));
         bytes[end..end + stray.len()].copy_from_slice(&stray);
-        disk.set_content(in_progress(1), bytes.clone());
+        disk.put(in_progress(1), bytes.clone());
         let committed_disk = disk.fork();
         let info = open(&disk).segment(TxId(1)).unwrap();
         assert_eq!(
@@ -279,7 +279,7 @@ fn records_out_of_sequence_end_the_log() {
 #[test]
 fn corrupt_header_is_harmless_only_if_segment_is_empty() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = try_open(&disk, 0).await.unwrap();
         start(&journal, 1, 1).await.unwrap();
     });
@@ -290,7 +290,7 @@ fn corrupt_header_is_harmless_only_if_segment_is_empty() {
         (info.end, info.last, info.writer_epoch),
         (Some(End::Clean), None, None)
     );
-    run(&disk, async {
+    block_on(async {
         assert!(
             journal.resume(TxId(1)).await.is_err(),
             "the segment's epoch is unknown"
@@ -313,8 +313,8 @@ fn corrupt_header_is_harmless_only_if_segment_is_empty() {
 #[test]
 fn zeros_are_not_parsed_as_records() {
     let disk = new_disk();
-    disk.set_content(in_progress(7), vec![0; 3000]);
-    disk.set_content(finalized(1, 6), vec![0; 8192]);
+    disk.put(in_progress(7), vec![0; 3000]);
+    disk.put(finalized(1, 6), vec![0; 8192]);
     let journal = open(&disk);
     assert_eq!(
         journal.segment(TxId(7)).unwrap().end,
@@ -324,7 +324,7 @@ fn zeros_are_not_parsed_as_records() {
         journal.segment(TxId(1)).unwrap().end,
         Some(End::Damaged(TxId(1)))
     );
-    assert!(run(&disk, journal.read(TxId(1), TxId(9), 100)).is_err());
+    assert!(block_on(journal.read(TxId(1), TxId(9), 100)).is_err());
 }
 
 /// A newer format version is rejected with a specific error, not mistaken for corruption.
@@ -338,12 +338,9 @@ fn unknown_version_is_reported() {
         &bytes[16..4096],
     );
     bytes[12..16].copy_from_slice(&crc.to_le_bytes());
-    disk.set_content(&path, bytes);
-    let error = run(
-        &disk,
-        Journal::open(&disk, Path::new(DIRECTORY), OPTIONS, TxId(0)),
-    )
-    .err()
-    .expect("the unknown version should be rejected");
+    disk.put(&path, bytes);
+    let error = block_on(Journal::open(&disk, Path::new(DIRECTORY), OPTIONS, TxId(0)))
+        .err()
+        .expect("the unknown version should be rejected");
     assert!(error.to_string().contains("format version 9"), "{error}");
 }

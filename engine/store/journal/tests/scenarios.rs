@@ -10,11 +10,12 @@ use hadal_types::{Epoch, TxId};
 use std::path::Path;
 use std::pin::pin;
 use store_journal::{BatchError, EMPTY_DIGEST, End, Journal, JournalError, Start};
+use test_support::{Fault, block_on};
 
 #[test]
 fn appended_records_are_readable_after_reopen() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         for first in (1..400).step_by(3) {
@@ -33,7 +34,7 @@ fn appended_records_are_readable_after_reopen() {
         (Some(TxId(399)), Some(End::Clean), Some(Epoch(1)))
     );
     assert_eq!(info.digest, Some(digest(1, 399)));
-    run(&disk, async {
+    block_on(async {
         let resumed = journal.resume(TxId(1)).await.unwrap();
         assert_eq!((resumed.next, resumed.digest), (TxId(400), digest(1, 399)));
         append(&journal, 1, 400, 401).await.unwrap();
@@ -62,7 +63,7 @@ fn appended_records_are_readable_after_reopen() {
 #[test]
 fn tailing_reader_does_not_read_preallocated_zeros() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         for txid in 1..100 {
@@ -79,16 +80,12 @@ fn tailing_reader_does_not_read_preallocated_zeros() {
     });
 }
 
-async fn open_async(disk: &store_record::testing::MemDisk) -> MemJournal {
-    try_open(disk, 0).await.unwrap()
-}
-
 /// Batches submitted during a write are combined. They all become durable, using far fewer writes
 /// than batches.
 #[test]
 fn queued_batches_share_a_write() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 1).await.unwrap();
@@ -118,7 +115,7 @@ fn queued_batches_share_a_write() {
 #[test]
 fn out_of_sequence_batches_are_rejected() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         assert!(matches!(
             journal.append(batch(1, 1, 1, EMPTY_DIGEST)).await,
@@ -159,7 +156,7 @@ fn out_of_sequence_batches_are_rejected() {
 #[test]
 fn segment_is_finalized_only_at_its_last_txid() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 3).await.unwrap();
@@ -211,7 +208,7 @@ fn segment_is_finalized_only_at_its_last_txid() {
         disk.names(DIRECTORY),
         [finalized(1, 3).file_name().unwrap().to_str().unwrap()]
     );
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         journal
             .finalize(TxId(1), TxId(3), Some(digest(1, 3)))
@@ -228,7 +225,7 @@ fn segment_is_finalized_only_at_its_last_txid() {
 fn a_missing_segment_cannot_be_finalized() {
     let disk = new_disk();
     let journal = open(&disk);
-    let rejected = run(&disk, journal.finalize(TxId(1000), TxId(1001), None));
+    let rejected = block_on(journal.finalize(TxId(1000), TxId(1001), None));
     assert!(matches!(
         rejected,
         Err(JournalError::NoSegment { first: TxId(1000) })
@@ -240,7 +237,7 @@ fn a_missing_segment_cannot_be_finalized() {
 #[test]
 fn segment_may_start_after_a_gap() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 3).await.unwrap();
@@ -252,7 +249,7 @@ fn segment_may_start_after_a_gap() {
     });
     assert_eq!(disk.names(DIRECTORY).len(), 2);
     let journal = open(&disk);
-    run(&disk, async {
+    block_on(async {
         let infos = journal.segments();
         assert!(infos.iter().all(|info| !info.finalized));
         assert_eq!(
@@ -286,7 +283,7 @@ fn segment_may_start_after_a_gap() {
 #[test]
 fn segment_with_one_record_may_be_started_again() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 1).await.unwrap();
@@ -328,7 +325,7 @@ fn segment_with_one_record_may_be_started_again() {
 #[test]
 fn restarted_segment_replaces_records_dropped_by_recovery() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 5).await.unwrap();
@@ -339,7 +336,7 @@ fn restarted_segment_replaces_records_dropped_by_recovery() {
         journal.segment(TxId(1)).unwrap().end,
         Some(End::Doubtful(TxId(1)))
     );
-    run(&disk, async {
+    block_on(async {
         assert!(matches!(
             journal.resume(TxId(1)).await,
             Err(JournalError::Unreadable { from: TxId(1), .. })
@@ -370,7 +367,7 @@ fn restarted_segment_replaces_records_dropped_by_recovery() {
 #[test]
 fn segments_from_another_namespace_are_rejected() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         let options = store_journal::Options {
@@ -404,7 +401,7 @@ fn segments_from_another_namespace_are_rejected() {
 #[test]
 fn purge_removes_only_segments_below_the_limit() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         for txid in 1..=4 {
             segment(&journal, 1, txid, txid).await;
@@ -415,8 +412,8 @@ fn purge_removes_only_segments_below_the_limit() {
             .begin_copy(TxId(2), Epoch(1), EMPTY_DIGEST)
             .await
             .unwrap();
-        disk.set_content(path("edits_00000000000000000001.tmp"), vec![1]);
-        disk.set_content(path("promised"), vec![1]);
+        disk.put(path("edits_00000000000000000001.tmp"), vec![1]);
+        disk.put(path("promised"), vec![1]);
         let purged = journal.purge(TxId(3)).await.unwrap();
         assert_eq!(purged.segments, [TxId(1), TxId(2)]);
         assert!(journal.has_leftovers());
@@ -459,7 +456,7 @@ fn purge_removes_only_segments_below_the_limit() {
         append(&journal, 1, 7, 90).await.unwrap();
     });
     let journal = open(&disk);
-    assert_eq!(run(&disk, read_all(&journal, 5, 100)).unwrap().len(), 86);
+    assert_eq!(block_on(read_all(&journal, 5, 100)).unwrap().len(), 86);
 }
 
 /// Appends never wait for a sweep to delete purged files or create a spare.
@@ -467,7 +464,7 @@ fn purge_removes_only_segments_below_the_limit() {
 fn appends_continue_during_a_sweep() {
     let disk = new_disk();
     let mut last = 0;
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         for first in [1, 51, 101] {
             segment(&journal, 1, first, first + 49).await;
@@ -492,7 +489,7 @@ fn appends_continue_during_a_sweep() {
     ];
     assert_eq!(disk.names(DIRECTORY), expected);
     let journal = open(&disk);
-    let read = run(&disk, read_all(&journal, 151, last)).unwrap();
+    let read = block_on(read_all(&journal, 151, last)).unwrap();
     assert_eq!(read.len() as u64, last - 150);
 }
 
@@ -502,10 +499,10 @@ fn appends_continue_when_disk_has_no_room_for_a_spare() {
     let mut rejected = 0;
     for k in 0..4 {
         let disk = new_disk();
-        run(&disk, async {
+        block_on(async {
             let journal = open_async(&disk).await;
             start(&journal, 1, 1).await.unwrap();
-            disk.fail_in(k, std::io::ErrorKind::StorageFull);
+            disk.inject(k, Fault::Error(std::io::ErrorKind::StorageFull));
             journal.sweep().await.unwrap();
             rejected += u32::from(disk.failed().is_some());
             assert!(
@@ -529,7 +526,7 @@ fn appends_continue_when_disk_has_no_room_for_a_spare() {
 #[test]
 fn an_unfinished_segment_is_purged_once_superseded() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 3).await.unwrap();
@@ -558,7 +555,7 @@ fn an_unfinished_segment_is_purged_once_superseded() {
 #[test]
 fn data_after_a_gap_is_zeroed_on_open() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         append(&journal, 1, 1, 10).await.unwrap();
@@ -567,7 +564,7 @@ fn data_after_a_gap_is_zeroed_on_open() {
     let end = 4096 + batch(1, 1, 10, EMPTY_DIGEST).bytes().len();
     let mut bytes = disk.content(in_progress(1));
     bytes[end..end.next_multiple_of(512) + 512].fill(0);
-    disk.set_content(in_progress(1), bytes);
+    disk.put(in_progress(1), bytes);
     let corrupted = disk.fork();
     let journal = open(&disk);
     let info = journal.segment(TxId(1)).unwrap();
@@ -595,7 +592,7 @@ fn data_after_a_gap_is_zeroed_on_open() {
 #[test]
 fn operations_wait_for_queued_batches() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         let one = batch(1, 1, 2, EMPTY_DIGEST);
@@ -611,7 +608,7 @@ fn operations_wait_for_queued_batches() {
         start(&journal, 1, 4).await.unwrap();
         let one = batch(1, 4, 4, tail(&journal).digest);
         let two = batch(1, 5, 5, one.digest());
-        disk.fail_in(0, std::io::ErrorKind::Other);
+        disk.inject(0, Fault::Error(std::io::ErrorKind::Other));
         let (a, b, c) = futures_util::join!(
             journal.append(one),
             journal.append(two),
@@ -640,7 +637,7 @@ fn operations_wait_for_queued_batches() {
 #[test]
 fn canceled_write_poisons_the_journal() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         {
@@ -662,7 +659,7 @@ fn canceled_write_poisons_the_journal() {
 #[test]
 fn long_records_are_written_and_read_back() {
     let disk = new_disk();
-    run(&disk, async {
+    block_on(async {
         let journal = open_async(&disk).await;
         start(&journal, 1, 1).await.unwrap();
         let mut before = EMPTY_DIGEST;

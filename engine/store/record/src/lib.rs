@@ -10,8 +10,6 @@ pub mod block;
 pub mod checksum;
 mod record;
 mod slot;
-#[cfg(any(test, feature = "testing"))]
-pub mod testing;
 
 pub use record::{Contents, Record, RecordError, peek};
 pub use slot::{Decision, PAYLOAD_MAX, Pair, RECOVERY, Row, SLOT_LEN, SlotChoice, SlotCondition};

@@ -3,16 +3,14 @@
 use hadal_env::Disk;
 use std::io::ErrorKind;
 use std::path::Path;
-use store_record::testing::MemDisk;
 use store_record::{Contents, PAYLOAD_MAX, Record, RecordError, SLOT_LEN};
+use test_support::{Fault, Keep, MemDisk, block_on};
 
 const PATH: &str = "/jn/promised";
 
 fn new_disk() -> MemDisk {
-    let disk = MemDisk::new();
-    disk.run(disk.create_dir_all(Path::new("/jn")))
-        .unwrap()
-        .unwrap();
+    let disk = MemDisk::default();
+    block_on(disk.create_dir_all(Path::new("/jn"))).unwrap();
     disk
 }
 
@@ -81,7 +79,7 @@ fn every_flipped_bit_is_repaired() {
         let corrupted = disk.fork();
         let mut bytes = original.clone();
         bytes[bit / 8] ^= 1 << (bit % 8);
-        corrupted.set_content(PATH, bytes);
+        corrupted.put(PATH, bytes);
         assert_eq!(read(&corrupted), present(b"epoch 42", 2), "bit {bit}");
         assert_eq!(
             corrupted.content(PATH),
@@ -102,7 +100,7 @@ fn corruption_of_both_slots_is_not_mistaken_for_empty() {
             bytes[a] ^= 1;
             bytes[SLOT_LEN + b] ^= 128;
             let corrupted = disk.fork();
-            corrupted.set_content(PATH, bytes);
+            corrupted.put(PATH, bytes);
             assert_eq!(read(&corrupted), Contents::Unreadable);
             let rejected = corrupted
                 .run(async { open(&corrupted).await.unwrap().0.store(b"x").await })
@@ -113,7 +111,7 @@ fn corruption_of_both_slots_is_not_mistaken_for_empty() {
             );
         }
         let zeros = disk.fork();
-        zeros.set_content(PATH, vec![0; 2 * SLOT_LEN]);
+        zeros.put(PATH, vec![0; 2 * SLOT_LEN]);
         assert_eq!(
             read(&zeros),
             Contents::Unreadable,
@@ -139,7 +137,7 @@ fn truncations_and_misplaced_sectors_are_detected() {
     let original = disk.content(PATH);
     for length in 0..original.len() {
         let cut = disk.fork();
-        cut.set_content(PATH, original[..length].to_vec());
+        cut.put(PATH, original[..length].to_vec());
         let expected = if length >= SLOT_LEN {
             present(b"epoch 42", 1)
         } else {
@@ -171,7 +169,7 @@ fn truncations_and_misplaced_sectors_are_detected() {
                 let mut bytes = original.clone();
                 bytes[start..start + size].copy_from_slice(&source[start..start + size]);
                 let overwritten = disk.fork();
-                overwritten.set_content(PATH, bytes);
+                overwritten.put(PATH, bytes);
                 assert_eq!(
                     read(&overwritten),
                     present(b"epoch 42", 1),
@@ -190,7 +188,7 @@ fn stored_values_survive_any_failed_operation() {
         let mut k = 0;
         loop {
             let disk = new_disk();
-            disk.fail_in(k, kind);
+            disk.inject(k, Fault::Error(kind));
             let mut acknowledged = 0;
             disk.run(async {
                 let Ok((mut record, _)) = open(&disk).await else {
@@ -241,7 +239,7 @@ fn stored_values_survive_any_crash() {
     let mut crashes = 0;
     for k in 0.. {
         let disk = new_disk();
-        disk.crash_in(k);
+        disk.inject(k, Fault::Halt);
         let acknowledged = std::cell::Cell::new(0);
         let completed = disk.run(async {
             let mut record = open(&disk).await.unwrap().0;
@@ -256,7 +254,7 @@ fn stored_values_survive_any_crash() {
             Contents::Present { payload, .. } => payload[0],
             Contents::Unreadable => panic!("crash in operation {k} lost the record"),
         };
-        let killed = disk.killed();
+        let killed = disk.after_crash(Keep::Cached);
         let seen = value(&read(&killed));
         assert!(seen == acknowledged || seen == acknowledged + 1);
         killed.each_crash(4, |disk| {
@@ -274,7 +272,7 @@ fn stored_values_survive_any_crash() {
                 let corrupted = disk.fork();
                 let mut bytes = corrupted.content(PATH);
                 bytes[slot + 20] ^= 4;
-                corrupted.set_content(PATH, bytes);
+                corrupted.put(PATH, bytes);
                 assert_eq!(
                     value(&read(&corrupted)),
                     seen,
@@ -283,7 +281,7 @@ fn stored_values_survive_any_crash() {
             }
             for again in 0..6 {
                 let third = second.fork();
-                third.crash_in(again);
+                third.inject(again, Fault::Halt);
                 if third.run(open(&third)).is_none() {
                     third.each_crash(4, |disk| {
                         let later = value(&read(&disk));

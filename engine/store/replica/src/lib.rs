@@ -34,8 +34,6 @@ mod replica;
 mod space;
 mod store;
 #[cfg(test)]
-mod testing;
-#[cfg(test)]
 mod tests;
 mod volume;
 

@@ -7,10 +7,9 @@
 
 use hadal_env::Disk;
 use hadal_types::{Epoch, TxId};
-use std::future::Future;
 use std::path::{Path, PathBuf};
 use store_journal::{Batch, Digest, EMPTY_DIGEST, Journal, JournalError, Options, Start, Tail};
-use store_record::testing::MemDisk;
+use test_support::{MemDisk, block_on};
 
 pub const DIRECTORY: &str = "/jn/edits";
 pub const NAMESPACE: u64 = 77;
@@ -36,20 +35,17 @@ pub fn finalized(first: u64, last: u64) -> PathBuf {
 }
 
 pub fn new_disk() -> MemDisk {
-    let disk = MemDisk::new();
-    disk.run(disk.create_dir_all(Path::new(DIRECTORY)))
-        .unwrap()
-        .unwrap();
+    let disk = MemDisk::default();
+    block_on(disk.create_dir_all(Path::new(DIRECTORY))).unwrap();
     disk
-}
-
-/// Runs a future that is not expected to crash.
-pub fn run<T>(disk: &MemDisk, future: impl Future<Output = T>) -> T {
-    disk.run(future).expect("no crash was injected")
 }
 
 pub async fn try_open(disk: &MemDisk, committed: u64) -> Result<MemJournal, JournalError> {
     Journal::open(disk, Path::new(DIRECTORY), OPTIONS, TxId(committed)).await
+}
+
+pub async fn open_async(disk: &MemDisk) -> MemJournal {
+    try_open(disk, 0).await.unwrap()
 }
 
 pub fn open(disk: &MemDisk) -> MemJournal {
@@ -57,7 +53,7 @@ pub fn open(disk: &MemDisk) -> MemJournal {
 }
 
 pub fn open_committed(disk: &MemDisk, committed: u64) -> MemJournal {
-    run(disk, try_open(disk, committed)).expect("the journal should open")
+    block_on(try_open(disk, committed)).expect("the journal should open")
 }
 
 /// Returns the payload for record `txid` of `epoch`. Both the length and the content vary from
@@ -165,5 +161,5 @@ pub fn txids(found: &[(u64, u64)]) -> Vec<u64> {
 pub fn flip(disk: &MemDisk, path: &Path, bit: usize) {
     let mut bytes = disk.content(path);
     bytes[bit / 8] ^= 1 << (bit % 8);
-    disk.set_content(path, bytes);
+    disk.put(path, bytes);
 }

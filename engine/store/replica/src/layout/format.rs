@@ -670,13 +670,8 @@ mod tests {
     /// Decoding it must not panic.
     #[test]
     fn random_fields_with_valid_checksums_do_not_panic() {
-        let mut random = 88_172_645_463_325_252u64;
-        let mut next = move || {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            random
-        };
+        let mut rng = test_support::Rng::new(1);
+        let mut next = || rng.next_u64();
         let geometry = Geometry::new(512, 1 << 20).unwrap();
         let slot = slot(1000, 512, &[5, 6]);
         let tail = tail();

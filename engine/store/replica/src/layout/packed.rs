@@ -169,7 +169,7 @@ impl PackedTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Rng;
+    use test_support::Rng;
 
     fn values(mut fields: Fields<'_>) -> Vec<u64> {
         std::iter::from_fn(|| fields.read::<u64>()).collect()
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn table_behaves_like_a_sorted_map() {
-        let mut rng = Rng(1);
+        let mut rng = Rng::new(1);
         let (mut table, mut model) = (PackedTable::default(), BTreeMap::<u64, Vec<u64>>::new());
         for _ in 0..10_000 {
             let key = rng.below(300);
@@ -197,8 +197,9 @@ mod tests {
                 }
                 _ => {
                     let count = rng.below(26);
-                    let fields: Vec<u64> =
-                        (0..count).map(|_| rng.next() >> rng.below(64)).collect();
+                    let fields: Vec<u64> = (0..count)
+                        .map(|_| rng.next_u64() >> rng.below(64))
+                        .collect();
                     table.insert(key, fields.clone());
                     model.insert(key, fields);
                 }

@@ -4,8 +4,8 @@ use super::*;
 use crate::adopted::{
     FINALIZED_FILE, FileName, INDEX_FILE, Index, IndexEntry, Layout, Leftover, TOMBSTONES_FILE,
 };
-use crate::testing::{Fault, Keep, block_on};
 use crate::{Borrower, LentData, Recall, VerifyOutcome};
+use hadal_env::Disk;
 use hadal_types::{CrcType, TxId, WriterCrc};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,22 +16,24 @@ const UPGRADE: TxId = TxId(5);
 
 /// Builds an imported volume.
 struct Hdfs {
-    disk: TestDisk,
+    disk: MemDisk,
     dir: PathBuf,
     index: Index,
 }
 
 impl Hdfs {
-    fn new(disk: &TestDisk, number: u128) -> Self {
+    fn new(disk: &MemDisk, number: u128) -> Self {
         let index = Index {
             root: format!("../hdfs/{number}").into(),
             layout: Layout::Narrow,
             replicas: Vec::new(),
             leftovers: Vec::new(),
         };
+        let dir = volume(number).dir;
+        block_on(disk.create_dir_all(&index.root_in(&dir).join("current/finalized"))).unwrap();
         Self {
             disk: disk.clone(),
-            dir: volume(number).dir,
+            dir,
             index,
         }
     }
@@ -56,7 +58,7 @@ impl Hdfs {
         self.disk.put(&paths[1], meta);
         self.index.replicas.push(entry);
         self.disk
-            .put(&self.dir.join(INDEX_FILE), self.index.encode());
+            .put(self.dir.join(INDEX_FILE), self.index.encode());
         paths
     }
 }
@@ -83,7 +85,7 @@ fn data(n: u64, length: u64) -> Vec<u8> {
     content(n, length as usize)
 }
 
-fn hdfs_files(disk: &TestDisk) -> BTreeMap<PathBuf, Vec<u8>> {
+fn hdfs_files(disk: &MemDisk) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = disk
         .files()
         .into_iter()
@@ -107,7 +109,7 @@ fn files_are_named_as_in_hdfs() {
 
 #[test]
 fn damaged_index_is_rejected() {
-    let mut hdfs = Hdfs::new(&TestDisk::default(), 1);
+    let mut hdfs = Hdfs::new(&MemDisk::reordering(), 1);
     hdfs.add(open_entry(1));
     let bytes = hdfs.index.encode();
     assert_eq!(Index::decode(&bytes), Ok(hdfs.index));
@@ -123,7 +125,7 @@ fn every_checksum_setting_is_read_and_survives_a_copy() {
     block_on(async {
         for crc_type in [CrcType::Crc32c, CrcType::Crc32, CrcType::Null] {
             for bytes_per_crc in [100, 512, 513, 4096, 1 << 20] {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let [path, _] =
                     Hdfs::new(&disk, 1).add_with(entry(1, LENGTH), crc_type, bytes_per_crc);
                 let (store, _) = open(&disk, small()).await;
@@ -160,7 +162,7 @@ fn every_checksum_setting_is_read_and_survives_a_copy() {
 #[test]
 fn best_duplicate_is_served_on_any_shard_wherever_its_files_are() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (mut first, mut second) = (Hdfs::new(&disk, 1), Hdfs::new(&disk, 2));
         let ids = [1, 2, 3, -77, 1 << 41, i64::MAX];
         for hdfs_id in ids {
@@ -193,7 +195,7 @@ fn best_duplicate_is_served_on_any_shard_wherever_its_files_are() {
 #[test]
 fn foreign_replica_on_a_returning_volume_does_not_delete_the_adopted_one() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         Hdfs::new(&disk, 1).add(entry(1, 900));
         let opened = Store::open(disk.clone(), vec![volume(2)], identity(), small()).await;
         put(&opened.unwrap().0, 1, 20, &content(2, 900), chunk(512)).await;
@@ -208,7 +210,7 @@ fn foreign_replica_on_a_returning_volume_does_not_delete_the_adopted_one() {
 #[test]
 fn damaged_files_are_found() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let mut hdfs = Hdfs::new(&disk, 1);
         disk.remove(&hdfs.add(entry(1, 900))[0]);
         disk.remove(&hdfs.add(entry(2, 900))[1]);
@@ -242,7 +244,7 @@ fn hdfs_file_is_lent_and_recalled_before_an_append() {
         }
     }
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let [path, _] = Hdfs::new(&disk, 1).add_with(entry(1, 90), CrcType::Crc32, 100);
         let (store, _) = open(&disk, small()).await;
         let reader = Arc::new(Reader(OnceLock::new()));
@@ -261,7 +263,7 @@ fn hdfs_file_is_lent_and_recalled_before_an_append() {
 #[test]
 fn copy_replaces_the_original_only_if_a_tombstone_was_written() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         Hdfs::new(&disk, 1).add(entry(1, 900));
         let (store, _) = open(&disk, small()).await;
         store.copy_up(id(1)).await.unwrap();
@@ -280,7 +282,7 @@ fn copy_replaces_the_original_only_if_a_tombstone_was_written() {
 #[test]
 fn file_that_cannot_be_unlinked_does_not_hold_up_the_others() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let mut hdfs = Hdfs::new(&disk, 1);
         let [stuck, _] = hdfs.add(entry(1, 900));
         hdfs.add(entry(2, 900));
@@ -295,7 +297,7 @@ fn file_that_cannot_be_unlinked_does_not_hold_up_the_others() {
     });
 }
 
-async fn open_two_volumes(disk: &TestDisk) -> Store {
+async fn open_two_volumes(disk: &MemDisk) -> Store {
     let volumes = vec![volume(1), volume(2)];
     let opened = Store::open(disk.clone(), volumes, identity(), small()).await;
     opened.unwrap().0
@@ -316,7 +318,7 @@ async fn move_to_first_volume(store: &Store, length: u64) -> Result<(), StoreErr
 fn move_survives_a_failed_sync_a_restart_and_a_power_failure() {
     block_on(async {
         for (is_adopted, length) in [(true, 900), (false, 900), (false, 17_000)] {
-            let (before, bytes) = (TestDisk::default(), data(1, length));
+            let (before, bytes) = (MemDisk::reordering(), data(1, length));
             if is_adopted {
                 Hdfs::new(&before, 2).add(entry(1, length));
             } else {
@@ -347,7 +349,7 @@ fn move_survives_a_failed_sync_a_restart_and_a_power_failure() {
 #[test]
 fn missing_replica_returns_with_its_file() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let mut hdfs = Hdfs::new(&disk, 1);
         let paths = [1, 2, 3].map(|n| hdfs.add(entry(n, 900)));
         for [path, _] in &paths {
@@ -373,7 +375,7 @@ fn missing_replica_returns_with_its_file() {
 #[test]
 fn files_of_a_corrupt_open_replica_outlast_finalization() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let [path, _] = Hdfs::new(&disk, 1).add(open_entry(1));
         disk.flip(&path, 20_000, 1);
         let (store, report) = open(&disk, small()).await;
@@ -386,7 +388,7 @@ fn files_of_a_corrupt_open_replica_outlast_finalization() {
 #[test]
 fn deletion_needs_no_new_space() {
     block_on(async {
-        let mut disk = TestDisk::default();
+        let mut disk = MemDisk::reordering();
         let mut hdfs = Hdfs::new(&disk, 1);
         hdfs.add(entry(1, 900));
         hdfs.add(entry(2, 900));
@@ -408,7 +410,7 @@ fn deletion_needs_no_new_space() {
 #[test]
 fn hdfs_files_are_verified_without_a_store() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let paths = Hdfs::new(&disk, 1).add_with(entry(1, 70_003), CrcType::Crc32, 100);
         for outcome in [
             VerifyOutcome::Ok { bytes: 70_003 },
@@ -424,7 +426,7 @@ fn hdfs_files_are_verified_without_a_store() {
 }
 
 /// Changes blocks 1 to 4 in turn, and sets `done` to the last one whose change was acknowledged.
-async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
+async fn workload(disk: &MemDisk, done: &mut u64) -> Result<(), StoreError> {
     let (store, _) = Store::open(disk.clone(), vec![volume(1)], identity(), small()).await?;
     let mut writer = store.append(block(1, 10, 900), gs(11), 0).await?;
     send(&mut writer, &data(1, 2000), 900, 2000).await?;
@@ -445,7 +447,7 @@ async fn workload(disk: &TestDisk, done: &mut u64) -> Result<(), StoreError> {
     store.finalize_import().await
 }
 
-async fn check_after_crash(disk: &TestDisk, done: u64) {
+async fn check_after_crash(disk: &MemDisk, done: u64) {
     let (store, report) = open(disk, small()).await;
     assert_eq!(report.corrupt, []);
     for n in 3..=done {
@@ -475,7 +477,7 @@ async fn check_after_crash(disk: &TestDisk, done: u64) {
 
 #[test]
 fn adopted_replicas_survive_a_crash_at_any_operation() {
-    let imported = TestDisk::default();
+    let imported = MemDisk::reordering();
     let mut hdfs = Hdfs::new(&imported, 1);
     imported.put(Path::new("/hdfs/1/tmp/blk_9"), vec![1]);
     hdfs.index.leftovers.push(Leftover {

@@ -2,14 +2,13 @@
 
 use super::*;
 use crate::CachePolicy;
-use crate::testing::block_on;
 
 const LARGE_LEN: usize = 400_000;
 
 #[test]
 fn flushes_do_not_touch_the_device() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         let data = content(1, 70_000);
         let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
@@ -33,7 +32,7 @@ fn flushes_do_not_touch_the_device() {
 #[test]
 fn only_bulk_transfers_and_scans_bypass_the_cache() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         put(&store, 1, 10, &content(1, LARGE_LEN), chunk(512)).await;
         assert_eq!(disk.direct_io().1, LARGE_LEN as u64 / (16 << 10));
@@ -60,7 +59,7 @@ fn only_bulk_transfers_and_scans_bypass_the_cache() {
 #[test]
 fn readers_never_mix_direct_and_cached_io_with_a_writer() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         let data = content(1, 2 * LARGE_LEN);
         let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();

@@ -2,7 +2,6 @@
 //! unsynced writes may be on disk. The guarantees given to clients must hold in every case.
 
 use super::*;
-use crate::testing::{Fault, Keep, block_on};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -263,7 +262,7 @@ const WORKLOADS: [Workload; 2] = [Workload::Everything, Workload::Pipelines];
 /// data is correct. If `process_crash_only` is set, only the process died, so hflushed data must
 /// have survived as well.
 async fn check(
-    disk: &TestDisk,
+    disk: &MemDisk,
     options: StoreOptions,
     guarantees: &BTreeMap<u64, Guarantee>,
     process_crash_only: bool,
@@ -357,8 +356,8 @@ fn run(
     workload: Workload,
     options: StoreOptions,
     fault: Option<(u64, Fault)>,
-) -> (TestDisk, BTreeMap<u64, Guarantee>, bool, u64) {
-    let disk = TestDisk::default();
+) -> (MemDisk, BTreeMap<u64, Guarantee>, bool, u64) {
+    let disk = MemDisk::reordering();
     block_on(async {
         let (store, _) = open(&disk, options).await;
         let start = disk.operations();
@@ -395,10 +394,10 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
             let masks: Vec<u64> = if pending <= 6 {
                 (0..1 << pending).collect()
             } else {
-                let mut rng = Rng(k);
+                let mut rng = Rng::new(k);
                 [0, u64::MAX]
                     .into_iter()
-                    .chain((0..30).map(|_| rng.next()))
+                    .chain((0..30).map(|_| rng.next_u64()))
                     .collect()
             };
             let keeps = masks
@@ -492,7 +491,7 @@ fn guarantees_hold_after_second_crash() {
 fn slot_freed_by_killed_process_is_synced_before_reuse() {
     let (one, other) = (content(1, 9000), content(2, 9000));
     for k in 0.. {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let deleted = block_on(async {
             let (store, _) = open(&disk, small()).await;
             put(&store, 1, 1, &one, chunk(512)).await;
@@ -544,7 +543,7 @@ fn disk_errors_are_reported_and_guarantees_hold() {
     for (workload, options) in workloads() {
         let (_, _, _, operations) = run(workload, options, None);
         for k in 0..operations {
-            for fault in [Fault::Error, Fault::Full] {
+            for fault in [IO_ERROR, Fault::Full] {
                 let (disk, guarantees, completed, _) = run(workload, options, Some((k, fault)));
                 assert!(
                     !completed || fault == Fault::Full,
@@ -584,7 +583,7 @@ fn failed_startup_loses_no_data() {
         let mut k = 0;
         loop {
             let disk = crashed.after_crash(Keep::All);
-            disk.inject(k, Fault::Error);
+            disk.inject(k, IO_ERROR);
             let opened = block_on(ReplicaStore::open(
                 disk.clone(),
                 vec![volume(1)],
@@ -630,7 +629,7 @@ async fn step(
     let length = ledger.borrow().get(&n).map_or(0, |g| g.content.len());
     match phase {
         BlockPhase::Absent => {
-            let data = content(rng.next(), rng.below(40_000) as usize);
+            let data = content(rng.next_u64(), rng.below(40_000) as usize);
             let writer = create_tracked(ledger, store, n, data).await?;
             Ok(BlockPhase::Open(Box::new(writer), 10))
         }
@@ -676,7 +675,7 @@ async fn step(
             0 | 1 => {
                 let before = ledger.borrow()[&n].content.clone();
                 let mut grown = before.clone();
-                grown.extend(content(rng.next(), rng.below(20_000) as usize));
+                grown.extend(content(rng.next_u64(), rng.below(20_000) as usize));
                 record(ledger, n, |g| {
                     (g.content, g.before, g.in_progress) = (grown, Some(before), true)
                 });
@@ -744,9 +743,9 @@ async fn cut(
 fn guarantees_hold_after_crash_in_random_workload() {
     let mut crashes = 0;
     for seed in 0..1500 {
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let options = store_configs()[(seed % 2) as usize];
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let ledger = Ledger::default();
         block_on(async {
             let (store, _) = open(&disk, options).await;
@@ -773,7 +772,7 @@ fn guarantees_hold_after_crash_in_random_workload() {
         for keep in [
             Keep::All,
             Keep::Mask(0),
-            Keep::Mask(rng.next()),
+            Keep::Mask(rng.next_u64()),
             Keep::Torn(seed),
             Keep::Torn(seed + 9999),
         ] {

@@ -1,7 +1,6 @@
 //! Tests that the directory scanner detects missing, extra and truncated files.
 
 use super::*;
-use crate::testing::{Keep, block_on};
 use crate::{DirectoryFindings, VerifyOutcome};
 use hadal_env::{Disk as _, File as _, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -19,8 +18,8 @@ async fn compare(store: &Store) -> DirectoryFindings {
 
 /// Builds a store with three FINALIZED replicas, one open replica and one deleted replica, and
 /// checks that the scanner finds no problems.
-async fn populated_store(options: StoreOptions) -> (TestDisk, Store) {
-    let disk = &TestDisk::default();
+async fn populated_store(options: StoreOptions) -> (MemDisk, Store) {
+    let disk = &MemDisk::reordering();
     let (store, _) = open(disk, options).await;
     for n in 1..=4 {
         put(&store, n, 10, &content(n, 9_000), chunk(512)).await;
@@ -109,7 +108,8 @@ fn truncated_file_or_extent_is_reported_and_fails_verification() {
 #[test]
 fn test_disk_put_does_not_replace_other_files() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
+        disk.create_dir_all(Path::new("/")).await.unwrap();
         let created = disk.open(Path::new("/made"), OpenOptions::create()).await;
         let created = created.expect("create the file");
         disk.put(Path::new("/put"), vec![1]);
@@ -124,7 +124,7 @@ fn extra_file_and_lost_extent_are_reported() {
     block_on(async {
         let (disk, store) = populated_store(files_only()).await;
         let copy = disk.edit(&file(1), |bytes| bytes.clone());
-        disk.put(&file(77), copy);
+        disk.put(file(77), copy);
         disk.put(Path::new("/d1/replicas/notes"), vec![1]);
         let found = compare(&store).await;
         assert_eq!(found.extra, [file(77)]);

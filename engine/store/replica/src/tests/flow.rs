@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::VerifyOutcome;
-use crate::testing::{Fault, Keep, block_on, poll_and_drop};
 use futures_util::future::join_all;
 use hadal_env::{Disk, File, OpenOptions};
 
@@ -12,7 +11,7 @@ use hadal_env::{Disk, File, OpenOptions};
 fn written_data_reads_back_unchanged() {
     for options in [small(), files_only()] {
         for bytes_per_checksum in [512, 4096, 400] {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             block_on(async {
                 let (store, _) = open(&disk, options).await;
                 let lengths = [
@@ -58,10 +57,10 @@ fn written_data_reads_back_unchanged() {
 fn any_byte_range_is_readable() {
     block_on(async {
         for (options, length) in [(small(), 16_000), (files_only(), 70_001)] {
-            let (store, _) = open(&TestDisk::default(), options).await;
+            let (store, _) = open(&MemDisk::reordering(), options).await;
             let data = content(3, length);
             put(&store, 3, 1, &data, chunk(512)).await;
-            let mut rng = Rng(5);
+            let mut rng = Rng::new(5);
             for _ in 0..200 {
                 let offset = rng.below(length as u64);
                 let count = rng.below(length as u64 - offset + 1);
@@ -95,7 +94,7 @@ fn small_replicas_share_a_file_and_its_flushes() {
         ..StoreOptions::default()
     };
     block_on(async {
-        let (store, _) = open(&TestDisk::default(), options).await;
+        let (store, _) = open(&MemDisk::reordering(), options).await;
         put(&store, 0, 1, &content(0, 65536), CreateSpec::default()).await;
         let before = store.counters();
         let all = join_all((1..=64).map(|n| {
@@ -132,7 +131,7 @@ fn small_replicas_share_a_file_and_its_flushes() {
 #[test]
 fn a_large_replica_is_copied_once_and_flushed_once() {
     block_on(async {
-        let (store, _) = open(&TestDisk::default(), StoreOptions::default()).await;
+        let (store, _) = open(&MemDisk::reordering(), StoreOptions::default()).await;
         let before = store.counters();
         let data = content(1, (5 << 20) + 12_345);
         let spec = CreateSpec {
@@ -157,7 +156,7 @@ fn a_large_replica_is_copied_once_and_flushed_once() {
 #[test]
 fn corrupt_chunk_is_rejected_with_its_index() {
     block_on(async {
-        let (store, _) = open(&TestDisk::default(), small()).await;
+        let (store, _) = open(&MemDisk::reordering(), small()).await;
         let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
         let data = content(1, 2000);
         let mut crcs = checksums(&data, 0, 512);
@@ -194,7 +193,7 @@ fn corrupt_chunk_is_rejected_with_its_index() {
 fn resent_bytes_are_checked_and_skipped() {
     for options in [small(), files_only()] {
         block_on(async {
-            let (store, _) = open(&TestDisk::default(), options).await;
+            let (store, _) = open(&MemDisk::reordering(), options).await;
             let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
             let data = content(1, 30_000);
             send(&mut writer, &data, 0, 700).await.unwrap();
@@ -232,7 +231,7 @@ fn resent_bytes_are_checked_and_skipped() {
 fn open_replica_is_readable_up_to_acked_length() {
     for options in [small(), files_only()] {
         block_on(async {
-            let (store, _) = open(&TestDisk::default(), options).await;
+            let (store, _) = open(&MemDisk::reordering(), options).await;
             let data = content(1, 60_000);
             let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
             let mut sent = 0;
@@ -290,7 +289,7 @@ fn open_replica_is_readable_up_to_acked_length() {
 #[test]
 fn space_is_reserved_used_and_released() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         disk.set_room(400 << 10);
         let (store, _) = open(&disk, small()).await;
         let start = store.volumes()[0].clone();
@@ -343,7 +342,7 @@ fn space_is_reserved_used_and_released() {
 #[test]
 fn full_disk_fails_the_write_but_not_the_volume() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         disk.set_room(150 << 10);
         let (store, _) = open(&disk, small()).await;
         put(&store, 1, 1, &content(1, 3000), CreateSpec::default()).await;
@@ -383,7 +382,7 @@ fn out_of_space_during_flush_fails_the_volume() {
         let mut failed = 0;
         for after in 0..40 {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, options).await;
                 disk.inject(after, Fault::FullFlush);
                 let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.ok()?;
@@ -414,7 +413,7 @@ fn out_of_space_during_flush_fails_the_volume() {
 fn acked_bytes_are_flushed_for_transfer() {
     for options in [small(), files_only()] {
         block_on(async {
-            let (store, _) = open(&TestDisk::default(), options).await;
+            let (store, _) = open(&MemDisk::reordering(), options).await;
             let data = content(1, 5000);
             let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
             send(&mut writer, &data, 0, 5000).await.unwrap();
@@ -433,7 +432,7 @@ fn acked_bytes_are_flushed_for_transfer() {
 fn reader_fails_after_concurrent_truncation() {
     for new_length in [1, 512, 20_000, 32_768, 33_000, 49_151] {
         block_on(async {
-            let (store, _) = open(&TestDisk::default(), files_only()).await;
+            let (store, _) = open(&MemDisk::reordering(), files_only()).await;
             put(&store, 1, 1, &content(1, 49_152 + 700), chunk(512)).await;
             let length = 49_152 + 700;
             let mut reader = store.open_reader(id(1), gs(1), 0, length).await.unwrap();
@@ -465,7 +464,7 @@ fn reader_fails_after_concurrent_truncation() {
 #[test]
 fn concurrent_deletion_is_not_reported_as_corruption() {
     block_on(async {
-        let (store, _) = open(&TestDisk::default(), small()).await;
+        let (store, _) = open(&MemDisk::reordering(), small()).await;
         put(&store, 1, 1, &content(1, 900), chunk(512)).await;
         let mut reader = store.open_reader(id(1), gs(1), 0, 900).await.unwrap();
         let deleted = store.delete(id(1), gs(1)).await.unwrap();
@@ -478,7 +477,7 @@ fn concurrent_deletion_is_not_reported_as_corruption() {
 #[test]
 fn unfinished_deletion_is_not_reported_as_corruption() {
     block_on(async {
-        let (store, _) = open(&TestDisk::default(), small()).await;
+        let (store, _) = open(&MemDisk::reordering(), small()).await;
         put(&store, 1, 1, &content(1, 900), chunk(512)).await;
         let mut deletion = std::pin::pin!(store.delete(id(1), gs(1)));
         let mut refused = 0;
@@ -498,7 +497,7 @@ fn unfinished_deletion_is_not_reported_as_corruption() {
 fn failed_writer_frees_its_buffers() {
     block_on(async {
         for n in 1..3 {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             disk.set_room(100 << 10);
             let (store, _) = open(&disk, small()).await;
             let mut writer = store.create_rbw(id(n), gs(1), chunk(512)).await.unwrap();
@@ -539,7 +538,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
                 "write", "flush", "sync", "recover", "cut", "append", "finish",
             ] {
                 block_on(async {
-                    let disk = TestDisk::default();
+                    let disk = MemDisk::reordering();
                     let (store, _) = open(&disk, options).await;
                     let all = content(3, before + 30_000);
                     let mut writer = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
@@ -613,7 +612,7 @@ fn idle_writer_frees_its_buffers_and_can_resume() {
 #[test]
 fn slot_is_not_reused_while_reader_is_open() {
     block_on(async {
-        let (store, _) = open(&TestDisk::default(), small()).await;
+        let (store, _) = open(&MemDisk::reordering(), small()).await;
         put(&store, 1, 1, &content(1, 9000), chunk(512)).await;
         let mut reader = store.open_reader(id(1), gs(1), 0, 9000).await.unwrap();
         let held = reader.next().await.unwrap().unwrap();
@@ -641,9 +640,9 @@ fn slot_is_not_reused_while_reader_is_open() {
 fn writer_calls_are_cancel_safe() {
     for seed in 0..300 {
         let options = if seed % 2 == 0 { small() } else { files_only() };
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = block_on(open(&disk, options));
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let data = content(seed, 60_000);
         let mut writer = block_on(store.create_rbw(id(1), gs(1), chunk(512))).unwrap();
         while (writer.info().block.length as usize) < data.len() {
@@ -682,7 +681,7 @@ fn writer_calls_are_cancel_safe() {
 fn canceled_deletion_can_be_retried() {
     for options in [small(), files_only()] {
         for polls in 0..40 {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = block_on(open(&disk, options));
             block_on(put(&store, 1, 1, &content(1, 9000), chunk(512)));
             drop(poll_and_drop(store.delete(id(1), gs(1)), polls));
@@ -715,7 +714,7 @@ fn locate_finds_replica_data() {
             300,
         ),
     ] {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         block_on(async {
             let (store, _) = open(&disk, options).await;
             let writer = store.create_rbw(id(2), gs(1), chunk(512)).await.unwrap();
@@ -742,7 +741,7 @@ fn locate_finds_replica_data() {
 #[test]
 fn volume_can_be_taken_out_of_service() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = ReplicaStore::open(
             disk.clone(),
             vec![volume(1), volume(2)],

@@ -1,7 +1,6 @@
 //! Idle replicas and the restart index.
 
 use super::*;
-use crate::testing::{Keep, block_on};
 use std::path::PathBuf;
 
 const COUNT: u64 = 24;
@@ -18,8 +17,8 @@ fn data(n: u64) -> Vec<u8> {
     content(n, (3_000 + n % 2 * 17_000 + n) as usize)
 }
 
-async fn populated() -> (TestDisk, Store) {
-    let disk = TestDisk::default();
+async fn populated() -> (MemDisk, Store) {
+    let disk = MemDisk::reordering();
     let (store, _) = open(&disk, options()).await;
     for n in 0..COUNT {
         put(&store, n, 10, &data(n), chunk(512)).await;
@@ -33,7 +32,7 @@ async fn assert_intact(store: &Store, first: u64) {
     }
 }
 
-fn index_file(disk: &TestDisk) -> Option<PathBuf> {
+fn index_file(disk: &MemDisk) -> Option<PathBuf> {
     // Older releases remove the index only because it has this prefix.
     let mut files = disk.files().into_iter();
     files.find(|path| path.to_string_lossy().starts_with("/d1/replicas/del_"))

@@ -1,7 +1,6 @@
 //! Tests for lending replicas to programs on the same host.
 
 use super::*;
-use crate::testing::{Keep, block_on};
 use crate::{Borrower, LentData, Recall, meta_path};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -18,7 +17,7 @@ impl Borrower for Recorder {
 const DATA_FILE: &str = "/d1/replicas/blk_1";
 
 /// Borrows block 1 and checks that the loan contains exactly `data`.
-async fn borrow(disk: &TestDisk, store: &Store, data: &[u8]) -> Arc<Recorder> {
+async fn borrow(disk: &MemDisk, store: &Store, data: &[u8]) -> Arc<Recorder> {
     let recorder = Arc::new(Recorder::default());
     let borrower: Arc<dyn Borrower> = recorder.clone();
     let loan = store.lend(id(1), gs(10), &borrower).await.unwrap();
@@ -44,7 +43,7 @@ fn loan_matches_block_and_is_recalled_on_change() {
     for options in [small(), files_only()] {
         for length in [0, 700, 8192, 16_384, 40_001] {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, options).await;
                 let (data, appended_len) = (content(1, length + 5000), length + 5000);
                 let closed = put(&store, 1, 10, &data[..length], chunk(512)).await;
@@ -80,7 +79,7 @@ fn loan_matches_block_and_is_recalled_on_change() {
 #[test]
 fn data_file_holds_raw_block_and_lending_repairs_its_tail() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, files_only()).await;
         let data = content(1, 40_001);
         put(&store, 1, 10, &data, chunk(512)).await;
@@ -104,7 +103,7 @@ fn data_file_holds_raw_block_and_lending_repairs_its_tail() {
 #[test]
 fn a_loan_has_the_stored_checksums() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, files_only()).await;
         let data = content(1, 40_001);
         put(&store, 1, 10, &data, chunk(512)).await;
@@ -118,7 +117,7 @@ fn a_loan_has_the_stored_checksums() {
 #[test]
 fn data_file_without_meta_file_is_reported_and_kept() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, files_only()).await;
         let data = content(1, 40_001);
         put(&store, 1, 10, &data, chunk(512)).await;

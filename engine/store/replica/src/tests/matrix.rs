@@ -2,14 +2,13 @@
 
 use super::*;
 use crate::RecoveryInfo;
-use crate::testing::block_on;
 
 const LENGTH: u64 = 5000;
 
 /// Builds a store with one replica in each state: 1 is FINALIZED, 2 is TEMPORARY, 3 is RBW, 4 is
 /// RWR and 5 is RUR. All have generation stamp 10.
 async fn store_with_all_states(options: StoreOptions) -> Store {
-    let disk = TestDisk::default();
+    let disk = MemDisk::reordering();
     let (store, _) = open(&disk, options).await;
     let data = content(0, LENGTH as usize);
     put(&store, 1, 10, &data, chunk(512)).await;
@@ -192,7 +191,7 @@ fn temporary_replica_is_replaced_only_by_newer_stamp() {
 #[test]
 fn append_without_space_has_no_effect() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         disk.set_room(200 << 10);
         let (store, _) = open(&disk, small()).await;
         let data = content(1, 5000);
@@ -390,7 +389,7 @@ fn recovery_takeover_and_deletion_stop_the_writer() {
         },
     ] {
         block_on(async {
-            let (store, _) = open(&TestDisk::default(), options).await;
+            let (store, _) = open(&MemDisk::reordering(), options).await;
             let data = content(1, 40_000);
             let mut first = store.create_rbw(id(1), gs(1), chunk(512)).await.unwrap();
             send(&mut first, &data, 0, 7000).await.unwrap();
@@ -459,7 +458,7 @@ fn append_close_and_stamp_bump_survive_restarts() {
         },
     ] {
         for bytes_per_checksum in [512, 4096, 400] {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             block_on(async {
                 let data = content(1, 120_000);
                 let (store, _) = open(&disk, options).await;

@@ -16,7 +16,6 @@ mod shards;
 mod trash;
 mod unreadable;
 
-use crate::testing::{Rng, TestDisk};
 use crate::{
     CreateSpec, DiskSpace, ReplicaStore, ReplicaWriter, StartupReport, StoreError, StoreIdentity,
     StoreOptions, VolumeSpec,
@@ -27,9 +26,12 @@ use hadal_types::{
     ReplicaState, StorageUuid,
 };
 use store_record::checksum::crc32c;
+use test_support::{Fault, Keep, MemDisk, Rng, block_on, poll_and_drop};
 
-type Store = ReplicaStore<TestDisk>;
-type Writer = ReplicaWriter<TestDisk>;
+type Store = ReplicaStore<MemDisk>;
+type Writer = ReplicaWriter<MemDisk>;
+
+const IO_ERROR: Fault = Fault::Error(std::io::ErrorKind::Other);
 
 /// Options with small sizes, so that a little data is enough to reach every code path.
 fn small() -> StoreOptions {
@@ -72,7 +74,7 @@ fn volume(number: u128) -> VolumeSpec {
     }
 }
 
-async fn open(disk: &TestDisk, options: StoreOptions) -> (Store, StartupReport) {
+async fn open(disk: &MemDisk, options: StoreOptions) -> (Store, StartupReport) {
     ReplicaStore::open(disk.clone(), vec![volume(1)], identity(), options)
         .await
         .expect("the store should open")
@@ -103,12 +105,7 @@ fn chunk(bytes_per_checksum: u32) -> CreateSpec {
 
 /// Generates pseudorandom data that differs by offset and by seed.
 fn content(seed: u64, length: usize) -> Vec<u8> {
-    let mut rng = Rng(seed.wrapping_mul(77));
-    let mut bytes: Vec<u8> = (0..length.div_ceil(8))
-        .flat_map(|_| rng.next().to_le_bytes())
-        .collect();
-    bytes.truncate(length);
-    bytes
+    Rng::new(seed).bytes(length)
 }
 
 fn checksums(data: &[u8], offset: u64, chunk: usize) -> Vec<u8> {

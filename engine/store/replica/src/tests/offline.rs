@@ -2,15 +2,14 @@
 
 use super::rot::file_with;
 use super::*;
-use crate::testing::{Keep, block_on};
 use crate::{VerifyOutcome, compute_checksums, meta_path, verify_file};
 use hadal_env::Disk;
 use std::path::{Path, PathBuf};
 
 /// Creates a disk with a FINALIZED replica of `data`. Also returns the replica's file and the
 /// offset of its first byte.
-async fn disk_with_replica(options: StoreOptions, data: &[u8]) -> (TestDisk, PathBuf, usize) {
-    let disk = TestDisk::default();
+async fn disk_with_replica(options: StoreOptions, data: &[u8]) -> (MemDisk, PathBuf, usize) {
+    let disk = MemDisk::reordering();
     let (store, _) = open(&disk, options).await;
     put(&store, 1, 10, data, chunk(512)).await;
     let (_, offset) = store.locate(id(1)).expect("the replica is on disk");

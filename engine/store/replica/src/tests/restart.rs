@@ -1,11 +1,10 @@
 //! Tests for how startup loads, removes and reports replicas after a restart.
 
 use super::*;
-use crate::testing::{Keep, block_on};
 use hadal_types::{CrcType, WriterCrc};
 use std::path::{Path, PathBuf};
 
-fn find_file(disk: &TestDisk, prefix: &str) -> PathBuf {
+fn find_file(disk: &MemDisk, prefix: &str) -> PathBuf {
     let has_prefix = |path: &PathBuf| {
         path.file_name()
             .is_some_and(|name| name.to_str().unwrap().starts_with(prefix))
@@ -17,8 +16,8 @@ fn find_file(disk: &TestDisk, prefix: &str) -> PathBuf {
 }
 
 /// Returns the disk state after a process flushes `data` to an RBW replica and is then killed.
-async fn disk_after_kill(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> TestDisk {
-    let disk = TestDisk::default();
+async fn disk_after_kill(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> MemDisk {
+    let disk = MemDisk::reordering();
     let (store, _) = open(&disk, options).await;
     let mut writer = store
         .create_rbw(id(1), gs(10), chunk(bytes_per_checksum))
@@ -72,7 +71,7 @@ fn writer_crc_survives_restart() {
         });
         for writer_crc in crc_settings.into_iter().chain([None]) {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, options).await;
                 let spec = CreateSpec {
                     writer_crc,
@@ -95,7 +94,7 @@ fn synced_bytes_survive_a_kill_and_then_a_power_failure() {
     for keep in [Keep::Mask(0), Keep::Torn(1), Keep::Torn(2), Keep::Torn(3)] {
         for final_len in [20_000, 70_000, 140_000] {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, small()).await;
                 let data = content(1, final_len);
                 let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
@@ -126,7 +125,7 @@ fn startup_syncs_cached_slots_before_writing_new_ones() {
         .chain([Keep::Mask(0), Keep::Mask(0b10)])
     {
         block_on(async {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = open(&disk, small()).await;
             let (data, other) = (content(1, 3_000), content(2, 12_000));
             let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
@@ -204,7 +203,7 @@ fn chunk_without_checksum_is_discarded() {
 #[test]
 fn leftovers_are_removed_and_finalized_replicas_stay() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         for n in 1..=4 {
             put(&store, n, 10, &content(n, n as usize * 9000), chunk(512)).await;
@@ -253,7 +252,7 @@ fn synced_bytes_survive_loss_of_unsynced_writes() {
             (20_000, 60_000),
         ] {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, options).await;
                 let data = content(1, flushed);
                 let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
@@ -288,7 +287,7 @@ fn synced_bytes_survive_loss_of_unsynced_writes() {
 fn rbw_shorter_than_synced_length_is_corrupt() {
     block_on(async {
         let data = content(1, 30_000);
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, files_only()).await;
         let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
         send(&mut writer, &data, 0, 20_000).await.unwrap();
@@ -325,7 +324,7 @@ fn truncated_bytes_never_reappear() {
             (70_000, 4096),
         ] {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, options).await;
                 let old = content(1, old_len);
                 put(&store, 1, 10, &old, chunk(512)).await;
@@ -344,7 +343,7 @@ fn truncated_bytes_never_reappear() {
                     .append(block(1, 11, new_len as u64), gs(12), 1 << 20)
                     .await
                     .unwrap();
-                let check = async |disk: &TestDisk, min_len: usize| {
+                let check = async |disk: &MemDisk, min_len: usize| {
                     for keep in [
                         Keep::All,
                         Keep::Mask(0),
@@ -384,7 +383,7 @@ fn truncated_bytes_never_reappear() {
 #[test]
 fn foreign_or_locked_directory_is_rejected() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         let second_open = ReplicaStore::open(disk.clone(), vec![volume(1)], identity(), small())
             .await
@@ -442,7 +441,7 @@ fn foreign_or_locked_directory_is_rejected() {
 #[test]
 fn other_volumes_keep_serving_after_volume_failure() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let specs = vec![volume(1), volume(2)];
         let (store, _) = ReplicaStore::open(disk.clone(), specs.clone(), identity(), small())
             .await
@@ -503,7 +502,7 @@ fn other_volumes_keep_serving_after_volume_failure() {
 #[test]
 fn block_on_two_volumes_keeps_newer_replica() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         for (number, stamp) in [(1, 5), (2, 6)] {
             let specs = vec![volume(number)];
             let (store, _) = ReplicaStore::open(disk.clone(), specs, identity(), small())
@@ -552,7 +551,7 @@ fn synced_bytes_survive_a_failed_sync_a_restart_and_a_power_failure() {
     // The replica moves to another slot, or to a file.
     for length in [6_000, 15_000, 17_000, 45_000] {
         block_on(async {
-            let (disk, data) = (TestDisk::default(), content(1, length));
+            let (disk, data) = (MemDisk::reordering(), content(1, length));
             let (store, _) = open(&disk, small()).await;
             let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
             send(&mut writer, &data, 0, SYNCED).await.unwrap();

@@ -1,11 +1,10 @@
 //! Tests that bit flips, truncation and misplaced sectors never cause a reader to see wrong data.
 
 use super::*;
-use crate::testing::{Keep, block_on};
 use crate::{VerifyOutcome, meta_path};
 use std::path::PathBuf;
 
-pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathBuf {
+pub(super) fn file_with(disk: &MemDisk, n: u64, options: StoreOptions) -> PathBuf {
     if options.small_bytes == 0 {
         return format!("/d1/replicas/blk_{n}").into();
     }
@@ -16,14 +15,14 @@ pub(super) fn file_with(disk: &TestDisk, n: u64, options: StoreOptions) -> PathB
 }
 
 /// Returns every file that holds part of block 1.
-fn block_files(disk: &TestDisk, options: StoreOptions) -> Vec<PathBuf> {
+fn block_files(disk: &MemDisk, options: StoreOptions) -> Vec<PathBuf> {
     let path = file_with(disk, 1, options);
     let meta = (options.small_bytes == 0).then(|| meta_path(&path));
     meta.into_iter().chain([path]).collect()
 }
 
 /// Returns the path and offset of every byte in the files that hold block 1.
-fn byte_positions(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
+fn byte_positions(disk: &MemDisk, options: StoreOptions) -> Vec<(PathBuf, usize)> {
     let positions_in_file =
         |path: PathBuf| (0..disk.content(&path).len()).map(move |at| (path.clone(), at));
     block_files(disk, options)
@@ -33,12 +32,8 @@ fn byte_positions(disk: &TestDisk, options: StoreOptions) -> Vec<(PathBuf, usize
 }
 
 /// Creates a disk with one FINALIZED replica of `data`.
-async fn disk_with_replica(
-    options: StoreOptions,
-    data: &[u8],
-    bytes_per_checksum: u32,
-) -> TestDisk {
-    let disk = TestDisk::default();
+async fn disk_with_replica(options: StoreOptions, data: &[u8], bytes_per_checksum: u32) -> MemDisk {
+    let disk = MemDisk::reordering();
     let (store, _) = open(&disk, options).await;
     put(&store, 1, 10, data, chunk(bytes_per_checksum)).await;
     disk.after_crash(Keep::All)
@@ -218,7 +213,7 @@ fn lost_and_misdirected_sectors_are_detected() {
 #[test]
 fn misdirected_group_fails_verification() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, files_only()).await;
         for n in [1, 2] {
             put(&store, n, 10, &content(n, 40_000), chunk(512)).await;
@@ -260,7 +255,7 @@ fn misdirected_group_fails_verification() {
 fn corrupt_replica_is_excluded_from_recovery() {
     for options in [small(), files_only()] {
         block_on(async {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = open(&disk, options).await;
             let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
             send(&mut writer, &content(1, 9000), 0, 9000).await.unwrap();

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::StorePart;
-use crate::testing::{Fault, Keep, block_on};
 use hadal_types::{DigestTree, shard_of};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +10,7 @@ use std::path::Path;
 struct Shards(Vec<Store>);
 
 impl Shards {
-    async fn open(disk: &TestDisk, options: StoreOptions, shards: u16) -> (Self, StartupReport) {
+    async fn open(disk: &MemDisk, options: StoreOptions, shards: u16) -> (Self, StartupReport) {
         let (first, report) = open(disk, options).await;
         let parts = first.split(shards);
         let mut stores = vec![first];
@@ -58,7 +57,7 @@ const _: fn() = || {
 fn changing_shard_count_moves_no_data() {
     for options in [small(), files_only()] {
         block_on(async {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = open(&disk, options).await;
             for n in 1..=40 {
                 let data = content(n, n as usize * 700);
@@ -97,8 +96,8 @@ fn changing_shard_count_moves_no_data() {
 fn acked_data_survives_crashes_and_shard_count_changes() {
     for seed in 0..60_u64 {
         block_on(async {
-            let mut rng = Rng(seed);
-            let mut disk = TestDisk::default();
+            let mut rng = Rng::new(seed);
+            let mut disk = MemDisk::reordering();
             let mut expected: BTreeMap<u64, (u64, Vec<u8>)> = BTreeMap::new();
             let mut next = 1;
             for round in 0..6 {
@@ -157,7 +156,7 @@ fn acked_data_survives_crashes_and_shard_count_changes() {
 #[test]
 fn a_volume_fails_for_all_shards_at_once() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = Shards::open(&disk, small(), 3).await;
         for n in 1..=30 {
             put(store.store_for(n), n, 10, &content(n, 900), chunk(512)).await;
@@ -168,7 +167,7 @@ fn a_volume_fails_for_all_shards_at_once() {
             .await;
         let mut writer = writer.unwrap();
         send(&mut writer, &content(31, 900), 0, 900).await.unwrap();
-        disk.inject(1, Fault::Error);
+        disk.inject(1, IO_ERROR);
         assert!(writer.finish(true).await.is_err());
         let reasons: Vec<_> = store
             .0
@@ -190,7 +189,7 @@ fn a_volume_fails_for_all_shards_at_once() {
 #[test]
 fn shards_share_the_last_free_slots() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = Shards::open(&disk, small(), 2).await;
         let (first, second): (Vec<u64>, Vec<u64>) =
             (1..200).partition(|n| shard_of(id(*n), 2) == 0);

@@ -1,7 +1,6 @@
 //! Tests for the trash, which retains replicas while an upgrade is in progress.
 
 use super::*;
-use crate::testing::{Fault, Keep, block_on};
 use hadal_types::TxId;
 
 const UPGRADE: TxId = TxId(50);
@@ -31,7 +30,7 @@ fn trashed_replica_is_restored_unchanged() {
     for options in [small(), files_only()] {
         for length in [1, 4_096, 9_000, 70_000] {
             block_on(async {
-                let disk = TestDisk::default();
+                let disk = MemDisk::reordering();
                 let (store, _) = open(&disk, options).await;
                 let data = content(1, length);
                 put(&store, 1, 10, &data, chunk(512)).await;
@@ -68,7 +67,7 @@ fn trashed_replica_is_restored_unchanged() {
 fn open_replica_is_restored_with_all_its_data() {
     for options in [small(), files_only()] {
         block_on(async {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = open(&disk, options).await;
             let data = content(1, 9_000);
             let mut writer = store.create_rbw(id(1), gs(10), chunk(512)).await.unwrap();
@@ -97,7 +96,7 @@ fn rolling_back_truncation_restores_bytes() {
                 [(15, 90, true), (25, 90, false), (15, 19, false)]
             {
                 block_on(async {
-                    let disk = TestDisk::default();
+                    let disk = MemDisk::reordering();
                     let (store, _) = open(&disk, options).await;
                     let data = content(1, length);
                     put(&store, 1, 10, &data, chunk(512)).await;
@@ -128,7 +127,7 @@ fn rolling_back_truncation_restores_bytes() {
 fn retried_truncation_copies_replica_only_once() {
     for options in [small(), files_only()] {
         block_on(async {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = open(&disk, options).await;
             let data = content(1, 70_000);
             put(&store, 1, 10, &data, chunk(512)).await;
@@ -154,7 +153,7 @@ fn retried_truncation_copies_replica_only_once() {
 fn emptying_trash_frees_space() {
     for options in [small(), files_only()] {
         block_on(async {
-            let disk = TestDisk::default();
+            let disk = MemDisk::reordering();
             let (store, _) = open(&disk, options).await;
             for n in 1..=3 {
                 put(&store, n, 10, &content(n, 9_000), chunk(512)).await;
@@ -190,7 +189,7 @@ fn trash_survives_power_failures() {
         for keep in keeps {
             for operation in (0..60).step_by(2) {
                 block_on(async {
-                    let disk = TestDisk::default();
+                    let disk = MemDisk::reordering();
                     let (store, _) = open(&disk, options).await;
                     let data = content(1, 9_000);
                     put(&store, 1, 10, &data, chunk(512)).await;

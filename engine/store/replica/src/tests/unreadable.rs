@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::recovery::unreadable::UNREADABLE_MAX;
-use crate::testing::{Keep, block_on};
 use std::path::{Path, PathBuf};
 
 fn meta_file(n: u64) -> PathBuf {
@@ -10,8 +9,8 @@ fn meta_file(n: u64) -> PathBuf {
 }
 
 /// Returns the disk state after a process stores `count` FINALIZED replicas and exits.
-async fn disk_with_replicas(options: StoreOptions, count: u64, length: usize) -> TestDisk {
-    let disk = TestDisk::default();
+async fn disk_with_replicas(options: StoreOptions, count: u64, length: usize) -> MemDisk {
+    let disk = MemDisk::reordering();
     let (store, _) = open(&disk, options).await;
     for n in 1..=count {
         put(&store, n, 10, &content(n, length), chunk(512)).await;
@@ -79,7 +78,7 @@ fn unreadable_sector_affects_only_one_slot() {
 #[test]
 fn open_replica_with_unreadable_slot_data_is_corrupt() {
     block_on(async {
-        let disk = TestDisk::default();
+        let disk = MemDisk::reordering();
         let (store, _) = open(&disk, small()).await;
         put(&store, 1, 10, &content(1, 3_000), chunk(512)).await;
         let mut writer = store.create_rbw(id(2), gs(10), chunk(512)).await.unwrap();

@@ -100,7 +100,7 @@ mod tests {
                 Ok::<(), ()>(())
             })
         }));
-        assert!(crate::testing::block_on(all).iter().all(Result::is_ok));
+        assert!(test_support::block_on(all).iter().all(Result::is_ok));
         assert!(flushes.get() <= 2, "{} flushes", flushes.get());
     }
 
