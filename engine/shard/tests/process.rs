@@ -1,6 +1,7 @@
 //! Tests for inter-process locks, thread pinning, and how the process exits after a panic or a call
 //! to `stop`.
 
+#[path = "suite/common.rs"]
 mod common;
 
 use common::{NoNet, ROLE, child_process, dir};

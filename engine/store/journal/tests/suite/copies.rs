@@ -1,9 +1,7 @@
 //! Tests for copying segments from peers. A copy must be verified and durable before it takes
 //! effect, and must never remove records that recovery decided to keep.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use hadal_types::{Epoch, TxId};
 use store_journal::{EMPTY_DIGEST, End, InstallAs, JournalError};
 use test_support::block_on;

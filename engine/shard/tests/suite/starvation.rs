@@ -1,9 +1,7 @@
 //! Checks that a shard still completes its disk operations if it is never idle, or if other
 //! operations are stuck. See `shard/src/ring.rs` for why this needs special handling.
 
-mod common;
-
-use common::on_each_backend;
+use crate::common::on_each_backend;
 use futures_util::FutureExt;
 use hadal_env::{Compute, Create, Disk, File, OpenOptions};
 use hadal_shard::{Cores, IoBackend, register_disk};

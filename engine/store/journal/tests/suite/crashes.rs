@@ -1,9 +1,7 @@
 //! Tests for disk failures and crashes. No acknowledged record may be lost, and the journal must
 //! never serve a record that was not written.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use futures_util::future::join_all;
 use hadal_types::{Epoch, TxId};
 use std::cell::Cell;

@@ -1,8 +1,6 @@
 //! Tests that quinn and io_uring work together on the same thread.
 
-mod common;
-
-use common::{dir, on_shard};
+use crate::common::{dir, on_shard};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_shard::udp;
 use quinn::{

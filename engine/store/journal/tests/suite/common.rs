@@ -1,9 +1,4 @@
 //! Test helpers for a journal on an in-memory disk.
-#![allow(
-    dead_code,
-    unreachable_pub,
-    reason = "each test file uses only some of the helpers"
-)]
 
 use hadal_env::Disk;
 use hadal_types::{Epoch, TxId};
@@ -11,54 +6,54 @@ use std::path::{Path, PathBuf};
 use store_journal::{Batch, Digest, EMPTY_DIGEST, Journal, JournalError, Options, Start, Tail};
 use test_support::{MemDisk, block_on};
 
-pub const DIRECTORY: &str = "/jn/edits";
-pub const NAMESPACE: u64 = 77;
+pub(crate) const DIRECTORY: &str = "/jn/edits";
+pub(crate) const NAMESPACE: u64 = 77;
 /// Uses small growth steps, so that segments grow early in a test.
-pub const OPTIONS: Options = Options {
+pub(crate) const OPTIONS: Options = Options {
     namespace_id: NAMESPACE,
     initial_bytes: 4096,
     zero_ahead_bytes: 4096,
 };
 
-pub type MemJournal = Journal<MemDisk>;
+pub(crate) type MemJournal = Journal<MemDisk>;
 
-pub fn path(name: &str) -> PathBuf {
+pub(crate) fn path(name: &str) -> PathBuf {
     Path::new(DIRECTORY).join(name)
 }
 
-pub fn in_progress(first: u64) -> PathBuf {
+pub(crate) fn in_progress(first: u64) -> PathBuf {
     path(&format!("edits_inprogress_{first:020}"))
 }
 
-pub fn finalized(first: u64, last: u64) -> PathBuf {
+pub(crate) fn finalized(first: u64, last: u64) -> PathBuf {
     path(&format!("edits_{first:020}-{last:020}"))
 }
 
-pub fn new_disk() -> MemDisk {
+pub(crate) fn new_disk() -> MemDisk {
     let disk = MemDisk::default();
     block_on(disk.create_dir_all(Path::new(DIRECTORY))).unwrap();
     disk
 }
 
-pub async fn try_open(disk: &MemDisk, committed: u64) -> Result<MemJournal, JournalError> {
+pub(crate) async fn try_open(disk: &MemDisk, committed: u64) -> Result<MemJournal, JournalError> {
     Journal::open(disk, Path::new(DIRECTORY), OPTIONS, TxId(committed)).await
 }
 
-pub async fn open_async(disk: &MemDisk) -> MemJournal {
+pub(crate) async fn open_async(disk: &MemDisk) -> MemJournal {
     try_open(disk, 0).await.unwrap()
 }
 
-pub fn open(disk: &MemDisk) -> MemJournal {
+pub(crate) fn open(disk: &MemDisk) -> MemJournal {
     open_committed(disk, 0)
 }
 
-pub fn open_committed(disk: &MemDisk, committed: u64) -> MemJournal {
+pub(crate) fn open_committed(disk: &MemDisk, committed: u64) -> MemJournal {
     block_on(try_open(disk, committed)).expect("the journal should open")
 }
 
 /// Returns the payload for record `txid` of `epoch`. Both the length and the content vary from
 /// record to record.
-pub fn payload(epoch: u64, txid: u64) -> Vec<u8> {
+pub(crate) fn payload(epoch: u64, txid: u64) -> Vec<u8> {
     let length = 20 + (txid * 37 + epoch * 11) % 90;
     (0..length)
         .map(|i| u8::try_from((txid * 31 + epoch * 101 + i * 7) % 251 + 1).unwrap())
@@ -66,7 +61,7 @@ pub fn payload(epoch: u64, txid: u64) -> Vec<u8> {
 }
 
 /// Builds records `first..=last` in one epoch, continuing a log whose digest is `before`.
-pub fn batch(epoch: u64, first: u64, last: u64, before: Digest) -> Batch {
+pub(crate) fn batch(epoch: u64, first: u64, last: u64, before: Digest) -> Batch {
     Batch::frame(
         Epoch(epoch),
         TxId(first),
@@ -77,7 +72,7 @@ pub fn batch(epoch: u64, first: u64, last: u64, before: Digest) -> Batch {
 }
 
 /// Returns the digest after records `1..=last` in one epoch.
-pub fn digest(epoch: u64, last: u64) -> Digest {
+pub(crate) fn digest(epoch: u64, last: u64) -> Digest {
     if last == 0 {
         EMPTY_DIGEST
     } else {
@@ -85,11 +80,15 @@ pub fn digest(epoch: u64, last: u64) -> Digest {
     }
 }
 
-pub fn tail(journal: &MemJournal) -> Tail {
+pub(crate) fn tail(journal: &MemJournal) -> Tail {
     journal.tail().expect("a segment should be open")
 }
 
-pub async fn start(journal: &MemJournal, epoch: u64, first: u64) -> Result<Tail, JournalError> {
+pub(crate) async fn start(
+    journal: &MemJournal,
+    epoch: u64,
+    first: u64,
+) -> Result<Tail, JournalError> {
     let before = if first == 1 {
         EMPTY_DIGEST
     } else {
@@ -101,7 +100,7 @@ pub async fn start(journal: &MemJournal, epoch: u64, first: u64) -> Result<Tail,
 }
 
 /// Appends `first..=last` as one batch.
-pub async fn append(
+pub(crate) async fn append(
     journal: &MemJournal,
     epoch: u64,
     first: u64,
@@ -114,7 +113,7 @@ pub async fn append(
 }
 
 /// Writes a whole segment: starts it, appends one batch, and finalizes it.
-pub async fn segment(journal: &MemJournal, epoch: u64, first: u64, last: u64) {
+pub(crate) async fn segment(journal: &MemJournal, epoch: u64, first: u64, last: u64) {
     start(journal, epoch, first).await.unwrap();
     append(journal, epoch, first, last).await.unwrap();
     journal
@@ -131,7 +130,7 @@ fn tail_digest(journal: &MemJournal, last: u64) -> Digest {
 
 /// Reads all records from `from` in small chunks and checks their payloads. Returns the
 /// `(epoch, txid)` of each record.
-pub async fn read_all(
+pub(crate) async fn read_all(
     journal: &MemJournal,
     from: u64,
     up_to: u64,
@@ -154,11 +153,11 @@ pub async fn read_all(
     Ok(found)
 }
 
-pub fn txids(found: &[(u64, u64)]) -> Vec<u64> {
+pub(crate) fn txids(found: &[(u64, u64)]) -> Vec<u64> {
     found.iter().map(|(_, txid)| *txid).collect()
 }
 
-pub fn flip(disk: &MemDisk, path: &Path, bit: usize) {
+pub(crate) fn flip(disk: &MemDisk, path: &Path, bit: usize) {
     let mut bytes = disk.content(path);
     bytes[bit / 8] ^= 1 << (bit % 8);
     disk.put(path, bytes);

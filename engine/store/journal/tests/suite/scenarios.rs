@@ -1,8 +1,6 @@
 //! Tests for the journal behavior that a JournalNode relies on.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hadal_env::ALIGN;

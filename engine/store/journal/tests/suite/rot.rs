@@ -1,9 +1,7 @@
 //! Tests for corrupt files. Either the corruption is detected or the content is provably unchanged.
 //! Incorrect data is never served.
 
-mod common;
-
-use common::*;
+use crate::common::*;
 use hadal_types::{Epoch, TxId};
 use std::path::{Path, PathBuf};
 use store_journal::{EMPTY_DIGEST, End, Journal, SegmentInfo, Start};

@@ -1,9 +1,5 @@
 //! Checks that released encodings never change and that they omit additions from later versions.
 
-// The decoded samples include the fields that only debug builds have.
-#[cfg(debug_assertions)]
-mod frozen;
-
 use bytes::Bytes;
 use hadal_proto::client::{ClientCall, Request};
 use hadal_proto::edit::{Edit, EditOp};

@@ -1,8 +1,6 @@
 //! Checks that yielding also lets tasks outside the shard's `LocalSet` run.
 
-mod common;
-
-use common::{NoNet, on_shard};
+use crate::common::{NoNet, on_shard};
 use hadal_env::Env;
 use hadal_shard::udp;
 use std::cell::Cell;

@@ -1,9 +1,7 @@
 //! Tests a shard's file I/O on a real file system.
 
-mod common;
-
+use crate::common::on_each_backend;
 use bytes::Bytes;
-use common::on_each_backend;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hadal_env::{ALIGN, Disk, DiskOp, File, OpenOptions};
