@@ -55,7 +55,7 @@ pub use store::reader::CachePolicy;
 pub use store::reader::CachedPart;
 pub use store::reader::ReplicaReader;
 pub use store::relocate::ReplicaMove;
-pub use store::split::StorePart;
+pub use store::lifecycle::StorePart;
 pub use store::writer::ReplicaWriter;
 pub use volume::loans::Borrower;
 pub use volume::loans::LentData;

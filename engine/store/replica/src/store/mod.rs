@@ -1,16 +1,15 @@
 //! [`ReplicaStore`] and its operations: startup, writes, reads, scans, deletion and the trash.
 
-mod adoption;
 pub(crate) mod create;
 pub(crate) mod directory;
 mod imported;
 pub(crate) mod lend;
+pub(crate) mod lifecycle;
 pub(crate) mod operations;
 pub(crate) mod reader;
 pub(crate) mod relocate;
 pub(crate) mod scanner;
 pub(crate) mod shutdown;
-pub(crate) mod split;
 pub(crate) mod startup;
 pub(crate) mod survey;
 pub(crate) mod trash;

@@ -4,6 +4,8 @@
 //! cache. Startup therefore syncs everything it depends on, so that a later power failure cannot
 //! undo those writes.
 
+mod adoption;
+
 use super::survey::{Findings, survey};
 use crate::layout::format::newest_header;
 use crate::layout::geometry::PAGE;

@@ -1,6 +1,6 @@
 //! Adds the replicas that HDFS left on the volumes to the map at startup.
 
-use super::startup::{persist, rank};
+use super::{persist, rank};
 use crate::adopted::IndexEntry;
 use crate::adopted::tombstones::Fate;
 use crate::replica::adopted::{AdoptedFiles, AdoptedReplica};
@@ -112,7 +112,7 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Puts a FINALIZED replica of the lower layer in the map.
-    pub(super) fn list_adopted(&self, volume: &Rc<Volume<D>>, block: Block) {
+    pub(crate) fn list_adopted(&self, volume: &Rc<Volume<D>>, block: Block) {
         volume.lower().live.fetch_add(1, Relaxed);
         volume.shared.use_bytes(bytes_of(block));
         let is_new = self.inner.map.borrow_mut().insert_adopted(volume, block);
