@@ -283,3 +283,13 @@ pub enum StoreError {
     #[error(transparent)]
     Disk(#[from] DiskError),
 }
+
+impl StoreError {
+    pub(crate) fn corrupt(id: BlockId, what: &'static str) -> Self {
+        Self::Corrupt { id, what }
+    }
+
+    pub(crate) fn bad_checksum(id: BlockId) -> Self {
+        Self::corrupt(id, "data does not match its checksums")
+    }
+}

@@ -13,7 +13,7 @@
 //! * `offline`: reads and verifies replica files without opening a store.
 //! * `store`: [`ReplicaStore`] and its operations, readers, and writers.
 //! * `recovery`: determines the state of each replica at startup.
-//! * `replica`: the replica map, and the buffers and files of each replica.
+//! * `replica`: the replica map, and the buffers and the location of each replica.
 //! * `volume`: one data directory, with its extents, slots, and group commit.
 //! * `adopted`: the formats of the read-only layer that holds the files of an imported HDFS volume.
 //! * `options`: options for the store, its volumes, and new replicas.
@@ -47,17 +47,13 @@ pub use layout::identity::VolumeIdentity;
 pub use layout::identity::read as read_identity;
 pub use offline::{StoredReplica, compute_checksums, verify_file};
 pub use options::{CreateSpec, StoreIdentity, StoreOptions, VolumeSpec};
+pub use replica::location::{CachePolicy, CachedPart};
 pub use replica::names::meta_path;
 pub use space::DiskSpace;
 pub use store::ReplicaStore;
 pub use store::directory::DirectoryFindings;
-pub use store::reader::CachePolicy;
-pub use store::reader::CachedPart;
+pub use store::lifecycle::StorePart;
 pub use store::reader::ReplicaReader;
 pub use store::relocate::ReplicaMove;
-pub use store::lifecycle::StorePart;
 pub use store::writer::ReplicaWriter;
-pub use volume::loans::Borrower;
-pub use volume::loans::LentData;
-pub use volume::loans::Loan;
-pub use volume::loans::Recall;
+pub use volume::loans::{Borrower, LentData, Loan, Recall};

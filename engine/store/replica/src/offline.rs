@@ -174,10 +174,7 @@ async fn open<D: Disk>(disk: &D, path: &Path) -> Result<Option<OpenReplica<D>>, 
             geometry,
         }))
     } else {
-        Err(StoreError::Corrupt {
-            id,
-            what: "invalid layout",
-        })
+        Err(StoreError::corrupt(id, "invalid layout"))
     }
 }
 
@@ -247,10 +244,7 @@ async fn scan_replica<D: Disk>(
     }
     match out {
         None => Ok(verified_len),
-        Some(_) => Err(StoreError::Corrupt {
-            id,
-            what: "invalid tail record",
-        }),
+        Some(_) => Err(StoreError::corrupt(id, "invalid tail record")),
     }
 }
 

@@ -1,11 +1,10 @@
 //! Reads a replica from the files that HDFS wrote.
 
 use super::file::Access;
-use super::{Location, Replica};
 use crate::adopted::MetaHeader;
 use crate::layout::geometry::{Geometry, PAGE, round_up};
 use crate::volume::Volume;
-use crate::{LentData, Loan, LocalReplicaFile, ReadPart, ReplicaInfo, StoreError, checksums_of};
+use crate::{LentData, Loan, LocalReplicaFile, ReadPart, StoreError, checksums_of};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, File, OpenOptions};
@@ -42,32 +41,6 @@ pub(crate) struct AdoptedFiles<D: Disk> {
     meta: D::File,
     pub(crate) data: Rc<D::File>,
     direct: OnceCell<D::File>,
-}
-
-fn corrupt(block: Block, what: &'static str) -> StoreError {
-    StoreError::Corrupt { id: block.id, what }
-}
-
-impl<D: Disk> Replica<D> {
-    pub(crate) fn adopted(&self) -> Option<Rc<AdoptedReplica<D>>> {
-        match &self.meta.borrow().location {
-            Location::Adopted(adopted) => Some(adopted.clone()),
-            _ => None,
-        }
-    }
-
-    /// See [`crate::ReplicaStore::describe`].
-    pub(crate) async fn describe(&self) -> Result<ReplicaInfo, StoreError> {
-        let Some(adopted) = self.adopted() else {
-            return Ok(self.info());
-        };
-        let geometry = adopted.open(Access::Cached).await?.geometry;
-        Ok(ReplicaInfo {
-            bytes_per_checksum: geometry.bytes_per_checksum as u32,
-            writer_crc: geometry.writer_crc,
-            ..self.info()
-        })
-    }
 }
 
 impl<D: Disk> AdoptedReplica<D> {
@@ -150,7 +123,8 @@ impl<D: Disk> AdoptedReplica<D> {
                     .volume
                     .read_bytes(&meta, 0..MetaHeader::BYTES as u64)
                     .await?;
-                MetaHeader::decode(&bytes).map_err(|error| corrupt(self.block, error.0))?
+                MetaHeader::decode(&bytes)
+                    .map_err(|error| StoreError::corrupt(self.block.id, error.0))?
             }
         };
         self.header.set(Some(header));
@@ -178,9 +152,10 @@ impl<D: Disk> AdoptedReplica<D> {
             ..OpenOptions::read()
         };
         match self.volume.disk.open(path, options).await {
-            Err(error) if error.is_not_found() => {
-                Err(corrupt(self.block, "replica file is missing"))
-            }
+            Err(error) if error.is_not_found() => Err(StoreError::corrupt(
+                self.block.id,
+                "replica file is missing",
+            )),
             // One file with the wrong owner must not take the whole volume out of service.
             Err(error) if error.source.kind() == ErrorKind::PermissionDenied => {
                 Err(StoreError::Disk(error))
@@ -207,7 +182,7 @@ impl<D: Disk> AdoptedFiles<D> {
     }
 
     fn truncated(&self) -> StoreError {
-        corrupt(self.block, "unexpected end of file")
+        StoreError::corrupt(self.block.id, "unexpected end of file")
     }
 
     /// Fails if the data file has shrunk since the import.
@@ -279,7 +254,7 @@ impl<D: Disk> AdoptedFiles<D> {
         } else {
             // Verify first, or the new checksums would mask corruption.
             if self.header.verified(&data, &crcs) < data.len() {
-                return Err(corrupt(self.block, "data does not match its checksums"));
+                return Err(StoreError::bad_checksum(self.block.id));
             }
             data = data.slice((position - stored.start) as usize..(stop - stored.start) as usize);
             checksums_of(&data, self.geometry.bytes_per_checksum)

@@ -241,10 +241,7 @@ impl<D: Disk> ReplicaFile<D> {
         self.volume.alive()?;
         let handle = match self.volume.disk.open(&path_of(&self.path), options).await {
             Err(error) if error.is_not_found() => {
-                return Err(StoreError::Corrupt {
-                    id: self.id,
-                    what: "replica file is missing",
-                });
+                return Err(StoreError::corrupt(self.id, "replica file is missing"));
             }
             other => Rc::new(self.volume.check(other)?),
         };

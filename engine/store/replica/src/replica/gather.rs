@@ -155,12 +155,7 @@ impl<D: Disk> Body<D> {
             } => {
                 lease.extent.wrote(sequence);
                 let mut meta = replica.meta.borrow_mut();
-                if let Location::Slot(old) =
-                    std::mem::replace(&mut meta.location, Location::Slot(lease))
-                {
-                    meta.stale.push(old);
-                }
-                meta.on_disk = length;
+                meta.move_to(Location::Slot(lease), length);
             }
         }
         Ok(())
@@ -175,12 +170,7 @@ impl<D: Disk> Body<D> {
         on_disk: u64,
     ) {
         let mut meta = replica.meta.borrow_mut();
-        if let Location::Slot(old) =
-            std::mem::replace(&mut meta.location, Location::File(file.clone()))
-        {
-            meta.stale.push(old);
-        }
-        meta.on_disk = on_disk;
+        meta.move_to(Location::File(file.clone()), on_disk);
     }
 
     /// Waits for all in-flight writes to finish, and then returns the first error, if any.
@@ -311,10 +301,10 @@ impl<D: Disk> Body<D> {
     async fn reload_buffer(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         let loaded = Self::load(replica, self.received()).await?;
         if loaded.checksums != self.checksums {
-            return Err(StoreError::Corrupt {
-                id: replica.id,
-                what: "data read back differs from what was written",
-            });
+            return Err(StoreError::corrupt(
+                replica.id,
+                "data read back differs from what was written",
+            ));
         }
         self.gather = loaded.gather;
         Ok(())

@@ -93,7 +93,7 @@ impl IdleReplica {
 
     /// Rebuilds the replica, outside the map. Its extent, if any, must be open.
     pub(crate) fn inflate<D: Disk>(&self, volume: &Rc<Volume<D>>) -> Rc<Replica<D>> {
-        let Block { id, length, .. } = self.block;
+        let id = self.block.id;
         let (geometry, location) = match self.location {
             IdleLocation::Slot {
                 geometry,
@@ -117,20 +117,7 @@ impl IdleReplica {
                 (placeholder, Location::Adopted(Rc::new(adopted)))
             }
         };
-        let meta = Meta {
-            stamp: self.block.generation_stamp,
-            state: ReplicaState::Finalized,
-            recovery: None,
-            received: length,
-            on_disk: length,
-            acked: length,
-            durable: self.durable,
-            location,
-            stale: Vec::new(),
-            writer: 0,
-            gone: false,
-            reservation: 0,
-        };
+        let meta = Meta::at_rest(self.block, ReplicaState::Finalized, self.durable, location);
         Rc::new(Replica {
             id,
             instance: self.instance,

@@ -57,23 +57,17 @@ impl<D: Disk> Body<D> {
             .await?;
         let found = SlotHeader::decode(lease.slot_location(), &buf.as_ref()[start..self.front]);
         let Found::Valid(slot) = found else {
-            return Err(StoreError::Corrupt {
-                id,
-                what: "invalid slot header",
-            });
+            return Err(StoreError::corrupt(id, "invalid slot header"));
         };
         if slot.id != id || slot.length < on_disk {
-            return Err(StoreError::Corrupt {
+            return Err(StoreError::corrupt(
                 id,
-                what: "slot does not hold the expected replica",
-            });
+                "slot does not hold the expected replica",
+            ));
         }
         let data = &buf.as_ref()[self.front..self.front + on_disk as usize];
         if (verified(self.geometry.bytes_per_checksum, data, &slot.checksums) as u64) < length {
-            return Err(StoreError::Corrupt {
-                id,
-                what: "data does not match its checksums",
-            });
+            return Err(StoreError::bad_checksum(id));
         }
         self.checksums = slot.checksums;
         self.fill = length as usize;
@@ -114,10 +108,7 @@ impl<D: Disk> Body<D> {
                     .tail
                     .get()
                     .filter(|tail| tail.unit == whole / geometry.unit as u64);
-                let tail = tail.ok_or(StoreError::Corrupt {
-                    id,
-                    what: "missing tail record",
-                })?;
+                let tail = tail.ok_or(StoreError::corrupt(id, "missing tail record"))?;
                 let (buf, record) = read_tail(&file, tail, buf, at - PAGE).await?;
                 self.checksums.extend(record.checksums);
                 (buf, tail.bytes as usize)
@@ -125,10 +116,7 @@ impl<D: Disk> Body<D> {
             let first = geometry.chunks(group_offset);
             let data = &buf.as_ref()[at..at + unit];
             if verified(geometry.bytes_per_checksum, data, &self.checksums[first..]) < partial {
-                return Err(StoreError::Corrupt {
-                    id,
-                    what: "data does not match its checksums",
-                });
+                return Err(StoreError::bad_checksum(id));
             }
             self.gather = Some(buf);
             self.truncate_checksums();
@@ -161,9 +149,6 @@ pub(crate) async fn read_tail<D: Disk>(
     let record = TailRecord::decode(&file.geometry, &buf.as_ref()[at..at + PAGE])
         .filter(|record| (record.id, record.unit) == (file.id, tail.unit))
         .filter(|record| (record.sequence, record.bytes) == (tail.sequence, tail.bytes))
-        .ok_or(StoreError::Corrupt {
-            id: file.id,
-            what: "invalid tail record",
-        })?;
+        .ok_or(StoreError::corrupt(file.id, "invalid tail record"))?;
     Ok((buf, record))
 }

@@ -7,6 +7,7 @@ pub(crate) mod gather;
 pub(crate) mod idle;
 pub(crate) mod listing;
 pub(crate) mod load;
+pub(crate) mod location;
 pub(crate) mod map;
 pub(crate) mod names;
 pub(crate) mod placement;
@@ -16,39 +17,14 @@ use crate::volume::Volume;
 use crate::volume::loans::Recall;
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReplicaInfo, StoreError};
-use adopted::AdoptedReplica;
 use body::Body;
-use file::ReplicaFile;
 use futures_util::lock::Mutex;
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
+use location::Location;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
-
-/// Where a replica's data is stored.
-pub(crate) enum Location<D: Disk> {
-    /// Only in memory. This is a small open replica that has never been flushed.
-    Memory,
-    /// In a slot, which is immutable once written.
-    Slot(Rc<SlotLease<D>>),
-    /// In the replica's own files.
-    File(Rc<ReplicaFile<D>>),
-    /// In HDFS's files, which are read-only. The replica is FINALIZED, and [`Replica::geometry`] is
-    /// a placeholder.
-    Adopted(Rc<AdoptedReplica<D>>),
-}
-
-impl<D: Disk> Clone for Location<D> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Memory => Self::Memory,
-            Self::Slot(lease) => Self::Slot(lease.clone()),
-            Self::File(file) => Self::File(file.clone()),
-            Self::Adopted(adopted) => Self::Adopted(adopted.clone()),
-        }
-    }
-}
 
 /// The in-memory metadata of a replica.
 pub(crate) struct Meta<D: Disk> {
@@ -75,6 +51,39 @@ pub(crate) struct Meta<D: Disk> {
     pub(crate) gone: bool,
     /// Bytes reserved on the volume but not yet allocated.
     pub(crate) reservation: u64,
+}
+
+impl<D: Disk> Meta<D> {
+    /// Describes a replica without a writer, whose bytes are all at `location`.
+    pub(crate) fn at_rest(
+        block: Block,
+        state: ReplicaState,
+        durable: u64,
+        location: Location<D>,
+    ) -> Self {
+        Self {
+            stamp: block.generation_stamp,
+            state,
+            recovery: None,
+            received: block.length,
+            on_disk: block.length,
+            acked: block.length,
+            durable,
+            location,
+            stale: Vec::new(),
+            writer: 0,
+            gone: false,
+            reservation: 0,
+        }
+    }
+
+    /// Records that the newest version is at `location` and has `on_disk` bytes.
+    fn move_to(&mut self, location: Location<D>, on_disk: u64) {
+        if let Location::Slot(old) = std::mem::replace(&mut self.location, location) {
+            self.stale.push(old);
+        }
+        self.on_disk = on_disk;
+    }
 }
 
 /// Wraps a replica's [`Meta`] and is the only way to modify it. Every change also updates the
@@ -200,6 +209,25 @@ impl<D: Disk> Replica<D> {
         self.meta.borrow().stamp
     }
 
+    /// Rejects a replica whose generation stamp is below `wanted`. It is stale, because it missed
+    /// an append or a pipeline recovery.
+    pub(crate) fn check_stamp_at_least(&self, wanted: GenerationStamp) -> Result<(), StoreError> {
+        let (id, actual) = (self.id, self.stamp());
+        if actual < wanted {
+            return Err(StoreError::StaleStamp { id, actual, wanted });
+        }
+        Ok(())
+    }
+
+    /// Rejects a request as stale if the replica's generation stamp is above `wanted`.
+    pub(crate) fn check_stamp_at_most(&self, wanted: GenerationStamp) -> Result<(), StoreError> {
+        let (id, actual) = (self.id, self.stamp());
+        if actual > wanted {
+            return Err(StoreError::StaleStamp { id, actual, wanted });
+        }
+        Ok(())
+    }
+
     /// Returns the number of bytes visible to readers. A FINALIZED replica is fully visible. An RBW
     /// replica exposes the bytes that are both on disk and acknowledged downstream. Other states
     /// expose nothing.
@@ -215,11 +243,7 @@ impl<D: Disk> Replica<D> {
     pub(crate) fn info(&self) -> ReplicaInfo {
         let meta = self.meta.borrow();
         ReplicaInfo {
-            block: Block {
-                id: self.id,
-                generation_stamp: meta.stamp,
-                length: meta.received,
-            },
+            block: self.block(),
             state: self.state(),
             original_state: meta.state,
             storage: self.volume.storage,

@@ -316,22 +316,8 @@ impl<D: Disk> Body<D> {
     /// Like [`Self::flush`], but also waits until all received data is on the device.
     pub(crate) async fn sync(&mut self, replica: &Replica<D>) -> Result<(), StoreError> {
         self.flush(replica).await?;
-        self.sync_location(replica).await?;
+        replica.sync_data().await?;
         Self::free_stale(replica).await
-    }
-
-    pub(crate) async fn sync_location(&self, replica: &Replica<D>) -> Result<(), StoreError> {
-        let (location, on_disk) = {
-            let meta = replica.meta.borrow();
-            (meta.location.clone(), meta.on_disk)
-        };
-        match location {
-            Location::Memory | Location::Adopted(_) => return Ok(()),
-            Location::Slot(lease) => lease.sync().await?,
-            Location::File(file) => file.sync().await?,
-        }
-        replica.meta.borrow_mut().durable = on_disk;
-        Ok(())
     }
 
     /// Frees the slots that hold older versions. Call this only once the newest version is durable,
@@ -364,7 +350,7 @@ impl<D: Disk> Body<D> {
             self.write_slot(replica, class, StoredState::Finalized, stamp)
                 .await?;
             if durable {
-                self.sync_location(replica).await?;
+                replica.sync_data().await?;
             }
             replica.volume.counters.update(|c| c.slots_finalized += 1);
         } else {
@@ -451,7 +437,7 @@ impl<D: Disk> Body<D> {
         // replica as settled (known to be durable). That header needs no flush of its own. If it is
         // lost, the next startup simply verifies the data.
         if durable {
-            self.sync_location(replica).await?;
+            replica.sync_data().await?;
             file.truncate_to(length).await?;
             let settled = FileHeader {
                 settled: true,
@@ -529,7 +515,7 @@ impl<D: Disk> Body<D> {
                 }
             }
         }
-        self.sync_location(replica).await?;
+        replica.sync_data().await?;
         let mut meta = replica.meta.borrow_mut();
         meta.stamp = stamp;
         meta.state = ReplicaState::Rbw;

@@ -2,7 +2,8 @@
 
 use crate::layout::geometry::Geometry;
 use crate::replica::body::Body;
-use crate::replica::{Location, Meta, Replica};
+use crate::replica::location::Location;
+use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
 use crate::{CreateSpec, ReplicaStore, ReplicaWriter, StoreError};
 use hadal_env::Disk;
@@ -13,14 +14,9 @@ impl<D: Disk> ReplicaStore<D> {
     /// Chooses the volume for a new replica: either the requested one, or the next one in
     /// round-robin order that has room. A stalled disk is used only as a last resort.
     fn choose_volume(&self, spec: &CreateSpec) -> Result<Rc<Volume<D>>, StoreError> {
-        let volumes = &self.inner.volumes;
         let wanted = spec.expected_length.max(1);
         if let Some(storage) = spec.storage {
-            let volume = volumes
-                .iter()
-                .find(|volume| volume.storage == storage)
-                .ok_or(StoreError::NoStorage(storage))?;
-            volume.alive()?;
+            let volume = self.volume(storage)?;
             if volume.remaining() < wanted {
                 return Err(StoreError::OutOfSpace { wanted });
             }

@@ -1,9 +1,11 @@
 //! Compares the files on disk with the replica map, for the directory scanner (HDFS
 //! `DirectoryScanner`).
 
+use crate::adopted::tombstones::Fate;
+use crate::replica::Replica;
 use crate::replica::listing::Listing;
-use crate::replica::names::{length_in, meta_path};
-use crate::replica::{Location, Replica};
+use crate::replica::location::Presence;
+use crate::replica::names::length_in;
 use crate::volume::slot_lease::extent_path;
 use crate::volume::{EXTENTS, Volume};
 use crate::{ReplicaStore, StoreError};
@@ -34,58 +36,58 @@ pub struct DirectoryFindings {
     pub lost_extents: Vec<PathBuf>,
 }
 
-impl<D: Disk> ReplicaStore<D> {
-    /// Compares a storage's directories with this shard's FINALIZED replicas, without reading any
-    /// replica data. Replicas are created and deleted concurrently, so a difference is reported
-    /// only if a second check confirms it. Before each batch, `pace` is awaited with the number of
-    /// names or replicas in that batch.
-    ///
-    /// # Errors
-    /// Returns an error if the volume fails or the storage does not exist.
-    pub async fn compare_directories(
-        &self,
-        storage: StorageUuid,
+/// One pass over the directories of a volume.
+pub(super) struct DirectoryScan<'a, D: Disk> {
+    store: &'a ReplicaStore<D>,
+    volume: &'a Rc<Volume<D>>,
+    findings: DirectoryFindings,
+}
+
+impl<'a, D: Disk> DirectoryScan<'a, D> {
+    pub(super) fn new(store: &'a ReplicaStore<D>, volume: &'a Rc<Volume<D>>) -> Self {
+        Self {
+            store,
+            volume,
+            findings: DirectoryFindings::default(),
+        }
+    }
+
+    /// See [`ReplicaStore::compare_directories`].
+    pub(super) async fn run(
+        mut self,
         mut pace: impl AsyncFnMut(usize),
     ) -> Result<DirectoryFindings, StoreError> {
-        let mut volumes = self.inner.volumes.iter();
-        let volume = volumes
-            .find(|volume| volume.storage == storage)
-            .cloned()
-            .ok_or(StoreError::NoStorage(storage))?;
-        volume.alive()?;
-        let mut findings = DirectoryFindings::default();
+        let (store, volume) = (self.store, self.volume);
         let extents = volume.extents();
         let extents_dir = volume.dir.join(EXTENTS);
-        let files = Listing::read(&volume, |id| id.is_some_and(|id| self.owns(id))).await?;
+        let files = Listing::read(volume, |id| id.is_some_and(|id| store.owns(id))).await?;
         let extent_files = volume.check(volume.disk.read_dir(&extents_dir).await)?;
         for extent in extents {
-            let path = extent_path(&volume, extent.class, extent.number);
-            if length_in(&extent_files, &path).is_none() && !exists(&volume, &path).await? {
-                findings.lost_extents.push(path);
+            let path = extent_path(volume, extent.class, extent.number);
+            if length_in(&extent_files, &path).is_none() && !exists(volume, &path).await? {
+                self.findings.lost_extents.push(path);
             }
         }
         let mut adopted = Vec::new();
         let mut next = Some(0);
         while let Some(from) = next {
             let page: Vec<(StorageUuid, Block)> =
-                self.with_finalized(from, |replicas| replicas.take(BATCH_SIZE).collect());
+                store.with_finalized(from, |replicas| replicas.take(BATCH_SIZE).collect());
             let Some((_, last)) = page.last() else { break };
             next = mix(last.id).checked_add(1);
             pace(page.len()).await;
-            let on_volume = page.iter().filter(|(on, _)| *on == storage);
-            for replica in on_volume.filter_map(|(_, block)| self.find(block.id).ok()) {
-                if Rc::ptr_eq(&replica.volume, &volume)
-                    && replica.state() == ReplicaState::Finalized
+            let on_volume = page.iter().filter(|(on, _)| *on == volume.storage);
+            for replica in on_volume.filter_map(|(_, block)| store.find(block.id).ok()) {
+                if Rc::ptr_eq(&replica.volume, volume) && replica.state() == ReplicaState::Finalized
                 {
-                    findings.compared += 1;
+                    self.findings.compared += 1;
                     adopted.extend(replica.adopted().map(|it| it.block));
-                    self.compare(&replica, &files, &extent_files, &mut findings)
-                        .await?;
+                    self.compare(&replica, &files, &extent_files).await?;
                 }
             }
         }
         let mut ids = files.data_files().map(|(id, _)| id).peekable();
-        let is_unknown = |id| !self.inner.map.borrow().contains(id);
+        let is_unknown = |id| !store.inner.map.borrow().contains(id);
         while ids.peek().is_some() {
             let batch: Vec<BlockId> = ids.by_ref().take(BATCH_SIZE).collect();
             pace(batch.len()).await;
@@ -94,83 +96,98 @@ impl<D: Disk> ReplicaStore<D> {
                 // adds the replica to the map before creating the file. To avoid racing with
                 // either, check the map both before and after checking that the file exists.
                 let path = volume.replica_path(id);
-                if is_unknown(id) && exists(&volume, &path).await? && is_unknown(id) {
-                    findings.extra.push(path);
+                if is_unknown(id) && exists(volume, &path).await? && is_unknown(id) {
+                    self.findings.extra.push(path);
                 }
             }
         }
-        self.compare_adopted(&volume, adopted, pace, &mut findings)
-            .await?;
+        self.compare_adopted(adopted, pace).await?;
         volume.alive()?;
-        Ok(findings)
+        Ok(self.findings)
     }
 
     async fn compare(
-        &self,
+        &mut self,
         replica: &Rc<Replica<D>>,
         files: &Listing,
         extents: &[DirEntry],
-        findings: &mut DirectoryFindings,
     ) -> Result<(), StoreError> {
-        let volume = &replica.volume;
-        let location = replica.meta.borrow().location.clone();
-        // `None` means that a file is missing.
-        let is_long_enough = match &location {
-            Location::Memory | Location::Adopted(_) => return Ok(()),
-            Location::Slot(lease) => {
-                let path = extent_path(volume, lease.extent.class, lease.extent.number);
-                let end = lease.offset() + lease.extent.class.slot();
-                // An extent that is not in the listing was either created after the listing was
-                // taken or is already in `lost_extents`.
-                Some(length_in(extents, &path).is_none_or(|length| length >= end))
+        match replica.presence(files, extents).await? {
+            Some(Presence::Short) if self.is_at_rest(replica) => {
+                self.findings.short.push(replica.id)
             }
-            Location::File(file) => {
-                let listed = files.lengths(replica.id);
-                let has_min_length = async |path: &Path, length: Option<u64>, end: u64| match length
-                {
-                    Some(length) => Ok::<_, StoreError>(Some(length >= end)),
-                    None => Ok(exists(volume, path).await?.then_some(true)),
-                };
-                let (length, geometry) = (replica.block().length, file.geometry);
-                let data = has_min_length(&file.path, listed.data, geometry.whole(length)).await?;
-                let meta = has_min_length(
-                    &meta_path(&file.path),
-                    listed.meta,
-                    geometry.checksums_end(length),
-                )
-                .await?;
-                // If only the meta file is missing, report the replica as corrupt rather than
-                // missing. Its data may still be salvageable.
-                data.map(|data| data && meta == Some(true))
-            }
-        };
-        if is_long_enough == Some(true) || !self.is_unchanged(replica, &location) {
-            return Ok(());
-        }
-        match (is_long_enough, &location) {
-            (None, Location::File(file)) => {
-                findings.missing.push(replica.block());
+            Some(Presence::Missing) if self.is_at_rest(replica) => {
+                self.findings.missing.push(replica.block());
                 replica.take_over();
-                volume.shared.free_bytes(file.bytes());
-                self.inner.map.borrow_mut().remove(replica);
+                self.volume.shared.free_bytes(replica.file_bytes());
+                self.store.inner.map.borrow_mut().remove(replica);
             }
-            _ => findings.short.push(replica.id),
+            _ => {}
         }
         Ok(())
     }
 
-    /// Returns whether `replica` is still the FINALIZED replica of its block, is in the same
-    /// location, and is not being modified.
-    fn is_unchanged(&self, replica: &Rc<Replica<D>>, location: &Location<D>) -> bool {
-        let current = self.inner.map.borrow_mut().get(replica.id);
+    /// Returns whether `replica` is still its block's FINALIZED replica, and is not being modified.
+    fn is_at_rest(&self, replica: &Rc<Replica<D>>) -> bool {
+        let current = self.store.inner.map.borrow_mut().get(replica.id);
         current.is_some_and(|current| Rc::ptr_eq(&current, replica))
             && replica.state() == ReplicaState::Finalized
             && replica.body.try_lock().is_some_and(|body| body.is_none())
-            && match (&replica.meta.borrow().location, location) {
-                (Location::Slot(current), Location::Slot(earlier)) => Rc::ptr_eq(current, earlier),
-                (Location::File(current), Location::File(earlier)) => Rc::ptr_eq(current, earlier),
-                _ => false,
+    }
+
+    /// Stops serving an adopted replica without deleting it, because its file may come back.
+    async fn forget_missing(&self, replica: &Rc<Replica<D>>) -> Result<(), StoreError> {
+        replica.take_over();
+        let _guard = replica.body.lock().await;
+        replica.check_present()?;
+        // Without a record, each startup would report the replica again, and the NameNode could
+        // delete a real one as excess.
+        replica.volume.retire(replica.block(), Fate::Live).await?;
+        self.store.inner.map.borrow_mut().remove(replica);
+        Ok(())
+    }
+
+    /// Does the work of [`Self::run`] for the adopted replicas in `blocks`.
+    async fn compare_adopted(
+        &mut self,
+        mut blocks: Vec<Block>,
+        mut pace: impl AsyncFnMut(usize),
+    ) -> Result<(), StoreError> {
+        let volume = self.volume;
+        let Some(lower) = volume.shared.lower.get() else {
+            return Ok(());
+        };
+        lower.sort_by_directory(&mut blocks);
+        let (mut listed, mut listing) = (PathBuf::new(), Vec::new());
+        for block in blocks {
+            let [data, meta] = lower.paths(block);
+            if let Some(dir) = data.parent().filter(|dir| *dir != listed.as_path()) {
+                listing = match volume.disk.read_dir(dir).await {
+                    Err(error) if error.is_not_found() => {
+                        volume.check_lower().await?;
+                        Vec::new()
+                    }
+                    other => volume.check(other)?,
+                };
+                listed = dir.to_owned();
+                pace(listing.len()).await;
             }
+            let length = length_in(&listing, &data);
+            if length >= Some(block.length) && length_in(&listing, &meta).is_some() {
+                continue;
+            }
+            // The replica may have been deleted or copied since the scan began.
+            let current = self.store.find(block.id).ok();
+            let Some(replica) = current.filter(|it| it.adopted().is_some()) else {
+                continue;
+            };
+            if length.is_some() {
+                self.findings.short.push(block.id);
+            } else if self.forget_missing(&replica).await.is_ok() {
+                self.findings.missing.push(block);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,13 +1,11 @@
-//! Operations on the replicas that were adopted from HDFS: copy-up, scanning and finalization.
+//! Operations on the replicas that were adopted from HDFS: copy-up and finalization.
 
-use crate::adopted::tombstones::Fate;
 use crate::replica::Replica;
-use crate::replica::names::length_in;
 use crate::volume::Volume;
-use crate::{DirectoryFindings, ReplicaInfo, ReplicaStore, StoreError};
+use crate::volume::lower::bytes_of;
+use crate::{ReplicaInfo, ReplicaStore, StoreError};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -15,6 +13,14 @@ impl<D: Disk> ReplicaStore<D> {
     fn imported_volumes(&self) -> impl Iterator<Item = &Rc<Volume<D>>> {
         let volumes = self.inner.volumes.iter();
         volumes.filter(|it| !it.is_failed() && it.shared.lower.get().is_some())
+    }
+
+    /// Puts a FINALIZED replica of the lower layer in the map.
+    pub(super) fn list_adopted(&self, volume: &Rc<Volume<D>>, block: Block) {
+        volume.lower().live.fetch_add(1, Relaxed);
+        volume.shared.use_bytes(bytes_of(block));
+        let is_new = self.inner.map.borrow_mut().insert_adopted(volume, block);
+        debug_assert!(is_new, "{block} was already in the map");
     }
 
     /// Returns the number of adopted replicas, the size of HDFS's files that are no longer needed
@@ -125,61 +131,5 @@ impl<D: Disk> ReplicaStore<D> {
             Ok(()) => copy.commit(async {}).await,
             Err(error) => copy.abort().await.and(Err(error)),
         }
-    }
-
-    /// Stops serving an adopted replica without deleting it, because its file may come back.
-    async fn forget_missing(&self, replica: &Rc<Replica<D>>) -> Result<(), StoreError> {
-        replica.take_over();
-        let _guard = replica.body.lock().await;
-        replica.check_present()?;
-        // Without a record, each startup would report the replica again, and the NameNode could
-        // delete a real one as excess.
-        replica.volume.retire(replica.block(), Fate::Live).await?;
-        self.inner.map.borrow_mut().remove(replica);
-        Ok(())
-    }
-
-    /// Does the work of [`Self::compare_directories`] for the adopted replicas in `blocks`.
-    pub(super) async fn compare_adopted(
-        &self,
-        volume: &Rc<Volume<D>>,
-        mut blocks: Vec<Block>,
-        mut pace: impl AsyncFnMut(usize),
-        findings: &mut DirectoryFindings,
-    ) -> Result<(), StoreError> {
-        let Some(lower) = volume.shared.lower.get() else {
-            return Ok(());
-        };
-        lower.sort_by_directory(&mut blocks);
-        let (mut listed, mut listing) = (PathBuf::new(), Vec::new());
-        for block in blocks {
-            let [data, meta] = lower.paths(block);
-            if let Some(dir) = data.parent().filter(|dir| *dir != listed.as_path()) {
-                listing = match volume.disk.read_dir(dir).await {
-                    Err(error) if error.is_not_found() => {
-                        volume.check_lower().await?;
-                        Vec::new()
-                    }
-                    other => volume.check(other)?,
-                };
-                listed = dir.to_owned();
-                pace(listing.len()).await;
-            }
-            let length = length_in(&listing, &data);
-            if length >= Some(block.length) && length_in(&listing, &meta).is_some() {
-                continue;
-            }
-            // The replica may have been deleted or copied since the scan began.
-            let current = self.find(block.id).ok();
-            let Some(replica) = current.filter(|it| it.adopted().is_some()) else {
-                continue;
-            };
-            if length.is_some() {
-                findings.short.push(block.id);
-            } else if self.forget_missing(&replica).await.is_ok() {
-                findings.missing.push(block);
-            }
-        }
-        Ok(())
     }
 }

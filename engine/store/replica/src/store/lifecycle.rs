@@ -1,15 +1,21 @@
-//! Splits a store among a DataNode's shards. One shard opens and recovers the volumes, and then
-//! sends each replica's metadata to the shard that owns it. The number of shards can therefore
-//! change at any restart without moving data.
+//! Opens a store, splits it among a DataNode's shards, and prepares it for a fast restart.
+//!
+//! One shard opens and recovers the volumes, and then sends each replica's metadata to the shard
+//! that owns it. The number of shards can therefore change at any restart without moving data.
 
+use super::startup::Loader;
+use super::survey::survey;
 use crate::layout::geometry::SlotClass;
+use crate::recovery::index;
 use crate::replica::idle::IdleReplica;
 use crate::replica::map::MapPart;
 use crate::volume::counters::Counters;
 use crate::volume::{Volume, VolumeParts};
-use crate::{ReplicaStore, StoreOptions};
+use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
+use futures_util::future::join_all;
 use hadal_env::Disk;
 use hadal_types::{shard_of, unmix};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -40,6 +46,54 @@ fn extents_of(replicas: impl Iterator<Item = IdleReplica>) -> BTreeSet<(usize, (
 }
 
 impl<D: Disk> ReplicaStore<D> {
+    /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
+    /// `recovery::table`. FINALIZED replicas are loaded from their metadata, and their data is read
+    /// only if a crash may have torn it. RBW replicas become RWR and keep their longest verified
+    /// prefix. TEMPORARY replicas and leftovers are removed. An unusable volume is reported and
+    /// skipped.
+    /// Returns [`StoreError::NoVolume`] if no usable volume remains.
+    pub async fn open(
+        disk: D,
+        volumes: Vec<VolumeSpec>,
+        identity: StoreIdentity,
+        options: StoreOptions,
+    ) -> Result<(Self, StartupReport), StoreError> {
+        let counters = Rc::new(Counters::default());
+        let mut report = StartupReport::default();
+        let mut open = Vec::new();
+        for spec in &volumes {
+            match Volume::open(&disk, spec, &identity, options, counters.clone()).await {
+                Ok(volume) => open.push(volume),
+                Err(error) => report.failed.push((spec.dir.clone(), error)),
+            }
+        }
+        let store = Self::new(0, open, options, counters);
+        let report = RefCell::new(report);
+        let surveys = store.inner.volumes.iter().enumerate();
+        let surveys = join_all(surveys.map(|(at, volume)| survey(volume, at, &report))).await;
+        let mut report = report.into_inner();
+        // Take the volumes in order, so that the first of two equal replicas is preferred.
+        for (volume, found) in store.inner.volumes.iter().zip(surveys) {
+            let mut loader = Loader::new(&store, volume, &mut report);
+            let recovered = async { loader.recover(found?).await }.await;
+            loader.finish(recovered);
+        }
+        for volume in store.inner.volumes.iter().filter(|it| !it.is_failed()) {
+            let mut loader = Loader::new(&store, volume, &mut report);
+            let adopted = loader.adopt_volume().await;
+            loader.finish(adopted);
+        }
+        if store.inner.volumes.iter().all(|volume| volume.is_failed()) {
+            return match report.failed.pop() {
+                Some((_, error)) if volumes.len() == 1 => Err(error),
+                _ => Err(StoreError::NoVolume),
+            };
+        }
+        report.finalized = store.with_finalized(0, |replicas| replicas.count());
+        report.waiting = store.inner.map.borrow().unfinalized().count();
+        Ok((store, report))
+    }
+
     /// Splits the store among `shards` shards. This store keeps the blocks that [`shard_of`]
     /// assigns to shard 0. Returns the parts for the remaining shards, in order. Call this
     /// immediately after [`ReplicaStore::open`], before any reads or writes.
@@ -90,5 +144,38 @@ impl<D: Disk> ReplicaStore<D> {
         store.inner.map.borrow_mut().load(part.replicas);
         store.forget_failed();
         store
+    }
+
+    /// Writes this shard's restart index on each volume that has at least
+    /// [`crate::StoreOptions::index_replicas_min`] replicas. From then on, changes to replicas on
+    /// those volumes fail with [`StoreError::ShuttingDown`]. Other operations may be in progress,
+    /// and the process may exit before this call completes.
+    ///
+    /// # Errors
+    /// Fails if an index cannot be written, which only makes the next startup slower.
+    pub async fn shut_down(&self) -> Result<(), StoreError> {
+        self.inner.map.borrow_mut().deflate();
+        let saves = (0..self.inner.volumes.len()).map(|position| self.save_index(position));
+        join_all(saves).await.into_iter().collect()
+    }
+
+    async fn save_index(&self, position: usize) -> Result<(), StoreError> {
+        let volume = &self.inner.volumes[position];
+        let is_worthwhile = volume.shared.listed() >= self.inner.options.index_replicas_min
+            && !volume.is_failed()
+            && !volume.health().is_hung();
+        // An operation that has already started keeps its replica inflated, and thus out of the
+        // index. Sealing rejects all later ones.
+        if !is_worthwhile || volume.is_sealed.replace(true) {
+            return Ok(());
+        }
+        index::write(volume, |records, from| {
+            if volume.restores.get() > 0 {
+                return None;
+            }
+            let map = self.inner.map.borrow();
+            index::fill(records, map.idle().on_volume_from(position, from))
+        })
+        .await
     }
 }

@@ -3,30 +3,23 @@
 pub(crate) mod create;
 pub(crate) mod directory;
 mod imported;
-pub(crate) mod lend;
 pub(crate) mod lifecycle;
 pub(crate) mod operations;
 pub(crate) mod reader;
 pub(crate) mod relocate;
 pub(crate) mod scanner;
-pub(crate) mod shutdown;
 pub(crate) mod startup;
 pub(crate) mod survey;
 pub(crate) mod trash;
 pub(crate) mod writer;
 
-use crate::adopted::tombstones::Fate;
-use crate::layout::geometry::{Geometry, PAGE};
+use crate::layout::geometry::Geometry;
 use crate::replica::body::Body;
 use crate::replica::map::ReplicaMap;
-use crate::replica::names::{self, meta_path};
-use crate::replica::{Location, Meta, MetaCell, Replica};
+use crate::replica::{Meta, MetaCell, Replica, names};
 use crate::volume::Volume;
 use crate::volume::counters::Counters;
-use crate::volume::slot_lease::extent_path;
-use crate::{
-    Deleted, LocalReplicaFile, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus,
-};
+use crate::{Deleted, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus};
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, DiskHealth};
 use hadal_types::{
@@ -109,6 +102,14 @@ impl<D: Disk> ReplicaStore<D> {
             .borrow_mut()
             .get(id)
             .ok_or(StoreError::NotFound { id })
+    }
+
+    /// Returns the volume of a storage, unless it has failed.
+    fn volume(&self, storage: StorageUuid) -> Result<&Rc<Volume<D>>, StoreError> {
+        let found = self.inner.volumes.iter().find(|it| it.storage == storage);
+        let volume = found.ok_or(StoreError::NoStorage(storage))?;
+        volume.alive()?;
+        Ok(volume)
     }
 
     /// Returns whether this shard owns the block's replicas.
@@ -219,84 +220,12 @@ impl<D: Disk> ReplicaStore<D> {
         self.forget_failed();
     }
 
-    /// Returns the file of a FINALIZED replica, for readers on the same host. Returns `None` if the
-    /// replica does not have its own file. An extent cannot be exposed, because it also holds other
-    /// users' blocks and its slots could be reused while a client is still reading them.
-    ///
-    /// # Errors
-    /// Returns [`StoreError::NotFound`] or [`StoreError::StaleStamp`].
-    pub async fn local_file(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-    ) -> Result<Option<LocalReplicaFile>, StoreError> {
-        let replica = self.find(id)?;
-        if let Some(adopted) = replica.adopted().filter(|_| replica.stamp() >= stamp) {
-            return adopted.local_file().await;
-        }
-        let meta = replica.meta.borrow();
-        if meta.stamp < stamp {
-            return Err(StoreError::StaleStamp {
-                id,
-                actual: meta.stamp,
-                wanted: stamp,
-            });
-        }
-        let Location::File(file) = &meta.location else {
-            return Ok(None);
-        };
-        if replica.state() != ReplicaState::Finalized {
-            return Ok(None);
-        }
-        let tail = file
-            .tail
-            .get()
-            .map_or(0, |tail| file.geometry.tail_offset(tail.slot));
-        Ok(Some(LocalReplicaFile {
-            path: file.path.clone(),
-            meta_path: meta_path(&file.path),
-            is_adopted: false,
-            block: Block {
-                id,
-                generation_stamp: meta.stamp,
-                length: replica.visible(),
-            },
-            geometry: file.geometry,
-            whole: file.in_place.get(),
-            tail,
-        }))
-    }
-
     /// Returns the file that holds a replica's first byte, and the offset of that byte. Returns
     /// `None` if the replica does not exist or is only in memory. Intended for diagnostics and for
     /// tests that inject corruption.
     #[must_use]
     pub fn locate(&self, id: BlockId) -> Option<(PathBuf, u64)> {
-        let replica = self.find(id).ok()?;
-        let location = replica.meta.borrow().location.clone();
-        match location {
-            Location::Memory => None,
-            Location::Adopted(adopted) => {
-                let [data, _] = adopted.paths();
-                Some((data, 0))
-            }
-            Location::Slot(lease) => {
-                let extent = &lease.extent;
-                let path = extent_path(&replica.volume, extent.class, extent.number);
-                Some((path, lease.offset() + extent.class.header() as u64))
-            }
-            Location::File(file) => {
-                Some(match file.tail.get() {
-                    // The data file holds no complete unit yet, so all of the data is in the tail
-                    // record.
-                    Some(tail) if file.in_place.get() == 0 => {
-                        let offset = file.geometry.tail_offset(tail.slot) + PAGE as u64;
-                        (meta_path(&file.path), offset)
-                    }
-                    _ => (file.path.clone(), 0),
-                })
-            }
-        }
+        self.find(id).ok()?.first_byte()
     }
 
     /// Queries each file system for its free space. Call this before each heartbeat. A volume is
@@ -364,27 +293,9 @@ impl<D: Disk> ReplicaStore<D> {
     /// the replica's generation stamp is newer than `stamp`, returns [`StoreError::StaleStamp`] and
     /// leaves the replica alone. Open readers can continue reading.
     pub async fn delete(&self, id: BlockId, stamp: GenerationStamp) -> Result<Deleted, StoreError> {
-        let replica = self.find_up_to(id, stamp)?;
-        self.delete_replica(&replica).await
-    }
-
-    /// Looks up a replica for deletion, and rejects it if its generation stamp is newer than
-    /// `stamp`.
-    pub(crate) fn find_up_to(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-    ) -> Result<Rc<Replica<D>>, StoreError> {
         let replica = self.find(id)?;
-        let actual = replica.stamp();
-        if actual > stamp {
-            return Err(StoreError::StaleStamp {
-                id,
-                actual,
-                wanted: stamp,
-            });
-        }
-        Ok(replica)
+        replica.check_stamp_at_most(stamp)?;
+        self.delete_replica(&replica).await
     }
 
     pub(crate) async fn delete_replica(
@@ -417,37 +328,8 @@ impl<D: Disk> ReplicaStore<D> {
         }
         let file = guard.as_ref().and_then(|body| body.file.clone());
         *guard = None;
-        let location = replica.meta.borrow().location.clone();
-        let (mut path, mut bytes) = (None, 0);
-        let mut file_bytes = 0;
-        // Free the older versions first. Otherwise, a crash partway through would resurrect one of
-        // them.
-        Body::free_stale(replica).await?;
-        if let Location::Slot(lease) = &location {
-            lease.detach().await?;
-            bytes += lease.extent.class.slot();
-        }
-        if let Location::Adopted(adopted) = &location {
-            replica.volume.retire(adopted.block, Fate::Deleted).await?;
-        }
-        let file = match &location {
-            Location::File(file) => Some(file.clone()),
-            _ => file,
-        };
-        if let Some(file) = file {
-            let volume = &replica.volume;
-            let deleted_path = volume.replicas_dir().join(format!(
-                "del_{}_{}",
-                replica.id.signed(),
-                volume.next_sequence()
-            ));
-            names::rename(volume, &file.path, &deleted_path).await?;
-            path = Some(deleted_path);
-            volume.sync_replicas_dir().await?;
-            file_bytes = file.bytes();
-        }
-        replica.volume.shared.free_bytes(file_bytes);
-        Ok(self.forget(replica, state, bytes + file_bytes, path))
+        let (bytes, path) = replica.delete_data(file).await?;
+        Ok(self.forget(replica, state, bytes, path))
     }
 
     /// Removes a replica from the map after its data has been freed or moved to `path`.
@@ -477,13 +359,7 @@ impl<D: Disk> ReplicaStore<D> {
         if deleted.path.is_none() && !deleted.is_adopted {
             return Ok(());
         }
-        let volume = self
-            .inner
-            .volumes
-            .iter()
-            .find(|volume| volume.storage == deleted.storage);
-        let volume = volume.ok_or(StoreError::NoStorage(deleted.storage))?;
-        volume.alive()?;
+        let volume = self.volume(deleted.storage)?;
         match deleted.path {
             Some(path) => names::remove(volume, &path).await,
             None => volume.collect_adopted().await,

@@ -17,32 +17,6 @@ use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, Planted, ReplicaState};
 use std::rc::Rc;
 
-/// Rejects a replica whose generation stamp is outside `least..=most`. A lower stamp means that the
-/// replica is stale, because it missed an append or a pipeline recovery. A higher stamp means that
-/// the request is stale.
-fn check_stamp<D: Disk>(
-    replica: &Replica<D>,
-    min_stamp: GenerationStamp,
-    max_stamp: GenerationStamp,
-) -> Result<(), StoreError> {
-    let actual = replica.stamp();
-    if actual < min_stamp {
-        return Err(StoreError::StaleStamp {
-            id: replica.id,
-            actual,
-            wanted: min_stamp,
-        });
-    }
-    if actual > max_stamp {
-        return Err(StoreError::StaleStamp {
-            id: replica.id,
-            actual,
-            wanted: max_stamp,
-        });
-    }
-    Ok(())
-}
-
 fn check_length<D: Disk>(replica: &Replica<D>, wanted: u64) -> Result<(), StoreError> {
     let actual = replica.meta.borrow().received;
     if actual != wanted {
@@ -121,7 +95,8 @@ impl<D: Disk> ReplicaStore<D> {
                 wanted: new_stamp,
             });
         }
-        check_stamp(replica, block.generation_stamp, block.generation_stamp)?;
+        replica.check_stamp_at_least(block.generation_stamp)?;
+        replica.check_stamp_at_most(block.generation_stamp)?;
         check_length(replica, block.length)?;
         let max = self.inner.options.block_bytes_max;
         if expected_length > max {
@@ -201,7 +176,8 @@ impl<D: Disk> ReplicaStore<D> {
         if state != ReplicaState::Rbw {
             return Err(StoreError::NotRbw { id, state });
         }
-        check_stamp(&replica, stamp, new_stamp)?;
+        replica.check_stamp_at_least(stamp)?;
+        replica.check_stamp_at_most(new_stamp)?;
         let (acked, received) = {
             let meta = replica.meta.borrow();
             (meta.acked, meta.received)
@@ -260,7 +236,8 @@ impl<D: Disk> ReplicaStore<D> {
                 state,
             });
         }
-        check_stamp(replica, block.generation_stamp, new_stamp)?;
+        replica.check_stamp_at_least(block.generation_stamp)?;
+        replica.check_stamp_at_most(new_stamp)?;
         check_length(replica, block.length)
     }
 
@@ -326,7 +303,8 @@ impl<D: Disk> ReplicaStore<D> {
         if state != ReplicaState::Temporary {
             return Err(StoreError::NotTemporary { id, state });
         }
-        check_stamp(&replica, stamp, stamp)?;
+        replica.check_stamp_at_least(stamp)?;
+        replica.check_stamp_at_most(stamp)?;
         let received = replica.meta.borrow().received;
         if received < visible {
             return Err(StoreError::WrongLength {
@@ -364,7 +342,8 @@ impl<D: Disk> ReplicaStore<D> {
         if !matches!(state, ReplicaState::Finalized | ReplicaState::Rbw) {
             return Err(StoreError::UnfinalizedNonRbw { id, state });
         }
-        check_stamp(&replica, stamp, stamp)?;
+        replica.check_stamp_at_least(stamp)?;
+        replica.check_stamp_at_most(stamp)?;
         if new_stamp < stamp {
             return Err(StoreError::StaleStamp {
                 id,
@@ -446,13 +425,7 @@ impl<D: Disk> ReplicaStore<D> {
             });
         }
         let actual = replica.stamp();
-        if actual < stamp {
-            return Err(StoreError::StaleStamp {
-                id,
-                actual,
-                wanted: stamp,
-            });
-        }
+        replica.check_stamp_at_least(stamp)?;
         if actual >= recovery_id {
             return Err(StoreError::StaleStamp {
                 id,
@@ -544,7 +517,7 @@ impl<D: Disk> ReplicaStore<D> {
     /// is below `stamp`, because it missed a pipeline recovery.
     pub fn visible_length(&self, id: BlockId, stamp: GenerationStamp) -> Result<u64, StoreError> {
         let replica = self.find(id)?;
-        check_stamp(&replica, stamp, GenerationStamp(u64::MAX))?;
+        replica.check_stamp_at_least(stamp)?;
         let state = replica.meta.borrow().state;
         if matches!(state, ReplicaState::Temporary | ReplicaState::Rwr) {
             return Err(StoreError::NotReadable {

@@ -1,5 +1,6 @@
-//! Verifies entire replicas for the block scanner.
+//! Checks replicas for the block scanner and the directory scanner.
 
+use super::directory::{DirectoryFindings, DirectoryScan};
 use crate::{CachePolicy, ReadPart, ReplicaInfo, ReplicaStore, StoreError, VerifyOutcome};
 use hadal_env::{Disk, DiskOp};
 use hadal_types::{BlockId, ReplicaState, StorageUuid};
@@ -23,6 +24,23 @@ impl<D: Disk> ReplicaStore<D> {
         let (_, block) = map.finalized_from(from).find(|(on, _)| *on == storage)?;
         drop(map);
         self.get(block.id)
+    }
+
+    /// Compares a storage's directories with this shard's FINALIZED replicas, without reading any
+    /// replica data. Replicas are created and deleted concurrently, so a difference is reported
+    /// only if a second check confirms it. Before each batch, `pace` is awaited with the number of
+    /// names or replicas in that batch.
+    ///
+    /// # Errors
+    /// Returns an error if the volume fails or the storage does not exist.
+    pub async fn compare_directories(
+        &self,
+        storage: StorageUuid,
+        pace: impl AsyncFnMut(usize),
+    ) -> Result<DirectoryFindings, StoreError> {
+        DirectoryScan::new(self, self.volume(storage)?)
+            .run(pace)
+            .await
     }
 
     /// Reads a FINALIZED replica and verifies every chunk. An unreadable chunk is treated as

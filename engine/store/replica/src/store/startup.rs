@@ -1,4 +1,4 @@
-//! Opens a store. Formats the empty volumes, and recovers the replicas on all other volumes.
+//! Recovers the replicas of a volume when the store opens.
 //!
 //! The previous process may have been killed while its last writes were still only in the page
 //! cache. Startup therefore syncs everything it depends on, so that a later power failure cannot
@@ -6,108 +6,74 @@
 
 mod adoption;
 
-use super::survey::{Findings, survey};
-use crate::layout::format::newest_header;
-use crate::layout::geometry::PAGE;
+use super::survey::Findings;
 use crate::recovery::candidate::{Candidate, CandidateLocation};
 use crate::recovery::table::{Decision, Version, choose};
+use crate::replica::location::Location;
 use crate::replica::names::{self, meta_path};
-use crate::replica::{Location, Meta, Replica};
+use crate::replica::{Meta, Replica};
 use crate::volume::Volume;
-use crate::volume::counters::Counters;
 use crate::volume::slot_lease::SlotLease;
-use crate::{
-    CorruptReplica, ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions,
-    VolumeSpec,
-};
-use futures_util::future::join_all;
+use crate::{CorruptReplica, ReplicaStore, StartupReport, StoreError};
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState};
-use std::cell::RefCell;
-use std::ops::Range;
 use std::rc::Rc;
 
-const REWRITE_BYTES: u64 = 64 << 10;
+/// Puts the replicas that were found on one volume in the map, and reports what it discards.
+pub(super) struct Loader<'a, D: Disk> {
+    store: &'a ReplicaStore<D>,
+    volume: &'a Rc<Volume<D>>,
+    report: &'a mut StartupReport,
+}
 
-impl<D: Disk> ReplicaStore<D> {
-    /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
-    /// `recovery::table`. FINALIZED replicas are loaded from their metadata, and their data is read
-    /// only if a crash may have torn it. RBW replicas become RWR and keep their longest verified
-    /// prefix. TEMPORARY replicas and leftovers are removed. An unusable volume is reported and
-    /// skipped.
-    /// Returns [`StoreError::NoVolume`] if no usable volume remains.
-    pub async fn open(
-        disk: D,
-        volumes: Vec<VolumeSpec>,
-        identity: StoreIdentity,
-        options: StoreOptions,
-    ) -> Result<(Self, StartupReport), StoreError> {
-        let counters = Rc::new(Counters::default());
-        let mut report = StartupReport::default();
-        let mut open = Vec::new();
-        for spec in &volumes {
-            match Volume::open(&disk, spec, &identity, options, counters.clone()).await {
-                Ok(volume) => open.push(volume),
-                Err(error) => report.failed.push((spec.dir.clone(), error)),
-            }
+impl<'a, D: Disk> Loader<'a, D> {
+    pub(super) fn new(
+        store: &'a ReplicaStore<D>,
+        volume: &'a Rc<Volume<D>>,
+        report: &'a mut StartupReport,
+    ) -> Self {
+        Self {
+            store,
+            volume,
+            report,
         }
-        let store = Self::new(0, open, options, counters);
-        let report = RefCell::new(report);
-        let surveys = store.inner.volumes.iter().enumerate();
-        let surveys = join_all(surveys.map(|(at, volume)| survey(volume, at, &report))).await;
-        let mut report = report.into_inner();
-        // Take the volumes in order, so that the first of two equal replicas is preferred.
-        for (volume, found) in store.inner.volumes.iter().zip(surveys) {
-            let recovered = async { store.recover_volume(volume, found?, &mut report).await }.await;
-            if let Err(error) = recovered {
-                volume.fail(&error);
-                report.failed.push((volume.dir.clone(), error));
-            }
-        }
-        store.adopt_volumes(&mut report).await;
-        if store.inner.volumes.iter().all(|volume| volume.is_failed()) {
-            return match report.failed.pop() {
-                Some((_, error)) if volumes.len() == 1 => Err(error),
-                _ => Err(StoreError::NoVolume),
-            };
-        }
-        report.finalized = store.with_finalized(0, |replicas| replicas.count());
-        report.waiting = store.inner.map.borrow().unfinalized().count();
-        Ok((store, report))
     }
 
-    async fn recover_volume(
-        &self,
-        volume: &Rc<Volume<D>>,
-        found: Findings<D>,
-        report: &mut StartupReport,
-    ) -> Result<(), StoreError> {
+    /// Takes the volume out of service if it could not be loaded.
+    pub(super) fn finish(self, outcome: Result<(), StoreError>) {
+        if let Err(error) = outcome {
+            self.volume.fail(&error);
+            self.report.failed.push((self.volume.dir.clone(), error));
+        }
+    }
+
+    pub(super) async fn recover(&mut self, found: Findings<D>) -> Result<(), StoreError> {
+        let volume = self.volume;
         let mut duplicates = Vec::new();
         found.idle.drain(|replica| {
             volume.shared.use_bytes(replica.bytes());
-            if !self.inner.map.borrow_mut().insert_idle(&replica) {
+            if !self.store.inner.map.borrow_mut().insert_idle(&replica) {
                 duplicates.push(replica);
             }
         });
         for duplicate in duplicates {
-            let other = self.inner.map.borrow_mut().get(duplicate.block.id);
-            let replica = self.list(duplicate.inflate(volume));
-            self.keep_better(replica, other, report).await?;
+            let other = self.store.inner.map.borrow_mut().get(duplicate.block.id);
+            let replica = self.store.list(duplicate.inflate(volume));
+            self.keep_better(replica, other).await?;
         }
         for (id, candidates) in found.candidates {
-            self.recover_block(volume, id, candidates, report).await?;
+            self.recover_block(id, candidates).await?;
         }
         volume.sync_replicas_dir().await
     }
 
     /// Keeps the authoritative version of a block and removes the others.
     async fn recover_block(
-        &self,
-        volume: &Rc<Volume<D>>,
+        &mut self,
         id: BlockId,
         mut candidates: Vec<Candidate<D>>,
-        report: &mut StartupReport,
     ) -> Result<(), StoreError> {
+        let volume = self.volume;
         let versions: Vec<Version> = candidates
             .iter()
             .map(|c| Version {
@@ -138,7 +104,7 @@ impl<D: Disk> ReplicaStore<D> {
         // one.
         candidates.sort_by_key(|candidate| candidate.sequence);
         for other in candidates {
-            report.removed += 1;
+            self.report.removed += 1;
             remove(volume, other.location).await?;
         }
         let Some(kept) = kept else { return Ok(()) };
@@ -161,18 +127,14 @@ impl<D: Disk> ReplicaStore<D> {
                     corrupt.kept = Some(path);
                 }
             }
-            report.corrupt.push(corrupt);
+            self.report.corrupt.push(corrupt);
             return Ok(());
         }
-        self.keep(volume, kept, report).await
+        self.keep(kept).await
     }
 
-    pub(crate) async fn keep(
-        &self,
-        volume: &Rc<Volume<D>>,
-        kept: Candidate<D>,
-        report: &mut StartupReport,
-    ) -> Result<(), StoreError> {
+    pub(crate) async fn keep(&mut self, kept: Candidate<D>) -> Result<(), StoreError> {
+        let volume = self.volume;
         let geometry = kept.geometry.expect("a valid replica has a geometry");
         let state = match kept.decision {
             Decision::Finalized => ReplicaState::Finalized,
@@ -200,54 +162,42 @@ impl<D: Disk> ReplicaStore<D> {
                 Location::File(Rc::new(file))
             }
         };
-        let length = kept.block.length;
-        let meta = Meta {
-            stamp: kept.block.generation_stamp,
-            state,
-            recovery: None,
-            received: length,
-            on_disk: length,
-            acked: length,
-            durable: kept.durable.min(length),
-            location,
-            stale: Vec::new(),
-            writer: 0,
-            gone: false,
-            reservation: 0,
-        };
-        let other = self.inner.map.borrow_mut().get(kept.block.id);
-        let replica = self.admit(volume, kept.block.id, geometry, meta, None);
-        self.keep_better(replica, other, report).await
+        let durable = kept.durable.min(kept.block.length);
+        let meta = Meta::at_rest(kept.block, state, durable, location);
+        let other = self.store.inner.map.borrow_mut().get(kept.block.id);
+        let replica = self
+            .store
+            .admit(volume, kept.block.id, geometry, meta, None);
+        self.keep_better(replica, other).await
     }
 
     /// Chooses between `replica` and the one that it has just displaced from the map, if any.
     async fn keep_better(
-        &self,
+        &mut self,
         replica: Rc<Replica<D>>,
         other: Option<Rc<Replica<D>>>,
-        report: &mut StartupReport,
     ) -> Result<(), StoreError> {
         if let Some(other) = other {
             // The block exists on two volumes, for example because one of them was unplugged for a
             // while. Keep the better replica.
-            report.removed += 1;
+            self.report.removed += 1;
             let order =
                 rank(other.block(), other.state()).cmp(&rank(replica.block(), replica.state()));
             let (winner, loser) =
-                if order.is_gt() || (order.is_eq() && persist(&other).await.is_ok()) {
-                    self.inner.map.borrow_mut().insert(Rc::clone(&other));
+                if order.is_gt() || (order.is_eq() && other.persist().await.is_ok()) {
+                    self.store.inner.map.borrow_mut().insert(Rc::clone(&other));
                     (other, replica)
                 } else {
                     (replica, other)
                 };
-            self.drop_duplicate(&loser, winner.block()).await?;
+            self.store.drop_duplicate(&loser, winner.block()).await?;
         }
         Ok(())
     }
 }
 
 /// Orders the replicas of one block from worst to best.
-pub(super) fn rank(block: Block, state: ReplicaState) -> (GenerationStamp, ReplicaState, u64) {
+fn rank(block: Block, state: ReplicaState) -> (GenerationStamp, ReplicaState, u64) {
     (block.generation_stamp, state, block.length)
 }
 
@@ -301,7 +251,7 @@ async fn rewrite<D: Disk>(
         CandidateLocation::Slot(extent, slot) => {
             let start = extent.offset(*slot);
             let end = start + extent.class.header() as u64 + length;
-            rewrite_range(volume, &extent.file, start..end).await
+            volume.rewrite(&extent.file, start..end).await
         }
         CandidateLocation::File(found) => {
             let length = geometry.whole(length).min(geometry.group as u64);
@@ -310,62 +260,9 @@ async fn rewrite<D: Disk>(
                 (meta_path(&found.path), geometry.meta_end(length)),
             ] {
                 let file = volume.check(volume.disk.open(&path, OpenOptions::write()).await)?;
-                rewrite_range(volume, &file, 0..end).await?;
+                volume.rewrite(&file, 0..end).await?;
             }
             Ok(())
         }
     }
-}
-
-/// Gets a replica onto the device before an equal one is deleted. It may be the copy from a move
-/// whose sync failed, in which case another sync is not enough (see [`rewrite`]).
-pub(super) async fn persist<D: Disk>(replica: &Replica<D>) -> Result<(), StoreError> {
-    let volume = &replica.volume;
-    let location = replica.meta.borrow().location.clone();
-    match location {
-        Location::Memory | Location::Adopted(_) => Ok(()),
-        Location::Slot(lease) => {
-            let (extent, start) = (&lease.extent, lease.offset());
-            let end = start + extent.class.header() as u64 + replica.block().length;
-            rewrite_range(volume, &extent.file, start..end).await?;
-            extent.sync(volume).await
-        }
-        Location::File(file) => {
-            let handles = file.open().await?;
-            let headers_end = 2 * PAGE as u64;
-            let pages = volume
-                .read_bytes(handles.meta.as_ref(), 0..headers_end)
-                .await?;
-            // A volume that was unplugged can have many duplicates, so skip what is known to be
-            // durable.
-            let (data_end, meta_end) = if newest_header(&pages).is_some_and(|it| it.settled) {
-                (0, headers_end)
-            } else {
-                (replica.block().length, file.meta_length.get())
-            };
-            for (handle, end) in [(&*handles.data, data_end), (&*handles.meta, meta_end)] {
-                rewrite_range(volume, handle, 0..end).await?;
-                volume.check(handle.sync_data().await)?;
-            }
-            volume.sync_replicas_dir().await
-        }
-    }
-}
-
-async fn rewrite_range<D: Disk>(
-    volume: &Volume<D>,
-    file: &D::File,
-    range: Range<u64>,
-) -> Result<(), StoreError> {
-    for offset in range.clone().step_by(REWRITE_BYTES as usize) {
-        let length = (range.end - offset).min(REWRITE_BYTES) as usize;
-        let buf = volume.disk.buf(length).await;
-        let (count, buf) = file.read_at(buf, 0..length, offset).await;
-        let count = volume.check(count)?;
-        if count == 0 {
-            break;
-        }
-        volume.check(file.write_at(buf, 0..count, offset).await.0)?;
-    }
-    Ok(())
 }

@@ -6,32 +6,25 @@
 //! recorded in the header instead. An upgrade is identified by the txid of the edit that started
 //! it. The trash also holds duplicates from startup, under [`TxId::DUPLICATES`].
 
+use super::startup::Loader;
 use crate::adopted::tombstones::Fate;
-use crate::layout::format::StoredState;
-use crate::layout::geometry::PAGE;
 use crate::recovery::candidate::{Candidate, CandidateLocation, classify_file};
 use crate::recovery::inspect;
 use crate::recovery::slots::{ScannedSlot, SlotVerdict, classify_slot, read_headers};
 use crate::recovery::table::Decision;
 use crate::recovery::unreadable::Unreadable;
-use crate::replica::body::Body;
-use crate::replica::file::{Access, ReplicaFile};
-use crate::replica::names::{self, meta_path};
-use crate::replica::{Location, Replica};
+use crate::replica::{Replica, names};
 use crate::volume::Volume;
 use crate::volume::slot_lease::SlotLease;
-use crate::volume::trashed::{TrashPlace, Trashed, file_name};
+use crate::volume::trashed::{TrashPlace, Trashed};
 use crate::{Deleted, ReplicaStore, StartupReport, StoreError};
 use futures_util::stream::{self, StreamExt};
-use hadal_env::{Disk, File, OpenOptions};
+use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Number of bytes to copy at a time.
-const COPY_BYTES: usize = 1 << 20;
 /// The number of slots to free or blocks to restore at a time. Running these operations
 /// concurrently lets them share flushes.
 const MAX_CONCURRENT_SLOTS: usize = 32;
@@ -39,11 +32,6 @@ const MAX_CONCURRENT_SLOTS: usize = 32;
 /// in memory before restoring them.
 const MAX_CONCURRENT_INSPECTIONS: usize = 8;
 const RESTORE_BATCH_SIZE: usize = 4_096;
-
-fn file_path<D: Disk>(volume: &Volume<D>, upgrade: TxId, id: BlockId, sequence: u64) -> PathBuf {
-    let name = file_name(upgrade, id, sequence);
-    volume.replicas_dir().join(name)
-}
 
 /// The generation stamps that the namespace has not issued.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +77,8 @@ impl<D: Disk> ReplicaStore<D> {
         stamp: GenerationStamp,
         upgrade: TxId,
     ) -> Result<Deleted, StoreError> {
-        let replica = self.find_up_to(id, stamp)?;
+        let replica = self.find(id)?;
+        replica.check_stamp_at_most(stamp)?;
         self.set_replica_aside(&replica, upgrade).await
     }
 
@@ -118,7 +107,7 @@ impl<D: Disk> ReplicaStore<D> {
         let state = replica.state();
         if state != ReplicaState::Temporary {
             let body = guard.as_deref_mut();
-            if let Ok(true) = move_to_trash(replica, body, upgrade).await {
+            if let Ok(true) = replica.move_to_trash(body, upgrade).await {
                 *guard = None;
                 return Ok(self.forget(replica, state, 0, None));
             }
@@ -139,10 +128,7 @@ impl<D: Disk> ReplicaStore<D> {
         let replica = self.find(id)?;
         let guard = replica.body.lock().await;
         replica.check_present()?;
-        let (location, state) = {
-            let meta = replica.meta.borrow();
-            (meta.location.clone(), meta.state)
-        };
+        let state = replica.meta.borrow().state;
         if guard.is_some() || state != ReplicaState::Finalized {
             return Ok(());
         }
@@ -152,11 +138,8 @@ impl<D: Disk> ReplicaStore<D> {
         if self.inner.copied.borrow().contains(&version) {
             return Ok(());
         }
-        match location {
-            // Block recovery has already replaced an adopted replica with a copy.
-            Location::Memory | Location::Adopted(_) => return Ok(()),
-            Location::Slot(lease) => copy_slot(&replica, &lease, upgrade).await?,
-            Location::File(file) => copy_file(&file, upgrade).await?,
+        if !replica.copy_to_trash(upgrade).await? {
+            return Ok(());
         }
         let mut copied = self.inner.copied.borrow_mut();
         if copied.first().is_some_and(|(other, _)| *other != upgrade) {
@@ -345,154 +328,11 @@ impl<D: Disk> ReplicaStore<D> {
         // Subtract these bytes from the space used, because `keep` counts them again when it adds
         // the replica to the map.
         volume.shared.free_bytes(trashed.bytes);
-        self.keep(volume, found, &mut StartupReport::default())
+        Loader::new(self, volume, &mut StartupReport::default())
+            .keep(found)
             .await?;
         Ok(true)
     }
-}
-
-/// Moves a replica to the trash. Its writer must already have been stopped. Returns `false` if the
-/// replica has no data on disk.
-async fn move_to_trash<D: Disk>(
-    replica: &Replica<D>,
-    body: Option<&mut Body<D>>,
-    upgrade: TxId,
-) -> Result<bool, StoreError> {
-    if let Some(body) = body {
-        // After the sync, all received data is durable and in one location.
-        body.sync(replica).await?;
-    }
-    let (location, is_durable) = {
-        let meta = replica.meta.borrow();
-        (meta.location.clone(), meta.durable >= meta.on_disk)
-    };
-    let volume = &replica.volume;
-    let trashed = match &location {
-        // A slot that was torn by a crash is not kept, because it would have to be verified at
-        // every startup.
-        Location::Slot(lease) if lease.overstated.is_none() => {
-            if !is_durable {
-                lease.sync().await?;
-            }
-            Body::free_stale(replica).await?;
-            lease.mark(replica.id, Some(upgrade)).await?;
-            lease.sync().await?;
-            Trashed::slot(upgrade, replica.id, &lease.extent, lease.slot)
-        }
-        Location::File(file) => {
-            if !is_durable {
-                file.sync().await?;
-            }
-            Body::free_stale(replica).await?;
-            let sequence = volume.next_sequence();
-            let path = file_path(volume, upgrade, replica.id, sequence);
-            if !names::rename(volume, &file.path, &path).await? {
-                // An earlier call was canceled after renaming the file. The next startup will find
-                // the file in the trash.
-                return Ok(false);
-            }
-            volume.sync_replicas_dir().await?;
-            let (data, meta) = (file.data_length.get(), file.meta_length.get());
-            Trashed::file(upgrade, replica.id, sequence, data, meta)
-        }
-        Location::Adopted(adopted) => {
-            volume.retire(adopted.block, Fate::Trashed(upgrade)).await?;
-            Trashed::adopted(upgrade, adopted.block)
-        }
-        Location::Slot(_) | Location::Memory => return Ok(false),
-    };
-    volume.shared.add_trash(trashed);
-    Ok(true)
-}
-
-/// Writes a small replica to a new slot. The old slot becomes the copy in the trash.
-async fn copy_slot<D: Disk>(
-    replica: &Rc<Replica<D>>,
-    old: &Rc<SlotLease<D>>,
-    upgrade: TxId,
-) -> Result<(), StoreError> {
-    let (stamp, on_disk) = {
-        let meta = replica.meta.borrow();
-        (meta.stamp, meta.on_disk)
-    };
-    old.sync().await?;
-    let mut body = Body::load(replica, on_disk).await?;
-    body.write_slot(replica, old.extent.class, StoredState::Finalized, stamp)
-        .await?;
-    body.sync_location(replica).await?;
-    old.mark(replica.id, Some(upgrade)).await?;
-    old.sync().await?;
-    let is_other = |lease: &Rc<SlotLease<D>>| !Rc::ptr_eq(lease, old);
-    replica.meta.borrow_mut().stale.retain(is_other);
-    let trashed = Trashed::slot(upgrade, replica.id, &old.extent, old.slot);
-    replica.volume.shared.add_trash(trashed);
-    Ok(())
-}
-
-/// Copies a replica's files byte for byte.
-async fn copy_file<D: Disk>(file: &ReplicaFile<D>, upgrade: TxId) -> Result<(), StoreError> {
-    let volume = &file.volume;
-    let sequence = volume.next_sequence();
-    // Use a `del_` name, so that the next startup removes the copy if it is incomplete.
-    let temp_path = format!("del_{}_{sequence}", file.id.signed());
-    let temp_path = volume.replicas_dir().join(temp_path);
-    let copies = async {
-        // Sync first, so that the data can be read with direct I/O.
-        file.sync().await?;
-        let (data, meta) = (
-            file.open_data(Access::Direct).await?,
-            file.open_meta().await?,
-        );
-        let create = OpenOptions::create();
-        let data = write_copy(file, &data, &temp_path, create.direct()).await?;
-        let meta = write_copy(file, &meta, &meta_path(&temp_path), create).await?;
-        Ok::<_, StoreError>((data, meta))
-    };
-    let (data, meta) = match copies.await {
-        Ok(lengths) => lengths,
-        Err(error) => {
-            // Remove the partial copy to free its space, since the disk may be full. If the removal
-            // also fails, report only the original error.
-            let _ = names::remove(volume, &temp_path).await;
-            return Err(error);
-        }
-    };
-    let path = file_path(volume, upgrade, file.id, sequence);
-    names::rename(volume, &temp_path, &path).await?;
-    volume.sync_replicas_dir().await?;
-    let trashed = Trashed::file(upgrade, file.id, sequence, data, meta);
-    volume.shared.took(trashed.bytes);
-    volume.shared.use_bytes(trashed.bytes);
-    volume.shared.add_trash(trashed);
-    Ok(())
-}
-
-/// Durably copies one of a replica's files and returns its length.
-async fn write_copy<D: Disk>(
-    file: &ReplicaFile<D>,
-    from: &D::File,
-    to: &Path,
-    options: OpenOptions,
-) -> Result<u64, StoreError> {
-    let volume = &file.volume;
-    let length = volume.check(from.length().await)?;
-    let copy = volume.check(volume.disk.open(to, options).await)?;
-    volume.check(copy.allocate(0, length).await)?;
-    let mut buf = volume.disk.buf(COPY_BYTES).await;
-    let mut at = 0;
-    while at < length {
-        let remaining = usize::try_from(length - at).unwrap_or(COPY_BYTES);
-        let bytes = remaining.min(COPY_BYTES).next_multiple_of(PAGE);
-        buf = volume.read(file.id, from, buf, 0..bytes, at).await?;
-        let (result, written) = copy.write_at(buf, 0..bytes, at).await;
-        volume.check(result)?;
-        buf = written;
-        at += bytes as u64;
-    }
-    // The last write was padded to a whole page.
-    volume.check(copy.truncate(length).await)?;
-    volume.check(copy.sync_data().await)?;
-    Ok(length)
 }
 
 /// Inspects a replica in the trash in the same way as at startup. Returns `None` if it is corrupt.
@@ -530,7 +370,7 @@ async fn inspect_trashed<D: Disk>(
             data_length,
         } => {
             let Trashed { upgrade, id, .. } = *trashed;
-            let path = file_path(volume, upgrade, id, sequence);
+            let path = volume.trash_path(upgrade, id, sequence);
             // An operator may have removed the file by hand to free up space.
             if !volume.check(volume.disk.exists(&path).await)? {
                 return Ok(None);
@@ -587,7 +427,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
             lease.detach().await
         }
         TrashPlace::File { sequence, .. } => {
-            let path = file_path(volume, trashed.upgrade, trashed.id, sequence);
+            let path = volume.trash_path(trashed.upgrade, trashed.id, sequence);
             names::remove(volume, &path).await?;
             volume.shared.free_bytes(trashed.bytes);
             Ok(())

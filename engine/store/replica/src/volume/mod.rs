@@ -17,7 +17,7 @@ use extent::Extent;
 use futures_util::lock::Mutex;
 use group_sync::GroupSync;
 use hadal_env::{Disk, DiskError, DiskHealth, DiskOp, File};
-use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid};
+use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid, TxId};
 use loans::Loans;
 use lower::TombstoneLog;
 use shared::SharedVolumeState;
@@ -218,6 +218,31 @@ impl<D: Disk> Volume<D> {
         self.replicas_dir().join(id.to_string())
     }
 
+    pub(crate) fn trash_path(&self, upgrade: TxId, id: BlockId, sequence: u64) -> PathBuf {
+        self.replicas_dir()
+            .join(trashed::file_name(upgrade, id, sequence))
+    }
+
+    /// Reads `range` and writes it back, which marks its pages as dirty again.
+    pub(crate) async fn rewrite(
+        &self,
+        file: &D::File,
+        range: Range<u64>,
+    ) -> Result<(), StoreError> {
+        const REWRITE_BYTES: u64 = 64 << 10;
+        for offset in range.clone().step_by(REWRITE_BYTES as usize) {
+            let length = (range.end - offset).min(REWRITE_BYTES) as usize;
+            let buf = self.disk.buf(length).await;
+            let (count, buf) = file.read_at(buf, 0..length, offset).await;
+            let count = self.check(count)?;
+            if count == 0 {
+                break;
+            }
+            self.check(file.write_at(buf, 0..count, offset).await.0)?;
+        }
+        Ok(())
+    }
+
     /// Returns the cause of the failure, if the volume has failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.shared.failure().map(str::to_owned)
@@ -309,10 +334,7 @@ impl<D: Disk> Volume<D> {
         let (result, mut buf) = file.read_at(buf, range, offset).await;
         let bytes_read = self.check(result)?;
         if bytes_read + PAGE <= wanted {
-            return Err(StoreError::Corrupt {
-                id,
-                what: "unexpected end of file",
-            });
+            return Err(StoreError::corrupt(id, "unexpected end of file"));
         }
         buf.as_mut()[start + bytes_read..end].fill(0);
         Ok(buf)

@@ -190,10 +190,7 @@ impl<D: Disk> SlotLease<D> {
         let read = self.volume.read(id, file, page, 0..PAGE, offset);
         let mut page = read.await?;
         if !SlotHeader::set_upgrade(&mut page.as_mut()[..SLOT_FIXED], upgrade) {
-            return Err(StoreError::Corrupt {
-                id,
-                what: "slot header",
-            });
+            return Err(StoreError::corrupt(id, "slot header"));
         }
         self.is_vacated.set(upgrade.is_some());
         let (result, page) = file.write_at(page, 0..PAGE, offset).await;

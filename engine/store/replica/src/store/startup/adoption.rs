@@ -1,45 +1,30 @@
 //! Adds the replicas that HDFS left on the volumes to the map at startup.
 
-use super::{persist, rank};
+use super::{Loader, rank};
 use crate::adopted::IndexEntry;
 use crate::adopted::tombstones::Fate;
 use crate::replica::adopted::{AdoptedFiles, AdoptedReplica};
 use crate::replica::file::Access;
-use crate::volume::Volume;
-use crate::volume::lower::bytes_of;
 use crate::volume::trashed::Trashed;
-use crate::{CorruptReplica, CreateSpec, ReplicaStore, ReplicaWriter, StartupReport, StoreError};
+use crate::{CorruptReplica, CreateSpec, ReplicaWriter, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
 use hadal_types::{Block, ReplicaState, TxId, mix};
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 
-impl<D: Disk> ReplicaStore<D> {
-    /// Loads the lower layer of each imported volume. The store's own replicas must be in the map.
-    pub(super) async fn adopt_volumes(&self, report: &mut StartupReport) {
-        for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
-            if let Err(error) = self.adopt_volume(volume, report).await {
-                volume.fail(&error);
-                report.failed.push((volume.dir.clone(), error));
-            }
-        }
-    }
-
-    async fn adopt_volume(
-        &self,
-        volume: &Rc<Volume<D>>,
-        report: &mut StartupReport,
-    ) -> Result<(), StoreError> {
+impl<D: Disk> Loader<'_, D> {
+    /// Loads the volume's lower layer, if any. The store's own replicas must be in the map.
+    pub(crate) async fn adopt_volume(&mut self) -> Result<(), StoreError> {
+        let volume = self.volume;
         let Some((mut entries, tombstones)) = volume.open_lower().await? else {
             return Ok(());
         };
-        report.damaged_tombstones += tombstones.damaged;
+        self.report.damaged_tombstones += tombstones.damaged;
         if entries.iter().any(|it| !tombstones.contains(it.block().id)) {
             volume.check_lower().await?;
         }
         // A crash can tear a copy, but that is no reason to report the original as corrupt.
-        report.corrupt.retain(|corrupt| {
+        self.report.corrupt.retain(|corrupt| {
             corrupt.storage != volume.storage
                 || tombstones.contains(corrupt.id)
                 || !entries.iter().any(|it| it.block().id == corrupt.id)
@@ -52,7 +37,7 @@ impl<D: Disk> ReplicaStore<D> {
                 Fate::Live => {
                     let is_suspect = tombstones.may_be_missing(block.id);
                     if !is_suspect || volume.has_adopted_file(block).await? {
-                        self.adopt(volume, &entry, is_suspect, report).await?;
+                        self.adopt(&entry, is_suspect).await?;
                     }
                 }
                 Fate::Trashed(upgrade) => volume.shared.add_trash(Trashed::adopted(upgrade, block)),
@@ -63,13 +48,8 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(())
     }
 
-    async fn adopt(
-        &self,
-        volume: &Rc<Volume<D>>,
-        entry: &IndexEntry,
-        is_suspect: bool,
-        report: &mut StartupReport,
-    ) -> Result<(), StoreError> {
+    async fn adopt(&mut self, entry: &IndexEntry, is_suspect: bool) -> Result<(), StoreError> {
+        let volume = self.volume;
         let block = entry.block();
         let state = if entry.is_open {
             ReplicaState::Rwr
@@ -77,13 +57,14 @@ impl<D: Disk> ReplicaStore<D> {
             ReplicaState::Finalized
         };
         // Either HDFS had the block on two volumes, or a crash interrupted a copy.
-        if let Ok(other) = self.find(block.id) {
-            report.removed += 1;
+        if let Ok(other) = self.store.find(block.id) {
+            self.report.removed += 1;
             // A copy whose sync failed passes verification in the page cache, but may never reach
             // the device. It must not replace the original, unless a tombstone is damaged or the
             // original went missing and was replicated again.
-            let is_unconfirmed =
-                Rc::ptr_eq(&other.volume, volume) && report.damaged_tombstones == 0 && !is_suspect;
+            let is_unconfirmed = Rc::ptr_eq(&other.volume, volume)
+                && self.report.damaged_tombstones == 0
+                && !is_suspect;
             let order = rank(other.block(), other.state()).cmp(&rank(block, state));
             // See `drop_duplicate`. A newer replica on the same volume is this one's copy.
             let may_be_foreign = other.stamp() > block.generation_stamp
@@ -98,39 +79,27 @@ impl<D: Disk> ReplicaStore<D> {
                     .add_trash(Trashed::adopted(TxId::DUPLICATES, block));
                 return Ok(());
             }
-            if order.is_gt() || (order.is_eq() && !is_unconfirmed && persist(&other).await.is_ok())
+            if order.is_gt() || (order.is_eq() && !is_unconfirmed && other.persist().await.is_ok())
             {
                 return volume.set_fate(block, Fate::Deleted).await;
             }
-            self.purge_replica(&other).await?;
+            self.store.purge_replica(&other).await?;
         }
         if entry.is_open {
-            return Box::pin(self.adopt_open(volume, block, report)).await;
+            return Box::pin(self.adopt_open(block)).await;
         }
-        self.list_adopted(volume, block);
+        self.store.list_adopted(volume, block);
         Ok(())
     }
 
-    /// Puts a FINALIZED replica of the lower layer in the map.
-    pub(crate) fn list_adopted(&self, volume: &Rc<Volume<D>>, block: Block) {
-        volume.lower().live.fetch_add(1, Relaxed);
-        volume.shared.use_bytes(bytes_of(block));
-        let is_new = self.inner.map.borrow_mut().insert_adopted(volume, block);
-        debug_assert!(is_new, "{block} was already in the map");
-    }
-
     /// Replaces a replica that was being written with an RWR replica in Hadal's format.
-    async fn adopt_open(
-        &self,
-        volume: &Rc<Volume<D>>,
-        block: Block,
-        report: &mut StartupReport,
-    ) -> Result<(), StoreError> {
-        let Err(error) = self.copy_open(volume, block).await else {
+    async fn adopt_open(&mut self, block: Block) -> Result<(), StoreError> {
+        let volume = self.volume;
+        let Err(error) = self.copy_open(block).await else {
             return volume.set_fate(block, Fate::Deleted).await;
         };
-        if let Ok(partial) = self.find(block.id) {
-            self.purge_replica(&partial).await?;
+        if let Ok(partial) = self.store.find(block.id) {
+            self.store.purge_replica(&partial).await?;
         }
         let what = match &error {
             StoreError::Corrupt { what, .. } => *what,
@@ -138,12 +107,13 @@ impl<D: Disk> ReplicaStore<D> {
             _ => {
                 volume.alive()?;
                 // Block recovery must not conclude that this DataNode never had the replica.
-                self.inner
+                self.store
+                    .inner
                     .map
                     .borrow_mut()
                     .on_failed_volumes
                     .insert(block.id);
-                report.postponed.push((block, error));
+                self.report.postponed.push((block, error));
                 return Ok(());
             }
         };
@@ -153,7 +123,7 @@ impl<D: Disk> ReplicaStore<D> {
         }
         // Keep the files even after finalization, because they may be the last copy.
         let [data, _] = volume.lower().paths(block);
-        report.corrupt.push(CorruptReplica {
+        self.report.corrupt.push(CorruptReplica {
             id: block.id,
             known: Some((block.generation_stamp, block.length)),
             storage: volume.storage,
@@ -163,7 +133,8 @@ impl<D: Disk> ReplicaStore<D> {
         volume.set_fate(block, Fate::Unlinked).await
     }
 
-    async fn copy_open(&self, volume: &Rc<Volume<D>>, block: Block) -> Result<(), StoreError> {
+    async fn copy_open(&self, block: Block) -> Result<(), StoreError> {
+        let volume = self.volume;
         let source = AdoptedReplica::new(volume, block);
         let files = source.open(Access::Cached).await?;
         let length = files.open_length().await?;
@@ -174,10 +145,11 @@ impl<D: Disk> ReplicaStore<D> {
             storage: Some(volume.storage),
         };
         let writer = self
+            .store
             .create_rbw(block.id, block.generation_stamp, spec)
             .await?;
         copy_prefix(&files, length, writer).await?;
-        let copy = self.find(block.id)?;
+        let copy = self.store.find(block.id)?;
         copy.release_reservation(length);
         copy.meta.borrow_mut().state = ReplicaState::Rwr;
         Ok(())

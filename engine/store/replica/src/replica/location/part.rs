@@ -1,0 +1,55 @@
+//! Turns the bytes that were read from a slot or a file into a [`ReadPart`].
+
+use crate::replica::Replica;
+use crate::{ReadPart, StoreError};
+use bytes::Bytes;
+use hadal_env::Disk;
+use store_record::checksum::crc32c;
+
+/// Builds the error for a replica that no longer contains the requested range.
+pub(crate) fn truncated_error<D: Disk>(
+    replica: &Replica<D>,
+    position: u64,
+    end: u64,
+) -> StoreError {
+    StoreError::OutOfRange {
+        id: replica.id,
+        offset: position,
+        length: end - position,
+        visible: replica.visible(),
+    }
+}
+
+/// Builds a [`ReadPart`] from a buffer. `buf[at..]` holds bytes `position..stop` of the block, but
+/// only the bytes before `end` are visible to readers.
+pub(super) fn part<D: Disk>(
+    replica: &Replica<D>,
+    buf: D::Buf,
+    at: usize,
+    (position, stop, end): (u64, u64, u64),
+    mut checksums: Vec<u32>,
+) -> Result<ReadPart, StoreError> {
+    let end = end.min(stop);
+    if end < stop {
+        // The last chunk is only partly visible, so the visible portion needs its own checksum.
+        // Verify the whole chunk first, or the new checksum could mask corruption.
+        let chunk = replica.geometry.bytes_per_checksum as u64;
+        let last = at + (end.saturating_sub(1) / chunk * chunk - position) as usize;
+        let (visible_end, chunk_end) = (
+            at + (end - position) as usize,
+            at + (stop - position) as usize,
+        );
+        let crc = checksums.last_mut().expect("a part has at least one chunk");
+        if crc32c(&buf.as_ref()[last..chunk_end]) != *crc {
+            return Err(StoreError::bad_checksum(replica.id));
+        }
+        *crc = crc32c(&buf.as_ref()[last..visible_end]);
+    }
+    let checksums: Vec<u8> = checksums.iter().flat_map(|crc| crc.to_le_bytes()).collect();
+    let data = Bytes::from_owner(buf).slice(at..at + (end - position) as usize);
+    Ok(ReadPart {
+        offset: position,
+        data,
+        checksums: checksums.into(),
+    })
+}
