@@ -282,19 +282,6 @@ impl<D: Disk> ImageWriter<D> {
         }
     }
 
-    /// The number of content bytes written so far, for throttling and progress reporting.
-    #[must_use]
-    pub fn content_bytes(&self) -> u64 {
-        let open = self.current.as_ref().map_or(0, |current| {
-            current.info.length + current.chunk.len() as u64
-        });
-        self.sections
-            .iter()
-            .map(|section| section.length)
-            .sum::<u64>()
-            + open
-    }
-
     /// Writes the section table and footer, syncs the file, and renames it to `fsimage_<txid>`.
     /// When this returns, the image is published and durable.
     ///

@@ -354,7 +354,6 @@ fn abandoned_image_is_ignored_and_does_not_block_next_checkpoint() {
             .unwrap();
         writer.section(INODES, false);
         writer.write(bytes(1, 3 << 20).into()).await.unwrap();
-        assert_eq!(writer.content_bytes(), 3 << 20);
         writer.abort().await.unwrap();
         assert!(disk.names(DIRECTORY).is_empty());
         let mut writer = ImageWriter::create(&disk, directory(), &namespace(), TxId(7), VERSION)

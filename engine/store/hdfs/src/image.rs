@@ -54,7 +54,6 @@ const OPTIONAL_SECTIONS: [&str; 7] = [
 pub struct Image {
     path: PathBuf,
     source: Source,
-    layout_version: i32,
     codec: Codec,
     /// Without sub-sections, which only point into their section.
     sections: Vec<proto::Section>,
@@ -91,7 +90,6 @@ impl Image {
         Ok(Self {
             path: path.into(),
             source,
-            layout_version,
             codec,
             sections,
             expected_md5: None,
@@ -101,11 +99,6 @@ impl Image {
     /// Returns the path that the image was opened with.
     pub fn path(&self) -> &Path {
         &self.path
-    }
-
-    /// Returns the NameNode layout version, from -63 to -67.
-    pub fn layout_version(&self) -> i32 {
-        self.layout_version
     }
 
     /// Returns the names of the sections that hold data that this reader cannot interpret.

@@ -50,8 +50,7 @@ pub use follower::{Follower, Listed, list};
 pub use header::SegmentHeader;
 pub use journal::Journal;
 pub use records::{
-    BATCH_BYTES_MAX, Batch, Digest, EMPTY_DIGEST, PAYLOAD_BYTES_MAX, RECORD_HEAD_LEN, Record,
-    digest_after, frame,
+    BATCH_BYTES_MAX, Batch, Digest, EMPTY_DIGEST, PAYLOAD_BYTES_MAX, RECORD_HEAD_LEN, Record, frame,
 };
 pub use recovery::{End, Facts, RECOVERY, Row, Stop};
 pub use types::{Appended, Chunk, InstallAs, Options, Purged, SegmentInfo, Start, Tail};

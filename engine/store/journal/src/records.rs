@@ -56,16 +56,6 @@ fn chain(before: &Digest, framed: &[u8]) -> Digest {
     xxh3_128(&link).to_le_bytes()
 }
 
-/// Returns the digest after the record with the given `epoch` and `txid`, starting from the digest
-/// `before`. [`Batch`] computes its own digests, so this is only for callers that hold records in
-/// another form.
-#[must_use]
-pub fn digest_after(before: &Digest, epoch: Epoch, txid: TxId, payload: &[u8]) -> Digest {
-    let mut framed = Vec::with_capacity(RECORD_HEAD_LEN + payload.len());
-    frame(&mut framed, epoch, txid, payload);
-    chain(before, &framed)
-}
-
 /// Appends a record's header and `payload` to `out`.
 ///
 /// # Panics
@@ -381,12 +371,8 @@ mod tests {
             "05000000ac32ea67070000000000000001000000000000006d6b64697200000000686041fb07000000000000000200000000000000"
         );
         assert_eq!(hex(&batch.digest()), "00f4b37c208a153347db1331b23805a1");
-        let expected_digest = digest_after(
-            &digest_after(&EMPTY_DIGEST, Epoch(7), TxId(1), b"mkdir"),
-            Epoch(7),
-            TxId(2),
-            b"",
-        );
+        let (first, second) = batch.bytes().split_at(RECORD_HEAD_LEN + b"mkdir".len());
+        let expected_digest = chain(&chain(&EMPTY_DIGEST, first), second);
         assert_eq!(expected_digest, batch.digest());
     }
 

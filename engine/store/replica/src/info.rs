@@ -26,8 +26,6 @@ pub struct ReplicaInfo {
     pub bytes_on_disk: u64,
     /// Bytes acknowledged by all downstream nodes ([`crate::ReplicaWriter::set_visible_length`]).
     pub bytes_acked: u64,
-    /// Bytes known to be durable (hsynced).
-    pub bytes_durable: u64,
     /// Bytes visible to readers.
     pub visible_length: u64,
     /// Bytes per checksum. For a replica adopted from HDFS, this and `writer_crc` are placeholders

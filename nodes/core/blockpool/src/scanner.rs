@@ -168,12 +168,6 @@ impl BlockScanner {
         }
     }
 
-    /// The scanner's current position.
-    #[must_use]
-    pub fn cursor(&self) -> Cursor {
-        self.cursor
-    }
-
     /// Rounds completed since the process started.
     #[must_use]
     pub fn rounds(&self) -> u64 {

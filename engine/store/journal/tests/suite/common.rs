@@ -112,6 +112,14 @@ pub(crate) async fn append(
     Ok(())
 }
 
+/// Opens an empty journal, and appends `1..=last` in epoch 1 as one batch.
+pub(crate) async fn open_with_records(disk: &MemDisk, last: u64) -> MemJournal {
+    let journal = open_async(disk).await;
+    start(&journal, 1, 1).await.unwrap();
+    append(&journal, 1, 1, last).await.unwrap();
+    journal
+}
+
 /// Writes a whole segment: starts it, appends one batch, and finalizes it.
 pub(crate) async fn segment(journal: &MemJournal, epoch: u64, first: u64, last: u64) {
     start(journal, epoch, first).await.unwrap();

@@ -13,9 +13,7 @@ fn copy_replaces_divergent_records() {
     let disk = new_disk();
     let source = batch(2, 1, 4, EMPTY_DIGEST);
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 4).await.unwrap();
+        let journal = open_with_records(&disk, 4).await;
         let mut copy = journal
             .begin_copy(TxId(1), Epoch(2), EMPTY_DIGEST)
             .await
@@ -82,11 +80,7 @@ fn uninstalled_copy_is_removed_on_open() {
 #[test]
 fn cut_makes_truncated_segment_writable_again() {
     let disk = new_disk();
-    block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 60).await.unwrap();
-    });
+    block_on(open_with_records(&disk, 60));
     let mut bytes = disk.content(in_progress(1));
     bytes.truncate(4096 + 100);
     disk.put(in_progress(1), bytes);
@@ -113,9 +107,7 @@ fn finalized_copy_replaces_in_progress_and_corrupt_segments() {
     let disk = new_disk();
     let source = batch(1, 1, 50, EMPTY_DIGEST);
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 60).await.unwrap();
+        let journal = open_with_records(&disk, 60).await;
         let mut copy = journal
             .begin_copy(TxId(1), Epoch(1), EMPTY_DIGEST)
             .await

@@ -283,9 +283,7 @@ fn edits_survive_any_crash() {
 fn a_crash_while_closing_a_gap_loses_nothing() {
     let disk = new_disk();
     block_on(async {
-        let journal = try_open(&disk, 0).await.unwrap();
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 10).await.unwrap();
+        let journal = open_with_records(&disk, 10).await;
         append(&journal, 1, 11, 400).await.unwrap();
     });
     let end = 4096 + batch(1, 1, 10, EMPTY_DIGEST).bytes().len();
@@ -323,11 +321,7 @@ fn a_crash_while_closing_a_gap_loses_nothing() {
 #[test]
 fn crash_during_cut_leaves_records_doubtful_or_removed() {
     let disk = new_disk();
-    block_on(async {
-        let journal = try_open(&disk, 0).await.unwrap();
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 100).await.unwrap();
-    });
+    block_on(open_with_records(&disk, 100));
     let tenth_record_offset = 4096 + batch(1, 1, 9, EMPTY_DIGEST).bytes().len();
     flip(&disk, &in_progress(1), (tenth_record_offset + 30) * 8);
     for k in 0.. {
@@ -369,11 +363,7 @@ fn crash_during_cut_leaves_records_doubtful_or_removed() {
 #[test]
 fn crash_during_replacement_leaves_old_or_new_segment() {
     let base = new_disk();
-    block_on(async {
-        let journal = try_open(&base, 0).await.unwrap();
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 80).await.unwrap();
-    });
+    block_on(open_with_records(&base, 80));
     let source = batch(2, 1, 50, EMPTY_DIGEST);
     for install_mode in [
         Some(InstallAs::InProgress),

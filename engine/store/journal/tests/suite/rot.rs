@@ -14,9 +14,7 @@ const LAST: u64 = 30;
 fn disk_with_segment(finalize: bool) -> (MemDisk, PathBuf) {
     let disk = new_disk();
     block_on(async {
-        let journal = try_open(&disk, 0).await.unwrap();
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 20).await.unwrap();
+        let journal = open_with_records(&disk, 20).await;
         append(&journal, 1, 21, LAST).await.unwrap();
         if finalize {
             journal.finalize(TxId(1), TxId(LAST), None).await.unwrap();
@@ -175,11 +173,7 @@ fn every_misplaced_sector_is_detected() {
     let original = disk.content(&path);
     let before = {
         let disk = new_disk();
-        block_on(async {
-            let journal = try_open(&disk, 0).await.unwrap();
-            start(&journal, 1, 1).await.unwrap();
-            append(&journal, 1, 1, 20).await.unwrap();
-        });
+        block_on(open_with_records(&disk, 20));
         let mut bytes = disk.content(in_progress(1));
         bytes.resize(original.len(), 0);
         bytes

@@ -84,9 +84,7 @@ fn tailing_reader_does_not_read_preallocated_zeros() {
 fn queued_batches_share_a_write() {
     let disk = new_disk();
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 1).await.unwrap();
+        let journal = open_with_records(&disk, 1).await;
         let before = disk.operations();
         let mut digest = tail(&journal).digest;
         let mut batches = Vec::new();
@@ -155,9 +153,7 @@ fn out_of_sequence_batches_are_rejected() {
 fn segment_is_finalized_only_at_its_last_txid() {
     let disk = new_disk();
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 3).await.unwrap();
+        let journal = open_with_records(&disk, 3).await;
         let rejected = journal.finalize(TxId(1), TxId(6), None).await.unwrap_err();
         assert!(
             matches!(
@@ -236,9 +232,7 @@ fn a_missing_segment_cannot_be_finalized() {
 fn segment_may_start_after_a_gap() {
     let disk = new_disk();
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 3).await.unwrap();
+        let journal = open_with_records(&disk, 3).await;
         journal
             .start_segment(TxId(6), Epoch(1), digest(1, 5), Start::Fresh)
             .await
@@ -282,9 +276,7 @@ fn segment_may_start_after_a_gap() {
 fn segment_with_one_record_may_be_started_again() {
     let disk = new_disk();
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 1).await.unwrap();
+        let journal = open_with_records(&disk, 1).await;
         start(&journal, 1, 1)
             .await
             .expect("the segment holds only its first record");
@@ -323,11 +315,7 @@ fn segment_with_one_record_may_be_started_again() {
 #[test]
 fn restarted_segment_replaces_records_dropped_by_recovery() {
     let disk = new_disk();
-    block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 5).await.unwrap();
-    });
+    block_on(open_with_records(&disk, 5));
     flip(&disk, &in_progress(1), (4096 + 30) * 8);
     let journal = open(&disk);
     assert_eq!(
@@ -525,9 +513,7 @@ fn appends_continue_when_disk_has_no_room_for_a_spare() {
 fn an_unfinished_segment_is_purged_once_superseded() {
     let disk = new_disk();
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 3).await.unwrap();
+        let journal = open_with_records(&disk, 3).await;
         journal
             .start_segment(TxId(6), Epoch(1), digest(1, 5), Start::Fresh)
             .await
@@ -554,9 +540,7 @@ fn an_unfinished_segment_is_purged_once_superseded() {
 fn data_after_a_gap_is_zeroed_on_open() {
     let disk = new_disk();
     block_on(async {
-        let journal = open_async(&disk).await;
-        start(&journal, 1, 1).await.unwrap();
-        append(&journal, 1, 1, 10).await.unwrap();
+        let journal = open_with_records(&disk, 10).await;
         append(&journal, 1, 11, 200).await.unwrap();
     });
     let end = 4096 + batch(1, 1, 10, EMPTY_DIGEST).bytes().len();

@@ -250,7 +250,6 @@ impl<D: Disk> Replica<D> {
             instance: self.instance,
             bytes_on_disk: meta.on_disk,
             bytes_acked: meta.acked,
-            bytes_durable: meta.durable,
             visible_length: self.visible(),
             bytes_per_checksum: self.geometry.bytes_per_checksum as u32,
             writer_crc: self.geometry.writer_crc,

@@ -328,42 +328,6 @@ impl<D: Disk> ReplicaStore<D> {
         Ok(writer)
     }
 
-    /// Durably raises the generation stamp of a FINALIZED or RBW replica from `stamp` to
-    /// `new_stamp`. The data is unchanged, and the writer of an RBW replica can continue.
-    pub async fn bump_generation_stamp(
-        &self,
-        id: BlockId,
-        stamp: GenerationStamp,
-        new_stamp: GenerationStamp,
-    ) -> Result<(), StoreError> {
-        let replica = self.find_writable(id).await?;
-        let mut guard = self.lock(&replica).await?;
-        let state = replica.state();
-        if !matches!(state, ReplicaState::Finalized | ReplicaState::Rbw) {
-            return Err(StoreError::UnfinalizedNonRbw { id, state });
-        }
-        replica.check_stamp_at_least(stamp)?;
-        replica.check_stamp_at_most(stamp)?;
-        if new_stamp < stamp {
-            return Err(StoreError::StaleStamp {
-                id,
-                actual: stamp,
-                wanted: new_stamp,
-            });
-        }
-        let was_closed = guard.is_none();
-        let body = self.open_body(&replica, &mut guard).await?;
-        if state == ReplicaState::Finalized {
-            body.finish(&replica, new_stamp, true).await?;
-        } else {
-            body.persist_open(&replica, new_stamp).await?;
-        }
-        if was_closed {
-            *guard = None;
-        }
-        Ok(())
-    }
-
     /// Starts block recovery: stops any writer, flushes the data it received, and puts the replica
     /// under recovery (RUR). Returns `None` if there is no replica of the block, and
     /// [`StoreError::OnFailedVolume`] if the replica was on a volume that has failed.

@@ -24,7 +24,6 @@ pub struct ReplicaReader<D: Disk> {
     /// The preferred access mode for the data file. It is overridden if the file has unsynced
     /// writes that used the other mode.
     access: Access,
-    stamp: GenerationStamp,
     length: u64,
     position: u64,
     end: u64,
@@ -145,7 +144,6 @@ impl<D: Disk> ReplicaReader<D> {
         policy: CachePolicy,
     ) -> Result<Self, StoreError> {
         let end = offset + length;
-        let actual = replica.stamp();
         let (source, access) = Source::open(&replica, offset, length, policy).await?;
         let geometry = source.own_geometry().unwrap_or(replica.geometry);
         let chunk = geometry.bytes_per_checksum as u64;
@@ -160,7 +158,6 @@ impl<D: Disk> ReplicaReader<D> {
             geometry,
             policy,
             access,
-            stamp: actual,
             length: visible,
             position,
             end,
@@ -173,12 +170,6 @@ impl<D: Disk> ReplicaReader<D> {
     #[must_use]
     pub fn visible_length(&self) -> u64 {
         self.length
-    }
-
-    /// The replica's generation stamp when the reader was opened.
-    #[must_use]
-    pub fn generation_stamp(&self) -> GenerationStamp {
-        self.stamp
     }
 
     /// Bytes per checksum.

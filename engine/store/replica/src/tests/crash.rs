@@ -655,10 +655,8 @@ async fn step(
                     Ok(BlockPhase::Open(Box::new(writer), next))
                 }
                 5 => {
-                    store
-                        .bump_generation_stamp(id(n), gs(stamp), gs(stamp + 1))
-                        .await?;
-                    Ok(BlockPhase::Open(writer, stamp + 1))
+                    let reopened = store.recover_append(writer.info().block, gs(stamp + 1), 0);
+                    Ok(BlockPhase::Open(Box::new(reopened.await?), stamp + 1))
                 }
                 6 => {
                     write_tracked(ledger, &mut writer, n, length, "").await?;
@@ -687,9 +685,8 @@ async fn step(
             2 => cut(store, ledger, n, stamp, rng).await,
             3 => {
                 record(ledger, n, |g| g.in_progress = true);
-                store
-                    .bump_generation_stamp(id(n), gs(stamp), gs(stamp + 1))
-                    .await?;
+                let closed = store.get(id(n)).unwrap().block;
+                store.recover_close(closed, gs(stamp + 1)).await?;
                 record(ledger, n, |g| {
                     (g.in_progress, g.finalized) = (false, Some(stamp + 1))
                 });

@@ -70,10 +70,8 @@ fn index_never_outlives_a_change() {
         assert_intact(&store, 0).await;
         let _ = store.delete(id(0), gs(10)).await.unwrap();
         for n in [1, 2] {
-            store
-                .bump_generation_stamp(id(n), gs(10), gs(11))
-                .await
-                .unwrap();
+            let closed = store.get(id(n)).unwrap().block;
+            store.recover_close(closed, gs(11)).await.unwrap();
         }
 
         let (store, report) = open(&disk.after_crash(Keep::Mask(0)), options()).await;

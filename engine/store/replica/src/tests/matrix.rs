@@ -496,10 +496,8 @@ fn append_close_and_stamp_bump_survive_restarts() {
                         .unwrap();
                     send(&mut writer, &data, (from + to) / 2, to).await.unwrap();
                     writer.finish(true).await.unwrap();
-                    store
-                        .bump_generation_stamp(id(1), gs(stamp + 2), gs(stamp + 3))
-                        .await
-                        .unwrap();
+                    let closed = store.get(id(1)).unwrap().block;
+                    store.recover_close(closed, gs(stamp + 3)).await.unwrap();
                     stamp += 3;
                     assert_eq!(store.get(id(1)).unwrap().block, block(1, stamp, to as u64));
                     assert_eq!(read_all(&store, 1).await.as_deref(), Ok(&data[..to]));

@@ -84,6 +84,29 @@ fn finalize(world: &mut World, epoch: u64, first: u64, last: u64) -> Result<(), 
     world.call(0, call).map(|_| ())
 }
 
+/// Returns a node on which epoch 1 has started the first segment.
+fn started() -> World {
+    let mut world = World::new(1);
+    new_epoch(&mut world, 1).unwrap();
+    start(&mut world, 1, 1).unwrap();
+    world
+}
+
+/// Returns the head of a batch that holds only the first record of the log.
+fn first_head(records: &bytes::Bytes) -> BatchHead {
+    let digest_end = framing::digest(LogDigest::default(), TxId(1), records)
+        .unwrap()
+        .1;
+    BatchHead {
+        epoch: Epoch(1),
+        segment: TxId(1),
+        first: TxId(1),
+        count: 1,
+        committed: no_mark(),
+        digest_end,
+    }
+}
+
 fn no_mark() -> CommitMark {
     CommitMark::default()
 }
@@ -125,9 +148,7 @@ fn only_the_original_claim_can_retry_a_promised_epoch() {
 
 #[test]
 fn writes_from_a_lower_epoch_are_rejected() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     send(&mut world, 1, 1, 1, 1, no_mark()).unwrap();
     new_epoch(&mut world, 3).unwrap();
     let before = world.nodes[0].disk.clone();
@@ -148,9 +169,7 @@ fn writes_from_a_lower_epoch_are_rejected() {
 /// A node adopts the commit mark from a batch, unless the mark's digest belongs to a different log.
 #[test]
 fn commit_mark_is_adopted_only_if_its_digest_matches() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     send(&mut world, 1, 1, 1, 3, no_mark()).unwrap();
     assert_eq!(world.acceptor(0).committed().txid, TxId(0));
     let digest = world.acceptor(0).segments().next().unwrap().digest_end;
@@ -187,9 +206,7 @@ fn commit_mark_is_adopted_only_if_its_digest_matches() {
 
 #[test]
 fn promises_survive_a_restart() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     send(&mut world, 1, 1, 1, 2, no_mark()).unwrap();
     let uuid = world.acceptor(0).record().uuid;
     let count = world.acceptor(0).record().count;
@@ -230,9 +247,7 @@ fn a_format_removes_promises_and_segments() {
 
 #[test]
 fn promise_skips_an_empty_last_segment() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     send(&mut world, 1, 1, 1, 2, no_mark()).unwrap();
     finalize(&mut world, 1, 1, 2).unwrap();
     start(&mut world, 1, 3).unwrap();
@@ -244,9 +259,7 @@ fn promise_skips_an_empty_last_segment() {
 /// at all.
 #[test]
 fn segment_can_be_finalized_only_at_its_last_txid() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     send(&mut world, 1, 1, 1, 3, no_mark()).unwrap();
     for _ in 0..2 {
         let fault = finalize(&mut world, 1, 1, 6).unwrap_err();
@@ -263,9 +276,7 @@ fn segment_can_be_finalized_only_at_its_last_txid() {
 
 #[test]
 fn a_segment_may_start_while_older_ones_are_unfinished() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     send(&mut world, 1, 1, 1, 3, no_mark()).unwrap();
     let fault = send(&mut world, 1, 1, 6, 1, no_mark()).unwrap_err();
     assert_eq!((fault.class, fault.value), (FaultClass::OutOfSync, 4));
@@ -292,9 +303,7 @@ fn a_segment_may_start_while_older_ones_are_unfinished() {
 /// and a finalized segment can never be restarted.
 #[test]
 fn only_a_newer_epoch_restarts_a_segment_with_edits() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     start(&mut world, 1, 1).expect("an empty segment can be restarted");
     send(&mut world, 1, 1, 1, 2, no_mark()).unwrap();
     let fault = start(&mut world, 1, 1).unwrap_err();
@@ -332,9 +341,7 @@ fn the_newest_segment_is_never_purged() {
 /// Authorization depends only on the role in the certificate, not the name.
 #[test]
 fn only_a_namenode_changes_the_journal() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     let before = world.nodes[0].disk.clone();
     let (epoch, first, namespace_id) = (Epoch(1), TxId(1), info().namespace_id);
     let changes = [
@@ -422,21 +429,9 @@ fn other_namespaces_are_rejected() {
 /// newer version without interpreting them.
 #[test]
 fn unknown_operations_are_stored_and_finalized() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     let records = framing::frame(Epoch(1), TxId(1), &[0xff; 300]);
-    let digest_end = framing::digest(LogDigest::default(), TxId(1), &records)
-        .unwrap()
-        .1;
-    let head = BatchHead {
-        epoch: Epoch(1),
-        segment: TxId(1),
-        first: TxId(1),
-        count: 1,
-        committed: no_mark(),
-        digest_end,
-    };
+    let head = first_head(&records);
     assert_eq!(world.frame(0, StreamKey(1), &head, records).unwrap(), 1);
     world.restart(0);
     finalize(&mut world, 1, 1, 1).unwrap();
@@ -445,21 +440,9 @@ fn unknown_operations_are_stored_and_finalized() {
 /// A batch with corrupt bytes or the wrong digest is rejected, and none of it is written.
 #[test]
 fn corrupt_batches_are_rejected() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let mut world = started();
     let records = framing::frame(Epoch(1), TxId(1), b"op");
-    let digest_end = framing::digest(LogDigest::default(), TxId(1), &records)
-        .unwrap()
-        .1;
-    let head = BatchHead {
-        epoch: Epoch(1),
-        segment: TxId(1),
-        first: TxId(1),
-        count: 1,
-        committed: no_mark(),
-        digest_end,
-    };
+    let head = first_head(&records);
     for at in 0..records.len() {
         let mut corrupted = records.to_vec();
         corrupted[at] ^= 0x10;
@@ -487,21 +470,9 @@ fn corrupt_batches_are_rejected() {
 /// in flight. No reply is sent until the state it describes is durable.
 #[test]
 fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
-    let mut world = World::new(1);
-    new_epoch(&mut world, 1).unwrap();
-    start(&mut world, 1, 1).unwrap();
+    let world = started();
     let records = framing::frame(Epoch(1), TxId(1), b"op");
-    let digest_end = framing::digest(LogDigest::default(), TxId(1), &records)
-        .unwrap()
-        .1;
-    let head = BatchHead {
-        epoch: Epoch(1),
-        segment: TxId(1),
-        first: TxId(1),
-        count: 1,
-        committed: no_mark(),
-        digest_end,
-    };
+    let head = first_head(&records);
     let now = world.now;
     let mut acceptor = world.acceptor(0).clone();
     acceptor.handle_batch(now, StreamKey(1), 0, &head, records);
