@@ -4,7 +4,7 @@ use crate::disk::{DiskCell, SimDisk};
 use crate::env::SimEnv;
 use crate::node::{Crash, Machine, MachineClock, Node, NodeId, NodeSpec, Start, Status};
 use crate::report::Counters;
-use crate::rng::{Rng, Stream};
+use crate::rng::Stream;
 use crate::trace::Tag;
 use crate::world::{HOST, Handle};
 use hadal_types::{Principal, Role};
@@ -36,7 +36,7 @@ impl Handle {
             None => {
                 let mut machines = shared.machines.borrow_mut();
                 let index = machines.len();
-                let mut rng = Rng::new(self.seed(), Stream::Clock, index as u64);
+                let mut rng = Stream::Clock.rng(self.seed(), index as u64);
                 // Randomize the clock's origin, so that a tick from one machine never looks valid
                 // on another by accident.
                 let clock = MachineClock::new(shared.now.get(), rng.range(HOUR_NS, 1000 * HOUR_NS));
@@ -57,7 +57,7 @@ impl Handle {
             status: Status::Up,
             incarnation: 1,
             parked: Vec::new(),
-            rng: Rng::new(self.seed(), Stream::Env, u64::from(id.0)),
+            rng: Stream::Env.rng(self.seed(), u64::from(id.0)),
         });
         id
     }

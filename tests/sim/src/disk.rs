@@ -56,7 +56,7 @@ pub(crate) use op::OpKey;
 
 use crate::node::NodeId;
 use crate::report::Counters;
-use crate::rng::{Rng, Stream};
+use crate::rng::Stream;
 use crate::trace::{Tag, hash_name};
 use crate::world::{Fire, Handle, WorldState};
 use buf::Pool;
@@ -84,7 +84,7 @@ pub(crate) struct DiskCell {
 
 impl DiskCell {
     pub(crate) fn new(seed: u64, number: usize, config: DiskConfig) -> Rc<Self> {
-        let rng = Rng::new(seed, Stream::Disk, number as u64);
+        let rng = Stream::Disk.rng(seed, number as u64);
         Rc::new(Self {
             number,
             state: RefCell::new(DiskState::new(config, rng)),

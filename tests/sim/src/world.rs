@@ -195,7 +195,7 @@ impl World {
             nodes: RefCell::new(Vec::new()),
             machines: RefCell::new(Vec::new()),
             net: RefCell::new(NetState::new(seed, config.net.clone())),
-            schedule: RefCell::new(Rng::new(seed, Stream::Schedule, 0)),
+            schedule: RefCell::new(Stream::Schedule.rng(seed, 0)),
             killed: RefCell::new(Vec::new()),
             polling: Cell::new(false),
             overdue_sleeps: Cell::new(0),
@@ -274,11 +274,7 @@ impl Handle {
     #[must_use]
     pub fn rng(&self, purpose: Stream, index: u64) -> Rng {
         // Use odd indices, so that these streams never collide with the world's internal streams.
-        Rng::new(
-            self.seed(),
-            purpose,
-            index.wrapping_mul(2).wrapping_add(0x8000_0001),
-        )
+        purpose.rng(self.seed(), index.wrapping_mul(2).wrapping_add(0x8000_0001))
     }
 
     /// Increases one of the run's counters.

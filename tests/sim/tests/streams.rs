@@ -25,7 +25,7 @@ use sim::daemons::{
     self, Dfs, SUPERUSER, await_datanodes, datanode_address, datanode_name, journalnode_address,
     journalnode_name, namenode_address, namenode_name,
 };
-use sim::{ClusterBuilder, Crash, NodeId, Rng, SimEnv, Stream, World};
+use sim::{ClusterBuilder, Crash, NodeId, SimEnv, Stream, World};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -476,7 +476,7 @@ fn file_is_complete_when_nodes_die_around_close() {
 fn random_appends_and_truncates_match_in_memory_copy() {
     let cluster = Cluster::start(11, 3);
     cluster.run(|scene| async move {
-        let mut rng = Rng::new(11, Stream::Schedule, 77);
+        let mut rng = Stream::Schedule.rng(11, 77);
         let mut mirror = content(10_000, 11);
         scene.make("/f", &mirror).await;
         for round in 0..40 {

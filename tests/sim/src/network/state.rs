@@ -233,7 +233,7 @@ impl NetState {
     pub(crate) fn new(seed: u64, config: NetConfig) -> Self {
         Self {
             config,
-            rng: Rng::new(seed, Salt::Network, 0),
+            rng: Salt::Network.rng(seed, 0),
             endpoints: Vec::new(),
             by_addr: BTreeMap::new(),
             conns: Vec::new(),

@@ -31,7 +31,7 @@ struct Model {
 
 /// Returns the payload for a version, derived from the version number.
 fn payload(version: u64) -> Vec<u8> {
-    let mut rng = Rng::new(version, Stream::Workload, version);
+    let mut rng = Stream::Workload.rng(version, version);
     let length = 8 + rng.below(PAYLOAD_MAX as u64 - 7) as usize;
     let mut bytes = version.to_le_bytes().to_vec();
     bytes.resize_with(length, || rng.next_u64() as u8);

@@ -110,7 +110,7 @@ fn seeks_and_limits_work_across_an_appended_group() {
         file.write_all(after).await.expect("write the file");
         file.close().await.expect("close the file");
         scene.wait(1_000).await;
-        let mut rng = Rng::new(2, Stream::Schedule, 0);
+        let mut rng = Stream::Schedule.rng(2, 0);
         for round in 0..40 {
             if round == 10 {
                 kill_members(&scene, "/f", &[0, 2]).await;

@@ -220,7 +220,7 @@ impl Caller {
 /// Lists the root directory on whichever NameNode is active.
 pub(super) async fn list(scene: Scene, env: SimEnv, listed: Rc<RefCell<Option<BTreeSet<String>>>>) {
     let mut names: BTreeSet<String> = BTreeSet::new();
-    let rng = Rng::new(0, crate::rng::Stream::Workload, 1);
+    let rng = crate::rng::Stream::Workload.rng(0, 1);
     let mut caller = Caller::new(&scene, env, 0, WRITERS, rng);
     loop {
         let after = names.last().cloned().unwrap_or_default();
