@@ -33,47 +33,42 @@ pub use writing::*;
 pub use xattr::*;
 
 use crate::hdfs::HdfsFileStatusProto;
+use hadal_protobuf::protobuf;
 
-/// A request or response that holds a single string.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct TextProto {
-    /// A path, user name or other string, depending on the call.
-    #[prost(string, required, tag = "1")]
-    pub value: String,
-}
+protobuf! {
+    /// A request or response that holds a single string.
+    pub message TextProto {
+        /// A path, user name or other string, depending on the call.
+        required string value = 1;
+    }
 
-/// A response that holds a single Boolean.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct FlagProto {
-    /// The return value of the call.
-    #[prost(bool, required, tag = "1")]
-    pub result: bool,
-}
+    /// A response that holds a single Boolean.
+    #[derive(Copy)]
+    pub message FlagProto {
+        /// The return value of the call.
+        required bool result = 1;
+    }
 
-/// A response that holds a single number.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct NumberProto {
-    /// The return value of the call.
-    #[prost(uint64, required, tag = "1")]
-    pub value: u64,
-}
+    /// A response that holds a single number.
+    #[derive(Copy)]
+    pub message NumberProto {
+        /// The return value of the call.
+        required uint64 value = 1;
+    }
 
-/// A request or response with no fields, or with its optional fields omitted.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct EmptyProto {}
+    /// A request or response with no fields, or with its optional fields omitted.
+    #[derive(Copy)]
+    pub message EmptyProto {}
 
-/// The response to `getFileInfo`, `getFileLinkInfo`, `getLocatedFileInfo` and `create`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct FileResponseProto {
-    /// The file status. Absent if the path does not exist.
-    #[prost(message, optional, tag = "1")]
-    pub fs: Option<HdfsFileStatusProto>,
-}
+    /// The response to `getFileInfo`, `getFileLinkInfo`, `getLocatedFileInfo` and `create`.
+    pub message FileResponseProto {
+        /// The file status. Absent if the path does not exist.
+        optional HdfsFileStatusProto fs = 1;
+    }
 
-/// The response to `getGroupsForUser`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetGroupsForUserResponseProto {
-    /// The names of the user's groups.
-    #[prost(string, repeated, tag = "1")]
-    pub groups: Vec<String>,
+    /// The response to `getGroupsForUser`.
+    pub message GetGroupsForUserResponseProto {
+        /// The names of the user's groups.
+        repeated string groups = 1;
+    }
 }

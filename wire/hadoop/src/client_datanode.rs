@@ -2,113 +2,87 @@
 //! RPC.
 
 use crate::hdfs::{ExtendedBlockProto, StorageTypeProto};
+use hadal_protobuf::protobuf;
 
 /// The protocol name that requests carry.
 pub const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol";
 
-/// Requests the readable length of a replica.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetReplicaVisibleLengthRequestProto {
-    /// The block, with the lowest acceptable generation stamp.
-    #[prost(message, required, tag = "1")]
-    pub block: ExtendedBlockProto,
-}
+protobuf! {
+    /// Requests the readable length of a replica.
+    pub message GetReplicaVisibleLengthRequestProto {
+        /// The block, with the lowest acceptable generation stamp.
+        required ExtendedBlockProto block = 1;
+    }
 
-/// The response to `getReplicaVisibleLength`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetReplicaVisibleLengthResponseProto {
-    /// The number of readable bytes.
-    #[prost(uint64, required, tag = "1")]
-    pub length: u64,
-}
+    /// The response to `getReplicaVisibleLength`.
+    pub message GetReplicaVisibleLengthResponseProto {
+        /// The number of readable bytes.
+        required uint64 length = 1;
+    }
 
-/// The request sent by `dfsadmin -deleteBlockPool`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct DeleteBlockPoolRequestProto {
-    /// The block pool ID.
-    #[prost(string, required, tag = "1")]
-    pub block_pool: String,
-}
+    /// The request sent by `dfsadmin -deleteBlockPool`.
+    pub message DeleteBlockPoolRequestProto {
+        /// The block pool ID.
+        required string block_pool = 1;
+    }
 
-/// The request sent by `dfsadmin -shutdownDatanode`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct ShutdownDatanodeRequestProto {
-    /// Whether writers should wait for the DataNode to restart.
-    #[prost(bool, required, tag = "1")]
-    pub for_upgrade: bool,
-}
+    /// The request sent by `dfsadmin -shutdownDatanode`.
+    pub message ShutdownDatanodeRequestProto {
+        /// Whether writers should wait for the DataNode to restart.
+        required bool for_upgrade = 1;
+    }
 
-/// The request sent by `dfsadmin -triggerBlockReport`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct TriggerBlockReportRequestProto {
-    /// Whether to report only what has changed.
-    #[prost(bool, required, tag = "1")]
-    pub incremental: bool,
-    /// The `host:port` of the NameNode to report to, or `None` for all NameNodes.
-    #[prost(string, optional, tag = "2")]
-    pub nn_address: Option<String>,
-}
+    /// The request sent by `dfsadmin -triggerBlockReport`.
+    pub message TriggerBlockReportRequestProto {
+        /// Whether to report only what has changed.
+        required bool incremental = 1;
+        /// The `host:port` of the NameNode to report to, or `None` for all NameNodes.
+        optional string nn_address = 2;
+    }
 
-/// The response to `dfsadmin -getDatanodeInfo`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetDatanodeInfoResponseProto {
-    /// Versions and uptime.
-    #[prost(message, required, tag = "1")]
-    pub local_info: DatanodeLocalInfoProto,
-}
+    /// The response to `dfsadmin -getDatanodeInfo`.
+    pub message GetDatanodeInfoResponseProto {
+        /// Versions and uptime.
+        required DatanodeLocalInfoProto local_info = 1;
+    }
 
-/// Information about a DataNode process.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct DatanodeLocalInfoProto {
-    /// The version of the running binary.
-    #[prost(string, required, tag = "1")]
-    pub software_version: String,
-    /// The version that the configuration files declare.
-    #[prost(string, required, tag = "2")]
-    pub config_version: String,
-    /// Seconds since the process started.
-    #[prost(uint64, required, tag = "3")]
-    pub uptime: u64,
-}
+    /// Information about a DataNode process.
+    pub message DatanodeLocalInfoProto {
+        /// The version of the running binary.
+        required string software_version = 1;
+        /// The version that the configuration files declare.
+        required string config_version = 2;
+        /// Seconds since the process started.
+        required uint64 uptime = 3;
+    }
 
-/// The response to `dfsadmin -getVolumeReport`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetVolumeReportResponseProto {
-    /// The volumes that have not failed.
-    #[prost(message, repeated, tag = "1")]
-    pub volume_info: Vec<DatanodeVolumeInfoProto>,
-}
+    /// The response to `dfsadmin -getVolumeReport`.
+    pub message GetVolumeReportResponseProto {
+        /// The volumes that have not failed.
+        repeated DatanodeVolumeInfoProto volume_info = 1;
+    }
 
-/// Space usage for one volume.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct DatanodeVolumeInfoProto {
-    /// The data directory.
-    #[prost(string, required, tag = "1")]
-    pub path: String,
-    /// The storage type of the device.
-    #[prost(enumeration = "StorageTypeProto", required, tag = "2")]
-    pub storage_type: i32,
-    /// Bytes used by replicas.
-    #[prost(uint64, required, tag = "3")]
-    pub used_space: u64,
-    /// Bytes available for new replicas.
-    #[prost(uint64, required, tag = "4")]
-    pub free_space: u64,
-    /// Bytes reserved for other programs.
-    #[prost(uint64, required, tag = "5")]
-    pub reserved_space: u64,
-    /// Bytes reserved for replicas that are being written.
-    #[prost(uint64, required, tag = "6")]
-    pub reserved_space_for_replicas: u64,
-    /// The number of replicas.
-    #[prost(uint64, required, tag = "7")]
-    pub num_blocks: u64,
-}
+    /// Space usage for one volume.
+    pub message DatanodeVolumeInfoProto {
+        /// The data directory.
+        required string path = 1;
+        /// The storage type of the device.
+        required enum<StorageTypeProto> storage_type = 2;
+        /// Bytes used by replicas.
+        required uint64 used_space = 3;
+        /// Bytes available for new replicas.
+        required uint64 free_space = 4;
+        /// Bytes reserved for other programs.
+        required uint64 reserved_space = 5;
+        /// Bytes reserved for replicas that are being written.
+        required uint64 reserved_space_for_replicas = 6;
+        /// The number of replicas.
+        required uint64 num_blocks = 7;
+    }
 
-/// The response to `dfsadmin -getBalancerBandwidth`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetBalancerBandwidthResponseProto {
-    /// The bandwidth limit, in bytes per second.
-    #[prost(uint64, required, tag = "1")]
-    pub bandwidth: u64,
+    /// The response to `dfsadmin -getBalancerBandwidth`.
+    pub message GetBalancerBandwidthResponseProto {
+        /// The bandwidth limit, in bytes per second.
+        required uint64 bandwidth = 1;
+    }
 }

@@ -14,486 +14,350 @@ pub use erasure::{
     EcPolicyProto, EcPolicyStateProto, EcSchemaProto, coder_name, striping_required,
 };
 
-use bytes::Bytes;
+use hadal_protobuf::protobuf;
 
-/// A block and its pool.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct ExtendedBlockProto {
-    /// The block pool ID.
-    #[prost(string, required, tag = "1")]
-    pub pool_id: String,
-    /// The block ID, which is unique within the pool.
-    #[prost(uint64, required, tag = "2")]
-    pub block_id: u64,
-    /// The generation stamp, which identifies the version of the block.
-    #[prost(uint64, required, tag = "3")]
-    pub generation_stamp: u64,
-    /// The block length, in bytes.
-    #[prost(uint64, optional, tag = "4")]
-    pub num_bytes: Option<u64>,
-}
+protobuf! {
+    /// A block and its pool.
+    pub message ExtendedBlockProto {
+        /// The block pool ID.
+        required string pool_id = 1;
+        /// The block ID, which is unique within the pool.
+        required uint64 block_id = 2;
+        /// The generation stamp, which identifies the version of the block.
+        required uint64 generation_stamp = 3;
+        /// The block length, in bytes.
+        optional uint64 num_bytes = 4;
+    }
 
-/// A token that is issued to a client, which presents it in later requests.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct TokenProto {
-    /// The public part. A block token has one only if security is on (see
-    /// [`LocatedBlockProto::add_identifiers`]).
-    #[prost(bytes = "bytes", required, tag = "1")]
-    pub identifier: Bytes,
-    /// The secret part, which is opaque to clients.
-    #[prost(bytes = "bytes", required, tag = "2")]
-    pub password: Bytes,
-    /// The kind of token.
-    #[prost(string, required, tag = "3")]
-    pub kind: String,
-    /// The service that the token is valid for.
-    #[prost(string, required, tag = "4")]
-    pub service: String,
-}
+    /// A token that is issued to a client, which presents it in later requests.
+    pub message TokenProto {
+        /// The public part. A block token has one only if security is on (see
+        /// [`LocatedBlockProto::add_identifiers`]).
+        required bytes identifier = 1;
+        /// The secret part, which is opaque to clients.
+        required bytes password = 2;
+        /// The kind of token.
+        required string kind = 3;
+        /// The service that the token is valid for.
+        required string service = 4;
+    }
 
-/// A DataNode's identity and addresses.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct DatanodeIdProto {
-    /// The IP address.
-    #[prost(string, required, tag = "1")]
-    pub ip_addr: String,
-    /// The host name, or the IP address if there is no name.
-    #[prost(string, required, tag = "2")]
-    pub host_name: String,
-    /// See [`DatanodeIdProto::from_target`].
-    #[prost(string, required, tag = "3")]
-    pub datanode_uuid: String,
-    /// The TCP port for DataTransferProtocol.
-    #[prost(uint32, required, tag = "4")]
-    pub xfer_port: u32,
-    /// The HTTP port, or 0 if there is none.
-    #[prost(uint32, required, tag = "5")]
-    pub info_port: u32,
-    /// The TCP port for ClientDatanodeProtocol.
-    #[prost(uint32, required, tag = "6")]
-    pub ipc_port: u32,
-    /// The HTTPS port. Only DataNode reports set it.
-    #[prost(uint32, optional, tag = "7")]
-    pub info_secure_port: Option<u32>,
-}
+    /// A DataNode's identity and addresses.
+    pub message DatanodeIdProto {
+        /// The IP address.
+        required string ip_addr = 1;
+        /// The host name, or the IP address if there is no name.
+        required string host_name = 2;
+        /// See [`DatanodeIdProto::from_target`].
+        required string datanode_uuid = 3;
+        /// The TCP port for DataTransferProtocol.
+        required uint32 xfer_port = 4;
+        /// The HTTP port, or 0 if there is none.
+        required uint32 info_port = 5;
+        /// The TCP port for ClientDatanodeProtocol.
+        required uint32 ipc_port = 6;
+        /// The HTTPS port. Only DataNode reports set it.
+        optional uint32 info_secure_port = 7;
+    }
 
-/// The administrative state of a DataNode.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum AdminStateProto {
-    /// In service.
-    Normal = 0,
-    /// The DataNode's blocks are being replicated to other nodes.
-    DecommissionInprogress = 1,
-    /// The cluster no longer depends on the DataNode.
-    Decommissioned = 2,
-    /// About to go out of service temporarily.
-    EnteringMaintenance = 3,
-    /// Temporarily out of service.
-    InMaintenance = 4,
-}
+    /// The administrative state of a DataNode.
+    pub enum AdminStateProto {
+        /// In service.
+        Normal = 0;
+        /// The DataNode's blocks are being replicated to other nodes.
+        DecommissionInprogress = 1;
+        /// The cluster no longer depends on the DataNode.
+        Decommissioned = 2;
+        /// About to go out of service temporarily.
+        EnteringMaintenance = 3;
+        /// Temporarily out of service.
+        InMaintenance = 4;
+    }
 
-/// A DataNode and its statistics. Sizes are in bytes.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct DatanodeInfoProto {
-    /// The DataNode's identity and addresses.
-    #[prost(message, required, tag = "1")]
-    pub id: DatanodeIdProto,
-    /// Total capacity.
-    #[prost(uint64, optional, tag = "2")]
-    pub capacity: Option<u64>,
-    /// Space used by HDFS.
-    #[prost(uint64, optional, tag = "3")]
-    pub dfs_used: Option<u64>,
-    /// Space available to HDFS.
-    #[prost(uint64, optional, tag = "4")]
-    pub remaining: Option<u64>,
-    /// Space used by this block pool.
-    #[prost(uint64, optional, tag = "5")]
-    pub block_pool_used: Option<u64>,
-    /// The time of the last heartbeat, in milliseconds since the Unix epoch.
-    #[prost(uint64, optional, tag = "6")]
-    pub last_update: Option<u64>,
-    /// The number of active streams.
-    #[prost(uint32, optional, tag = "7")]
-    pub xceiver_count: Option<u32>,
-    /// The DataNode's rack.
-    #[prost(string, optional, tag = "8")]
-    pub location: Option<String>,
-    /// Space used by other programs on the same disks.
-    #[prost(uint64, optional, tag = "9")]
-    pub non_dfs_used: Option<u64>,
-    /// The decommissioning or maintenance state.
-    #[prost(enumeration = "AdminStateProto", optional, tag = "10")]
-    pub admin_state: Option<i32>,
-    /// The number of blocks stored on the DataNode.
-    #[prost(uint32, optional, tag = "17")]
-    pub num_blocks: Option<u32>,
-}
+    /// A DataNode and its statistics. Sizes are in bytes.
+    pub message DatanodeInfoProto {
+        /// The DataNode's identity and addresses.
+        required DatanodeIdProto id = 1;
+        /// Total capacity.
+        optional uint64 capacity = 2;
+        /// Space used by HDFS.
+        optional uint64 dfs_used = 3;
+        /// Space available to HDFS.
+        optional uint64 remaining = 4;
+        /// Space used by this block pool.
+        optional uint64 block_pool_used = 5;
+        /// The time of the last heartbeat, in milliseconds since the Unix epoch.
+        optional uint64 last_update = 6;
+        /// The number of active streams.
+        optional uint32 xceiver_count = 7;
+        /// The DataNode's rack.
+        optional string location = 8;
+        /// Space used by other programs on the same disks.
+        optional uint64 non_dfs_used = 9;
+        /// The decommissioning or maintenance state.
+        optional enum<AdminStateProto> admin_state = 10;
+        /// The number of blocks stored on the DataNode.
+        optional uint32 num_blocks = 17;
+    }
 
-/// Kinds of storage media.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum StorageTypeProto {
-    /// A hard disk or an unknown device.
-    Disk = 1,
-    /// Flash storage.
-    Ssd = 2,
-    /// Slow, high-density storage.
-    Archive = 3,
-    /// Volatile memory.
-    RamDisk = 4,
-    /// Storage outside HDFS.
-    Provided = 5,
-    /// Persistent memory.
-    Nvdimm = 6,
-}
+    /// Kinds of storage media.
+    pub enum StorageTypeProto {
+        /// A hard disk or an unknown device.
+        Disk = 1;
+        /// Flash storage.
+        Ssd = 2;
+        /// Slow, high-density storage.
+        Archive = 3;
+        /// Volatile memory.
+        RamDisk = 4;
+        /// Storage outside HDFS.
+        Provided = 5;
+        /// Persistent memory.
+        Nvdimm = 6;
+    }
 
-/// An ordered list of storage types.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct StorageTypesProto {
-    /// The storage types, in order.
-    #[prost(
-        enumeration = "StorageTypeProto",
-        repeated,
-        packed = "false",
-        tag = "1"
-    )]
-    pub storage_types: Vec<i32>,
-}
+    /// An ordered list of storage types.
+    pub message StorageTypesProto {
+        /// The storage types, in order.
+        repeated enum<StorageTypeProto> storage_types = 1 [packed = false];
+    }
 
-/// A policy that selects the storage types for a block's replicas.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct BlockStoragePolicyProto {
-    /// The numeric ID, such as 7 for `HOT`.
-    #[prost(uint32, required, tag = "1")]
-    pub policy_id: u32,
-    /// The policy name, such as `HOT`.
-    #[prost(string, required, tag = "2")]
-    pub name: String,
-    /// The storage types for a new block. The last type applies to all remaining replicas.
-    #[prost(message, required, tag = "3")]
-    pub creation_policy: StorageTypesProto,
-    /// The storage types to fall back on if there is no space for a new block.
-    #[prost(message, optional, tag = "4")]
-    pub creation_fallback_policy: Option<StorageTypesProto>,
-    /// The storage types to fall back on if there is no space to replicate a block.
-    #[prost(message, optional, tag = "5")]
-    pub replication_fallback_policy: Option<StorageTypesProto>,
-}
+    /// A policy that selects the storage types for a block's replicas.
+    pub message BlockStoragePolicyProto {
+        /// The numeric ID, such as 7 for `HOT`.
+        required uint32 policy_id = 1;
+        /// The policy name, such as `HOT`.
+        required string name = 2;
+        /// The storage types for a new block. The last type applies to all remaining replicas.
+        required StorageTypesProto creation_policy = 3;
+        /// The storage types to fall back on if there is no space for a new block.
+        optional StorageTypesProto creation_fallback_policy = 4;
+        /// The storage types to fall back on if there is no space to replicate a block.
+        optional StorageTypesProto replication_fallback_policy = 5;
+    }
 
-/// A storage on a DataNode.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct DatanodeStorageProto {
-    /// The storage ID, which starts with `DS-`.
-    #[prost(string, required, tag = "1")]
-    pub storage_uuid: String,
-    /// The type of the underlying device.
-    #[prost(enumeration = "StorageTypeProto", optional, tag = "3")]
-    pub storage_type: Option<i32>,
-}
+    /// A storage on a DataNode.
+    pub message DatanodeStorageProto {
+        /// The storage ID, which starts with `DS-`.
+        required string storage_uuid = 1;
+        /// The type of the underlying device.
+        optional enum<StorageTypeProto> storage_type = 3;
+    }
 
-/// Usage statistics for one storage, in bytes.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct StorageReportProto {
-    /// The storage ID, which starts with `DS-`.
-    #[prost(string, required, tag = "1")]
-    pub storage_uuid: String,
-    /// Whether the storage has failed.
-    #[prost(bool, optional, tag = "2")]
-    pub failed: Option<bool>,
-    /// Total capacity.
-    #[prost(uint64, optional, tag = "3")]
-    pub capacity: Option<u64>,
-    /// Space used by HDFS.
-    #[prost(uint64, optional, tag = "4")]
-    pub dfs_used: Option<u64>,
-    /// Space available to HDFS.
-    #[prost(uint64, optional, tag = "5")]
-    pub remaining: Option<u64>,
-    /// Space used by this block pool.
-    #[prost(uint64, optional, tag = "6")]
-    pub block_pool_used: Option<u64>,
-    /// The same storage ID, along with the storage type.
-    #[prost(message, optional, tag = "7")]
-    pub storage: Option<DatanodeStorageProto>,
-}
+    /// Usage statistics for one storage, in bytes.
+    pub message StorageReportProto {
+        /// The storage ID, which starts with `DS-`.
+        required string storage_uuid = 1;
+        /// Whether the storage has failed.
+        optional bool failed = 2;
+        /// Total capacity.
+        optional uint64 capacity = 3;
+        /// Space used by HDFS.
+        optional uint64 dfs_used = 4;
+        /// Space available to HDFS.
+        optional uint64 remaining = 5;
+        /// Space used by this block pool.
+        optional uint64 block_pool_used = 6;
+        /// The same storage ID, along with the storage type.
+        optional DatanodeStorageProto storage = 7;
+    }
 
-/// A block and the locations of its replicas.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct LocatedBlockProto {
-    /// The block's identity and length.
-    #[prost(message, required, tag = "1")]
-    pub b: ExtendedBlockProto,
-    /// The offset of the block in the file.
-    #[prost(uint64, required, tag = "2")]
-    pub offset: u64,
-    /// The DataNodes that store the block, in order of preference.
-    #[prost(message, repeated, tag = "3")]
-    pub locs: Vec<DatanodeInfoProto>,
-    /// Whether all replicas are corrupt.
-    #[prost(bool, required, tag = "4")]
-    pub corrupt: bool,
-    /// Grants access to the block.
-    #[prost(message, required, tag = "5")]
-    pub block_token: TokenProto,
-    /// Which replicas are cached in memory.
-    #[prost(bool, repeated, tag = "6")]
-    pub is_cached: Vec<bool>,
-    /// Storage types, in the same order as `locs`.
-    #[prost(
-        enumeration = "StorageTypeProto",
-        repeated,
-        packed = "false",
-        tag = "7"
-    )]
-    pub storage_types: Vec<i32>,
-    /// Storage IDs, in the same order as `locs`.
-    #[prost(string, repeated, tag = "8")]
-    pub storage_ids: Vec<String>,
-    /// Present only for a striped group: the index of the internal block at each of `locs`.
-    #[prost(bytes = "bytes", optional, tag = "9")]
-    pub block_indices: Option<Bytes>,
-    /// The tokens for the internal blocks, in the same order as `block_indices`.
-    #[prost(message, repeated, tag = "10")]
-    pub block_tokens: Vec<TokenProto>,
-}
+    /// A block and the locations of its replicas.
+    pub message LocatedBlockProto {
+        /// The block's identity and length.
+        required ExtendedBlockProto b = 1;
+        /// The offset of the block in the file.
+        required uint64 offset = 2;
+        /// The DataNodes that store the block, in order of preference.
+        repeated DatanodeInfoProto locs = 3;
+        /// Whether all replicas are corrupt.
+        required bool corrupt = 4;
+        /// Grants access to the block.
+        required TokenProto block_token = 5;
+        /// Which replicas are cached in memory.
+        repeated bool is_cached = 6 [packed = true];
+        /// Storage types, in the same order as `locs`.
+        repeated enum<StorageTypeProto> storage_types = 7 [packed = false];
+        /// Storage IDs, in the same order as `locs`.
+        repeated string storage_ids = 8;
+        /// Present only for a striped group: the index of the internal block at each of `locs`.
+        optional bytes block_indices = 9;
+        /// The tokens for the internal blocks, in the same order as `block_indices`.
+        repeated TokenProto block_tokens = 10;
+    }
 
-/// A file's blocks and their locations.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct LocatedBlocksProto {
-    /// The file length, excluding the last block if it is still under construction.
-    #[prost(uint64, required, tag = "1")]
-    pub file_length: u64,
-    /// The blocks in the requested range.
-    #[prost(message, repeated, tag = "2")]
-    pub blocks: Vec<LocatedBlockProto>,
-    /// Whether the file is open for writing.
-    #[prost(bool, required, tag = "3")]
-    pub under_construction: bool,
-    /// The last block of the file, even if it is outside the range.
-    #[prost(message, optional, tag = "4")]
-    pub last_block: Option<LocatedBlockProto>,
-    /// Whether the last block has its final length. If not, readers must ask a DataNode for the
-    /// length.
-    #[prost(bool, required, tag = "5")]
-    pub is_last_block_complete: bool,
-    /// The policy of a striped file. Clients use it to choose a reader.
-    #[prost(message, optional, boxed, tag = "7")]
-    pub ec_policy: Option<Box<EcPolicyProto>>,
-}
+    /// A file's blocks and their locations.
+    pub message LocatedBlocksProto {
+        /// The file length, excluding the last block if it is still under construction.
+        required uint64 file_length = 1;
+        /// The blocks in the requested range.
+        repeated LocatedBlockProto blocks = 2;
+        /// Whether the file is open for writing.
+        required bool under_construction = 3;
+        /// The last block of the file, even if it is outside the range.
+        optional LocatedBlockProto last_block = 4;
+        /// Whether the last block has its final length. If not, readers must ask a DataNode for the
+        /// length.
+        required bool is_last_block_complete = 5;
+        /// The policy of a striped file. Clients use it to choose a reader.
+        optional Box<EcPolicyProto> ec_policy = 7;
+    }
 
-/// POSIX permissions.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
-pub struct FsPermissionProto {
-    /// The permission bits, within the mask 07777.
-    #[prost(uint32, required, tag = "1")]
-    pub perm: u32,
-}
+    /// POSIX permissions.
+    #[derive(Copy)]
+    pub message FsPermissionProto {
+        /// The permission bits, within the mask 07777.
+        required uint32 perm = 1;
+    }
 
-/// The type of an inode.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum FileTypeProto {
-    /// A directory.
-    IsDir = 1,
-    /// A file.
-    IsFile = 2,
-    /// A symbolic link. Hadal does not support these.
-    IsSymlink = 3,
-}
+    /// The type of an inode.
+    pub enum FileTypeProto {
+        /// A directory.
+        IsDir = 1;
+        /// A file.
+        IsFile = 2;
+        /// A symbolic link. Hadal does not support these.
+        IsSymlink = 3;
+    }
 
-/// The metadata of a file or directory, as shown by `stat`.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct HdfsFileStatusProto {
-    /// Whether this is a file or a directory.
-    #[prost(enumeration = "FileTypeProto", required, tag = "1")]
-    pub file_type: i32,
-    /// The last component of the path. Empty if this is the status of the requested path itself.
-    #[prost(bytes = "bytes", required, tag = "2")]
-    pub path: Bytes,
-    /// The file length, in bytes.
-    #[prost(uint64, required, tag = "3")]
-    pub length: u64,
-    /// The permission bits.
-    #[prost(message, required, tag = "4")]
-    pub permission: FsPermissionProto,
-    /// The owner's user name.
-    #[prost(string, required, tag = "5")]
-    pub owner: String,
-    /// The name of the owning group.
-    #[prost(string, required, tag = "6")]
-    pub group: String,
-    /// The modification time, in milliseconds since the Unix epoch.
-    #[prost(uint64, required, tag = "7")]
-    pub modification_time: u64,
-    /// The access time, in milliseconds since the Unix epoch.
-    #[prost(uint64, required, tag = "8")]
-    pub access_time: u64,
-    /// The replication factor.
-    #[prost(uint32, optional, tag = "10")]
-    pub block_replication: Option<u32>,
-    /// The block size, in bytes.
-    #[prost(uint64, optional, tag = "11")]
-    pub blocksize: Option<u64>,
-    /// The block locations, if requested. Boxed because a listing moves each status several times.
-    #[prost(message, optional, boxed, tag = "12")]
-    pub locations: Option<Box<LocatedBlocksProto>>,
-    /// The inode ID.
-    #[prost(uint64, optional, tag = "13")]
-    pub file_id: Option<u64>,
-    /// The number of entries, if this is a directory.
-    #[prost(int32, optional, tag = "14")]
-    pub children_num: Option<i32>,
-    /// The storage policy ID, or 0 if neither this path nor an ancestor has a policy.
-    #[prost(uint32, optional, tag = "16")]
-    pub storage_policy: Option<u32>,
-    /// The erasure coding policy. Clients use it to choose a writer.
-    #[prost(message, optional, boxed, tag = "17")]
-    pub ec_policy: Option<Box<EcPolicyProto>>,
-    /// A bit mask of 1 (has an ACL), 4 (is erasure-coded) and 8 (allows snapshots). Absent if zero.
-    #[prost(uint32, optional, tag = "18")]
-    pub flags: Option<u32>,
-}
+    /// The metadata of a file or directory, as shown by `stat`.
+    pub message HdfsFileStatusProto {
+        /// Whether this is a file or a directory.
+        required enum<FileTypeProto> file_type = 1;
+        /// The last component of the path. Empty if this is the status of the requested path
+        /// itself.
+        required bytes path = 2;
+        /// The file length, in bytes.
+        required uint64 length = 3;
+        /// The permission bits.
+        required FsPermissionProto permission = 4;
+        /// The owner's user name.
+        required string owner = 5;
+        /// The name of the owning group.
+        required string group = 6;
+        /// The modification time, in milliseconds since the Unix epoch.
+        required uint64 modification_time = 7;
+        /// The access time, in milliseconds since the Unix epoch.
+        required uint64 access_time = 8;
+        /// The replication factor.
+        optional uint32 block_replication = 10;
+        /// The block size, in bytes.
+        optional uint64 blocksize = 11;
+        /// The block locations, if requested. Boxed because a listing moves each status several
+        /// times.
+        optional Box<LocatedBlocksProto> locations = 12;
+        /// The inode ID.
+        optional uint64 file_id = 13;
+        /// The number of entries, if this is a directory.
+        optional int32 children_num = 14;
+        /// The storage policy ID, or 0 if neither this path nor an ancestor has a policy.
+        optional uint32 storage_policy = 16;
+        /// The erasure coding policy. Clients use it to choose a writer.
+        optional Box<EcPolicyProto> ec_policy = 17;
+        /// A bit mask of 1 (has an ACL), 4 (is erasure-coded) and 8 (allows snapshots). Absent if
+        /// zero.
+        optional uint32 flags = 18;
+    }
 
-/// Checksum algorithms.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum ChecksumTypeProto {
-    /// No checksum.
-    ChecksumNull = 0,
-    /// CRC-32, as used in ZIP files.
-    ChecksumCrc32 = 1,
-    /// CRC-32C (Castagnoli).
-    ChecksumCrc32c = 2,
-}
+    /// Checksum algorithms.
+    pub enum ChecksumTypeProto {
+        /// No checksum.
+        ChecksumNull = 0;
+        /// CRC-32, as used in ZIP files.
+        ChecksumCrc32 = 1;
+        /// CRC-32C (Castagnoli).
+        ChecksumCrc32c = 2;
+    }
 
-/// Defaults for new files.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct FsServerDefaultsProto {
-    /// The block size, in bytes.
-    #[prost(uint64, required, tag = "1")]
-    pub block_size: u64,
-    /// Data bytes per checksum.
-    #[prost(uint32, required, tag = "2")]
-    pub bytes_per_checksum: u32,
-    /// Data bytes per packet.
-    #[prost(uint32, required, tag = "3")]
-    pub write_packet_size: u32,
-    /// The replication factor.
-    #[prost(uint32, required, tag = "4")]
-    pub replication: u32,
-    /// The size of client buffers, in bytes.
-    #[prost(uint32, required, tag = "5")]
-    pub file_buffer_size: u32,
-    /// Whether data must be encrypted in transit.
-    #[prost(bool, optional, tag = "6")]
-    pub encrypt_data_transfer: Option<bool>,
-    /// How long deleted files stay in the trash, in minutes. Zero disables the trash.
-    #[prost(uint64, optional, tag = "7")]
-    pub trash_interval: Option<u64>,
-    /// The checksum algorithm.
-    #[prost(enumeration = "ChecksumTypeProto", optional, tag = "8")]
-    pub checksum_type: Option<i32>,
-    /// The key provider for encrypted files. Empty if there is none.
-    #[prost(string, optional, tag = "9")]
-    pub key_provider_uri: Option<String>,
-    /// The ID of the default storage policy.
-    #[prost(uint32, optional, tag = "10")]
-    pub policy_id: Option<u32>,
-}
+    /// Defaults for new files.
+    pub message FsServerDefaultsProto {
+        /// The block size, in bytes.
+        required uint64 block_size = 1;
+        /// Data bytes per checksum.
+        required uint32 bytes_per_checksum = 2;
+        /// Data bytes per packet.
+        required uint32 write_packet_size = 3;
+        /// The replication factor.
+        required uint32 replication = 4;
+        /// The size of client buffers, in bytes.
+        required uint32 file_buffer_size = 5;
+        /// Whether data must be encrypted in transit.
+        optional bool encrypt_data_transfer = 6;
+        /// How long deleted files stay in the trash, in minutes. Zero disables the trash.
+        optional uint64 trash_interval = 7;
+        /// The checksum algorithm.
+        optional enum<ChecksumTypeProto> checksum_type = 8;
+        /// The key provider for encrypted files. Empty if there is none.
+        optional string key_provider_uri = 9;
+        /// The ID of the default storage policy.
+        optional uint32 policy_id = 10;
+    }
 
-/// Counts and sizes for a subtree.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct ContentSummaryProto {
-    /// The total length of all files, in bytes.
-    #[prost(uint64, required, tag = "1")]
-    pub length: u64,
-    /// The number of files.
-    #[prost(uint64, required, tag = "2")]
-    pub file_count: u64,
-    /// The number of directories, including the path itself.
-    #[prost(uint64, required, tag = "3")]
-    pub directory_count: u64,
-    /// The namespace quota, or `u64::MAX` (-1) if none is set.
-    #[prost(uint64, required, tag = "4")]
-    pub quota: u64,
-    /// Bytes stored, counting every replica.
-    #[prost(uint64, required, tag = "5")]
-    pub space_consumed: u64,
-    /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
-    #[prost(uint64, required, tag = "6")]
-    pub space_quota: u64,
-    /// The figures for each storage type. Absent if no type has a quota or any usage.
-    #[prost(message, optional, tag = "7")]
-    pub type_quota_infos: Option<StorageTypeQuotaInfosProto>,
-    /// The part of `length` that exists only in snapshots.
-    #[prost(uint64, optional, tag = "8")]
-    pub snapshot_length: Option<u64>,
-    /// The part of `file_count` that exists only in snapshots.
-    #[prost(uint64, optional, tag = "9")]
-    pub snapshot_file_count: Option<u64>,
-    /// The part of `directory_count` that exists only in snapshots.
-    #[prost(uint64, optional, tag = "10")]
-    pub snapshot_directory_count: Option<u64>,
-    /// The part of `space_consumed` that exists only in snapshots.
-    #[prost(uint64, optional, tag = "11")]
-    pub snapshot_space_consumed: Option<u64>,
-    /// The name of the path's erasure coding policy. Without a policy, this is `Replicated` for a
-    /// file and empty for a directory.
-    #[prost(string, optional, tag = "12")]
-    pub erasure_coding_policy: Option<String>,
-}
+    /// Counts and sizes for a subtree.
+    pub message ContentSummaryProto {
+        /// The total length of all files, in bytes.
+        required uint64 length = 1;
+        /// The number of files.
+        required uint64 file_count = 2;
+        /// The number of directories, including the path itself.
+        required uint64 directory_count = 3;
+        /// The namespace quota, or `u64::MAX` (-1) if none is set.
+        required uint64 quota = 4;
+        /// Bytes stored, counting every replica.
+        required uint64 space_consumed = 5;
+        /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
+        required uint64 space_quota = 6;
+        /// The figures for each storage type. Absent if no type has a quota or any usage.
+        optional StorageTypeQuotaInfosProto type_quota_infos = 7;
+        /// The part of `length` that exists only in snapshots.
+        optional uint64 snapshot_length = 8;
+        /// The part of `file_count` that exists only in snapshots.
+        optional uint64 snapshot_file_count = 9;
+        /// The part of `directory_count` that exists only in snapshots.
+        optional uint64 snapshot_directory_count = 10;
+        /// The part of `space_consumed` that exists only in snapshots.
+        optional uint64 snapshot_space_consumed = 11;
+        /// The name of the path's erasure coding policy. Without a policy, this is `Replicated` for
+        /// a file and empty for a directory.
+        optional string erasure_coding_policy = 12;
+    }
 
-/// A subtree's quotas and current usage.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct QuotaUsageProto {
-    /// The number of files and directories.
-    #[prost(uint64, required, tag = "1")]
-    pub file_and_directory_count: u64,
-    /// The namespace quota, or `u64::MAX` (-1) if none is set.
-    #[prost(uint64, required, tag = "2")]
-    pub quota: u64,
-    /// Bytes stored, counting every replica.
-    #[prost(uint64, required, tag = "3")]
-    pub space_consumed: u64,
-    /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
-    #[prost(uint64, required, tag = "4")]
-    pub space_quota: u64,
-    /// The figures for each storage type. Absent if no type has a quota or any usage.
-    #[prost(message, optional, tag = "5")]
-    pub type_quota_infos: Option<StorageTypeQuotaInfosProto>,
-}
+    /// A subtree's quotas and current usage.
+    pub message QuotaUsageProto {
+        /// The number of files and directories.
+        required uint64 file_and_directory_count = 1;
+        /// The namespace quota, or `u64::MAX` (-1) if none is set.
+        required uint64 quota = 2;
+        /// Bytes stored, counting every replica.
+        required uint64 space_consumed = 3;
+        /// The space quota in bytes, or `u64::MAX` (-1) if none is set.
+        required uint64 space_quota = 4;
+        /// The figures for each storage type. Absent if no type has a quota or any usage.
+        optional StorageTypeQuotaInfosProto type_quota_infos = 5;
+    }
 
-/// A subtree's quotas and usage by storage type.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct StorageTypeQuotaInfosProto {
-    /// Clients assume that a missing type is unused and has no quota.
-    #[prost(message, repeated, tag = "1")]
-    pub type_quota_info: Vec<StorageTypeQuotaInfoProto>,
-}
+    /// A subtree's quotas and usage by storage type.
+    pub message StorageTypeQuotaInfosProto {
+        /// Clients assume that a missing type is unused and has no quota.
+        repeated StorageTypeQuotaInfoProto type_quota_info = 1;
+    }
 
-/// A subtree's quota and usage for one storage type.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
-pub struct StorageTypeQuotaInfoProto {
-    /// The type that the figures refer to.
-    #[prost(enumeration = "StorageTypeProto", optional, tag = "1")]
-    pub storage_type: Option<i32>,
-    /// The quota in bytes, or `u64::MAX` (-1) if none is set.
-    #[prost(uint64, required, tag = "2")]
-    pub quota: u64,
-    /// The bytes that storage policies assign to this type.
-    #[prost(uint64, required, tag = "3")]
-    pub consumed: u64,
-}
+    /// A subtree's quota and usage for one storage type.
+    #[derive(Copy)]
+    pub message StorageTypeQuotaInfoProto {
+        /// The type that the figures refer to.
+        optional enum<StorageTypeProto> storage_type = 1;
+        /// The quota in bytes, or `u64::MAX` (-1) if none is set.
+        required uint64 quota = 2;
+        /// The bytes that storage policies assign to this type.
+        required uint64 consumed = 3;
+    }
 
-/// One page of a directory listing.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct DirectoryListingProto {
-    /// The entries, sorted bytewise by name.
-    #[prost(message, repeated, tag = "1")]
-    pub partial_listing: Vec<HdfsFileStatusProto>,
-    /// The number of entries after this page.
-    #[prost(uint32, required, tag = "2")]
-    pub remaining_entries: u32,
+    /// One page of a directory listing.
+    pub message DirectoryListingProto {
+        /// The entries, sorted bytewise by name.
+        repeated HdfsFileStatusProto partial_listing = 1;
+        /// The number of entries after this page.
+        required uint32 remaining_entries = 2;
+    }
 }

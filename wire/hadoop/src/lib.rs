@@ -13,8 +13,7 @@
 //!
 //! The message types are written by hand. They use the field numbers from Hadoop's `.proto` files
 //! but include only the fields that Hadal reads or writes; protobuf skips the rest. Fields that
-//! Hadoop marks as `required` are always sent, because its decoders need them. Generating the types
-//! with `prost-build` and `protox` would add about 40 CPU seconds to a clean build.
+//! Hadoop marks as `required` are always sent, because its decoders need them.
 #![forbid(unsafe_code)]
 
 pub mod access;

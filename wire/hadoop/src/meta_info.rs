@@ -5,6 +5,7 @@
 //! of the Java classes that `protoc` generates.
 
 use crate::rpc::{Call, RpcError};
+use hadal_protobuf::protobuf;
 use prost::Message;
 
 /// The protocol name that requests carry.
@@ -30,42 +31,31 @@ pub struct Protocol {
     pub methods: &'static [(&'static str, &'static [&'static str])],
 }
 
-/// The request for `getProtocolVersions` and `getProtocolSignature`. Only the latter sets
-/// `rpc_kind`.
-#[derive(Clone, PartialEq, Message)]
-struct ProtocolQuery {
-    #[prost(string, required, tag = "1")]
-    protocol: String,
-    #[prost(string, optional, tag = "2")]
-    rpc_kind: Option<String>,
-}
+protobuf! {
+    /// The request for `getProtocolVersions` and `getProtocolSignature`. Only the latter sets
+    /// `rpc_kind`.
+    message ProtocolQuery {
+        required string protocol = 1;
+        optional string rpc_kind = 2;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct Versions {
-    #[prost(message, repeated, tag = "1")]
-    kinds: Vec<VersionsOfKind>,
-}
+    message Versions {
+        repeated VersionsOfKind kinds = 1;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct VersionsOfKind {
-    #[prost(string, required, tag = "1")]
-    rpc_kind: String,
-    #[prost(uint64, repeated, packed = "false", tag = "2")]
-    versions: Vec<u64>,
-}
+    message VersionsOfKind {
+        required string rpc_kind = 1;
+        repeated uint64 versions = 2 [packed = false];
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct Signatures {
-    #[prost(message, repeated, tag = "1")]
-    versions: Vec<Signature>,
-}
+    message Signatures {
+        repeated Signature versions = 1;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct Signature {
-    #[prost(uint64, required, tag = "1")]
-    version: u64,
-    #[prost(uint32, repeated, packed = "false", tag = "2")]
-    methods: Vec<u32>,
+    message Signature {
+        required uint64 version = 1;
+        repeated uint32 methods = 2 [packed = false];
+    }
 }
 
 /// Handles a ProtocolMetaInfo call for a server that speaks `protocols`. Returns the

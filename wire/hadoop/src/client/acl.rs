@@ -3,33 +3,48 @@
 use crate::hdfs::FsPermissionProto;
 use hadal_proto::client::{AclEntry, AclKind};
 use hadal_proto::{Fault, FaultClass};
+use hadal_protobuf::protobuf;
 
-/// The request for `setAcl`, `modifyAclEntries` and `removeAclEntries`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AclRequestProto {
-    /// The path whose ACL to change.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The entries to set or remove.
-    #[prost(message, repeated, tag = "2")]
-    pub acl_spec: Vec<AclEntryProto>,
-}
+protobuf! {
+    /// The request for `setAcl`, `modifyAclEntries` and `removeAclEntries`.
+    pub message AclRequestProto {
+        /// The path whose ACL to change.
+        required string src = 1;
+        /// The entries to set or remove.
+        repeated AclEntryProto acl_spec = 2;
+    }
 
-/// One entry of an ACL.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AclEntryProto {
-    /// The entry type: 0 is user, 1 is group, 2 is mask and 3 is other.
-    #[prost(uint32, required, tag = "1")]
-    pub kind: u32,
-    /// The entry scope: 0 is access and 1 is default.
-    #[prost(uint32, required, tag = "2")]
-    pub scope: u32,
-    /// A bit mask of 4 (read), 2 (write) and 1 (execute).
-    #[prost(uint32, required, tag = "3")]
-    pub permissions: u32,
-    /// The user or group name. Absent for the owner, owning group, mask and "other" entries.
-    #[prost(string, optional, tag = "4")]
-    pub name: Option<String>,
+    /// One entry of an ACL.
+    pub message AclEntryProto {
+        /// The entry type: 0 is user, 1 is group, 2 is mask and 3 is other.
+        required uint32 kind = 1;
+        /// The entry scope: 0 is access and 1 is default.
+        required uint32 scope = 2;
+        /// A bit mask of 4 (read), 2 (write) and 1 (execute).
+        required uint32 permissions = 3;
+        /// The user or group name. Absent for the owner, owning group, mask and "other" entries.
+        optional string name = 4;
+    }
+
+    /// A path's ownership and ACL.
+    pub message AclStatusProto {
+        /// The owner's user name.
+        required string owner = 1;
+        /// The name of the owning group.
+        required string group = 2;
+        /// The sticky bit.
+        required bool sticky = 3;
+        /// The entries that the permission bits do not represent.
+        repeated AclEntryProto entries = 4;
+        /// The permission bits.
+        optional FsPermissionProto permission = 5;
+    }
+
+    /// The response to `getAclStatus`.
+    pub message GetAclStatusResponseProto {
+        /// The path's ACL.
+        required AclStatusProto result = 1;
+    }
 }
 
 impl TryFrom<AclEntryProto> for AclEntry {
@@ -62,32 +77,4 @@ impl From<AclEntry> for AclEntryProto {
             name: (!entry.name.is_empty()).then_some(entry.name),
         }
     }
-}
-
-/// A path's ownership and ACL.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AclStatusProto {
-    /// The owner's user name.
-    #[prost(string, required, tag = "1")]
-    pub owner: String,
-    /// The name of the owning group.
-    #[prost(string, required, tag = "2")]
-    pub group: String,
-    /// The sticky bit.
-    #[prost(bool, required, tag = "3")]
-    pub sticky: bool,
-    /// The entries that the permission bits do not represent.
-    #[prost(message, repeated, tag = "4")]
-    pub entries: Vec<AclEntryProto>,
-    /// The permission bits.
-    #[prost(message, optional, tag = "5")]
-    pub permission: Option<FsPermissionProto>,
-}
-
-/// The response to `getAclStatus`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetAclStatusResponseProto {
-    /// The path's ACL.
-    #[prost(message, required, tag = "1")]
-    pub result: AclStatusProto,
 }

@@ -1,31 +1,28 @@
 //! Messages for quotas and policies.
 
 use crate::hdfs::BlockStoragePolicyProto;
+use hadal_protobuf::protobuf;
 
-/// The request for `setStoragePolicy` and `setErasureCodingPolicy`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SetPolicyRequestProto {
-    /// The path to set the policy on.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The policy to set. If absent, the cluster's default erasure coding policy is used.
-    #[prost(string, optional, tag = "2")]
-    pub policy_name: Option<String>,
-}
+protobuf! {
+    /// The request for `setStoragePolicy` and `setErasureCodingPolicy`.
+    pub message SetPolicyRequestProto {
+        /// The path to set the policy on.
+        required string src = 1;
+        /// The policy to set. If absent, the cluster's default erasure coding policy is used.
+        optional string policy_name = 2;
+    }
 
-/// The response to `getStoragePolicy`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetStoragePolicyResponseProto {
-    /// The path's own policy, or the one that it inherits.
-    #[prost(message, required, tag = "1")]
-    pub storage_policy: BlockStoragePolicyProto,
-}
+    /// The response to `getStoragePolicy`.
+    pub message GetStoragePolicyResponseProto {
+        /// The path's own policy, or the one that it inherits.
+        required BlockStoragePolicyProto storage_policy = 1;
+    }
 
-/// An empty response to `listCachePools`, `listCacheDirectives`, `listEncryptionZones` or
-/// `listReencryptionStatus`.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct EmptyBatchProto {
-    /// Whether another page follows.
-    #[prost(bool, required, tag = "2")]
-    pub has_more: bool,
+    /// An empty response to `listCachePools`, `listCacheDirectives`, `listEncryptionZones` or
+    /// `listReencryptionStatus`.
+    #[derive(Copy)]
+    pub message EmptyBatchProto {
+        /// Whether another page follows.
+        required bool has_more = 2;
+    }
 }

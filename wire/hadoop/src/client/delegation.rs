@@ -3,15 +3,16 @@
 use crate::hdfs::TokenProto;
 use bytes::Bytes;
 use hadal_proto::delegation::{DelegationToken, KeySecret, TOKEN_KIND};
+use hadal_protobuf::protobuf;
 
-/// The response to `getDelegationToken`, and the request to renew or cancel a token. It does not
-/// implement `Debug`, because it holds a password.
-#[derive(Clone, prost::Message)]
-#[prost(skip_debug)]
-pub struct DelegationTokenProto {
-    /// Absent from a response if Kerberos is off.
-    #[prost(message, optional, tag = "1")]
-    pub token: Option<TokenProto>,
+protobuf! {
+    /// The response to `getDelegationToken`, and the request to renew or cancel a token. It does
+    /// not implement `Debug`, because it holds a password.
+    #[prost(skip_debug)]
+    pub message DelegationTokenProto {
+        /// Absent from a response if Kerberos is off.
+        optional TokenProto token = 1;
+    }
 }
 
 impl DelegationTokenProto {

@@ -2,27 +2,31 @@
 
 use bytes::Bytes;
 use hadal_proto::client::DataEncryptionKey;
+use hadal_protobuf::protobuf;
 use hadal_types::BlockPoolId;
 
-/// A key with which a client opens encrypted connections to DataNodes.
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
-pub struct DataEncryptionKeyProto {
-    /// Always zero. Hadal's key IDs have 64 bits, so they are part of the nonce.
-    #[prost(uint32, required, tag = "1")]
-    pub key_id: u32,
-    /// The pool of the NameNode that issued the key.
-    #[prost(string, required, tag = "2")]
-    pub block_pool_id: String,
-    /// The public part, which the client puts in its SASL user name.
-    #[prost(bytes = "bytes", required, tag = "3")]
-    pub nonce: Bytes,
-    /// The SASL password.
-    #[prost(bytes = "bytes", required, tag = "4")]
-    pub encryption_key: Bytes,
-    /// When the client should request another key, in milliseconds since the Unix epoch.
-    #[prost(uint64, required, tag = "5")]
-    pub expiry_date: u64,
+protobuf! {
+    /// A key with which a client opens encrypted connections to DataNodes.
+    #[prost(skip_debug)]
+    pub message DataEncryptionKeyProto {
+        /// Always zero. Hadal's key IDs have 64 bits, so they are part of the nonce.
+        required uint32 key_id = 1;
+        /// The pool of the NameNode that issued the key.
+        required string block_pool_id = 2;
+        /// The public part, which the client puts in its SASL user name.
+        required bytes nonce = 3;
+        /// The SASL password.
+        required bytes encryption_key = 4;
+        /// When the client should request another key, in milliseconds since the Unix epoch.
+        required uint64 expiry_date = 5;
+    }
+
+    /// The response to `getDataEncryptionKey`.
+    #[prost(skip_debug)]
+    pub message GetDataEncryptionKeyResponseProto {
+        /// Absent if clients do not have to encrypt their transfers.
+        optional DataEncryptionKeyProto key = 1;
+    }
 }
 
 impl DataEncryptionKeyProto {
@@ -37,13 +41,4 @@ impl DataEncryptionKeyProto {
             nonce: key.nonce,
         }
     }
-}
-
-/// The response to `getDataEncryptionKey`.
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
-pub struct GetDataEncryptionKeyResponseProto {
-    /// Absent if clients do not have to encrypt their transfers.
-    #[prost(message, optional, tag = "1")]
-    pub key: Option<DataEncryptionKeyProto>,
 }

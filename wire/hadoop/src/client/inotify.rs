@@ -6,6 +6,7 @@ use crate::hdfs::FsPermissionProto;
 use hadal_proto::Fault;
 use hadal_proto::client::XAttr;
 use hadal_proto::feed::{Change, Event, EventPage};
+use hadal_protobuf::protobuf;
 use hadal_types::TxId;
 use prost::Message;
 
@@ -34,120 +35,74 @@ pub struct GetEditsFromTxidResponseProto {
     events_list: EventsListProto,
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct EventsListProto {
-    #[prost(int64, required, tag = "2")]
-    first_txid: i64,
-    #[prost(int64, required, tag = "3")]
-    last_txid: i64,
-    #[prost(uint64, required, tag = "4")]
-    sync_txid: u64,
-    #[prost(message, repeated, tag = "5")]
-    batch: Vec<EventBatchProto>,
-}
+protobuf! {
+    message EventsListProto {
+        required int64 first_txid = 2;
+        required int64 last_txid = 3;
+        required uint64 sync_txid = 4;
+        repeated EventBatchProto batch = 5;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct EventBatchProto {
-    #[prost(uint64, required, tag = "1")]
-    txid: u64,
-    #[prost(message, repeated, tag = "2")]
-    events: Vec<EventProto>,
-}
+    message EventBatchProto {
+        required uint64 txid = 1;
+        repeated EventProto events = 2;
+    }
 
-/// An encoded event of the given kind.
-#[derive(Clone, PartialEq, Message)]
-struct EventProto {
-    #[prost(uint32, required, tag = "1")]
-    kind: u32,
-    #[prost(bytes = "vec", required, tag = "2")]
-    contents: Vec<u8>,
-}
+    /// An encoded event of the given kind.
+    message EventProto {
+        required uint32 kind = 1;
+        required Vec<u8> contents = 2;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct CreateEventProto {
-    #[prost(uint32, required, tag = "1")]
-    kind: u32,
-    #[prost(string, required, tag = "2")]
-    path: String,
-    #[prost(uint64, required, tag = "3")]
-    ctime: u64,
-    #[prost(string, required, tag = "4")]
-    owner_name: String,
-    #[prost(string, required, tag = "5")]
-    group_name: String,
-    #[prost(message, required, tag = "6")]
-    perms: FsPermissionProto,
-    #[prost(uint32, optional, tag = "7")]
-    replication: Option<u32>,
-    #[prost(bool, optional, tag = "9")]
-    overwrite: Option<bool>,
-    #[prost(uint64, optional, tag = "10")]
-    default_block_size: Option<u64>,
-    #[prost(bool, optional, tag = "11")]
-    erasure_coded: Option<bool>,
-}
+    message CreateEventProto {
+        required uint32 kind = 1;
+        required string path = 2;
+        required uint64 ctime = 3;
+        required string owner_name = 4;
+        required string group_name = 5;
+        required FsPermissionProto perms = 6;
+        optional uint32 replication = 7;
+        optional bool overwrite = 9;
+        optional uint64 default_block_size = 10;
+        optional bool erasure_coded = 11;
+    }
 
-/// `CloseEventProto` and `TruncateEventProto`, which have the same layout.
-#[derive(Clone, PartialEq, Message)]
-struct LengthEventProto {
-    #[prost(string, required, tag = "1")]
-    path: String,
-    #[prost(int64, required, tag = "2")]
-    file_size: i64,
-    #[prost(uint64, required, tag = "3")]
-    timestamp: u64,
-}
+    /// `CloseEventProto` and `TruncateEventProto`, which have the same layout.
+    message LengthEventProto {
+        required string path = 1;
+        required int64 file_size = 2;
+        required uint64 timestamp = 3;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct AppendEventProto {
-    #[prost(string, required, tag = "1")]
-    path: String,
-    #[prost(bool, optional, tag = "2")]
-    new_block: Option<bool>,
-}
+    message AppendEventProto {
+        required string path = 1;
+        optional bool new_block = 2;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct RenameEventProto {
-    #[prost(string, required, tag = "1")]
-    src_path: String,
-    #[prost(string, required, tag = "2")]
-    dest_path: String,
-    #[prost(uint64, required, tag = "3")]
-    timestamp: u64,
-}
+    message RenameEventProto {
+        required string src_path = 1;
+        required string dest_path = 2;
+        required uint64 timestamp = 3;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct UnlinkEventProto {
-    #[prost(string, required, tag = "1")]
-    path: String,
-    #[prost(uint64, required, tag = "2")]
-    timestamp: u64,
-}
+    message UnlinkEventProto {
+        required string path = 1;
+        required uint64 timestamp = 2;
+    }
 
-#[derive(Clone, PartialEq, Message)]
-struct MetadataEventProto {
-    #[prost(string, required, tag = "1")]
-    path: String,
-    #[prost(uint32, required, tag = "2")]
-    kind: u32,
-    #[prost(uint64, optional, tag = "3")]
-    mtime: Option<u64>,
-    #[prost(uint64, optional, tag = "4")]
-    atime: Option<u64>,
-    #[prost(uint32, optional, tag = "5")]
-    replication: Option<u32>,
-    #[prost(string, optional, tag = "6")]
-    owner_name: Option<String>,
-    #[prost(string, optional, tag = "7")]
-    group_name: Option<String>,
-    #[prost(message, optional, tag = "8")]
-    perms: Option<FsPermissionProto>,
-    #[prost(message, repeated, tag = "9")]
-    acls: Vec<AclEntryProto>,
-    #[prost(message, repeated, tag = "10")]
-    x_attrs: Vec<XAttrProto>,
-    #[prost(bool, optional, tag = "11")]
-    x_attrs_removed: Option<bool>,
+    message MetadataEventProto {
+        required string path = 1;
+        required uint32 kind = 2;
+        optional uint64 mtime = 3;
+        optional uint64 atime = 4;
+        optional uint32 replication = 5;
+        optional string owner_name = 6;
+        optional string group_name = 7;
+        optional FsPermissionProto perms = 8;
+        repeated AclEntryProto acls = 9;
+        repeated XAttrProto x_attrs = 10;
+        optional bool x_attrs_removed = 11;
+    }
 }
 
 impl GetEditsFromTxidResponseProto {

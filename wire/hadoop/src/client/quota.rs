@@ -4,22 +4,21 @@ use crate::hdfs::StorageTypeProto;
 use hadal_proto::client::QuotaChange;
 use hadal_proto::storage::StorageType;
 use hadal_proto::{Fault, FaultClass};
+use hadal_protobuf::protobuf;
 
-/// The request for `setQuota`. See [`quota_change`] for the special values.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SetQuotaRequestProto {
-    /// The directory to set the quota on.
-    #[prost(string, required, tag = "1")]
-    pub path: String,
-    /// The limit on the number of files and directories.
-    #[prost(int64, required, tag = "2")]
-    pub namespace_quota: i64,
-    /// The limit on bytes stored, counting every replica, either overall or for one storage type.
-    #[prost(int64, required, tag = "3")]
-    pub storagespace_quota: i64,
-    /// The type that `storagespace_quota` applies to. Absent for the overall quota.
-    #[prost(enumeration = "StorageTypeProto", optional, tag = "4")]
-    pub storage_type: Option<i32>,
+protobuf! {
+    /// The request for `setQuota`. See [`quota_change`] for the special values.
+    pub message SetQuotaRequestProto {
+        /// The directory to set the quota on.
+        required string path = 1;
+        /// The limit on the number of files and directories.
+        required int64 namespace_quota = 2;
+        /// The limit on bytes stored, counting every replica, either overall or for one storage
+        /// type.
+        required int64 storagespace_quota = 3;
+        /// The type that `storagespace_quota` applies to. Absent for the overall quota.
+        optional enum<StorageTypeProto> storage_type = 4;
+    }
 }
 
 /// Interprets a quota value from a request: -1 clears the quota, and `Long.MAX_VALUE` leaves it

@@ -3,85 +3,66 @@
 use crate::hdfs::HdfsFileStatusProto;
 use hadal_proto::client::FileStatus;
 use hadal_proto::snapshot::{SNAPSHOTS_MAX, SnapshotStatus, SnapshottableDirectory};
+use hadal_protobuf::protobuf;
 
-/// The request for `createSnapshot`, `renameSnapshot` and `deleteSnapshot`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotRequestProto {
-    /// The snapshottable directory.
-    #[prost(string, required, tag = "1")]
-    pub snapshot_root: String,
-    /// The snapshot's name. If it is absent, `createSnapshot` generates one.
-    #[prost(string, optional, tag = "2")]
-    pub name: Option<String>,
-    /// The new name, for `renameSnapshot`.
-    #[prost(string, optional, tag = "3")]
-    pub new_name: Option<String>,
-}
+protobuf! {
+    /// The request for `createSnapshot`, `renameSnapshot` and `deleteSnapshot`.
+    pub message SnapshotRequestProto {
+        /// The snapshottable directory.
+        required string snapshot_root = 1;
+        /// The snapshot's name. If it is absent, `createSnapshot` generates one.
+        optional string name = 2;
+        /// The new name, for `renameSnapshot`.
+        optional string new_name = 3;
+    }
 
-/// The response to `getSnapshottableDirListing`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetSnapshottableDirListingResponseProto {
-    /// Absent if there are no such directories.
-    #[prost(message, optional, tag = "1")]
-    pub list: Option<SnapshottableDirectoryListingProto>,
-}
+    /// The response to `getSnapshottableDirListing`.
+    pub message GetSnapshottableDirListingResponseProto {
+        /// Absent if there are no such directories.
+        optional SnapshottableDirectoryListingProto list = 1;
+    }
 
-/// The directories that allow snapshots.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshottableDirectoryListingProto {
-    /// Sorted by parent path and then by name.
-    #[prost(message, repeated, tag = "1")]
-    pub directories: Vec<SnapshottableDirectoryStatusProto>,
-}
+    /// The directories that allow snapshots.
+    pub message SnapshottableDirectoryListingProto {
+        /// Sorted by parent path and then by name.
+        repeated SnapshottableDirectoryStatusProto directories = 1;
+    }
 
-/// A directory that allows snapshots.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshottableDirectoryStatusProto {
-    /// See [`snapshot_listing_status`].
-    #[prost(message, required, tag = "1")]
-    pub dir_status: HdfsFileStatusProto,
-    /// The maximum number of snapshots.
-    #[prost(uint32, required, tag = "2")]
-    pub snapshot_quota: u32,
-    /// The current number of snapshots.
-    #[prost(uint32, required, tag = "3")]
-    pub snapshot_number: u32,
-    /// See [`parent_full_path`].
-    #[prost(string, required, tag = "4")]
-    pub parent_fullpath: String,
-}
+    /// A directory that allows snapshots.
+    pub message SnapshottableDirectoryStatusProto {
+        /// See [`snapshot_listing_status`].
+        required HdfsFileStatusProto dir_status = 1;
+        /// The maximum number of snapshots.
+        required uint32 snapshot_quota = 2;
+        /// The current number of snapshots.
+        required uint32 snapshot_number = 3;
+        /// See [`parent_full_path`].
+        required string parent_fullpath = 4;
+    }
 
-/// The response to `getSnapshotListing`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetSnapshotListingResponseProto {
-    /// Present even if the directory has no snapshots.
-    #[prost(message, required, tag = "1")]
-    pub list: SnapshotListingProto,
-}
+    /// The response to `getSnapshotListing`.
+    pub message GetSnapshotListingResponseProto {
+        /// Present even if the directory has no snapshots.
+        required SnapshotListingProto list = 1;
+    }
 
-/// A directory's snapshots.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotListingProto {
-    /// Sorted by name.
-    #[prost(message, repeated, tag = "1")]
-    pub snapshots: Vec<SnapshotStatusProto>,
-}
+    /// A directory's snapshots.
+    pub message SnapshotListingProto {
+        /// Sorted by name.
+        repeated SnapshotStatusProto snapshots = 1;
+    }
 
-/// One snapshot of a directory.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotStatusProto {
-    /// See [`snapshot_listing_status`].
-    #[prost(message, required, tag = "1")]
-    pub dir_status: HdfsFileStatusProto,
-    /// The ID, which is unique within the namespace.
-    #[prost(uint32, required, tag = "2")]
-    pub snapshot_id: u32,
-    /// The snapshottable directory.
-    #[prost(string, required, tag = "3")]
-    pub parent_fullpath: String,
-    /// Always false, because Hadal does not defer the deletion of a snapshot.
-    #[prost(bool, required, tag = "4")]
-    pub is_deleted: bool,
+    /// One snapshot of a directory.
+    pub message SnapshotStatusProto {
+        /// See [`snapshot_listing_status`].
+        required HdfsFileStatusProto dir_status = 1;
+        /// The ID, which is unique within the namespace.
+        required uint32 snapshot_id = 2;
+        /// The snapshottable directory.
+        required string parent_fullpath = 3;
+        /// Always false, because Hadal does not defer the deletion of a snapshot.
+        required bool is_deleted = 4;
+    }
 }
 
 impl GetSnapshottableDirListingResponseProto {

@@ -5,6 +5,7 @@
 
 use hadal_proto::snapshot::{DiffChange, DiffEntry, DiffPage, unpaged_diff_report};
 use hadal_proto::{Fault, FaultClass, JavaException};
+use hadal_protobuf::protobuf;
 
 /// The memory limit for one report, which is enough for about 250,000 entries with short paths.
 const REPORT_BYTES_MAX: usize = 32 << 20;
@@ -12,119 +13,88 @@ const REPORT_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of reports that a front end collects at once. Additional calls wait.
 pub const DIFF_REPORTS_MAX: usize = 4;
 
-/// The request for `getSnapshotDiffReport` and `getSnapshotDiffReportListing`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetSnapshotDiffRequestProto {
-    /// The directory to compare.
-    #[prost(string, required, tag = "1")]
-    pub snapshot_root: String,
-    /// The snapshot to start from, or empty for the current state.
-    #[prost(string, required, tag = "2")]
-    pub from_snapshot: String,
-    /// The snapshot to end at, or empty for the current state.
-    #[prost(string, required, tag = "3")]
-    pub to_snapshot: String,
-    /// Where the page starts, for a listing.
-    #[prost(message, optional, tag = "4")]
-    pub cursor: Option<SnapshotDiffReportCursorProto>,
-}
+protobuf! {
+    /// The request for `getSnapshotDiffReport` and `getSnapshotDiffReportListing`.
+    pub message GetSnapshotDiffRequestProto {
+        /// The directory to compare.
+        required string snapshot_root = 1;
+        /// The snapshot to start from, or empty for the current state.
+        required string from_snapshot = 2;
+        /// The snapshot to end at, or empty for the current state.
+        required string to_snapshot = 3;
+        /// Where the page starts, for a listing.
+        optional SnapshotDiffReportCursorProto cursor = 4;
+    }
 
-/// The response to `getSnapshotDiffReport`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetSnapshotDiffReportResponseProto {
-    /// The whole report.
-    #[prost(message, required, tag = "1")]
-    pub diff_report: SnapshotDiffReportProto,
-}
+    /// The response to `getSnapshotDiffReport`.
+    pub message GetSnapshotDiffReportResponseProto {
+        /// The whole report.
+        required SnapshotDiffReportProto diff_report = 1;
+    }
 
-/// All differences between two states of a directory.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotDiffReportProto {
-    /// The directory to compare.
-    #[prost(string, required, tag = "1")]
-    pub snapshot_root: String,
-    /// The snapshot to start from, or empty for the current state.
-    #[prost(string, required, tag = "2")]
-    pub from_snapshot: String,
-    /// The snapshot to end at, or empty for the current state.
-    #[prost(string, required, tag = "3")]
-    pub to_snapshot: String,
-    /// The differences, in the order that clients print them.
-    #[prost(message, repeated, tag = "4")]
-    pub entries: Vec<SnapshotDiffReportEntryProto>,
-}
+    /// All differences between two states of a directory.
+    pub message SnapshotDiffReportProto {
+        /// The directory to compare.
+        required string snapshot_root = 1;
+        /// The snapshot to start from, or empty for the current state.
+        required string from_snapshot = 2;
+        /// The snapshot to end at, or empty for the current state.
+        required string to_snapshot = 3;
+        /// The differences, in the order that clients print them.
+        repeated SnapshotDiffReportEntryProto entries = 4;
+    }
 
-/// One difference in a report.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotDiffReportEntryProto {
-    /// The path, relative to the compared directory.
-    #[prost(string, required, tag = "1")]
-    pub fullpath: String,
-    /// `M`, `+`, `-` or `R`.
-    #[prost(string, required, tag = "2")]
-    pub modification_label: String,
-    /// The new path, for a rename.
-    #[prost(string, optional, tag = "3")]
-    pub target_path: Option<String>,
-}
+    /// One difference in a report.
+    pub message SnapshotDiffReportEntryProto {
+        /// The path, relative to the compared directory.
+        required string fullpath = 1;
+        /// `M`, `+`, `-` or `R`.
+        required string modification_label = 2;
+        /// The new path, for a rename.
+        optional string target_path = 3;
+    }
 
-/// The response to `getSnapshotDiffReportListing`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetSnapshotDiffReportListingResponseProto {
-    /// The requested page.
-    #[prost(message, required, tag = "1")]
-    pub diff_report: SnapshotDiffReportListingProto,
-}
+    /// The response to `getSnapshotDiffReportListing`.
+    pub message GetSnapshotDiffReportListingResponseProto {
+        /// The requested page.
+        required SnapshotDiffReportListingProto diff_report = 1;
+    }
 
-/// One page of the changes from the earlier snapshot to the later one.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotDiffReportListingProto {
-    /// Modified files and directories.
-    #[prost(message, repeated, tag = "1")]
-    pub modified_entries: Vec<SnapshotDiffReportListingEntryProto>,
-    /// New directory entries.
-    #[prost(message, repeated, tag = "2")]
-    pub created_entries: Vec<SnapshotDiffReportListingEntryProto>,
-    /// Deleted and renamed directory entries.
-    #[prost(message, repeated, tag = "3")]
-    pub deleted_entries: Vec<SnapshotDiffReportListingEntryProto>,
-    /// Whether the request's `from_snapshot` is the earlier one.
-    #[prost(bool, required, tag = "4")]
-    pub is_from_earlier: bool,
-    /// Where the next page starts.
-    #[prost(message, required, tag = "5")]
-    pub cursor: SnapshotDiffReportCursorProto,
-}
+    /// One page of the changes from the earlier snapshot to the later one.
+    pub message SnapshotDiffReportListingProto {
+        /// Modified files and directories.
+        repeated SnapshotDiffReportListingEntryProto modified_entries = 1;
+        /// New directory entries.
+        repeated SnapshotDiffReportListingEntryProto created_entries = 2;
+        /// Deleted and renamed directory entries.
+        repeated SnapshotDiffReportListingEntryProto deleted_entries = 3;
+        /// Whether the request's `from_snapshot` is the earlier one.
+        required bool is_from_earlier = 4;
+        /// Where the next page starts.
+        required SnapshotDiffReportCursorProto cursor = 5;
+    }
 
-/// One difference in a listing.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotDiffReportListingEntryProto {
-    /// The path, relative to the compared directory.
-    #[prost(string, required, tag = "1")]
-    pub fullpath: String,
-    /// The same as `file_id` for a modified inode, and the ID of the parent otherwise.
-    #[prost(uint64, required, tag = "2")]
-    pub dir_id: u64,
-    /// Whether a modified inode is a directory, or whether a deleted entry was renamed.
-    #[prost(bool, required, tag = "3")]
-    pub is_reference: bool,
-    /// The new path, for a rename.
-    #[prost(string, optional, tag = "4")]
-    pub target_path: Option<String>,
-    /// The ID of the inode that changed.
-    #[prost(uint64, required, tag = "5")]
-    pub file_id: u64,
-}
+    /// One difference in a listing.
+    pub message SnapshotDiffReportListingEntryProto {
+        /// The path, relative to the compared directory.
+        required string fullpath = 1;
+        /// The same as `file_id` for a modified inode, and the ID of the parent otherwise.
+        required uint64 dir_id = 2;
+        /// Whether a modified inode is a directory, or whether a deleted entry was renamed.
+        required bool is_reference = 3;
+        /// The new path, for a rename.
+        optional string target_path = 4;
+        /// The ID of the inode that changed.
+        required uint64 file_id = 5;
+    }
 
-/// A position in a listing. Clients send it back unchanged.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct SnapshotDiffReportCursorProto {
-    /// Holds [`DiffPage::next`]. Empty at the start and at the end of the listing.
-    #[prost(string, required, tag = "1")]
-    pub start_path: String,
-    /// Always -1, because `start_path` alone identifies the position.
-    #[prost(int32, required, tag = "2")]
-    pub index: i32,
+    /// A position in a listing. Clients send it back unchanged.
+    pub message SnapshotDiffReportCursorProto {
+        /// Holds [`DiffPage::next`]. Empty at the start and at the end of the listing.
+        required string start_path = 1;
+        /// Always -1, because `start_path` alone identifies the position.
+        required int32 index = 2;
+    }
 }
 
 impl From<DiffEntry> for SnapshotDiffReportEntryProto {

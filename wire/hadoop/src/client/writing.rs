@@ -4,6 +4,7 @@ use crate::hdfs::{
     DatanodeIdProto, DatanodeInfoProto, ExtendedBlockProto, FsPermissionProto, HdfsFileStatusProto,
     LocatedBlockProto,
 };
+use hadal_protobuf::protobuf;
 
 /// The flags for `create` and `append`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,258 +39,186 @@ impl CreateFlag {
     }
 }
 
-/// Placement restrictions for a new block.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum AddBlockFlag {
-    /// Avoid the DataNode on the writer's host.
-    NoLocalWrite = 1,
-    /// Ignore the writer's location.
-    IgnoreClientLocality = 2,
-}
+protobuf! {
+    /// Placement restrictions for a new block.
+    pub enum AddBlockFlag {
+        /// Avoid the DataNode on the writer's host.
+        NoLocalWrite = 1;
+        /// Ignore the writer's location.
+        IgnoreClientLocality = 2;
+    }
 
-/// The request for `create`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct CreateRequestProto {
-    /// The path of the new file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The permission bits, with the umask applied.
-    #[prost(message, required, tag = "2")]
-    pub masked: FsPermissionProto,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "3")]
-    pub client_name: String,
-    /// See [`CreateFlag`].
-    #[prost(uint32, required, tag = "4")]
-    pub create_flag: u32,
-    /// Whether to create missing parent directories.
-    #[prost(bool, required, tag = "5")]
-    pub create_parent: bool,
-    /// The replication factor.
-    #[prost(uint32, required, tag = "6")]
-    pub replication: u32,
-    /// The block size, in bytes.
-    #[prost(uint64, required, tag = "7")]
-    pub block_size: u64,
-    /// The permission bits before the umask was applied.
-    #[prost(message, optional, tag = "9")]
-    pub unmasked: Option<FsPermissionProto>,
-    /// The erasure coding policy. If empty, the directory's policy applies.
-    #[prost(string, optional, tag = "10")]
-    pub ec_policy_name: Option<String>,
-    /// The storage policy. If empty, the directory's policy applies.
-    #[prost(string, optional, tag = "11")]
-    pub storage_policy: Option<String>,
-}
+    /// The request for `create`.
+    pub message CreateRequestProto {
+        /// The path of the new file.
+        required string src = 1;
+        /// The permission bits, with the umask applied.
+        required FsPermissionProto masked = 2;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 3;
+        /// See [`CreateFlag`].
+        required uint32 create_flag = 4;
+        /// Whether to create missing parent directories.
+        required bool create_parent = 5;
+        /// The replication factor.
+        required uint32 replication = 6;
+        /// The block size, in bytes.
+        required uint64 block_size = 7;
+        /// The permission bits before the umask was applied.
+        optional FsPermissionProto unmasked = 9;
+        /// The erasure coding policy. If empty, the directory's policy applies.
+        optional string ec_policy_name = 10;
+        /// The storage policy. If empty, the directory's policy applies.
+        optional string storage_policy = 11;
+    }
 
-/// The request for `append`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AppendRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "2")]
-    pub client_name: String,
-    /// See [`CreateFlag`].
-    #[prost(uint32, optional, tag = "3")]
-    pub flag: Option<u32>,
-}
+    /// The request for `append`.
+    pub message AppendRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 2;
+        /// See [`CreateFlag`].
+        optional uint32 flag = 3;
+    }
 
-/// The response to `append`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AppendResponseProto {
-    /// The last block. Absent if the writer must start by calling `addBlock`.
-    #[prost(message, optional, tag = "1")]
-    pub block: Option<LocatedBlockProto>,
-    /// The current status of the file.
-    #[prost(message, optional, tag = "2")]
-    pub stat: Option<HdfsFileStatusProto>,
-}
+    /// The response to `append`.
+    pub message AppendResponseProto {
+        /// The last block. Absent if the writer must start by calling `addBlock`.
+        optional LocatedBlockProto block = 1;
+        /// The current status of the file.
+        optional HdfsFileStatusProto stat = 2;
+    }
 
-/// The request for `abandonBlock`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AbandonBlockRequestProto {
-    /// The block to abandon.
-    #[prost(message, required, tag = "1")]
-    pub b: ExtendedBlockProto,
-    /// The path of the file.
-    #[prost(string, required, tag = "2")]
-    pub src: String,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "3")]
-    pub holder: String,
-    /// The file's inode ID, or 0 if unknown.
-    #[prost(uint64, optional, tag = "4")]
-    pub file_id: Option<u64>,
-}
+    /// The request for `abandonBlock`.
+    pub message AbandonBlockRequestProto {
+        /// The block to abandon.
+        required ExtendedBlockProto b = 1;
+        /// The path of the file.
+        required string src = 2;
+        /// The client name, which identifies the lease holder.
+        required string holder = 3;
+        /// The file's inode ID, or 0 if unknown.
+        optional uint64 file_id = 4;
+    }
 
-/// The request for `addBlock`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct AddBlockRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "2")]
-    pub client_name: String,
-    /// The previous block, with its final length.
-    #[prost(message, optional, tag = "3")]
-    pub previous: Option<ExtendedBlockProto>,
-    /// DataNodes to avoid because this client has seen them fail.
-    #[prost(message, repeated, tag = "4")]
-    pub exclude_nodes: Vec<DatanodeInfoProto>,
-    /// The file's inode ID, or 0 if unknown.
-    #[prost(uint64, optional, tag = "5")]
-    pub file_id: Option<u64>,
-    /// DataNodes that the client prefers, as `host:port`.
-    #[prost(string, repeated, tag = "6")]
-    pub favored_nodes: Vec<String>,
-    /// Placement restrictions for the new block.
-    #[prost(enumeration = "AddBlockFlag", repeated, packed = "false", tag = "7")]
-    pub flags: Vec<i32>,
-}
+    /// The request for `addBlock`.
+    pub message AddBlockRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 2;
+        /// The previous block, with its final length.
+        optional ExtendedBlockProto previous = 3;
+        /// DataNodes to avoid because this client has seen them fail.
+        repeated DatanodeInfoProto exclude_nodes = 4;
+        /// The file's inode ID, or 0 if unknown.
+        optional uint64 file_id = 5;
+        /// DataNodes that the client prefers, as `host:port`.
+        repeated string favored_nodes = 6;
+        /// Placement restrictions for the new block.
+        repeated enum<AddBlockFlag> flags = 7 [packed = false];
+    }
 
-/// The response to `addBlock`, `getAdditionalDatanode` and `updateBlockForPipeline`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct LocatedBlockResponseProto {
-    /// The block, with its locations and access token.
-    #[prost(message, required, tag = "1")]
-    pub block: LocatedBlockProto,
-}
+    /// The response to `addBlock`, `getAdditionalDatanode` and `updateBlockForPipeline`.
+    pub message LocatedBlockResponseProto {
+        /// The block, with its locations and access token.
+        required LocatedBlockProto block = 1;
+    }
 
-/// The request for `getAdditionalDatanode`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetAdditionalDatanodeRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The block being written.
-    #[prost(message, required, tag = "2")]
-    pub blk: ExtendedBlockProto,
-    /// The DataNodes already in the pipeline.
-    #[prost(message, repeated, tag = "3")]
-    pub existings: Vec<DatanodeInfoProto>,
-    /// DataNodes to avoid because this client has seen them fail.
-    #[prost(message, repeated, tag = "4")]
-    pub excludes: Vec<DatanodeInfoProto>,
-    /// The number of DataNodes to add.
-    #[prost(uint32, required, tag = "5")]
-    pub num_additional_nodes: u32,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "6")]
-    pub client_name: String,
-    /// Storage IDs, in the same order as `existings`.
-    #[prost(string, repeated, tag = "7")]
-    pub existing_storage_uuids: Vec<String>,
-    /// The file's inode ID, or 0 if unknown.
-    #[prost(uint64, optional, tag = "8")]
-    pub file_id: Option<u64>,
-}
+    /// The request for `getAdditionalDatanode`.
+    pub message GetAdditionalDatanodeRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The block being written.
+        required ExtendedBlockProto blk = 2;
+        /// The DataNodes already in the pipeline.
+        repeated DatanodeInfoProto existings = 3;
+        /// DataNodes to avoid because this client has seen them fail.
+        repeated DatanodeInfoProto excludes = 4;
+        /// The number of DataNodes to add.
+        required uint32 num_additional_nodes = 5;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 6;
+        /// Storage IDs, in the same order as `existings`.
+        repeated string existing_storage_uuids = 7;
+        /// The file's inode ID, or 0 if unknown.
+        optional uint64 file_id = 8;
+    }
 
-/// The request for `complete`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct CompleteRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "2")]
-    pub client_name: String,
-    /// The last block, with its final length.
-    #[prost(message, optional, tag = "3")]
-    pub last: Option<ExtendedBlockProto>,
-    /// The file's inode ID, or 0 if unknown.
-    #[prost(uint64, optional, tag = "4")]
-    pub file_id: Option<u64>,
-}
+    /// The request for `complete`.
+    pub message CompleteRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 2;
+        /// The last block, with its final length.
+        optional ExtendedBlockProto last = 3;
+        /// The file's inode ID, or 0 if unknown.
+        optional uint64 file_id = 4;
+    }
 
-/// The request for `reportBadBlocks`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct ReportBadBlocksRequestProto {
-    /// The blocks and the locations of their corrupt replicas.
-    #[prost(message, repeated, tag = "1")]
-    pub blocks: Vec<LocatedBlockProto>,
-}
+    /// The request for `reportBadBlocks`.
+    pub message ReportBadBlocksRequestProto {
+        /// The blocks and the locations of their corrupt replicas.
+        repeated LocatedBlockProto blocks = 1;
+    }
 
-/// The request for `truncate`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct TruncateRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The number of bytes to keep.
-    #[prost(uint64, required, tag = "2")]
-    pub new_length: u64,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "3")]
-    pub client_name: String,
-}
+    /// The request for `truncate`.
+    pub message TruncateRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The number of bytes to keep.
+        required uint64 new_length = 2;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 3;
+    }
 
-/// The request for `renewLease`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct RenewLeaseRequestProto {
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "1")]
-    pub client_name: String,
-}
+    /// The request for `renewLease`.
+    pub message RenewLeaseRequestProto {
+        /// The client name, which identifies the lease holder.
+        required string client_name = 1;
+    }
 
-/// The request for `recoverLease`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct RecoverLeaseRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The name of the calling client.
-    #[prost(string, required, tag = "2")]
-    pub client_name: String,
-}
+    /// The request for `recoverLease`.
+    pub message RecoverLeaseRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The name of the calling client.
+        required string client_name = 2;
+    }
 
-/// The request for `fsync`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct FsyncRequestProto {
-    /// The path of the file.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "2")]
-    pub client: String,
-    /// The length of the last block, or -1 to leave the recorded length unchanged.
-    #[prost(sint64, optional, tag = "3")]
-    pub last_block_length: Option<i64>,
-    /// The file's inode ID, or 0 if unknown.
-    #[prost(uint64, optional, tag = "4")]
-    pub file_id: Option<u64>,
-}
+    /// The request for `fsync`.
+    pub message FsyncRequestProto {
+        /// The path of the file.
+        required string src = 1;
+        /// The client name, which identifies the lease holder.
+        required string client = 2;
+        /// The length of the last block, or -1 to leave the recorded length unchanged.
+        optional sint64 last_block_length = 3;
+        /// The file's inode ID, or 0 if unknown.
+        optional uint64 file_id = 4;
+    }
 
-/// The request for `updateBlockForPipeline`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct UpdateBlockForPipelineRequestProto {
-    /// The block that needs a new generation stamp.
-    #[prost(message, required, tag = "1")]
-    pub block: ExtendedBlockProto,
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "2")]
-    pub client_name: String,
-}
+    /// The request for `updateBlockForPipeline`.
+    pub message UpdateBlockForPipelineRequestProto {
+        /// The block that needs a new generation stamp.
+        required ExtendedBlockProto block = 1;
+        /// The client name, which identifies the lease holder.
+        required string client_name = 2;
+    }
 
-/// The request for `updatePipeline`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct UpdatePipelineRequestProto {
-    /// The client name, which identifies the lease holder.
-    #[prost(string, required, tag = "1")]
-    pub client_name: String,
-    /// The block before the update.
-    #[prost(message, required, tag = "2")]
-    pub old_block: ExtendedBlockProto,
-    /// The block with its new generation stamp and length.
-    #[prost(message, required, tag = "3")]
-    pub new_block: ExtendedBlockProto,
-    /// The DataNodes in the new pipeline.
-    #[prost(message, repeated, tag = "4")]
-    pub new_nodes: Vec<DatanodeIdProto>,
-    /// Storage IDs, in the same order as `new_nodes`.
-    #[prost(string, repeated, tag = "5")]
-    pub storage_ids: Vec<String>,
+    /// The request for `updatePipeline`.
+    pub message UpdatePipelineRequestProto {
+        /// The client name, which identifies the lease holder.
+        required string client_name = 1;
+        /// The block before the update.
+        required ExtendedBlockProto old_block = 2;
+        /// The block with its new generation stamp and length.
+        required ExtendedBlockProto new_block = 3;
+        /// The DataNodes in the new pipeline.
+        repeated DatanodeIdProto new_nodes = 4;
+        /// Storage IDs, in the same order as `new_nodes`.
+        repeated string storage_ids = 5;
+    }
 }

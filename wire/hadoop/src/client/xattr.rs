@@ -3,19 +3,42 @@
 use hadal_proto::Fault;
 use hadal_proto::client::XAttr;
 use hadal_proto::xattr::{XATTR_NAMESPACES, split_name};
+use hadal_protobuf::protobuf;
 
-/// The request for `setXAttr` and `removeXAttr`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct XAttrRequestProto {
-    /// The path whose attribute to change.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The attribute to set or remove.
-    #[prost(message, required, tag = "2")]
-    pub x_attr: XAttrProto,
-    /// For `setXAttr`, a bit mask of [`Self::CREATE`] and [`Self::REPLACE`].
-    #[prost(uint32, optional, tag = "3")]
-    pub flag: Option<u32>,
+protobuf! {
+    /// The request for `setXAttr` and `removeXAttr`.
+    pub message XAttrRequestProto {
+        /// The path whose attribute to change.
+        required string src = 1;
+        /// The attribute to set or remove.
+        required XAttrProto x_attr = 2;
+        /// For `setXAttr`, a bit mask of [`Self::CREATE`] and [`Self::REPLACE`].
+        optional uint32 flag = 3;
+    }
+
+    /// The response to `getXAttrs` and `listXAttrs`.
+    pub message XAttrsResponseProto {
+        /// The requested attributes that the caller may see.
+        repeated XAttrProto x_attrs = 1;
+    }
+
+    /// The request for `getXAttrs`.
+    pub message GetXAttrsRequestProto {
+        /// The path whose attributes to read.
+        required string src = 1;
+        /// The attributes to return. An empty list requests all of them.
+        repeated XAttrProto x_attrs = 2;
+    }
+
+    /// An extended attribute.
+    pub message XAttrProto {
+        /// The namespace: 0 is user, 1 is trusted, 2 is security, 3 is system and 4 is raw.
+        required uint32 namespace = 1;
+        /// The name without its namespace.
+        required string name = 2;
+        /// The value. Absent if it is empty.
+        optional Vec<u8> value = 3;
+    }
 }
 
 impl XAttrRequestProto {
@@ -23,39 +46,6 @@ impl XAttrRequestProto {
     pub const CREATE: u32 = 1;
     /// Allows replacing an existing attribute's value.
     pub const REPLACE: u32 = 2;
-}
-
-/// The response to `getXAttrs` and `listXAttrs`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct XAttrsResponseProto {
-    /// The requested attributes that the caller may see.
-    #[prost(message, repeated, tag = "1")]
-    pub x_attrs: Vec<XAttrProto>,
-}
-
-/// The request for `getXAttrs`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct GetXAttrsRequestProto {
-    /// The path whose attributes to read.
-    #[prost(string, required, tag = "1")]
-    pub src: String,
-    /// The attributes to return. An empty list requests all of them.
-    #[prost(message, repeated, tag = "2")]
-    pub x_attrs: Vec<XAttrProto>,
-}
-
-/// An extended attribute.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct XAttrProto {
-    /// The namespace: 0 is user, 1 is trusted, 2 is security, 3 is system and 4 is raw.
-    #[prost(uint32, required, tag = "1")]
-    pub namespace: u32,
-    /// The name without its namespace.
-    #[prost(string, required, tag = "2")]
-    pub name: String,
-    /// The value. Absent if it is empty.
-    #[prost(bytes = "vec", optional, tag = "3")]
-    pub value: Option<Vec<u8>>,
 }
 
 impl XAttrProto {

@@ -3,56 +3,47 @@
 use super::{LocatedBlockProto, LocatedBlocksProto, TokenProto};
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
 use hadal_proto::erasure::{Codec, EcPolicy, LocatedGroup, PolicyInfo, PolicySpec, PolicyState};
+use hadal_protobuf::protobuf;
 use hadal_types::BlockPoolId;
 
 /// The `service` that marks a group token. Clients send it back even if block tokens are disabled.
 const GROUP_SERVICE: &str = "striped";
 
-/// A codec and its parameters. The extra options are omitted because no codec reads them.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct EcSchemaProto {
-    /// See [`Codec::hdfs_name`].
-    #[prost(string, required, tag = "1")]
-    pub codec_name: String,
-    /// The number of data blocks in a full group.
-    #[prost(uint32, required, tag = "2")]
-    pub data_units: u32,
-    /// The number of parity blocks.
-    #[prost(uint32, required, tag = "3")]
-    pub parity_units: u32,
-}
+protobuf! {
+    /// A codec and its parameters. The extra options are omitted because no codec reads them.
+    pub message EcSchemaProto {
+        /// See [`Codec::hdfs_name`].
+        required string codec_name = 1;
+        /// The number of data blocks in a full group.
+        required uint32 data_units = 2;
+        /// The number of parity blocks.
+        required uint32 parity_units = 3;
+    }
 
-/// Whether a policy can be chosen.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum EcPolicyStateProto {
-    /// The policy must be enabled first.
-    Disabled = 1,
-    /// The policy can be chosen.
-    Enabled = 2,
-    /// The user-defined policy was removed.
-    Removed = 3,
-}
+    /// Whether a policy can be chosen.
+    pub enum EcPolicyStateProto {
+        /// The policy must be enabled first.
+        Disabled = 1;
+        /// The policy can be chosen.
+        Enabled = 2;
+        /// The user-defined policy was removed.
+        Removed = 3;
+    }
 
-/// An erasure coding policy. A built-in policy has no name, schema or cell size, because its ID
-/// implies them.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct EcPolicyProto {
-    /// The policy name, such as `RS-4-2-64k`.
-    #[prost(string, optional, tag = "1")]
-    pub name: Option<String>,
-    /// The codec and the numbers of data and parity blocks.
-    #[prost(message, optional, tag = "2")]
-    pub schema: Option<EcSchemaProto>,
-    /// The cell size, in bytes.
-    #[prost(uint32, optional, tag = "3")]
-    pub cell_size: Option<u32>,
-    /// A sign-extended Java `byte`, which is -1 for a policy that has not been added yet.
-    #[prost(uint32, required, tag = "4")]
-    pub id: u32,
-    /// Set only in the list of all policies.
-    #[prost(enumeration = "EcPolicyStateProto", optional, tag = "5")]
-    pub state: Option<i32>,
+    /// An erasure coding policy. A built-in policy has no name, schema or cell size, because its ID
+    /// implies them.
+    pub message EcPolicyProto {
+        /// The policy name, such as `RS-4-2-64k`.
+        optional string name = 1;
+        /// The codec and the numbers of data and parity blocks.
+        optional EcSchemaProto schema = 2;
+        /// The cell size, in bytes.
+        optional uint32 cell_size = 3;
+        /// A sign-extended Java `byte`, which is -1 for a policy that has not been added yet.
+        required uint32 id = 4;
+        /// Set only in the list of all policies.
+        optional enum<EcPolicyStateProto> state = 5;
+    }
 }
 
 impl EcPolicyProto {

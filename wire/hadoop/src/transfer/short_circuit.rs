@@ -7,6 +7,7 @@
 
 use super::{BaseHeaderProto, Status};
 use crate::hdfs::ChecksumTypeProto;
+use hadal_protobuf::protobuf;
 use hadal_types::CrcType;
 
 /// The format version of HDFS's block and checksum files.
@@ -31,65 +32,55 @@ pub fn checksum_file(crc_type: CrcType, bytes_per_checksum: u32, checksums: &[u3
     file
 }
 
-/// A randomly generated segment ID.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub struct ShortCircuitShmIdProto {
-    /// The upper 64 bits.
-    #[prost(int64, required, tag = "1")]
-    pub hi: i64,
-    /// The lower 64 bits.
-    #[prost(int64, required, tag = "2")]
-    pub lo: i64,
-}
+protobuf! {
+    /// A randomly generated segment ID.
+    #[derive(Copy, PartialOrd, Ord)]
+    pub message ShortCircuitShmIdProto {
+        /// The upper 64 bits.
+        required int64 hi = 1;
+        /// The lower 64 bits.
+        required int64 lo = 2;
+    }
 
-/// A slot in a segment.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct ShortCircuitShmSlotProto {
-    /// The segment ID that the DataNode assigned.
-    #[prost(message, required, tag = "1")]
-    pub shm_id: ShortCircuitShmIdProto,
-    /// The zero-based slot index, chosen by the client.
-    #[prost(int32, required, tag = "2")]
-    pub slot_idx: i32,
-}
+    /// A slot in a segment.
+    #[derive(Copy)]
+    pub message ShortCircuitShmSlotProto {
+        /// The segment ID that the DataNode assigned.
+        required ShortCircuitShmIdProto shm_id = 1;
+        /// The zero-based slot index, chosen by the client.
+        required int32 slot_idx = 2;
+    }
 
-/// A `REQUEST_SHORT_CIRCUIT_FDS` request. A successful response is followed by one byte that
-/// carries the descriptors for the data file and the checksum file.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct OpRequestShortCircuitAccessProto {
-    /// The block and a token that grants read access to it.
-    #[prost(message, required, tag = "1")]
-    pub header: BaseHeaderProto,
-    /// The newest [`BLOCK_FORMAT_VERSION`] that the client can read.
-    #[prost(uint32, required, tag = "2")]
-    pub max_version: u32,
-    /// The slot to use for this replica. Absent if the client has no segment.
-    #[prost(message, optional, tag = "3")]
-    pub slot_id: Option<ShortCircuitShmSlotProto>,
-}
+    /// A `REQUEST_SHORT_CIRCUIT_FDS` request. A successful response is followed by one byte that
+    /// carries the descriptors for the data file and the checksum file.
+    pub message OpRequestShortCircuitAccessProto {
+        /// The block and a token that grants read access to it.
+        required BaseHeaderProto header = 1;
+        /// The newest [`BLOCK_FORMAT_VERSION`] that the client can read.
+        required uint32 max_version = 2;
+        /// The slot to use for this replica. Absent if the client has no segment.
+        optional ShortCircuitShmSlotProto slot_id = 3;
+    }
 
-/// A `RELEASE_SHORT_CIRCUIT_FDS` request.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct ReleaseShortCircuitAccessRequestProto {
-    /// The slot of the replica that the client has closed.
-    #[prost(message, required, tag = "1")]
-    pub slot_id: ShortCircuitShmSlotProto,
-}
+    /// A `RELEASE_SHORT_CIRCUIT_FDS` request.
+    #[derive(Copy)]
+    pub message ReleaseShortCircuitAccessRequestProto {
+        /// The slot of the replica that the client has closed.
+        required ShortCircuitShmSlotProto slot_id = 1;
+    }
 
-/// The response to `REQUEST_SHORT_CIRCUIT_SHM`. With `id` omitted, it is also the response to
-/// `RELEASE_SHORT_CIRCUIT_FDS`.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct ShortCircuitShmResponseProto {
-    /// The outcome. A client that receives [`Status::ErrorUnsupported`] stops requesting segments.
-    #[prost(enumeration = "Status", required, tag = "1")]
-    pub status: i32,
-    /// The reason the request was rejected.
-    #[prost(string, optional, tag = "2")]
-    pub error: Option<String>,
-    /// The ID of the new segment. The response is followed by one byte that carries the segment's
-    /// descriptor. The segment is valid until either side closes the connection.
-    #[prost(message, optional, tag = "3")]
-    pub id: Option<ShortCircuitShmIdProto>,
+    /// The response to `REQUEST_SHORT_CIRCUIT_SHM`. With `id` omitted, it is also the response to
+    /// `RELEASE_SHORT_CIRCUIT_FDS`.
+    pub message ShortCircuitShmResponseProto {
+        /// The outcome. A client that receives [`Status::ErrorUnsupported`] stops requesting
+        /// segments.
+        required enum<Status> status = 1;
+        /// The reason the request was rejected.
+        optional string error = 2;
+        /// The ID of the new segment. The response is followed by one byte that carries the
+        /// segment's descriptor. The segment is valid until either side closes the connection.
+        optional ShortCircuitShmIdProto id = 3;
+    }
 }
 
 impl ShortCircuitShmResponseProto {

@@ -2,7 +2,8 @@
 
 use crate::transfer::operation::message_bounds;
 use crate::transfer::{TransferError, take_message};
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
+use hadal_protobuf::protobuf;
 
 /// The first bytes of a connection that starts with a handshake.
 pub const MAGIC: [u8; 4] = [0xde, 0xad, 0xbe, 0xef];
@@ -12,61 +13,49 @@ pub const AES_CTR: i32 = 2;
 const MESSAGE_LEN_MAX: usize = 8 << 10;
 const ITEM: &str = "SASL message";
 
-/// The outcome of a handshake step.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
-#[repr(i32)]
-pub enum SaslStatus {
-    /// The handshake continues or is complete.
-    Success = 0,
-    /// Makes Java clients fetch a new data encryption key and retry.
-    UnknownKey = 1,
-    /// Any other failure.
-    Failed = 2,
-}
+protobuf! {
+    /// The outcome of a handshake step.
+    pub enum SaslStatus {
+        /// The handshake continues or is complete.
+        Success = 0;
+        /// Makes Java clients fetch a new data encryption key and retry.
+        UnknownKey = 1;
+        /// Any other failure.
+        Failed = 2;
+    }
 
-/// One step in either direction (HDFS: `DataTransferEncryptorMessageProto`).
-///
-/// HDFS also has a handshake secret, with which a client overrides the protection level. Hadal
-/// deliberately ignores that field.
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
-pub struct SaslMessageProto {
-    /// Whether the sender continues the handshake.
-    #[prost(enumeration = "SaslStatus", required, tag = "1")]
-    pub status: i32,
-    /// The DIGEST-MD5 challenge or response.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub payload: Bytes,
-    /// The reason for a failure.
-    #[prost(string, tag = "3")]
-    pub message: String,
-    /// The ciphers that the client supports, or the one that the DataNode chose.
-    #[prost(message, repeated, tag = "4")]
-    pub cipher_options: Vec<CipherOptionProto>,
-    /// Makes Java clients fetch a new block token and retry.
-    #[prost(bool, tag = "6")]
-    pub access_token_error: bool,
-}
+    /// One step in either direction (HDFS: `DataTransferEncryptorMessageProto`).
+    ///
+    /// HDFS also has a handshake secret, with which a client overrides the protection level. Hadal
+    /// deliberately ignores that field.
+    #[prost(skip_debug)]
+    pub message SaslMessageProto {
+        /// Whether the sender continues the handshake.
+        required enum<SaslStatus> status = 1;
+        /// The DIGEST-MD5 challenge or response.
+        implicit bytes payload = 2;
+        /// The reason for a failure.
+        implicit string message = 3;
+        /// The ciphers that the client supports, or the one that the DataNode chose.
+        repeated CipherOptionProto cipher_options = 4;
+        /// Makes Java clients fetch a new block token and retry.
+        implicit bool access_token_error = 6;
+    }
 
-/// A cipher that replaces DIGEST-MD5's own after the handshake. Clients send only the suite.
-#[derive(Clone, PartialEq, prost::Message)]
-#[prost(skip_debug)]
-pub struct CipherOptionProto {
-    /// Hadal supports only [`AES_CTR`].
-    #[prost(int32, required, tag = "1")]
-    pub suite: i32,
-    /// The wrapped key for data from the client.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub in_key: Bytes,
-    /// The initial counter for data from the client.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub in_iv: Bytes,
-    /// The wrapped key for data from the DataNode.
-    #[prost(bytes = "bytes", tag = "4")]
-    pub out_key: Bytes,
-    /// The initial counter for data from the DataNode.
-    #[prost(bytes = "bytes", tag = "5")]
-    pub out_iv: Bytes,
+    /// A cipher that replaces DIGEST-MD5's own after the handshake. Clients send only the suite.
+    #[prost(skip_debug)]
+    pub message CipherOptionProto {
+        /// Hadal supports only [`AES_CTR`].
+        required int32 suite = 1;
+        /// The wrapped key for data from the client.
+        implicit bytes in_key = 2;
+        /// The initial counter for data from the client.
+        implicit bytes in_iv = 3;
+        /// The wrapped key for data from the DataNode.
+        implicit bytes out_key = 4;
+        /// The initial counter for data from the DataNode.
+        implicit bytes out_iv = 5;
+    }
 }
 
 /// Reads [`MAGIC`] and the client's first message, whose content DIGEST-MD5 does not use.
