@@ -1,14 +1,13 @@
 //! Serves OpenMetrics for Prometheus at `/metrics`.
 
-mod groups;
-mod import;
-
 use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats, ReportTimes};
 use hadal_proto::datanode::Impairment;
+use hadal_proto::erasure::GroupStats;
+use hadal_proto::import::{ImportPhase, ImportSummary};
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
 use hadal_quic::{Identity, PathStats};
@@ -20,7 +19,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use std::collections::BTreeMap;
-use std::fmt::Error;
+use std::fmt;
 
 const OPENMETRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -43,103 +42,46 @@ pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Respon
     ([(CONTENT_TYPE, OPENMETRICS_CONTENT_TYPE)], text).into_response()
 }
 
-/// A helper for encoding metrics.
-struct MetricWriter<'a>(DescriptorEncoder<'a>);
-
 /// A `(label value, metric value)` pair for a metric that has a single label.
 type Row<'r> = (&'r str, f64);
 
-impl MetricWriter<'_> {
-    fn scalar(
-        &mut self,
-        kind: MetricType,
-        name: &str,
-        unit: Option<Unit>,
-        help: &str,
-        value: f64,
-    ) -> Result<(), Error> {
-        let mut metric = self.0.encode_descriptor(name, help, unit.as_ref(), kind)?;
-        match kind {
-            MetricType::Counter => metric.encode_counter::<NoLabelSet, _, u64>(&value, None),
-            _ => metric.encode_gauge(&value),
+/// Encodes a table of metrics, and returns early on an error. A metric's comment is its help text.
+/// Its value is a number or, if it is split `by` a label, a sequence of labeled numbers.
+macro_rules! metrics {
+    ($out:ident; $(
+        $(#[doc = $help:literal])+
+        $kind:ident $name:literal $(in $unit:ident)? $(by $label:literal)? = $value:expr;
+    )+) => {$({
+        let (kind, help) = (MetricType::$kind, concat!($($help),+).trim_start());
+        let unit = [$(Unit::$unit)?];
+        let metric = $out.encode_descriptor($name, help, unit.first(), kind)?;
+        metrics!(@encode metric kind $(by $label)? = $value);
+    })+};
+    (@encode $metric:ident $kind:ident = $value:expr) => {
+        #[allow(clippy::unnecessary_cast, reason = "values have various types")]
+        let value = $value as f64;
+        sample($metric, $kind, value)?
+    };
+    (@encode $metric:ident $kind:ident by $label:literal = $rows:expr) => {
+        let mut family = $metric;
+        for (of, value) in $rows {
+            sample(family.encode_family(&[($label, of)])?, $kind, value)?;
         }
-    }
+    };
+}
 
-    fn gauge(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
-        self.scalar(MetricType::Gauge, name, None, help, value as f64)
+fn sample(mut metric: MetricEncoder<'_>, kind: MetricType, value: f64) -> fmt::Result {
+    match kind {
+        MetricType::Counter => metric.encode_counter::<NoLabelSet, _, u64>(&value, None),
+        _ => metric.encode_gauge(&value),
     }
+}
 
-    fn bytes(&mut self, name: &str, help: &str, value: u64) -> Result<(), Error> {
-        self.scalar(
-            MetricType::Gauge,
-            name,
-            Some(Unit::Bytes),
-            help,
-            value as f64,
-        )
-    }
-
-    fn seconds(&mut self, name: &str, help: &str, value: f64) -> Result<(), Error> {
-        self.scalar(MetricType::Gauge, name, Some(Unit::Seconds), help, value)
-    }
-
-    fn family<'r>(
-        &mut self,
-        name: &str,
-        unit: Option<Unit>,
-        help: &str,
-        label: &str,
-        rows: impl IntoIterator<Item = Row<'r>>,
-    ) -> Result<(), Error> {
-        let unit = unit.as_ref();
-        let mut family = self
-            .0
-            .encode_descriptor(name, help, unit, MetricType::Gauge)?;
-        for (of, value) in rows {
-            family.encode_family(&[(label, of)])?.encode_gauge(&value)?;
-        }
-        Ok(())
-    }
-
-    fn counters<'r>(
-        &mut self,
-        name: &str,
-        unit: Option<Unit>,
-        help: &str,
-        label: &str,
-        rows: impl IntoIterator<Item = Row<'r>>,
-    ) -> Result<(), Error> {
-        let unit = unit.as_ref();
-        let mut family = self
-            .0
-            .encode_descriptor(name, help, unit, MetricType::Counter)?;
-        for (of, value) in rows {
-            family
-                .encode_family(&[(label, of)])?
-                .encode_counter::<NoLabelSet, _, u64>(&value, None)?;
-        }
-        Ok(())
-    }
-
-    /// Encodes per-thread CPU time. Threads with the same name are summed.
-    fn threads(&mut self, threads: &Threads) -> Result<(), Error> {
-        let mut cpu_time: BTreeMap<String, f64> = BTreeMap::new();
-        for (name, seconds) in threads.since(&Threads::default()) {
-            *cpu_time.entry(name).or_default() += seconds;
-        }
-        let rows = cpu_time
-            .iter()
-            .map(|(name, seconds)| (name.as_str(), *seconds));
-        let help = "CPU time used by each thread. As the rate for a shard's thread approaches 1, the shard is saturated and calls start to queue";
-        self.counters("thread_cpu", Some(Unit::Seconds), help, "thread", rows)
-    }
-
-    fn build(&mut self, software: &str) -> Result<(), Error> {
-        let help = "Software version";
-        let kind = MetricType::Info;
-        let mut metric = self.0.encode_descriptor("build", help, None, kind)?;
-        metric.encode_info(&[("version", software)])
-    }
+fn build(out: &mut DescriptorEncoder<'_>, software: &str) -> fmt::Result {
+    let help = "Software version";
+    let kind = MetricType::Info;
+    let mut metric = out.encode_descriptor("build", help, None, kind)?;
+    metric.encode_info(&[("version", software)])
 }
 
 /// NameNode metrics.
@@ -147,8 +89,8 @@ impl MetricWriter<'_> {
 pub(crate) struct NamenodeMetrics(pub(crate) Snapshot);
 
 impl Collector for NamenodeMetrics {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut MetricWriter(encoder);
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
         let snapshot = &self.0;
         let state = snapshot.state();
         let states = [
@@ -158,40 +100,37 @@ impl Collector for NamenodeMetrics {
             HaState::Observer,
         ];
         let states = states.map(|known| (known.to_string(), flag(known == state)));
-        let help = "HA state of this NameNode. The series for the current state is 1, and the others are 0";
-        let rows = states.iter().map(|(name, is_set)| (name.as_str(), *is_set));
-        out.family("namenode_state", None, help, "state", rows)?;
         let no_problems = snapshot
             .local
             .as_ref()
             .is_ok_and(|local| local.diagnosis.problems.is_empty());
-        let help = "1 if this NameNode is responding and reports no problems";
-        out.gauge("namenode_healthy", help, no_problems.into())?;
+        metrics! { out;
+            /// HA state of this NameNode. The series for the current state is 1, and the others are
+            /// 0
+            Gauge "namenode_state" by "state" = states;
+            /// 1 if this NameNode is responding and reports no problems
+            Gauge "namenode_healthy" = flag(no_problems);
+        }
         let Ok(local) = &snapshot.local else {
             return Ok(());
         };
         let problems = local.diagnosis.problems.iter();
-        let rows = problems.map(|problem| (problem.cause.as_str(), 1.0));
-        let help = "1 for each self-check that this NameNode is failing. See /healthz for details";
-        out.family("namenode_problem", None, help, "cause", rows)?;
-        let help = "1 if this NameNode is active or could take over now. See /readyz for details";
-        out.gauge(
-            "namenode_ready",
-            help,
-            local.diagnosis.not_ready.is_empty().into(),
-        )?;
-        out.build(&local.status.software)?;
+        let problems = problems.map(|problem| (problem.cause.as_str(), 1.0));
+        metrics! { out;
+            /// 1 for each self-check that this NameNode is failing. See /healthz for details
+            Gauge "namenode_problem" by "cause" = problems;
+            /// 1 if this NameNode is active or could take over now. See /readyz for details
+            Gauge "namenode_ready" = flag(local.diagnosis.not_ready.is_empty());
+        }
+        build(out, &local.status.software)?;
         namespace_metrics(out, snapshot, &local.stats)?;
-        groups::encode(out, &local.stats.groups)?;
-        import::encode(out, snapshot.report.stats.import.as_deref())?;
+        groups(out, &local.stats.groups)?;
+        import(out, snapshot.report.stats.import.as_deref())?;
         journal(out, snapshot, &local.stats)?;
-        out.scalar(
-            MetricType::Counter,
-            "namenode_lost_audit_lines",
-            None,
-            "Audit log lines that could not be written",
-            local.stats.lost_audit_lines as f64,
-        )?;
+        metrics! { out;
+            /// Audit log lines that could not be written
+            Counter "namenode_lost_audit_lines" = local.stats.lost_audit_lines;
+        }
         calls(out, &local.stats.calls)
     }
 }
@@ -201,101 +140,13 @@ fn flag(is_set: bool) -> f64 {
 }
 
 fn namespace_metrics(
-    out: &mut MetricWriter<'_>,
+    out: &mut DescriptorEncoder<'_>,
     snapshot: &Snapshot,
     stats: &NamenodeStats,
-) -> Result<(), Error> {
+) -> fmt::Result {
     let (fs, nodes) = (&snapshot.report.stats, &snapshot.report.nodes);
-    out.gauge(
-        "namenode_safe_mode",
-        "1 while safe mode is on",
-        stats.safe_mode.into(),
-    )?;
-    out.gauge(
-        "namenode_safe_blocks",
-        "Blocks that have enough reported replicas to count toward the safe mode threshold",
-        stats.safe_blocks,
-    )?;
-    out.gauge(
-        "namenode_complete_blocks",
-        "Blocks that have been completely written",
-        stats.total_blocks,
-    )?;
-    out.gauge("namenode_blocks", "Total number of blocks", fs.blocks)?;
-    out.gauge(
-        "namenode_missing_blocks",
-        "Blocks with no valid replica",
-        stats.missing,
-    )?;
-    out.gauge(
-        "namenode_under_replicated_blocks",
-        "Blocks with fewer replicas than their replication factor",
-        stats.under_replicated,
-    )?;
-    out.gauge(
-        "namenode_corrupt_blocks",
-        "Blocks with a corrupt replica",
-        stats.corrupt,
-    )?;
-    out.gauge(
-        "namenode_pending_replication_blocks",
-        "Blocks being replicated",
-        stats.pending_replication,
-    )?;
-    out.gauge(
-        "namenode_pending_deletion_replicas",
-        "Replicas pending deletion",
-        stats.pending_deletion,
-    )?;
-    out.gauge(
-        "namenode_misplaced_blocks",
-        "Blocks with a replica that must move to satisfy their storage policy",
-        stats.misplaced_blocks,
-    )?;
-    out.gauge(
-        "namenode_inodes",
-        "Total number of files and directories",
-        stats.inodes,
-    )?;
-    out.gauge(
-        "namenode_open_files",
-        "Files open for writing",
-        stats.open_files,
-    )?;
     let requests = stats.requests.iter();
-    let requests: Vec<(String, f64)> = requests
-        .map(|shard| (shard.shard.to_string(), shard.requests as f64))
-        .collect();
-    let rows = requests.iter().map(|(shard, count)| (&**shard, *count));
-    let help =
-        "Client and DataNode calls received by each shard (thread). Shard 0 manages the namespace";
-    out.counters("namenode_requests", None, help, "shard", rows)?;
-    out.gauge(
-        "namenode_leases_in_recovery",
-        "Open files undergoing lease recovery",
-        stats.leases_in_recovery,
-    )?;
-    out.gauge(
-        "namenode_delegation_tokens",
-        "Delegation tokens, including those that expired within the last hour",
-        stats.delegation_tokens,
-    )?;
-    out.bytes(
-        "namenode_namespace_memory",
-        "Approximate memory used by files, blocks, and block locations",
-        fs.tree_bytes + fs.map_bytes,
-    )?;
-    out.bytes(
-        "namenode_capacity",
-        "Total capacity of all live DataNodes",
-        fs.capacity,
-    )?;
-    out.bytes("namenode_used", "Space used by replicas", fs.used)?;
-    out.bytes(
-        "namenode_remaining",
-        "Space available for replicas",
-        fs.remaining,
-    )?;
+    let requests = requests.map(|shard| (shard.shard.to_string(), shard.requests as f64));
     let states = [
         DatanodeState::Live,
         DatanodeState::Stale,
@@ -308,14 +159,7 @@ fn namespace_metrics(
         DatanodeState::Dead => count_dead(nodes),
         state => count_in(nodes, &[state]),
     };
-    let rows = states.map(|state| (state.name(), count(state) as f64));
-    out.family(
-        "namenode_datanodes",
-        None,
-        "Number of DataNodes in each state",
-        "state",
-        rows,
-    )?;
+    let states = states.map(|state| (state.name(), count(state) as f64));
     // Merge DataNodes by name to avoid duplicate time series. A rejected clone has the same name as
     // the original DataNode.
     let mut alive = BTreeMap::<&str, bool>::new();
@@ -325,97 +169,146 @@ fn namespace_metrics(
     let alive = alive
         .into_iter()
         .map(|(name, is_alive)| (name, flag(is_alive)));
-    let help = "1 if this NameNode considers the DataNode alive, 0 if it is dead";
-    out.family("namenode_datanode_up", None, help, "datanode", alive)?;
     let failed = nodes.iter().filter(|node| node.failed_volumes > 0);
     let failed = failed.map(|node| (node.name.as_str(), f64::from(node.failed_volumes)));
-    let help = "Failed volumes per DataNode (only reported for DataNodes that have any)";
-    out.family(
-        "namenode_datanode_failed_volumes",
-        None,
-        help,
-        "datanode",
-        failed,
-    )
+    metrics! { out;
+        /// 1 while safe mode is on
+        Gauge "namenode_safe_mode" = flag(stats.safe_mode);
+        /// Blocks that have enough reported replicas to count toward the safe mode threshold
+        Gauge "namenode_safe_blocks" = stats.safe_blocks;
+        /// Blocks that have been completely written
+        Gauge "namenode_complete_blocks" = stats.total_blocks;
+        /// Total number of blocks
+        Gauge "namenode_blocks" = fs.blocks;
+        /// Blocks with no valid replica
+        Gauge "namenode_missing_blocks" = stats.missing;
+        /// Blocks with fewer replicas than their replication factor
+        Gauge "namenode_under_replicated_blocks" = stats.under_replicated;
+        /// Blocks with a corrupt replica
+        Gauge "namenode_corrupt_blocks" = stats.corrupt;
+        /// Blocks being replicated
+        Gauge "namenode_pending_replication_blocks" = stats.pending_replication;
+        /// Replicas pending deletion
+        Gauge "namenode_pending_deletion_replicas" = stats.pending_deletion;
+        /// Blocks with a replica that must move to satisfy their storage policy
+        Gauge "namenode_misplaced_blocks" = stats.misplaced_blocks;
+        /// Total number of files and directories
+        Gauge "namenode_inodes" = stats.inodes;
+        /// Files open for writing
+        Gauge "namenode_open_files" = stats.open_files;
+        /// Client and DataNode calls received by each shard (thread). Shard 0 manages the namespace
+        Counter "namenode_requests" by "shard" = requests;
+        /// Open files undergoing lease recovery
+        Gauge "namenode_leases_in_recovery" = stats.leases_in_recovery;
+        /// Delegation tokens, including those that expired within the last hour
+        Gauge "namenode_delegation_tokens" = stats.delegation_tokens;
+        /// Approximate memory used by files, blocks, and block locations
+        Gauge "namenode_namespace_memory" in Bytes = fs.tree_bytes + fs.map_bytes;
+        /// Total capacity of all live DataNodes
+        Gauge "namenode_capacity" in Bytes = fs.capacity;
+        /// Space used by replicas
+        Gauge "namenode_used" in Bytes = fs.used;
+        /// Space available for replicas
+        Gauge "namenode_remaining" in Bytes = fs.remaining;
+        /// Number of DataNodes in each state
+        Gauge "namenode_datanodes" by "state" = states;
+        /// 1 if this NameNode considers the DataNode alive, 0 if it is dead
+        Gauge "namenode_datanode_up" by "datanode" = alive;
+        /// Failed volumes per DataNode (only reported for DataNodes that have any)
+        Gauge "namenode_datanode_failed_volumes" by "datanode" = failed;
+    }
+    Ok(())
+}
+
+fn groups(out: &mut DescriptorEncoder<'_>, groups: &GroupStats) -> fmt::Result {
+    metrics! { out;
+        /// Erasure coding groups in striped files
+        Gauge "namenode_striped_groups" = groups.striped;
+        /// Erasure coding groups in converted files, including unfinished conversions
+        Gauge "namenode_converted_groups" = groups.converted;
+        /// Groups whose conversion is in progress or is being undone
+        Gauge "namenode_converting_groups" = groups.converting;
+        /// Groups that lack a block. Each also counts as an under-replicated block
+        Gauge "namenode_low_redundancy_groups" = groups.low_redundancy;
+        /// Groups that cannot survive the loss of another block
+        Gauge "namenode_endangered_groups" = groups.endangered;
+        /// Groups that cannot be decoded. Each also counts as a missing block
+        Gauge "namenode_missing_groups" = groups.missing;
+        /// Groups with a corrupt replica
+        Gauge "namenode_corrupt_groups" = groups.corrupt;
+        /// Groups with too many blocks on one rack to survive its loss
+        Gauge "namenode_badly_distributed_groups" = groups.badly_distributed;
+        /// Groups whose parity has not been checked yet
+        Gauge "namenode_unverified_groups" = groups.unverified;
+    }
+    Ok(())
+}
+
+/// These metrics are zero if the cluster was not imported from HDFS.
+fn import(out: &mut DescriptorEncoder<'_>, import: Option<&ImportSummary>) -> fmt::Result {
+    let is_open = import.is_some_and(|it| it.info.phase == ImportPhase::Open);
+    let totals = import.copied().unwrap_or_default();
+    metrics! { out;
+        /// 1 while an import from HDFS is neither finalized nor abandoned
+        Gauge "namenode_import_open" = flag(is_open);
+        /// Replicas that live DataNodes serve from HDFS's files
+        Gauge "namenode_import_adopted_replicas" = totals.adopted_replicas;
+        /// Space in HDFS's files that finalizing the import frees
+        Gauge "namenode_import_held" in Bytes = totals.held_bytes;
+        /// Live DataNodes that are still keeping all of HDFS's files
+        Gauge "namenode_import_unfinalized_datanodes" = totals.unfinalized_datanodes;
+    }
+    Ok(())
 }
 
 fn journal(
-    out: &mut MetricWriter<'_>,
+    out: &mut DescriptorEncoder<'_>,
     snapshot: &Snapshot,
     stats: &NamenodeStats,
-) -> Result<(), Error> {
-    out.gauge(
-        "namenode_epoch",
-        "Current journal epoch as seen by this NameNode. The epoch increases with every failover",
-        stats.epoch.0,
-    )?;
-    out.gauge(
-        "namenode_applied_txid",
-        "Transaction ID of the last edit applied to the namespace",
-        stats.last_applied.0,
-    )?;
-    out.gauge(
-        "namenode_committed_txid",
-        "Highest transaction ID known to be stored on a majority of JournalNodes",
-        stats.committed.0,
-    )?;
-    out.gauge(
-        "namenode_image_txid",
-        "Transaction ID of the last edit in the newest fsimage",
-        stats.last_checkpoint.0,
-    )?;
-    out.gauge(
-        "namenode_format_version",
-        "Format version of the stored namespace",
-        stats.format.0.into(),
-    )?;
-    out.gauge(
-        "namenode_rolling_upgrade",
-        "1 while a rolling upgrade is in progress and can be rolled back",
-        stats.upgrade.is_some().into(),
-    )?;
-    out.gauge(
-        "namenode_behind_edits",
-        "Committed edits that this standby has not applied yet",
-        stats.behind_txids,
-    )?;
-    let behind = stats.behind_ms as f64 / 1000.0;
-    out.seconds(
-        "namenode_behind",
-        "How long this standby has been lagging",
-        behind,
-    )?;
+) -> fmt::Result {
+    metrics! { out;
+        /// Current journal epoch as seen by this NameNode. The epoch increases with every failover
+        Gauge "namenode_epoch" = stats.epoch.0;
+        /// Transaction ID of the last edit applied to the namespace
+        Gauge "namenode_applied_txid" = stats.last_applied.0;
+        /// Highest transaction ID known to be stored on a majority of JournalNodes
+        Gauge "namenode_committed_txid" = stats.committed.0;
+        /// Transaction ID of the last edit in the newest fsimage
+        Gauge "namenode_image_txid" = stats.last_checkpoint.0;
+        /// Format version of the stored namespace
+        Gauge "namenode_format_version" = stats.format.0;
+        /// 1 while a rolling upgrade is in progress and can be rolled back
+        Gauge "namenode_rolling_upgrade" = flag(stats.upgrade.is_some());
+        /// Committed edits that this standby has not applied yet
+        Gauge "namenode_behind_edits" = stats.behind_txids;
+        /// How long this standby has been lagging
+        Gauge "namenode_behind" in Seconds = stats.behind_ms as f64 / 1000.0;
+    }
     if let Some(remaining_ms) = stats.lease_left_ms {
-        let remaining = remaining_ms as f64 / 1000.0;
-        out.seconds(
-            "namenode_lease_remaining",
-            "Time remaining on the lease that allows this NameNode to be active, or 0 if it does not hold the lease",
-            remaining,
-        )?;
+        metrics! { out;
+            /// Time remaining on the lease that allows this NameNode to be active, or 0 if it does
+            /// not hold the lease
+            Gauge "namenode_lease_remaining" in Seconds = remaining_ms as f64 / 1000.0;
+        }
     }
     let up = snapshot.journalnodes.iter();
     let up = up.map(|seen| (seen.member.name.as_str(), flag(seen.reply.is_ok())));
-    let help = "1 if the JournalNode is responding to this NameNode";
-    out.family("namenode_journalnode_up", None, help, "journalnode", up)?;
     let lags = stats.journal_lag.iter();
     let lags = lags.filter_map(|lag| Some((lag.name.as_str(), lag.behind? as f64)));
-    let help = "Edits that the JournalNode has not yet acknowledged to the active NameNode";
-    out.family(
-        "namenode_journalnode_behind_edits",
-        None,
-        help,
-        "journalnode",
-        lags,
-    )
+    metrics! { out;
+        /// 1 if the JournalNode is responding to this NameNode
+        Gauge "namenode_journalnode_up" by "journalnode" = up;
+        /// Edits that the JournalNode has not yet acknowledged to the active NameNode
+        Gauge "namenode_journalnode_behind_edits" by "journalnode" = lags;
+    }
+    Ok(())
 }
 
-fn calls(out: &mut MetricWriter<'_>, calls: &[CallTimes]) -> Result<(), Error> {
+fn calls(out: &mut DescriptorEncoder<'_>, calls: &[CallTimes]) -> fmt::Result {
     let help = "Client call latency, from arrival to response";
     let kind = MetricType::Histogram;
     let unit = Some(&Unit::Seconds);
-    let mut family = out
-        .0
-        .encode_descriptor("namenode_call_duration", help, unit, kind)?;
+    let mut family = out.encode_descriptor("namenode_call_duration", help, unit, kind)?;
     for call in calls {
         let labels = [("call", &*call.name)];
         histogram(&mut family, &labels, call.total_us, &call.buckets)?;
@@ -429,7 +322,7 @@ fn histogram(
     labels: &[(&str, &str)],
     total_us: u64,
     counts: &[u64],
-) -> Result<(), Error> {
+) -> fmt::Result {
     let bound = |at| match at {
         _ if at + 1 == CALL_TIME_BUCKETS => f64::INFINITY,
         _ => CallTimes::bound_us(at) as f64 / 1e6,
@@ -442,11 +335,11 @@ fn histogram(
         .encode_histogram::<NoLabelSet>(total, count, &buckets, None)
 }
 
-fn reports(out: &mut MetricWriter<'_>, times: &[(String, ReportTimes)]) -> Result<(), Error> {
+fn reports(out: &mut DescriptorEncoder<'_>, times: &[(String, ReportTimes)]) -> fmt::Result {
     let (kind, unit) = (MetricType::Histogram, Some(&Unit::Seconds));
     let name = "datanode_heartbeat_duration";
     let help = "Time to build a heartbeat and get the NameNode's response";
-    let mut family = out.0.encode_descriptor(name, help, unit, kind)?;
+    let mut family = out.encode_descriptor(name, help, unit, kind)?;
     for (namenode, ReportTimes { heartbeats, .. }) in times {
         let labels = [("namenode", namenode.as_str())];
         histogram(
@@ -458,7 +351,7 @@ fn reports(out: &mut MetricWriter<'_>, times: &[(String, ReportTimes)]) -> Resul
     }
     let name = "datanode_block_report_duration";
     let help = "Time to build a block report and get the NameNode's response, by kind: full, incremental, or one round of a digest";
-    let mut family = out.0.encode_descriptor(name, help, unit, kind)?;
+    let mut family = out.encode_descriptor(name, help, unit, kind)?;
     for (namenode, times) in times {
         for (kind, reports) in [
             ("full", &times.full),
@@ -480,103 +373,61 @@ pub(crate) struct DatanodeMetrics(
 );
 
 impl Collector for DatanodeMetrics {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut MetricWriter(encoder);
-        let help =
-            "1 if this DataNode is serving a namespace, has no hung volume and is not isolated";
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
         let is_healthy = self
             .0
             .as_ref()
             .is_some_and(|info| info.impairments.is_empty());
-        out.gauge("datanode_healthy", help, is_healthy.into())?;
+        metrics! { out;
+            /// 1 if this DataNode is serving a namespace, has no hung volume and is not isolated
+            Gauge "datanode_healthy" = flag(is_healthy);
+        }
         let Some(info) = &self.0 else {
             return Ok(());
         };
-        out.build(&info.software)?;
+        build(out, &info.software)?;
         reports(out, &self.1)?;
-        out.gauge(
-            "datanode_streams",
-            "Block reads and writes in progress",
-            info.streams.into(),
-        )?;
-        out.gauge(
-            "datanode_copies",
-            "In-progress replica transfers to other DataNodes",
-            info.copies.into(),
-        )?;
-        out.gauge(
-            "datanode_failed_volumes",
-            "Failed data directories",
-            info.failed.len() as u64,
-        )?;
         let count = |is_kind: fn(&&Impairment) -> bool| {
             info.impairments.iter().filter(is_kind).count() as u64
         };
-        out.gauge(
-            "datanode_hung_volumes",
-            "Data directories whose disk does not complete operations",
-            count(|it| matches!(it, Impairment::HungVolume { .. })),
-        )?;
-        out.gauge(
-            "datanode_isolated",
-            "1 if this DataNode cannot reach any other DataNode",
-            count(|it| matches!(it, Impairment::Isolated { .. })),
-        )?;
         let volumes = |value: fn(&hadal_proto::datanode::StorageReport) -> u64| {
             let volumes = info.volumes.iter();
             volumes.map(move |volume| (volume.dir.as_str(), value(&volume.report) as f64))
         };
-        let bytes = || Some(Unit::Bytes);
-        out.family(
-            "datanode_capacity",
-            bytes(),
-            "Capacity of the volume",
-            "dir",
-            volumes(|v| v.capacity),
-        )?;
-        out.family(
-            "datanode_used",
-            bytes(),
-            "Space used by replicas",
-            "dir",
-            volumes(|v| v.used),
-        )?;
-        out.family(
-            "datanode_remaining",
-            bytes(),
-            "Space available for replicas",
-            "dir",
-            volumes(|v| v.remaining),
-        )?;
-        out.family(
-            "datanode_replicas",
-            None,
-            "Replicas on the volume",
-            "dir",
-            volumes(|v| v.blocks),
-        )?;
         let pools = |value: fn(&PoolInfo) -> u64| {
             let pools = info.pools.iter();
             pools.map(move |pool| (pool.pool.0.as_str(), value(pool) as f64))
         };
-        out.family(
-            "datanode_pool_used",
-            bytes(),
-            "Space used by the block pool's replicas",
-            "pool",
-            pools(|pool| pool.used),
-        )?;
-        out.family(
-            "datanode_pool_replicas",
-            None,
-            "Replicas in the block pool",
-            "pool",
-            pools(|pool| pool.blocks),
-        )?;
         let served = info.namenodes.iter();
         let served = served.map(|served| (served.name.as_str(), flag(served.registered)));
-        let help = "1 if this DataNode is registered with the NameNode";
-        out.family("datanode_registered", None, help, "namenode", served)
+        metrics! { out;
+            /// Block reads and writes in progress
+            Gauge "datanode_streams" = info.streams;
+            /// In-progress replica transfers to other DataNodes
+            Gauge "datanode_copies" = info.copies;
+            /// Failed data directories
+            Gauge "datanode_failed_volumes" = info.failed.len();
+            /// Data directories whose disk does not complete operations
+            Gauge "datanode_hung_volumes" = count(|it| matches!(it, Impairment::HungVolume { .. }));
+            /// 1 if this DataNode cannot reach any other DataNode
+            Gauge "datanode_isolated" = count(|it| matches!(it, Impairment::Isolated { .. }));
+            /// Capacity of the volume
+            Gauge "datanode_capacity" in Bytes by "dir" = volumes(|v| v.capacity);
+            /// Space used by replicas
+            Gauge "datanode_used" in Bytes by "dir" = volumes(|v| v.used);
+            /// Space available for replicas
+            Gauge "datanode_remaining" in Bytes by "dir" = volumes(|v| v.remaining);
+            /// Replicas on the volume
+            Gauge "datanode_replicas" by "dir" = volumes(|v| v.blocks);
+            /// Space used by the block pool's replicas
+            Gauge "datanode_pool_used" in Bytes by "pool" = pools(|pool| pool.used);
+            /// Replicas in the block pool
+            Gauge "datanode_pool_replicas" by "pool" = pools(|pool| pool.blocks);
+            /// 1 if this DataNode is registered with the NameNode
+            Gauge "datanode_registered" by "namenode" = served;
+        }
+        Ok(())
     }
 }
 
@@ -585,34 +436,29 @@ impl Collector for DatanodeMetrics {
 pub(crate) struct JournalnodeMetrics(pub(crate) Option<JournalState>);
 
 impl Collector for JournalnodeMetrics {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut MetricWriter(encoder);
-        let help = "1 if this JournalNode is responding and its disk is not stuck";
-        out.gauge("journalnode_healthy", help, self.0.is_some().into())?;
-        out.build(env!("CARGO_PKG_VERSION"))?;
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
+        metrics! { out;
+            /// 1 if this JournalNode is responding and its disk is not stuck
+            Gauge "journalnode_healthy" = flag(self.0.is_some());
+        }
+        build(out, env!("CARGO_PKG_VERSION"))?;
         let Some(state) = &self.0 else {
             return Ok(());
         };
-        out.gauge(
-            "journalnode_votes",
-            "1 if this JournalNode counts toward the quorum, 0 while it is catching up from its peers",
-            (state.standing == Standing::Voter).into(),
-        )?;
-        out.gauge(
-            "journalnode_promised_epoch",
-            "Highest epoch that this JournalNode has promised. It rejects writes from lower epochs",
-            state.promised.0,
-        )?;
-        out.gauge(
-            "journalnode_written_txid",
-            "Transaction ID of the last edit written to this JournalNode's disk",
-            state.last.0,
-        )?;
-        out.gauge(
-            "journalnode_committed_txid",
-            "Highest transaction ID known to be stored on a majority of JournalNodes",
-            state.committed.txid.0,
-        )
+        metrics! { out;
+            /// 1 if this JournalNode counts toward the quorum, 0 while it is catching up from its
+            /// peers
+            Gauge "journalnode_votes" = flag(state.standing == Standing::Voter);
+            /// Highest epoch that this JournalNode has promised. It rejects writes from lower
+            /// epochs
+            Gauge "journalnode_promised_epoch" = state.promised.0;
+            /// Transaction ID of the last edit written to this JournalNode's disk
+            Gauge "journalnode_written_txid" = state.last.0;
+            /// Highest transaction ID known to be stored on a majority of JournalNodes
+            Gauge "journalnode_committed_txid" = state.committed.txid.0;
+        }
+        Ok(())
     }
 }
 
@@ -641,31 +487,25 @@ impl TransportMetrics {
 }
 
 impl Collector for TransportMetrics {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut MetricWriter(encoder);
-        let help = "Expiration time of the node's certificate, in seconds since the Unix epoch";
-        out.seconds("certificate_expiry", help, self.expires_s as f64)?;
-        let help = "Smoothed round-trip time to another node";
-        let rows = self.by_peer(|path| path.round_trip.as_secs_f64());
-        out.family("peer_round_trip", Some(Unit::Seconds), help, "peer", rows)?;
-        let help = "Congestion window, which limits the unacknowledged bytes sent to another node";
-        let rows = self.by_peer(|path| path.congestion_window as f64);
-        out.family(
-            "peer_congestion_window",
-            Some(Unit::Bytes),
-            help,
-            "peer",
-            rows,
-        )?;
-        let help = "Largest UDP payload known to reach another node";
-        let rows = self.by_peer(|path| path.mtu.into());
-        out.family("peer_mtu", Some(Unit::Bytes), help, "peer", rows)?;
-        let help = "Packets sent to another node";
-        let rows = self.by_peer(|path| path.sent_packets as f64);
-        out.counters("peer_sent_packets", None, help, "peer", rows)?;
-        let help = "Packets lost on the way to another node";
-        let rows = self.by_peer(|path| path.lost_packets as f64);
-        out.counters("peer_lost_packets", None, help, "peer", rows)
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
+        metrics! { out;
+            /// Expiration time of the node's certificate, in seconds since the Unix epoch
+            Gauge "certificate_expiry" in Seconds = self.expires_s;
+            /// Smoothed round-trip time to another node
+            Gauge "peer_round_trip" in Seconds by "peer" =
+                self.by_peer(|path| path.round_trip.as_secs_f64());
+            /// Congestion window, which limits the unacknowledged bytes sent to another node
+            Gauge "peer_congestion_window" in Bytes by "peer" =
+                self.by_peer(|path| path.congestion_window as f64);
+            /// Largest UDP payload known to reach another node
+            Gauge "peer_mtu" in Bytes by "peer" = self.by_peer(|path| path.mtu.into());
+            /// Packets sent to another node
+            Counter "peer_sent_packets" by "peer" = self.by_peer(|path| path.sent_packets as f64);
+            /// Packets lost on the way to another node
+            Counter "peer_lost_packets" by "peer" = self.by_peer(|path| path.lost_packets as f64);
+        }
+        Ok(())
     }
 }
 
@@ -673,19 +513,15 @@ impl Collector for TransportMetrics {
 struct LogMetrics(hadal_trace::LogStatus);
 
 impl Collector for LogMetrics {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut MetricWriter(encoder);
-        let help = "1 while nothing is reading this node's standard error";
-        out.gauge("log_blocked", help, self.0.is_blocked.into())?;
-        let help = "Log lines that were dropped because standard error was blocked";
-        let dropped = self.0.dropped_lines as f64;
-        out.scalar(
-            MetricType::Counter,
-            "log_dropped_lines",
-            None,
-            help,
-            dropped,
-        )
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
+        metrics! { out;
+            /// 1 while nothing is reading this node's standard error
+            Gauge "log_blocked" = flag(self.0.is_blocked);
+            /// Log lines that were dropped because standard error was blocked
+            Counter "log_dropped_lines" = self.0.dropped_lines;
+        }
+        Ok(())
     }
 }
 
@@ -693,42 +529,41 @@ impl Collector for LogMetrics {
 struct ProcessMetrics(Usage);
 
 impl Collector for ProcessMetrics {
-    fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let out = &mut MetricWriter(encoder);
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
         let usage = &self.0;
-        let counter = MetricType::Counter;
-        out.scalar(
-            counter,
-            "cpu",
-            Some(Unit::Seconds),
-            "Total CPU time",
-            usage.cpu_seconds,
-        )?;
-        out.scalar(
-            counter,
-            "disk_read",
-            Some(Unit::Bytes),
-            "Bytes read from disk",
-            usage.disk_read_bytes as f64,
-        )?;
-        out.scalar(
-            counter,
-            "disk_written",
-            Some(Unit::Bytes),
-            "Bytes written to disk",
-            usage.disk_written_bytes as f64,
-        )?;
-        out.bytes("resident_memory", "Resident memory", usage.resident_bytes)?;
-        out.gauge("open_fds", "Open file descriptors", usage.open_files)?;
-        if let Some(limit) = usage.open_files_max {
-            out.gauge("max_fds", "Maximum number of open file descriptors", limit)?;
+        metrics! { out;
+            /// Total CPU time
+            Counter "cpu" in Seconds = usage.cpu_seconds;
+            /// Bytes read from disk
+            Counter "disk_read" in Bytes = usage.disk_read_bytes;
+            /// Bytes written to disk
+            Counter "disk_written" in Bytes = usage.disk_written_bytes;
+            /// Resident memory
+            Gauge "resident_memory" in Bytes = usage.resident_bytes;
+            /// Open file descriptors
+            Gauge "open_fds" = usage.open_files;
         }
-        out.gauge("threads", "Number of threads", usage.threads)?;
-        out.threads(&Threads::now())?;
-        out.seconds(
-            "start_time",
-            "Process start time, in seconds since the Unix epoch",
-            usage.started,
-        )
+        if let Some(limit) = usage.open_files_max {
+            metrics! { out;
+                /// Maximum number of open file descriptors
+                Gauge "max_fds" = limit;
+            }
+        }
+        // Threads with the same name are summed.
+        let mut cpu_time: BTreeMap<String, f64> = BTreeMap::new();
+        for (name, seconds) in Threads::now().since(&Threads::default()) {
+            *cpu_time.entry(name).or_default() += seconds;
+        }
+        metrics! { out;
+            /// Number of threads
+            Gauge "threads" = usage.threads;
+            /// CPU time used by each thread. As the rate for a shard's thread approaches 1, the
+            /// shard is saturated and calls start to queue
+            Counter "thread_cpu" in Seconds by "thread" = cpu_time;
+            /// Process start time, in seconds since the Unix epoch
+            Gauge "start_time" in Seconds = usage.started;
+        }
+        Ok(())
     }
 }
