@@ -3,9 +3,8 @@
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Response};
 
-const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 macro_rules! assets {
@@ -37,32 +36,10 @@ const ASSETS: &[(&str, &str, &str)] = assets! {
     "user.js": SCRIPT,
 };
 
-/// Serves `/` on a NameNode.
-pub(crate) async fn namenode() -> Response {
-    (
-        [(CONTENT_TYPE, HTML)],
-        include_str!("../assets/namenode.html"),
-    )
-        .into_response()
-}
-
-/// Serves `/` on a DataNode.
-pub(crate) async fn datanode() -> Response {
-    (
-        [(CONTENT_TYPE, HTML)],
-        include_str!("../assets/datanode.html"),
-    )
-        .into_response()
-}
-
-/// Serves `/` on a JournalNode.
-pub(crate) async fn journalnode() -> Response {
-    (
-        [(CONTENT_TYPE, HTML)],
-        include_str!("../assets/journalnode.html"),
-    )
-        .into_response()
-}
+// The page at `/` on each kind of node.
+pub(crate) const NAMENODE: Html<&str> = Html(include_str!("../assets/namenode.html"));
+pub(crate) const DATANODE: Html<&str> = Html(include_str!("../assets/datanode.html"));
+pub(crate) const JOURNALNODE: Html<&str> = Html(include_str!("../assets/journalnode.html"));
 
 /// Serves `/assets/{name}`.
 pub(crate) async fn asset(Path(name): Path<String>) -> Response {
@@ -78,13 +55,8 @@ mod tests {
 
     #[test]
     fn every_referenced_asset_is_served() {
-        let pages = [
-            include_str!("../assets/datanode.html"),
-            include_str!("../assets/journalnode.html"),
-            include_str!("../assets/namenode.html"),
-        ];
         let mut needed = Vec::new();
-        for page in pages {
+        for Html(page) in [DATANODE, JOURNALNODE, NAMENODE] {
             needed.extend(page.split("\"/assets/").skip(1));
         }
         for (_, _, content) in ASSETS {

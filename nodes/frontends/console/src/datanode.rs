@@ -38,7 +38,7 @@ pub fn datanode(
     let node = Node::new(&options, local, namenodes)?;
     let metrics = move |node: State<Arc<Node>>| serve_metrics(node, report_times());
     let routes = Router::new()
-        .route("/", get(assets::datanode))
+        .route("/", get(assets::DATANODE))
         .route("/api/datanode", get(overview))
         .route("/metrics", get(metrics))
         .route("/jmx", get(beans))

@@ -9,19 +9,12 @@ use hadal_types::HaState;
 /// Returns 200 on the active NameNode and 405 on the others, as HDFS does. Load balancers use this
 /// to find the active NameNode.
 pub(crate) fn is_active(state: Result<HaState, ClientError>) -> Response {
-    match state {
-        Ok(HaState::Active) => "I am Active!\n".into_response(),
-        Ok(state) => (
-            StatusCode::METHOD_NOT_ALLOWED,
-            format!("Not Active: {state}\n"),
-        )
-            .into_response(),
-        Err(error) => (
-            StatusCode::METHOD_NOT_ALLOWED,
-            format!("Not Active: {error}\n"),
-        )
-            .into_response(),
-    }
+    let text = match state {
+        Ok(HaState::Active) => return "I am Active!\n".into_response(),
+        Ok(state) => format!("Not Active: {state}\n"),
+        Err(error) => format!("Not Active: {error}\n"),
+    };
+    (StatusCode::METHOD_NOT_ALLOWED, text).into_response()
 }
 
 /// Reports the NameNode's health. A NameNode that is loading its namespace counts as healthy,

@@ -57,7 +57,7 @@ pub fn journalnode(
         disk_problem,
     };
     let routes = Router::new()
-        .route("/", get(assets::journalnode))
+        .route("/", get(assets::JOURNALNODE))
         .route("/api/journalnode", get(overview))
         .route("/metrics", get(serve_metrics))
         .route("/jmx", get(beans))

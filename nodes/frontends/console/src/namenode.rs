@@ -56,7 +56,7 @@ pub fn namenode(options: Options, local: Member, cluster: Cluster) -> Result<Rou
 fn routes<S: Source>(console: Console<S>) -> Router {
     let access_control = Arc::clone(&console.access_control);
     Router::new()
-        .route("/", get(assets::namenode))
+        .route("/", get(assets::NAMENODE))
         .route("/assets/{name}", get(assets::asset))
         .route("/datanodes/{address}", get(datanode_page::<S>))
         .route("/api/overview", get(overview::<S>))

@@ -342,10 +342,7 @@ fn unexpected(reply: Result<Response, ClientError>) -> String {
 }
 
 async fn poll_local_namenode(watch: Weak<Watch>) {
-    loop {
-        let Some(known) = watch.upgrade() else {
-            return;
-        };
+    while let Some(known) = watch.upgrade() {
         let pause = if known.update().await {
             POLL_INTERVAL
         } else {

@@ -1,6 +1,6 @@
 //! The NameNode's JMX beans.
 
-use super::{bean, process, share, started_ms};
+use super::{process, share, started_ms};
 use crate::process::Usage;
 use crate::snapshot::{LocalState, Snapshot, count_dead, count_in};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, NamenodeStats};
@@ -32,15 +32,11 @@ pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool) -> Vec<Value> {
             namesystem(snapshot, &local.stats, &host),
             namesystem_state(snapshot, &local.stats),
             bean(
-                "Hadoop:service=NameNode,name=ReplicatedBlocksState",
+                "ReplicatedBlocksState",
                 CLASS,
                 replicated_blocks(snapshot, &local.stats),
             ),
-            bean(
-                "Hadoop:service=NameNode,name=ECBlockGroupsState",
-                CLASS,
-                block_groups(&local.stats),
-            ),
+            bean("ECBlockGroupsState", CLASS, block_groups(&local.stats)),
             info(snapshot, local),
             activity(&local.stats.calls, &host),
             rpc(snapshot, &local.stats.calls, &host),
@@ -48,6 +44,11 @@ pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool) -> Vec<Value> {
         ]);
     }
     beans
+}
+
+fn bean(name: &str, class: &str, attributes: Value) -> Value {
+    let name = format!("Hadoop:service=NameNode,name={name}");
+    super::bean(&name, class, attributes)
 }
 
 fn status(snapshot: &Snapshot, kerberos: bool) -> Value {
@@ -64,11 +65,7 @@ fn status(snapshot: &Snapshot, kerberos: bool) -> Value {
         "SlowDisksReport": null,
     });
     let class = "org.apache.hadoop.hdfs.server.namenode.NameNode";
-    bean(
-        "Hadoop:service=NameNode,name=NameNodeStatus",
-        class,
-        attributes,
-    )
+    bean("NameNodeStatus", class, attributes)
 }
 
 /// Returns the attributes shared by `FSNamesystem` and `FSNamesystemState`.
@@ -156,8 +153,7 @@ fn namesystem(snapshot: &Snapshot, stats: &NamenodeStats, host: &str) -> Value {
             all.extend(part);
         }
     }
-    let name = "Hadoop:service=NameNode,name=FSNamesystem";
-    bean(name, "FSNamesystem", Value::Object(all))
+    bean("FSNamesystem", "FSNamesystem", Value::Object(all))
 }
 
 /// Returns the counters for blocks without the groups, which HDFS reports separately.
@@ -201,8 +197,7 @@ fn namesystem_state(snapshot: &Snapshot, stats: &NamenodeStats) -> Value {
     all.insert("NumStaleDataNodes".into(), stale.into());
     all.insert("FsLockQueueLength".into(), 0.into());
     all.insert("MaxObjects".into(), 0.into());
-    let name = "Hadoop:service=NameNode,name=FSNamesystemState";
-    bean(name, CLASS, Value::Object(all))
+    bean("FSNamesystemState", CLASS, Value::Object(all))
 }
 
 /// Builds the `NameNodeInfo` bean. As in HDFS, some attributes are strings that contain JSON.
@@ -254,11 +249,7 @@ fn info(snapshot: &Snapshot, local: &LocalState) -> Value {
             "MostRecentCheckpointTxId": stats.last_checkpoint.0.to_string(),
         }).to_string(),
     });
-    bean(
-        "Hadoop:service=NameNode,name=NameNodeInfo",
-        CLASS,
-        attributes,
-    )
+    bean("NameNodeInfo", CLASS, attributes)
 }
 
 fn node_info(node: &DatanodeStatus, https: bool) -> (String, Value) {
@@ -303,8 +294,7 @@ fn activity(calls: &[CallTimes], host: &str) -> Value {
         let count = call.map_or(0, CallTimes::count);
         all.insert((*name).into(), count.into());
     }
-    let name = "Hadoop:service=NameNode,name=NameNodeActivity";
-    bean(name, "NameNodeActivity", Value::Object(all))
+    bean("NameNodeActivity", "NameNodeActivity", Value::Object(all))
 }
 
 fn average_ms(total_us: u64, count: u64) -> f64 {
@@ -331,8 +321,7 @@ fn rpc(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
         "RpcProcessingTimeAvgTime": average_ms(total_us, count),
         "CallQueueLength": 0,
     });
-    let name = format!("Hadoop:service=NameNode,name={class}");
-    bean(&name, &class, attributes)
+    bean(&class, &class, attributes)
 }
 
 fn rpc_detailed(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
@@ -348,6 +337,5 @@ fn rpc_detailed(snapshot: &Snapshot, calls: &[CallTimes], host: &str) -> Value {
         let average = average_ms(call.total_us, count);
         all.insert(format!("{name}AvgTime"), average.into());
     }
-    let name = format!("Hadoop:service=NameNode,name={class}");
-    bean(&name, &class, Value::Object(all))
+    bean(&class, &class, Value::Object(all))
 }

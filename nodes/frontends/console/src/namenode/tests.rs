@@ -143,6 +143,13 @@ fn snapshot(state: HaState) -> Snapshot {
     }
 }
 
+fn absent(reason: Unavailable) -> Snapshot {
+    Snapshot {
+        local: Err(reason),
+        ..snapshot(HaState::Active)
+    }
+}
+
 struct FakeSource(Snapshot);
 
 impl Source for FakeSource {
@@ -226,6 +233,14 @@ async fn fetch(snapshot: Snapshot, path: &str) -> (u16, String) {
     get_from(snapshot, Access::default(), path).await
 }
 
+async fn fetch_active(path: &str) -> (u16, String) {
+    fetch(snapshot(HaState::Active), path).await
+}
+
+async fn fetch_json(path: &str) -> Value {
+    serde_json::from_str(&fetch_active(path).await.1).unwrap()
+}
+
 #[tokio::test]
 async fn logged_in_users_need_superuser_privileges_for_the_log_and_settings() {
     let mut routes = routes(Console {
@@ -258,37 +273,26 @@ async fn logged_in_users_need_superuser_privileges_for_the_log_and_settings() {
 
 #[tokio::test]
 async fn web_ui_and_its_assets_are_served() {
-    let (status, page) = fetch(snapshot(HaState::Active), "/").await;
+    let (status, page) = fetch_active("/").await;
     assert_eq!(status, 200);
     let links = page.split('"').filter(|part| part.starts_with("/assets/"));
     let mut count = 0;
     for link in links {
-        assert_eq!(
-            fetch(snapshot(HaState::Active), link).await.0,
-            200,
-            "{link}"
-        );
+        assert_eq!(fetch_active(link).await.0, 200, "{link}");
         count += 1;
     }
     assert!(count >= 3);
-    assert_eq!(
-        fetch(snapshot(HaState::Active), "/assets/none").await.0,
-        404
-    );
+    assert_eq!(fetch_active("/assets/none").await.0, 404);
 }
 
 #[tokio::test]
 async fn is_active_succeeds_only_on_the_active_namenode() {
-    assert_eq!(fetch(snapshot(HaState::Active), "/isActive").await.0, 200);
+    assert_eq!(fetch_active("/isActive").await.0, 200);
     assert_eq!(fetch(snapshot(HaState::Standby), "/isActive").await.0, 405);
 }
 
 #[tokio::test]
 async fn healthz_passes_while_starting_and_fails_when_unresponsive() {
-    let absent = |absent| Snapshot {
-        local: Err(absent),
-        ..snapshot(HaState::Active)
-    };
     let health = async |snapshot| fetch(snapshot, "/healthz").await.0;
     assert_eq!(health(snapshot(HaState::Standby)).await, 200);
     assert_eq!(
@@ -334,7 +338,7 @@ async fn health_checks_and_metrics_name_the_cause() {
 
 #[tokio::test]
 async fn metrics_use_the_prometheus_format() {
-    let (_, text) = fetch(snapshot(HaState::Active), "/metrics").await;
+    let (_, text) = fetch_active("/metrics").await;
     for line in [
         "hadal_namenode_state{state=\"active\"} 1.0",
         "hadal_namenode_datanodes{state=\"dead\"} 1.0",
@@ -350,14 +354,8 @@ async fn metrics_use_the_prometheus_format() {
         );
     }
     assert!(text.ends_with("# EOF\n"));
-    let (_, starting) = fetch(
-        Snapshot {
-            local: Err(Unavailable::Starting("loading".into())),
-            ..snapshot(HaState::Active)
-        },
-        "/metrics",
-    )
-    .await;
+    let loading = absent(Unavailable::Starting("loading".into()));
+    let (_, starting) = fetch(loading, "/metrics").await;
     assert!(starting.contains("hadal_namenode_state{state=\"initializing\"} 1.0"));
 }
 
@@ -380,7 +378,7 @@ fn comments(text: &str, word: &str) -> BTreeMap<String, String> {
 
 #[tokio::test]
 async fn the_handbook_lists_every_metric() {
-    let (_, mut text) = fetch(snapshot(HaState::Active), "/metrics").await;
+    let (_, mut text) = fetch_active("/metrics").await;
     let datanode = DatanodeInfo {
         uuid: DatanodeUuid(7),
         namespace: NamespaceInfo::default(),
@@ -450,35 +448,31 @@ fn alerts_and_dashboard_use_metrics_that_exist() {
 #[tokio::test]
 async fn beans_use_hadoop_names() {
     let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystemState";
-    let (_, text) = fetch(snapshot(HaState::Active), query).await;
-    let reply: Value = serde_json::from_str(&text).unwrap();
+    let reply = fetch_json(query).await;
     let beans = reply["beans"].as_array().unwrap();
     assert_eq!(beans.len(), 1);
     assert_eq!(beans[0]["NumLiveDataNodes"], 1);
     assert_eq!(beans[0]["NumDeadDataNodes"], 1);
     assert_eq!(beans[0]["FSState"], "Operational");
     let one = "/jmx?get=Hadoop:service=NameNode,name=NameNodeStatus::State";
-    let (_, text) = fetch(snapshot(HaState::Active), one).await;
-    let reply: Value = serde_json::from_str(&text).unwrap();
+    let reply = fetch_json(one).await;
     assert_eq!(reply["beans"][0]["State"], "active");
-    let (status, _) = fetch(snapshot(HaState::Active), "/jmx?get=none").await;
+    let (status, _) = fetch_active("/jmx?get=none").await;
     assert_eq!(status, 400);
 }
 
 #[tokio::test]
 async fn beans_count_groups_and_replicated_blocks_separately() {
     let query = "/jmx?qry=Hadoop:service=NameNode,name=FSNamesystem";
-    let (_, text) = fetch(snapshot(HaState::Active), query).await;
-    let reply: Value = serde_json::from_str(&text).unwrap();
+    let reply = fetch_json(query).await;
     assert_eq!(reply["beans"][0]["LowRedundancyECBlockGroups"], 2);
     assert_eq!(reply["beans"][0]["LowRedundancyReplicatedBlocks"], 3);
 }
 
 #[tokio::test]
 async fn listing_open_files_requires_permission() {
-    let snapshot = || snapshot(HaState::Active);
-    assert_eq!(fetch(snapshot(), "/api/open-files").await.0, 403);
-    let (status, text) = fetch(snapshot(), "/api/open-files?user.name=hdfs").await;
+    assert_eq!(fetch_active("/api/open-files").await.0, 403);
+    let (status, text) = fetch_active("/api/open-files?user.name=hdfs").await;
     assert_eq!(status, 200);
     // The path is returned verbatim, since the web UI never interprets it as HTML.
     assert!(text.contains("/a<script>"), "{text}");
@@ -502,8 +496,7 @@ async fn dns_rebinding_is_rejected() {
 
 #[tokio::test]
 async fn threads_report_load_and_request_rate() {
-    let (_, text) = fetch(snapshot(HaState::Active), "/api/threads").await;
-    let reply: Value = serde_json::from_str(&text).unwrap();
+    let reply = fetch_json("/api/threads").await;
     let expected = serde_json::json!([
         {"name": "first shard", "load": 0.5, "requests": 3.0},
         {"name": "net1", "load": 0.25, "requests": 40.0},
@@ -515,9 +508,9 @@ async fn threads_report_load_and_request_rate() {
 #[tokio::test]
 async fn log_is_served_as_json() {
     let path = "/api/log?level=warn&search=none%20such";
-    let (status, text) = fetch(snapshot(HaState::Active), path).await;
+    let (status, text) = fetch_active(path).await;
     assert_eq!((status, &*text), (200, "[]"));
-    let (status, _) = fetch(snapshot(HaState::Active), "/api/log?level=loud").await;
+    let (status, _) = fetch_active("/api/log?level=loud").await;
     assert_eq!(status, 400);
 }
 
