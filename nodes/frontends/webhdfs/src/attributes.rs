@@ -1,8 +1,7 @@
 //! Operations on ACLs and extended attributes.
 
-use crate::json;
+use crate::json::{self, Reply};
 use crate::namespace::{PathRequest, empty_response};
-use axum::response::{IntoResponse, Response};
 use hadal_client::{Acl, XAttrMode};
 use hadal_client_core::{AclEntry, AclStatus, Fault, XAttrEncoding};
 use hadal_http::exception::RemoteException;
@@ -24,14 +23,12 @@ pub(crate) enum Attribute {
 }
 
 impl PathRequest<'_> {
-    pub(crate) async fn attribute(
-        &self,
-        operation: Attribute,
-    ) -> Result<Response, RemoteException> {
+    pub(crate) async fn attribute(&self, operation: Attribute) -> Reply {
         let (dfs, path, parameters) = (self.dfs, self.path, self.parameters);
-        let reply = |value: Value| Ok(json::reply(&value).into_response());
         match operation {
-            Attribute::GetAclStatus => return reply(acl_json(&dfs.core().acl_status(path).await?)),
+            Attribute::GetAclStatus => {
+                return json::reply(&acl_json(&dfs.core().acl_status(path).await?));
+            }
             Attribute::SetAcl => {
                 let entries = self.acl_spec(AclEntry::parse_spec)?;
                 dfs.set_acl(path, &entries).await?;
@@ -50,12 +47,12 @@ impl PathRequest<'_> {
                 let encoding = self.xattr_encoding()?;
                 let mut names: Vec<&str> = parameters.all("xattr.name").collect();
                 names.retain(|name| !name.is_empty());
-                return reply(xattrs_json(&dfs.xattrs(path, &names).await?, encoding));
+                return json::reply(&xattrs_json(&dfs.xattrs(path, &names).await?, encoding));
             }
             Attribute::ListXAttrs => {
                 // HDFS sends this list as a JSON-encoded string.
                 let names = Value::from(dfs.list_xattrs(path).await?).to_string();
-                return reply(json!({"XAttrNames": names}));
+                return json::reply(&json!({"XAttrNames": names}));
             }
             Attribute::SetXAttr => {
                 let (name, mode) = (parameters.required("xattr.name")?, self.xattr_mode()?);

@@ -1,5 +1,6 @@
 //! WebHDFS on a DataNode: handles the second step of reads and writes, which transfers the data.
 
+use crate::json::Reply;
 use crate::operation::Operation;
 use crate::options::Options;
 use crate::request::Nameservice;
@@ -51,11 +52,7 @@ fn nameservice_of<'a>(
     select_nameservice(nameservices, |it| &it.authority, &parameters)
 }
 
-async fn reply(
-    nameservice: &Nameservice,
-    parts: &Parts,
-    upload: &mut Option<Upload>,
-) -> Result<Response, RemoteException> {
+async fn reply(nameservice: &Nameservice, parts: &Parts, upload: &mut Option<Upload>) -> Reply {
     let admitted = nameservice.admit(parts)?;
     let (path, parameters) = (&*admitted.path, &admitted.parameters);
     // HDFS requires the parameter even if the DataNode serves only one nameservice.

@@ -157,11 +157,11 @@ impl Datanodes {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use hadal_proto::datanode::HttpAddress;
 
-    fn status(state: &str, http: &str) -> DatanodeStatus {
+    pub(crate) fn status(state: &str, http: &str) -> DatanodeStatus {
         DatanodeStatus {
             uuid: DatanodeUuid(7),
             name: "dn1".into(),

@@ -1,10 +1,9 @@
 //! Operations that issue, renew and cancel delegation tokens.
 
-use crate::json;
+use crate::json::{self, Reply};
 use crate::namespace::empty_response;
 use crate::operation::TokenOperation;
 use crate::request::{Admitted, Nameservice};
-use axum::response::{IntoResponse, Response};
 use hadal_client_core::Dfs;
 use hadal_hadoop::exception::INVALID_TOKEN;
 use hadal_http::Credential;
@@ -17,7 +16,7 @@ pub(crate) async fn reply(
     dfs: &Dfs,
     admitted: &Admitted,
     operation: TokenOperation,
-) -> Result<Response, RemoteException> {
+) -> Reply {
     let token = || {
         url_token::decode(admitted.parameters.required("token")?)
             .ok_or_else(|| RemoteException::new(INVALID_TOKEN, url_token::MALFORMED))
@@ -36,7 +35,7 @@ pub(crate) async fn reply(
             return empty_response();
         }
     };
-    Ok(json::reply(&value).into_response())
+    json::reply(&value)
 }
 
 /// Returns a new token in its URL form. As in HDFS, there is none if Kerberos is off.

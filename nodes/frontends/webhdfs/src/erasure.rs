@@ -1,10 +1,8 @@
 //! Operations on erasure coding policies, and their JSON formats.
 
-use crate::json;
+use crate::json::{self, Reply};
 use crate::namespace::{PathRequest, empty_response};
-use axum::response::{IntoResponse, Response};
 use hadal_hadoop::hdfs::coder_name;
-use hadal_http::exception::RemoteException;
 use hadal_proto::erasure::{Codec, EcPolicy, PolicyInfo, PolicyState};
 use serde_json::{Value, json};
 
@@ -19,10 +17,7 @@ pub(crate) enum EcOperation {
 }
 
 impl PathRequest<'_> {
-    pub(crate) async fn erasure_coding(
-        &self,
-        operation: EcOperation,
-    ) -> Result<Response, RemoteException> {
+    pub(crate) async fn erasure_coding(&self, operation: EcOperation) -> Reply {
         let (dfs, path) = (self.dfs, self.path);
         let value = match operation {
             EcOperation::Get => dfs
@@ -54,7 +49,7 @@ impl PathRequest<'_> {
                 json!({"ErasureCodingCodecs": Value::from_iter(codecs)})
             }
         };
-        Ok(json::reply(&value).into_response())
+        json::reply(&value)
     }
 }
 

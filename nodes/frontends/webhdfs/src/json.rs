@@ -4,12 +4,13 @@
 use crate::datanodes::Datanode;
 use crate::erasure::status_policy;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use hadal_client::Capacity;
 use hadal_client_core::{
     ContentSummary, FileChecksum, FileStatus, LocatedBlock, LocatedBlocks, ServerDefaults,
 };
 use hadal_hadoop::hdfs::{HOT_POLICY_ID, bytes_per_checksum, erasure_coding_label, host_of};
+use hadal_http::exception::RemoteException;
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::storage::{StoragePolicy, hdfs_names};
 use serde_json::{Value, json};
@@ -22,9 +23,12 @@ const FILE_BUFFER_BYTES: u32 = 4096;
 /// An empty token, as encoded by `Token.encodeToUrlString`. HTTP readers do not need a block token.
 const EMPTY_TOKEN: &str = "AAAAAA";
 
+/// The outcome of an operation.
+pub(crate) type Reply = Result<Response, RemoteException>;
+
 /// Builds a response with a JSON body and the matching content type.
-pub(crate) fn reply(value: &Value) -> impl IntoResponse + use<> {
-    ([(CONTENT_TYPE, "application/json")], value.to_string())
+pub(crate) fn reply(value: &Value) -> Reply {
+    Ok(([(CONTENT_TYPE, "application/json")], value.to_string()).into_response())
 }
 
 pub(crate) fn boolean(value: bool) -> Value {
@@ -279,8 +283,7 @@ fn datanode_info(target: &ReplicaTarget, known: Option<&Datanode>, https: bool) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_proto::admin::{DatanodeState, DatanodeStatus};
-    use hadal_proto::datanode::HttpAddress;
+    use crate::datanodes;
     use hadal_types::{
         Block, BlockId, BlockPoolId, DatanodeUuid, GenerationStamp, InodeId, StorageUuid,
     };
@@ -321,27 +324,6 @@ mod tests {
             is_snapshottable: false,
             storage_policy: None,
             ec_policy: None,
-        }
-    }
-
-    fn datanode() -> DatanodeStatus {
-        DatanodeStatus {
-            uuid: DatanodeUuid(7),
-            name: "dn1".into(),
-            address: ([10, 0, 0, 7], 9866).into(),
-            http_address: HttpAddress(Some(([10, 0, 0, 7], 9864).into())),
-            rack: "/r1".into(),
-            state: DatanodeState::Live,
-            last_contact_ms: 10,
-            streams: 2,
-            failed_volumes: 0,
-            storages: Vec::new(),
-            software: String::new(),
-            held_up: Vec::new(),
-            shards: 1,
-            slow: Vec::new(),
-            impairments: Vec::new(),
-            replicas: 0,
         }
     }
 
@@ -513,7 +495,7 @@ mod tests {
     #[test]
     fn located_blocks_have_the_fields_the_java_client_reads() {
         let located = located();
-        let nodes = [Datanode::of(&datanode()).unwrap()];
+        let nodes = [Datanode::of(&datanodes::tests::status("live", "10.0.0.7:9864")).unwrap()];
         let value = located_blocks(&located, &nodes, false);
         let value = &value["LocatedBlocks"];
         let fields = [

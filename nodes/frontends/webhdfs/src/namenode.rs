@@ -2,7 +2,7 @@
 
 use crate::datanodes::{Datanodes, Excluded, nearest_holder};
 use crate::delegation;
-use crate::json;
+use crate::json::{self, Reply};
 use crate::namespace::PathRequest;
 use crate::operation::Operation;
 use crate::options::{DataPath, Options};
@@ -89,11 +89,7 @@ async fn handle(State(node): State<Arc<Namenode>>, request: Request) -> Response
 }
 
 impl Namenode {
-    async fn reply(
-        &self,
-        parts: &Parts,
-        upload: &mut Option<Upload>,
-    ) -> Result<Response, RemoteException> {
+    async fn reply(&self, parts: &Parts, upload: &mut Option<Upload>) -> Reply {
         let admitted = self.nameservice.admit(parts)?;
         // Requests with `data=true` are served even if this NameNode is not active, because the web
         // UI depends on that. Browsers hide cross-origin responses from a page, so the UI can
@@ -133,7 +129,7 @@ impl Namenode {
             }
             (Operation::GetFileBlockLocations, _) => {
                 let located = locations(dfs.core(), &admitted, None).await?;
-                Ok(json::reply(&json::block_locations(&located)).into_response())
+                json::reply(&json::block_locations(&located))
             }
             (Operation::GetBlockLocations, _) => self.located_blocks(dfs.core(), &admitted).await,
             (Operation::Token(operation), _) => {
@@ -143,7 +139,7 @@ impl Namenode {
                 let defaults = dfs.core().server_defaults().await?;
                 let value =
                     json::server_defaults(&defaults, self.nameservice.encrypt_data_transfer);
-                Ok(json::reply(&value).into_response())
+                json::reply(&value)
             }
             (operation, _) => {
                 let admitted = PathRequest {
@@ -196,12 +192,7 @@ impl Namenode {
 
     /// Redirects the client to the server at `address`, or returns the URL in the body if the
     /// client set `noredirect`.
-    fn redirect(
-        &self,
-        admitted: &Admitted,
-        address: &str,
-        extra: &[(&str, &str)],
-    ) -> Result<Response, RemoteException> {
+    fn redirect(&self, admitted: &Admitted, address: &str, extra: &[(&str, &str)]) -> Reply {
         // Otherwise, a stolen grant could be traded for a fresh one indefinitely.
         if admitted.credential == Some(Credential::Grant) {
             let message = "a grant is valid only at the URL that it was issued for";
@@ -239,7 +230,7 @@ impl Namenode {
             escape_path(&admitted.path)
         );
         if admitted.parameters.flag("noredirect", false)? {
-            return Ok(json::reply(&json::location(&url)).into_response());
+            return json::reply(&json::location(&url));
         }
         let location = HeaderValue::try_from(url).map_err(|error| {
             RemoteException::new(IO, format!("cannot build a URL for {address}: {error}"))
@@ -258,7 +249,7 @@ impl Namenode {
         dfs: Client,
         admitted: &Admitted,
         upload: &mut Option<Upload>,
-    ) -> Result<Response, RemoteException> {
+    ) -> Reply {
         let (path, parameters) = (&*admitted.path, &admitted.parameters);
         let is_second_step = match admitted.operation {
             Operation::Open => !parameters.flag("noredirect", false)?,
@@ -278,15 +269,11 @@ impl Namenode {
         }
     }
 
-    async fn located_blocks(
-        &self,
-        dfs: &Dfs,
-        admitted: &Admitted,
-    ) -> Result<Response, RemoteException> {
+    async fn located_blocks(&self, dfs: &Dfs, admitted: &Admitted) -> Reply {
         let nodes = self.datanodes.all().await?;
         let located = locations(dfs, admitted, None).await?;
         let value = json::located_blocks(&located, &nodes, self.nameservice.https);
-        Ok(json::reply(&value).into_response())
+        json::reply(&value)
     }
 }
 

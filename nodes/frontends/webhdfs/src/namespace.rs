@@ -1,11 +1,11 @@
 //! Operations that the NameNode's HTTP server handles directly.
 
-use crate::json;
+use crate::json::{self, Reply};
 use crate::operation::{Operation, unsupported};
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use futures_util::stream;
 use hadal_client::{Access, Client, DirOptions, Permissions};
 use hadal_client_core::{FaultClass, FileStatus};
@@ -32,7 +32,7 @@ pub(crate) struct PathRequest<'a> {
 impl PathRequest<'_> {
     /// Runs the operation. Operations that involve file data, block locations, DataNodes, tokens
     /// or server settings are handled elsewhere.
-    pub(crate) async fn reply(&self, operation: Operation) -> Result<Response, RemoteException> {
+    pub(crate) async fn reply(&self, operation: Operation) -> Reply {
         let Self {
             dfs,
             user,
@@ -129,7 +129,7 @@ impl PathRequest<'_> {
             | Operation::GetFileBlockLocations
             | Operation::GetBlockLocations => return Err(unsupported(&parameters.op())),
         };
-        Ok(json::reply(&value).into_response())
+        json::reply(&value)
     }
 
     async fn status(&self) -> Result<FileStatus, RemoteException> {
@@ -147,7 +147,7 @@ impl PathRequest<'_> {
     }
 
     /// Streams a whole directory listing, fetching pages as the client reads them.
-    async fn list(&self) -> Result<Response, RemoteException> {
+    async fn list(&self) -> Reply {
         let first = page(self.dfs, self.path, "").await?;
         let pages = ListingState::Text {
             text: format!(
@@ -169,11 +169,11 @@ impl PathRequest<'_> {
 
     /// Renames a path. Without options, this is HDFS's original rename, which returns `true` or
     /// `false`.
-    async fn rename(&self) -> Result<Response, RemoteException> {
+    async fn rename(&self) -> Reply {
         let to = self.parameters.path("destination")?;
         let Some(options) = self.parameters.text("renameoptions") else {
             let moved = self.dfs.core().move_path(self.path, &to).await?;
-            return Ok(json::reply(&json::boolean(moved)).into_response());
+            return json::reply(&json::boolean(moved));
         };
         let (mut overwrite, mut to_trash) = (false, false);
         for option in options.split(',') {
@@ -197,7 +197,7 @@ impl PathRequest<'_> {
         empty_response()
     }
 
-    async fn check_access(&self) -> Result<Response, RemoteException> {
+    async fn check_access(&self) -> Reply {
         let action = self.parameters.required("fsaction")?;
         let access = access_bits(action).map(Access::from_bits).ok_or_else(|| {
             let reason = format!("\"{action}\" does not belong to the domain [r-][w-][x-]");
@@ -232,7 +232,7 @@ impl PathRequest<'_> {
 }
 
 /// Returns an empty success response.
-pub(crate) fn empty_response() -> Result<Response, RemoteException> {
+pub(crate) fn empty_response() -> Reply {
     Ok(StatusCode::OK.into_response())
 }
 

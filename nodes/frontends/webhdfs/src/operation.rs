@@ -66,14 +66,6 @@ pub(crate) enum PolicyOperation {
     Satisfy,
 }
 
-/// HDFS operations that Hadal does not support, grouped by HTTP method.
-const UNSUPPORTED_OPERATIONS: [(&str, &[&str]); 4] = [
-    ("GET", &["NULL"]),
-    ("PUT", &["CREATESYMLINK", "NULL"]),
-    ("POST", &["NULL"]),
-    ("DELETE", &["NULL"]),
-];
-
 impl Operation {
     /// Looks up an operation by its HTTP method and uppercase name.
     pub(crate) fn parse(method: &Method, name: &str) -> Result<Self, RemoteException> {
@@ -147,16 +139,12 @@ impl Operation {
             ("GET", "GETDELEGATIONTOKEN") => Self::Token(TokenOperation::Get),
             ("PUT", "RENEWDELEGATIONTOKEN") => Self::Token(TokenOperation::Renew),
             ("PUT", "CANCELDELEGATIONTOKEN") => Self::Token(TokenOperation::Cancel),
+            ("GET" | "PUT" | "POST" | "DELETE", "NULL") | ("PUT", "CREATESYMLINK") => {
+                return Err(unsupported(name));
+            }
             (method, name) => {
-                let mut others = UNSUPPORTED_OPERATIONS
-                    .iter()
-                    .filter(|(known, _)| *known == method);
-                return Err(if others.any(|(_, names)| names.contains(&name)) {
-                    unsupported(name)
-                } else {
-                    let reason = format!("{name} is not a valid {method} operation.");
-                    RemoteException::parameter("op", reason)
-                });
+                let reason = format!("{name} is not a valid {method} operation.");
+                return Err(RemoteException::parameter("op", reason));
             }
         })
     }

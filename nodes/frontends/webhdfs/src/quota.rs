@@ -1,14 +1,14 @@
 //! Operations that set quotas.
 
+use crate::json::Reply;
 use crate::namespace::{PathRequest, empty_response};
-use axum::response::Response;
 use hadal_client_core::ClientError;
 use hadal_hadoop::client::{quota_change, quota_type_by_name};
 use hadal_http::exception::RemoteException;
 use hadal_proto::client::{QuotaChange, Request};
 
 impl PathRequest<'_> {
-    pub(crate) async fn set_quota(&self) -> Result<Response, RemoteException> {
+    pub(crate) async fn set_quota(&self) -> Reply {
         let request = Request::SetQuota {
             path: self.path.into(),
             names: self.quota("namespacequota")?,
@@ -18,7 +18,7 @@ impl PathRequest<'_> {
         empty_response()
     }
 
-    pub(crate) async fn set_type_quota(&self) -> Result<Response, RemoteException> {
+    pub(crate) async fn set_type_quota(&self) -> Reply {
         let name = self.parameters.required("storagetype")?;
         let request = Request::SetTypeQuota {
             path: self.path.into(),

@@ -1,15 +1,14 @@
 //! Operations that manage, list and compare snapshots.
 
-use crate::json;
+use crate::json::{self, Reply};
 use crate::namespace::{PathRequest, empty_response, unexpected};
 use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response as HttpResponse};
+use axum::response::IntoResponse;
 use hadal_client_core::ClientError;
 use hadal_hadoop::client::{
     DIFF_REPORTS_MAX, DiffCollector, SnapshotDiffReportListingEntryProto,
     SnapshotDiffReportListingProto, parent_full_path, snapshot_listing_status,
 };
-use hadal_http::exception::RemoteException;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::snapshot::{
     DiffChange, DiffEntry, SNAPSHOT_DIR, SNAPSHOTS_MAX, SnapshotStatus, SnapshottableDirectory,
@@ -37,10 +36,7 @@ pub(crate) enum SnapshotOperation {
 }
 
 impl PathRequest<'_> {
-    pub(crate) async fn snapshot(
-        &self,
-        operation: SnapshotOperation,
-    ) -> Result<HttpResponse, RemoteException> {
+    pub(crate) async fn snapshot(&self, operation: SnapshotOperation) -> Reply {
         let path = self.path.to_owned();
         let request = match operation {
             SnapshotOperation::Allow => Request::AllowSnapshot { path },
@@ -73,10 +69,10 @@ impl PathRequest<'_> {
             Response::SnapshotDiff { page } => diff_listing(&page.into()),
             other => return Err(unexpected(&other)),
         };
-        Ok(json::reply(&value).into_response())
+        json::reply(&value)
     }
 
-    async fn diff_report(&self) -> Result<HttpResponse, RemoteException> {
+    async fn diff_report(&self) -> Reply {
         let _permit = DIFF_REPORTS.acquire().await;
         let mut collector = DiffCollector::default();
         let mut next = Some(String::new());

@@ -1,30 +1,25 @@
 //! Operations on storage policies.
 
-use crate::json;
+use crate::json::{self, Reply};
 use crate::namespace::{PathRequest, empty_response};
 use crate::operation::PolicyOperation;
-use axum::response::{IntoResponse, Response as HttpResponse};
 use hadal_http::exception::{ILLEGAL_ARGUMENT, RemoteException};
 use hadal_proto::client::Request;
 use hadal_proto::storage::StoragePolicy;
-use serde_json::{Value, json};
+use serde_json::json;
 
 impl PathRequest<'_> {
-    pub(crate) async fn storage_policy(
-        &self,
-        operation: PolicyOperation,
-    ) -> Result<HttpResponse, RemoteException> {
+    pub(crate) async fn storage_policy(&self, operation: PolicyOperation) -> Reply {
         let path = self.path.to_owned();
-        let reply = |value: Value| Ok(json::reply(&value).into_response());
         let request = match operation {
             PolicyOperation::GetAll => {
                 let all =
                     json!({"BlockStoragePolicy": StoragePolicy::ALL.map(json::storage_policy)});
-                return reply(json!({"BlockStoragePolicies": all}));
+                return json::reply(&json!({"BlockStoragePolicies": all}));
             }
             PolicyOperation::Get => {
                 let policy = json::storage_policy(self.dfs.core().storage_policy(&path).await?);
-                return reply(json!({"BlockStoragePolicy": policy}));
+                return json::reply(&json!({"BlockStoragePolicy": policy}));
             }
             PolicyOperation::Set => {
                 let policy = self.parameters.text("storagepolicy").ok_or_else(|| {

@@ -1,10 +1,10 @@
 //! Handles OPEN, CREATE and APPEND, the operations that pass file data through this server.
 
-use crate::json;
+use crate::json::{self, Reply};
 use axum::body::Body;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderValue, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use futures_util::{StreamExt, stream};
 use hadal_client::{Client, CreateOptions, FileWriter, Permissions};
 use hadal_http::exception::{END_OF_FILE, IO, RemoteException};
@@ -13,11 +13,7 @@ use hadal_http::upload::Upload;
 
 /// Sends up to `length` bytes of a file, starting at `offset`. Data is read only as fast as the
 /// client consumes it.
-pub(crate) async fn open(
-    dfs: &Client,
-    path: &str,
-    parameters: &Parameters,
-) -> Result<Response, RemoteException> {
+pub(crate) async fn open(dfs: &Client, path: &str, parameters: &Parameters) -> Reply {
     let max = i64::MAX as u64;
     let offset = parameters.number("offset", max)?.unwrap_or(0);
     let length = parameters.number("length", max)?.unwrap_or(max);
@@ -41,9 +37,9 @@ pub(crate) async fn open(
 }
 
 /// Responds with a file's checksum.
-pub(crate) async fn checksum(dfs: &Client, path: &str) -> Result<Response, RemoteException> {
+pub(crate) async fn checksum(dfs: &Client, path: &str) -> Reply {
     let checksum = dfs.checksum(path).await?;
-    Ok(json::reply(&json::file_checksum(&checksum)).into_response())
+    json::reply(&json::file_checksum(&checksum))
 }
 
 /// Creates a file from the request body. `authority` is the cluster's name in URIs.
@@ -53,7 +49,7 @@ pub(crate) async fn create(
     parameters: &Parameters,
     upload: &mut Option<Upload>,
     authority: &str,
-) -> Result<Response, RemoteException> {
+) -> Reply {
     let options = create_options(parameters)?;
     let file = path.to_owned();
     let opening = async move { dfs.create_with(&file, &options).await };
@@ -66,11 +62,7 @@ pub(crate) async fn create(
 }
 
 /// Appends the request body to a file.
-pub(crate) async fn append(
-    dfs: Client,
-    path: &str,
-    upload: &mut Option<Upload>,
-) -> Result<Response, RemoteException> {
+pub(crate) async fn append(dfs: Client, path: &str, upload: &mut Option<Upload>) -> Reply {
     let file = path.to_owned();
     let opening = async move { dfs.append(&file).await };
     store(opening, upload).await?;
