@@ -234,16 +234,9 @@ mod tests {
     #[test]
     fn remote_superuser_must_be_enabled() {
         let mut access = Access::default();
-        assert!(
-            admit(&access, "127.0.0.1", "hdfs")
-                .unwrap()
-                .may_be_superuser
-        );
-        assert!(
-            admit(&access, "192.0.2.2", "hdfs")
-                .unwrap()
-                .may_be_superuser
-        );
+        for local in ["127.0.0.1", "192.0.2.2"] {
+            assert!(admit(&access, local, "hdfs").unwrap().may_be_superuser);
+        }
         assert!(!admit(&access, "10.0.0.1", "hdfs").unwrap().may_be_superuser);
         access.remote_superuser = true;
         assert!(admit(&access, "10.0.0.1", "hdfs").unwrap().may_be_superuser);

@@ -214,16 +214,13 @@ impl<E: Sockets> RpcCall<'_, E> {
     pub(crate) async fn get_slow_datanode_report(&self) -> CallResult {
         let nodes = self.all_datanodes().await?;
         let slow = nodes.iter().filter(|node| !node.slow.is_empty());
-        let di = slow
-            .map(|node| {
-                datanode_info(
-                    node,
-                    self.front_end.env.wall_ms(),
-                    self.front_end.options().https,
-                )
-            })
-            .collect();
+        let di = slow.map(|node| self.datanode_info(node)).collect();
         response(&GetDatanodeReportResponseProto { di })
+    }
+
+    fn datanode_info(&self, node: &DatanodeStatus) -> DatanodeInfoProto {
+        let front_end = self.front_end;
+        datanode_info(node, front_end.env.wall_ms(), front_end.options().https)
     }
 
     async fn all_datanodes(&self) -> Result<Vec<DatanodeStatus>, Failure> {
@@ -244,27 +241,14 @@ impl<E: Sockets> RpcCall<'_, E> {
 
     pub(crate) async fn get_datanode_report(&self) -> CallResult {
         let nodes = self.datanodes().await?;
-        let di = nodes
-            .iter()
-            .map(|node| {
-                datanode_info(
-                    node,
-                    self.front_end.env.wall_ms(),
-                    self.front_end.options().https,
-                )
-            })
-            .collect();
+        let di = nodes.iter().map(|node| self.datanode_info(node)).collect();
         response(&GetDatanodeReportResponseProto { di })
     }
 
     pub(crate) async fn get_datanode_storage_report(&self) -> CallResult {
         let nodes = self.datanodes().await?;
         let reports = nodes.iter().map(|node| DatanodeStorageReportProto {
-            datanode_info: datanode_info(
-                node,
-                self.front_end.env.wall_ms(),
-                self.front_end.options().https,
-            ),
+            datanode_info: self.datanode_info(node),
             storage_reports: node.storages.iter().map(storage_report).collect(),
         });
         response(&GetDatanodeStorageReportResponseProto {

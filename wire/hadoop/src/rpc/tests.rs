@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::client::TextProto;
+use data_encoding::HEXLOWER;
 use proptest::prelude::*;
 
 /// Captured from Hadoop 3.5.0 running `hdfs dfs -ls /data` as user `ann`: the preamble, the context
@@ -13,15 +14,7 @@ const LS: &str = "687270630900000000005a21080210001805221069423fa51d494aa082c857
     070a052f64617461";
 
 fn bytes(hex: &str) -> BytesMut {
-    let digits: Vec<u8> = hex
-        .bytes()
-        .filter_map(|digit| char::from(digit).to_digit(16))
-        .map(|digit| digit as u8)
-        .collect();
-    digits
-        .chunks(2)
-        .map(|pair| pair[0] << 4 | pair[1])
-        .collect()
+    HEXLOWER.decode(hex.as_bytes()).unwrap()[..].into()
 }
 
 /// Feeds the input one byte at a time. No item may be decoded until it is complete.

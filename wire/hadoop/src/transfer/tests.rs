@@ -1,6 +1,7 @@
 use super::*;
 use crate::hdfs::{ChecksumTypeProto, ExtendedBlockProto};
 use bytes::{BufMut, Bytes, BytesMut};
+use data_encoding::HEXLOWER;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -39,12 +40,7 @@ const CHECKSUM: &str = "001c553b0a330a140a0442502d3110818080800418e9072080808040
     00120408021000";
 
 fn from_hex(text: &str) -> BytesMut {
-    let digits: Vec<u8> = text
-        .bytes()
-        .filter(|byte| !byte.is_ascii_whitespace())
-        .collect();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    digits.chunks(2).map(byte).collect()
+    HEXLOWER.decode(text.as_bytes()).unwrap()[..].into()
 }
 
 /// Decodes an operation. Also checks that any truncated version of it is reported as incomplete,
@@ -81,20 +77,10 @@ fn decodes_operations_sent_by_java() {
     assert_eq!(request.header.client_name, "DFSClient_1");
     assert_eq!(request.stage(), BlockConstructionStage::PipelineSetupCreate);
     assert_eq!((request.pipeline_size, request.targets.len()), (2, 1));
-    assert_eq!(
-        (
-            &*request.targets[0].id.ip_addr,
-            request.targets[0].id.xfer_port
-        ),
-        ("127.0.0.1", 9867)
-    );
-    assert_eq!(
-        (
-            request.storage_id.as_deref(),
-            &request.target_storage_ids[..]
-        ),
-        (Some("DS-1"), &["DS-2".to_owned()][..])
-    );
+    assert_eq!(request.targets[0].id.ip_addr, "127.0.0.1");
+    assert_eq!(request.targets[0].id.xfer_port, 9867);
+    assert_eq!(request.storage_id.as_deref(), Some("DS-1"));
+    assert_eq!(request.target_storage_ids, ["DS-2"]);
     assert_eq!(
         DataChecksum::parse(&request.requested_checksum),
         Ok(DataChecksum::crc32c(512))
@@ -113,13 +99,8 @@ fn decodes_operations_sent_by_java() {
         panic!("expected TRANSFER_BLOCK");
     };
     base(&request.header.base_header);
-    assert_eq!(
-        (
-            request.targets[0].id.xfer_port,
-            &request.target_storage_ids[..]
-        ),
-        (9867, &["DS-2".to_owned()][..])
-    );
+    assert_eq!(request.targets[0].id.xfer_port, 9867);
+    assert_eq!(request.target_storage_ids, ["DS-2"]);
 
     let Operation::BlockChecksum(request) = decode_incrementally(CHECKSUM) else {
         panic!("expected BLOCK_CHECKSUM");
