@@ -6,7 +6,7 @@ use crate::data_threads::{Placement, Socket};
 use crate::tls::Https;
 use crate::upload::{Upload, finish};
 use axum::Router;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -161,6 +161,10 @@ impl Connection {
             }
             Err(refusal) => {
                 self.record(&refusal);
+                // Draining a refused upload costs as much as receiving it.
+                if !body.is_end_stream() {
+                    self.placement.leave_control_thread().await;
+                }
                 let upload = Upload::new(&parts.headers, body);
                 finish(Ok(refusal.into_response()), Some(upload)).await
             }

@@ -80,16 +80,22 @@ impl Placement {
 
     /// Completes on a data thread, or returns `None` if there is no room.
     async fn move_to_data_threads(&self) -> Option<()> {
-        if self.has_moved.initialized() {
+        let held = || self.permit.lock().unwrap_or_else(PoisonError::into_inner);
+        if Arc::ptr_eq(held().semaphore(), &self.threads.serving) {
             return Some(());
         }
-        let hold = |permit| *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = permit;
+        let hold = |permit| *held() = permit;
         hold(Arc::clone(&self.threads.waiting).try_acquire_owned().ok()?);
         let turn = Arc::clone(&self.threads.serving).acquire_owned();
         hold(timeout(QUEUE_TIMEOUT, turn).await.ok()?.ok()?);
+        self.leave_control_thread().await;
+        Some(())
+    }
+
+    /// Completes on a data thread, without changing which limit the connection counts toward.
+    pub(crate) async fn leave_control_thread(&self) {
         self.must_move.notify_one();
         self.has_moved.wait().await;
-        Some(())
     }
 }
 

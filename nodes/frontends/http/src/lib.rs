@@ -2,7 +2,8 @@
 //! routes to a [`Server`].
 //!
 //! One control thread accepts connections and serves health checks, metrics and the web UI. Data
-//! routes have their own threads and their own connection limit, so they cannot delay those.
+//! routes have their own threads and their own connection limit, so transfers cannot delay those.
+//! A new connection's TLS handshake and first login do run on the control thread.
 //!
 //! The modules, from the top layer to the bottom:
 //!

@@ -83,6 +83,10 @@ impl Server {
                 get(|| async { (StatusCode::SERVICE_UNAVAILABLE, "/data is hung") }),
             )
             .route("/metrics", get(|| async { "metrics" }))
+            .route(
+                "/thread",
+                get(|| async { format!("{:?}", std::thread::current().id()) }),
+            )
             .fallback(user_name);
         let current = identity.clone();
         let https = Https::new(move || current.certified_key());
@@ -333,4 +337,18 @@ async fn connection_carries_large_bodies_and_further_requests_after_it_moves() {
     );
     let (_, text) = server.send(&both, &cookie).await;
     assert!(text.starts_with(&body.repeat(8)) && text.ends_with("metrics"));
+}
+
+#[tokio::test]
+async fn a_refused_upload_leaves_the_control_thread() {
+    let server = Server::start(Role::Namenode, false);
+    let cookie = server.cookie();
+    let (_, control) = server.send("GET /thread", &cookie).await;
+    let requests = "PUT /webhdfs/v1/f HTTP/1.1\r\nContent-Length: 4\r\n\r\ndataGET /thread";
+    let (status, rest) = server.send(requests, &cookie).await;
+    assert_eq!(status, 401);
+    assert!(
+        rest.contains("ThreadId") && !rest.contains(&control),
+        "{rest}"
+    );
 }
