@@ -10,7 +10,7 @@ use alloc::string::String;
 use core::fmt;
 use core::net::IpAddr;
 use hadal_proto::Fault;
-use hadal_proto::client::ClientCall;
+use hadal_proto::client::{ClientCall, Request};
 use hadal_proto::snapshot::SNAPSHOT_DIR;
 use hadal_types::InodeId;
 
@@ -60,7 +60,7 @@ pub struct Actor<'a> {
     /// The client's address, even if a node relayed the call. `None` for a call that did not come
     /// from the network.
     pub address: Option<IpAddr>,
-    /// The call's [name](hadal_proto::client::Request::name) in the call table.
+    /// The call's [name](Request::name), or that of the admin request that it asks about.
     pub operation: &'static str,
 }
 
@@ -72,7 +72,10 @@ impl<'a> Actor<'a> {
         Self {
             caller: peer.caller,
             address: client.map(|it| it.address).or(peer.address),
-            operation: call.request.name(),
+            operation: match &call.request {
+                Request::CheckSuperuser { request: Some(it) } => it.name(),
+                request => request.name(),
+            },
         }
     }
 }

@@ -91,7 +91,7 @@ impl Checker<'_> {
 
     /// Returns what replies about `path` must hide from the caller, if anything.
     pub fn concealment(&self, path: &str) -> Option<Concealment> {
-        if !has_reserved_prefix(path) {
+        if !has_reserved_prefix(path) || self.is_unrestricted() {
             return None;
         }
         let resolved = Resolved::unchecked(self.tree, path).ok()?;

@@ -75,9 +75,7 @@ impl Inherited {
         if tree.features.inheritable == 0 {
             return Self::default();
         }
-        let find = |id| Some((InodeId(id), tree.inode(id)?));
-        let lineage = core::iter::successors(find(id.0), |(_, inode)| find(inode.parent()));
-        Self::along(lineage.take(PATH_DEPTH_MAX + 1))
+        Self::along(tree.lineage(id))
     }
 
     /// Returns the attributes of the deepest existing inode on a path.
@@ -106,10 +104,16 @@ impl Inherited {
 
 impl Tree {
     /// Returns the storage policy in effect at an inode. Every write needs it, so this skips the
-    /// lookup in a namespace that uses only the other attributes.
+    /// lookup in a namespace that uses only the other attributes, and stops at the first policy.
     pub fn storage_policy(&self, id: InodeId) -> Option<StoragePolicy> {
-        self.has_storage_policies()
-            .then(|| Inherited::of(self, id))?
-            .storage_policy
+        let mut lineage = self.has_storage_policies().then(|| self.lineage(id))?;
+        lineage.find_map(|(_, inode)| inode.extras().storage_policy)
+    }
+
+    /// Iterates over an inode and those that it inherits from, nearest first.
+    fn lineage(&self, id: InodeId) -> impl Iterator<Item = (InodeId, InodeRef<'_>)> {
+        let find = |id| Some((InodeId(id), self.inode(id)?));
+        core::iter::successors(find(id.0), move |(_, inode)| find(inode.parent()))
+            .take(PATH_DEPTH_MAX + 1)
     }
 }
