@@ -1,6 +1,6 @@
 //! Tests for access control lists.
 
-use crate::support::{World, config, create, delete, mkdirs, reload, root};
+use crate::support::{World, check_access, chmod, config, create, delete, mkdirs, reload, root};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::acl::full_acl;
 use hadal_proto::client::{AclEntry, Request, Response};
@@ -49,16 +49,13 @@ fn with_unmasked(mut request: Request, mode: u16) -> Request {
 fn mask_follows_the_entries_unless_it_is_set_explicitly() {
     let mut world = World::new();
     world.touch("/f");
-    let chmod = Request::SetPermission {
-        path: "/f".into(),
-        permission: 0o604,
-    };
+    let set_mode = chmod("/f", 0o604);
     for (request, expected) in [
         (
             modify("/f", "user:bob:-w-"),
             "user:bob:-w-,group::r--,mask::rw-",
         ),
-        (chmod, "user:bob:-w-,group::r--,mask::---"),
+        (set_mode, "user:bob:-w-,group::r--,mask::---"),
         (
             remove("/f", "user:nobody"),
             "user:bob:-w-,group::r--,mask::---",
@@ -111,10 +108,7 @@ fn most_specific_entry_decides_access() {
     let spec = "user:bob:---,group::---,group:r:r-x,group:w:-w-,mask::rw-,other::rwx";
     world.ok(modify("/f", spec));
     let mut allows = |user: &str, groups: &[&str], access| {
-        let request = Request::CheckAccess {
-            path: "/f".into(),
-            access,
-        };
+        let request = check_access("/f", access);
         world
             .call_as(&Caller::user(user, groups), 2, request)
             .is_ok()
@@ -156,8 +150,10 @@ fn retried_create_reports_the_inherited_acl_after_a_restart() {
     let mut world = World::new();
     world.ok(modify("/", "default:user:bob:rwx"));
     let send = |world: &mut World| {
-        let ticket = world.send(&root(), 7, 1, create("/f"));
-        world.answer(ticket).unwrap().unwrap().response
+        world
+            .exchange(&root(), 7, 1, create("/f"))
+            .unwrap()
+            .response
     };
     let first = send(&mut world);
     let Response::Created { status, .. } = &first else {
@@ -165,8 +161,7 @@ fn retried_create_reports_the_inherited_acl_after_a_restart() {
     };
     assert_eq!((status.has_acl, status.permission), (true, 0o644));
     for namesystem in [reload(&world.ns), world.replayed()] {
-        let mut restarted = World::standby(namesystem);
-        restarted.activate(2);
+        let mut restarted = World::active(namesystem, 2);
         assert_eq!(send(&mut restarted), first);
         assert_eq!(acl_of(&mut restarted, "/f"), acl_of(&mut world, "/f"));
     }

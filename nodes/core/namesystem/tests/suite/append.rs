@@ -1,8 +1,9 @@
 //! Tests for `append` and its lease handling.
 
 use crate::datanode::{
-    BLOCK, Node, YES, add, append, assert_replays, cluster, complete, expect_block, locate,
-    recoveries, recovery_result, report_received, update_pipeline, with_length, written,
+    BLOCK, YES, abandon, add, append, assert_replays, cluster, complete, expect_block, fsync,
+    locate, recoveries, register_nodes, report_received, update_block, update_pipeline,
+    with_length, with_stamp, written,
 };
 use crate::support::{World, reload, root};
 use hadal_namesystem::Caller;
@@ -10,12 +11,14 @@ use hadal_proto::FaultClass::{
     AccessDenied, AlreadyBeingCreated, AlreadyExists, InvalidArgument, LeaseExpired, NotFound,
     NotReplicatedYet, RecoveryInProgress,
 };
-use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response};
+use hadal_proto::client::{FileStatus, LocatedBlock, Response};
 use hadal_proto::datanode::{self, ChangeKind};
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, Epoch};
 
-fn expect_appended(response: Response) -> (Option<LocatedBlock>, Option<Block>, FileStatus) {
+pub(crate) fn expect_appended(
+    response: Response,
+) -> (Option<LocatedBlock>, Option<Block>, FileStatus) {
     match response {
         Response::Appended {
             reopened,
@@ -66,23 +69,11 @@ fn append_after_a_full_block_starts_a_new_block() {
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK]);
     let (reopened, last, _) = expect_appended(world.ok(append("/f", false)));
     assert_eq!((reopened, last), (None, Some(blocks[0])));
-    let invalid_request = Request::UpdateBlockForPipeline {
-        path: "/f".into(),
-        inode,
-        block: blocks[0],
-    };
+    let invalid_request = update_block("/f", inode, blocks[0]);
     assert_eq!(world.fails(invalid_request).0, InvalidArgument);
-    let invalid_request = Request::AbandonBlock {
-        path: "/f".into(),
-        inode,
-        block: blocks[0],
-    };
+    let invalid_request = abandon("/f", inode, blocks[0]);
     assert_eq!(world.fails(invalid_request).0, InvalidArgument);
-    let invalid_request = Request::Fsync {
-        path: "/f".into(),
-        inode,
-        last_block_length: Some(BLOCK + 1),
-    };
+    let invalid_request = fsync("/f", inode, Some(BLOCK + 1));
     assert_eq!(world.fails(invalid_request).0, InvalidArgument);
     let next = expect_block(world.ok(add("/f", inode, last)));
     assert_eq!(next.offset, BLOCK);
@@ -137,15 +128,12 @@ fn append_rejects_invalid_targets() {
     let (mut world, mut nodes) = cluster();
     world.mkdirs("/d");
     written(&mut world, &mut nodes, "/f", &[100]);
-    let (class, message) = world.fails(append("/d", false));
-    assert_eq!(class, AlreadyExists);
-    assert!(
-        message.contains("Cannot append to directory /d"),
-        "{message}"
+    world.assert_fails(
+        append("/d", false),
+        AlreadyExists,
+        "Cannot append to directory /d",
     );
-    let (class, message) = world.fails(append("/none", false));
-    assert_eq!(class, NotFound);
-    assert!(message.contains("non-existent file /none"), "{message}");
+    world.assert_fails(append("/none", false), NotFound, "non-existent file /none");
     let alice = Caller::user("alice", &["staff"]);
     let denied = world.call_as(&alice, 5, append("/f", false)).unwrap_err();
     assert_eq!(denied.class, AccessDenied);
@@ -193,14 +181,10 @@ fn append_to_a_file_leased_by_another_waits_for_recovery() {
     assert_eq!((work.block, work.truncate_to), (blocks[0], None));
     assert_eq!(work.locations.len(), 3);
     assert!(work.recovery_id > blocks[0].generation_stamp);
-    let done = nodes[*primary].ask(&mut world, recovery_result(work, 100));
-    assert!(done.is_ok(), "{done:?}");
+    nodes[*primary].recovers(&mut world, work, 100);
     let fenced = world.call(add("/f", inode, Some(blocks[0]))).unwrap_err();
     assert_eq!(fenced.class, LeaseExpired);
-    let recovered = Block {
-        generation_stamp: work.recovery_id,
-        ..blocks[0]
-    };
+    let recovered = with_stamp(blocks[0], work.recovery_id);
     report_received(&mut world, &mut nodes, recovered);
     let (reopened, ..) = expect_appended(append_as_other_client(&mut world).unwrap());
     assert_eq!(reopened.unwrap().block, recovered);
@@ -213,11 +197,9 @@ fn append_to_a_file_leased_by_another_waits_for_recovery() {
 fn a_retried_append_runs_once() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
-    let ticket = world.send(&root(), 9, 70, append("/f", false));
-    let first = world.answer(ticket).unwrap().unwrap();
+    let first = world.exchange(&root(), 9, 70, append("/f", false)).unwrap();
     let edits = world.ns.applied();
-    let ticket = world.send(&root(), 9, 70, append("/f", false));
-    let retried = world.answer(ticket).unwrap().unwrap();
+    let retried = world.exchange(&root(), 9, 70, append("/f", false)).unwrap();
     assert_eq!(retried.txid, first.txid);
     assert_eq!(world.ns.applied(), edits);
     let (one, two) = (
@@ -227,19 +209,26 @@ fn a_retried_append_runs_once() {
     assert_eq!((one.1, one.2), (two.1, two.2));
     assert_eq!(one.0.unwrap().block, two.0.unwrap().block);
 
-    let mut next = World::standby(world.replayed());
-    next.activate(2);
-    let mut next_nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+    let mut next = World::active(world.replayed(), 2);
+    let mut next_nodes = register_nodes(&mut next, 3);
     report_received(&mut next, &mut next_nodes, blocks[0]);
-    let ticket = next.send(&root(), 9, 70, append("/f", false));
-    let (reopened, ..) = expect_appended(next.answer(ticket).unwrap().unwrap().response);
+    let (reopened, ..) = expect_appended(
+        next.exchange(&root(), 9, 70, append("/f", false))
+            .unwrap()
+            .response,
+    );
     let reopened = reopened.unwrap();
     assert_eq!((reopened.block, reopened.locations.len()), (blocks[0], 3));
     // Once the file is closed, a retry of the original append fails.
-    let ticket = next.send(&root(), 9, 71, complete("/f", inode, Some(blocks[0])));
-    assert_eq!(next.answer(ticket).unwrap().unwrap().response, YES);
-    let ticket = next.send(&root(), 9, 70, append("/f", false));
-    let fault = next.answer(ticket).unwrap().unwrap_err();
+    assert_eq!(
+        next.exchange(&root(), 9, 71, complete("/f", inode, Some(blocks[0])))
+            .unwrap()
+            .response,
+        YES
+    );
+    let fault = next
+        .exchange(&root(), 9, 70, append("/f", false))
+        .unwrap_err();
     assert_eq!(fault.class, LeaseExpired);
     assert_eq!(next.ns.epoch(), Epoch(2));
 }
@@ -263,8 +252,7 @@ fn only_the_appender_may_reopen_replicas_after_a_failover() {
     let (_, blocks) = written(&mut world, &mut nodes, "/f", &[100]);
     world.ok(append("/f", false));
     for successor in [world.replayed(), reload(&world.ns)] {
-        let mut world = World::standby(successor);
-        world.activate(2);
+        let mut world = World::active(successor, 2);
         let mut check = |user: &str| {
             let (block, user) = (blocks[0].id, user.into());
             nodes[0].ask(&mut world, datanode::Request::CheckWritable { block, user })

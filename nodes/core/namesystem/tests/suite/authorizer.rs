@@ -2,16 +2,14 @@
 
 use crate::hidden_names::{bob, calls, scene};
 use crate::snapshots::take_snapshot;
-use crate::support::{World, config, delete, info, mkdirs, rename, root};
+use crate::support::{World, config, delete, info, mkdirs, rename, root, standby_call};
 use hadal_namesystem::NamesystemConfig;
 use hadal_namesystem::authorizer::{
     Action, Actor, Authorizer, Lookup, Privilege, SubtreeRules, Target,
 };
-use hadal_proto::client::{
-    ClientCall, HadoopProtocol, Login, ProxiedClient, ProxiedUser, Request, Response,
-};
+use hadal_proto::client::{HadoopProtocol, Login, ProxiedClient, ProxiedUser, Request, Response};
 use hadal_proto::{Fault, FaultClass, decode, inode_path};
-use hadal_types::{CallId, ClientId, FormatVersion, TxId};
+use hadal_types::FormatVersion;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -82,18 +80,6 @@ fn every_row() -> Vec<Request> {
     rows
 }
 
-fn call(request: Request) -> ClientCall {
-    ClientCall {
-        client: ClientId(1),
-        call: CallId(1),
-        seen: TxId(0),
-        from_standby: true,
-        proxied: None,
-        trace: None,
-        request,
-    }
-}
-
 #[test]
 fn every_call_can_be_denied() {
     let mut active = World::with(NamesystemConfig {
@@ -110,7 +96,7 @@ fn every_call_can_be_denied() {
             admits_calls: false,
         }));
     }
-    for call in every_row().into_iter().map(call) {
+    for call in every_row().into_iter().map(|it| standby_call(1, 1, it)) {
         let message = format!("no {} from Some(10.0.0.1)", call.request.name());
         let denial = Err(Fault::new(FaultClass::AccessDenied, message));
         for caller in [root(), bob()] {
@@ -268,7 +254,7 @@ fn walk_sees_the_address_of_a_relayed_client() {
         login: Login::Simple,
         is_redirected: false,
     });
-    let mut call = call(delete("/a", true));
+    let mut call = standby_call(1, 1, delete("/a", true));
     call.proxied = Some(ProxiedUser {
         name: "bob".into(),
         may_be_superuser: false,

@@ -1,11 +1,14 @@
 //! Tests for the commit barrier, which holds a reply until every edit it could have observed is on
 //! a majority of JournalNodes.
 
-use crate::support::{World, create, delete, info, mkdirs, random_call, root};
+use crate::datanode::recover_lease;
+use crate::support::{
+    World, client_call, config, create, delete, fresh, info, mkdirs, random_call, root,
+};
 use hadal_namesystem::{Answer, Event, Output};
-use hadal_proto::client::{ClientCall, Request, Response};
+use hadal_proto::client::{Request, Response};
 use hadal_proto::{FaultClass, admin};
-use hadal_types::{CallId, ClientId, HaState, TxId};
+use hadal_types::{HaState, TxId};
 use test_support::Rng;
 
 /// The reply to a mutation is held until its edit commits. So are the replies to later reads and
@@ -37,12 +40,10 @@ fn replies_wait_for_the_edits_they_could_have_seen() {
         "service state queries must bypass the barrier"
     );
     assert_eq!(world.journal.last().unwrap().0, world.ns.applied());
-    world.ns.handle_committed(before);
-    world.pump();
+    world.commit(before);
     assert!(world.answers.is_empty());
 
-    world.ns.handle_committed(before.next());
-    world.pump();
+    world.commit(before.next());
     let mkdir = world.answer(mkdir).unwrap().unwrap();
     assert_eq!(mkdir.txid, before.next());
     assert_eq!(world.answer(read).unwrap().unwrap().txid, before.next());
@@ -72,8 +73,7 @@ fn replies_never_overtake_the_journal_under_random_load() {
             if rng.chance(20, 100) {
                 let (committed, applied) = (world.ns.committed().0, world.ns.applied().0);
                 let to = committed + rng.below(applied - committed + 1);
-                world.ns.handle_committed(TxId(to));
-                world.pump();
+                world.commit(TxId(to));
             }
             for (_, answer) in core::mem::take(&mut world.answers) {
                 answered += 1;
@@ -83,8 +83,7 @@ fn replies_never_overtake_the_journal_under_random_load() {
             }
             assert_eq!(world.ns.awaiting_commit(), sent - answered);
         }
-        world.ns.handle_committed(world.ns.applied());
-        world.pump();
+        world.commit(world.ns.applied());
         assert_eq!(answered + world.answers.len(), sent);
     }
 }
@@ -114,14 +113,12 @@ fn changes_continue_while_the_journal_syncs() {
     let state = world.send(&root(), 6, 1, Request::GetServiceState);
     assert!(world.answer(state).is_some());
     let half = TxId(before.0 + 50);
-    world.ns.handle_committed(half);
-    world.pump();
+    world.commit(half);
     let answered = tickets
         .iter()
         .filter(|ticket| world.answers.contains_key(ticket));
     assert_eq!(answered.count(), 50);
-    world.ns.handle_committed(world.ns.applied());
-    world.pump();
+    world.commit(world.ns.applied());
     for ticket in tickets {
         assert!(world.answer(ticket).unwrap().is_ok());
     }
@@ -133,15 +130,7 @@ fn burst_of_edits_forms_one_batch() {
     let mut world = World::new();
     let first = world.ns.applied().next();
     for call in 0..50 {
-        let request = hadal_proto::client::ClientCall {
-            client: hadal_types::ClientId(9),
-            call: hadal_types::CallId(call),
-            seen: TxId(0),
-            from_standby: false,
-            proxied: None,
-            request: mkdirs(&format!("/{call}")),
-            trace: None,
-        };
+        let request = client_call(9, call, mkdirs(&format!("/{call}")));
         world
             .ns
             .handle_client(world.now, 5, root().at(None), 1_000 + call, request);
@@ -168,8 +157,7 @@ fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
         "all edits are committed, so no reload is needed"
     );
     assert_eq!(world.ns.state(), HaState::Standby);
-    let mut world = World::standby(world.ns);
-    world.activate(2);
+    let mut world = World::active(world.ns, 2);
 
     world.auto_commit = false;
     let ticket = world.send(&root(), 8, 1, mkdirs("/b"));
@@ -180,8 +168,7 @@ fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
     assert!(fault.is_retriable());
     assert!(world.events.contains(&Event::RepliesFailed { count: 1 }));
     // State that may have diverged from the journal is not served.
-    let ticket = world.send(&root(), 1, 2, info("/b"));
-    let fault = world.answer(ticket).unwrap().unwrap_err();
+    let fault = world.exchange(&root(), 1, 2, info("/b")).unwrap_err();
     assert_eq!(fault.class, FaultClass::Retry);
 }
 
@@ -196,19 +183,8 @@ fn driver_held_replies_carry_the_txid_to_wait_for() {
     let before = world.ns.applied();
     let calls = [info("/"), mkdirs("/a"), info("/a"), mkdirs("/b")];
     for (ticket, request) in (1..).zip(calls) {
-        let call = ClientCall {
-            client: ClientId(1),
-            call: CallId(ticket),
-            seen: TxId(0),
-            from_standby: false,
-            proxied: None,
-            request,
-            trace: None,
-        };
-        let (now, wall_ms) = (world.now, world.wall_ms);
-        world
-            .ns
-            .handle_client(now, wall_ms, root().at(None), ticket, call);
+        let call = client_call(1, ticket, request);
+        world.submit(&root(), ticket, call);
     }
     let mut waits = Vec::new();
     while let Some(output) = world.ns.poll_output() {
@@ -237,7 +213,7 @@ fn driver_held_replies_carry_the_txid_to_wait_for() {
 /// A standby replies immediately with the name of the active NameNode.
 #[test]
 fn standby_redirects_clients_to_the_active() {
-    let mut world = World::standby(crate::support::fresh(crate::support::config()));
+    let mut world = World::standby(fresh(config()));
     world.ns.set_active_hint("nn2");
     for request in [mkdirs("/a"), info("/")] {
         let fault = world.call(request).unwrap_err();
@@ -256,7 +232,7 @@ fn standby_redirects_clients_to_the_active() {
 /// are not applied.
 #[test]
 fn reply_queue_is_bounded() {
-    let mut config = crate::support::config();
+    let mut config = config();
     config.awaiting_commit_max = 10;
     let mut world = World::with(config);
     world.auto_commit = false;
@@ -264,13 +240,11 @@ fn reply_queue_is_bounded() {
         world.send(&root(), 1, call, mkdirs(&format!("/{call}")));
     }
     let before = world.ns.applied();
-    let ticket = world.send(&root(), 1, 99, mkdirs("/more"));
-    let fault = world.answer(ticket).unwrap().unwrap_err();
+    let fault = world.exchange(&root(), 1, 99, mkdirs("/more")).unwrap_err();
     assert_eq!(fault.class, FaultClass::Busy);
     assert!(fault.value > 0);
     assert_eq!(world.ns.applied(), before);
-    world.ns.handle_committed(before);
-    world.pump();
+    world.commit(before);
     assert_eq!(world.answers.len(), 10);
 }
 
@@ -280,27 +254,14 @@ fn safe_mode_rejects_changes() {
     let mut world = World::new();
     let first_ticket = world.send(&root(), 5, 1, mkdirs("/a"));
     let first = world.answer(first_ticket).unwrap().unwrap();
-    let safe_mode = |world: &mut World, action| {
-        let request = admin::Request::SafeMode { action };
-        world.ns.handle_admin(world.now, 0, 70, request);
-        world.pump();
-        match world.answers.remove(&70) {
-            Some(Answer::Admin(Ok(admin::Response::SafeMode { on, .. }))) => on,
-            other => panic!("{other:?}"),
-        }
-    };
-    assert!(safe_mode(&mut world, admin::SafeModeAction::Enter));
-    for request in [
-        mkdirs("/b"),
-        delete("/a", true),
-        Request::RecoverLease { path: "/a".into() },
-    ] {
+    assert!(world.safe_mode(admin::SafeModeAction::Enter).0);
+    for request in [mkdirs("/b"), delete("/a", true), recover_lease("/a")] {
         assert_eq!(world.fails(request).0, FaultClass::SafeMode);
     }
     assert!(world.stat("/a").is_some());
     let retried = world.send(&root(), 5, 1, mkdirs("/a"));
     assert_eq!(world.answer(retried).unwrap().unwrap(), first);
-    assert!(!safe_mode(&mut world, admin::SafeModeAction::Leave));
+    assert!(!world.safe_mode(admin::SafeModeAction::Leave).0);
     world.mkdirs("/b");
 }
 

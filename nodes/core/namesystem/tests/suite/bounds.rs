@@ -2,8 +2,10 @@
 //! how deep the tree is. Depth matters because renames can build a tree that exceeds the path depth
 //! limit.
 
-use crate::datanode::{Node, YES, add, cluster, complete, open_replicated, written};
-use crate::support::{World, config, delete, info, list, mkdirs, reload, rename};
+use crate::datanode::{YES, add, cluster, complete, open_replicated, register_nodes, written};
+use crate::support::{
+    World, chmod, concat, config, delete, info, list, mkdirs, open_files, reload, rename,
+};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{BadReplica, Request, Response};
 use hadal_proto::datanode::Action;
@@ -23,10 +25,7 @@ fn chain(top: &str) -> String {
 /// bottom.
 fn overly_deep_tree() -> (World, InodeId) {
     let mut world = World::new();
-    world.ok(Request::SetPermission {
-        path: "/".into(),
-        permission: 0o777,
-    });
+    world.ok(chmod("/", 0o777));
     world.call_as(&ann(), 2, mkdirs(&chain("/deep"))).unwrap();
     let file = world.open(&format!("{}/file", chain("/deep")));
     for _ in 0..3 {
@@ -45,17 +44,16 @@ fn overly_deep_tree() -> (World, InodeId) {
 #[test]
 fn overly_deep_file_is_listed_by_inode_id_until_moved_back() {
     let (mut world, file) = overly_deep_tree();
-    let listed = world.ok(Request::ListOpenFiles {
-        after: InodeId(0),
-        path: "/deep".into(),
-    });
+    let listed = world.ok(open_files("/deep"));
     let Response::OpenFiles { files, .. } = listed else {
         panic!("expected a list of open files, got {listed:?}");
     };
     assert_eq!(files[0].path, inode_path(file));
-    let (class, message) = world.fails(info(&inode_path(file)));
-    assert_eq!(class, FaultClass::InvalidArgument);
-    assert!(message.contains("Pathname too long"), "{message}");
+    world.assert_fails(
+        info(&inode_path(file)),
+        FaultClass::InvalidArgument,
+        "Pathname too long",
+    );
     // The writer can still close the file, even while another directory is waiting to be reclaimed.
     world.mkdirs(&chain("/other"));
     world.ok(delete("/other", true));
@@ -128,9 +126,7 @@ fn long_lists_are_rejected_up_front() {
         sources: vec!["/file".into(); 80_000],
     };
     for (request, count) in [(add_block, "100000"), (concat, "80000")] {
-        let (class, message) = world.fails(request);
-        assert_eq!(class, FaultClass::InvalidArgument);
-        assert!(message.contains(count), "{message}");
+        world.assert_fails(request, FaultClass::InvalidArgument, count);
     }
 }
 
@@ -140,17 +136,13 @@ fn concat_sources_must_be_plain_paths_in_the_target_directory() {
     let (mut world, mut nodes) = cluster();
     let [_, _, second, _] = ["/d/e/0", "/d/e/1", "/d/e/2", "/e/1"]
         .map(|path| written(&mut world, &mut nodes, path, &[10]).0);
-    let concat = |sources: &[&str]| Request::Concat {
-        target: "/d/e/0".into(),
-        sources: sources.iter().map(|path| (*path).into()).collect(),
-    };
     for invalid_source in ["/e/1", "d/e/1", "/.reserved/raw/d/e/1", &inode_path(second)] {
         assert!(
-            world.call(concat(&[invalid_source])).is_err(),
+            world.call(concat("/d/e/0", &[invalid_source])).is_err(),
             "{invalid_source}"
         );
     }
-    world.ok(concat(&["/d/e/1", "/d//e/2/"]));
+    world.ok(concat("/d/e/0", &["/d/e/1", "/d//e/2/"]));
     assert_eq!(world.names("/d/e"), ["0"]);
     assert_eq!(world.stat("/d/e/0").unwrap().length, 30);
 }
@@ -161,7 +153,7 @@ fn large_files_shorten_listing_pages() {
         max_blocks_per_file: 1,
         ..config()
     });
-    let mut nodes: Vec<_> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    let mut nodes = register_nodes(&mut world, 3);
     for number in 10..40 {
         written(&mut world, &mut nodes, &format!("/{number}"), &[1]);
     }

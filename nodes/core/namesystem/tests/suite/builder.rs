@@ -1,6 +1,6 @@
 //! Tests for building a namespace from HDFS's inodes.
 
-use crate::datanode::{Node, recoveries, recovery_result};
+use crate::datanode::{Node, recoveries, with_length};
 use crate::support::{World, config, load, reload};
 use hadal_namesystem::import::{Attributes, BuildError, Builder, FileAttributes};
 use hadal_namesystem::{Extras, LastIds, View};
@@ -73,18 +73,14 @@ fn contradictions_are_errors() {
         &[(0, &[3, 4])],
         "ID occurs twice",
     );
-    let huge = Block {
-        length: u64::MAX,
-        ..FLUSHED
-    };
+    let huge = with_length(FLUSHED, u64::MAX);
     rejects(&[(1, "f", Some(huge))], &[], "invalid length");
 }
 
 fn start_with_open_file(block: Block) -> (World, [Node; 1]) {
     let view = build(&[(1, "f", Some(block))], &[(0, &[1])]).unwrap();
     // The block must still be under construction after a checkpoint.
-    let mut world = World::standby(reload(&load(view, &config())));
-    world.activate(1);
+    let mut world = World::active(reload(&load(view, &config())), 1);
     let node = Node::register(1, &mut world);
     (world, [node])
 }
@@ -95,9 +91,7 @@ fn an_open_file_is_recovered_at_the_length_of_its_replicas() {
     nodes[0].reports(&mut world, ChangeKind::Receiving, FLUSHED);
     world.advance(10_000);
     let (_, work) = recoveries(&mut world, &nodes).remove(0);
-    nodes[0]
-        .ask(&mut world, recovery_result(&work, 517))
-        .unwrap();
+    nodes[0].recovers(&mut world, &work, 517);
     let status = world.stat("/f").unwrap();
     assert_eq!(
         (status.under_construction, status.length, status.modified_ms),
@@ -108,10 +102,7 @@ fn an_open_file_is_recovered_at_the_length_of_its_replicas() {
 
 #[test]
 fn a_block_that_no_datanode_received_does_not_keep_its_file_open() {
-    let (mut world, nodes) = start_with_open_file(Block {
-        length: 0,
-        ..FLUSHED
-    });
+    let (mut world, nodes) = start_with_open_file(with_length(FLUSHED, 0));
     world.advance(5_000);
     assert!(
         world.stat("/f").unwrap().under_construction,

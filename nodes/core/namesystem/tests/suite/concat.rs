@@ -1,20 +1,14 @@
 //! Tests that `concat` enforces the HDFS rules and moves the source blocks to the target.
 
 use crate::datanode::{
-    BLOCK, NO, assert_replays, cluster, locate, open_replicated, truncate, written,
+    BLOCK, NO, add, assert_replays, cluster, complete, expect_block, locate, open_replicated,
+    register_nodes, report_received, truncate, with_length, written,
 };
-use crate::support::{config, delete, root};
+use crate::support::{World, chmod, concat, config, create_sized, delete, root, set_replication};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::FaultClass::{AccessDenied, InvalidArgument, IsDirectory, NotFound};
-use hadal_proto::client::{Request, Response};
+use hadal_proto::client::Response;
 use hadal_types::BlockId;
-
-fn concat(target: &str, sources: &[&str]) -> Request {
-    Request::Concat {
-        target: target.into(),
-        sources: sources.iter().map(|source| (*source).into()).collect(),
-    }
-}
 
 /// The source blocks are appended to the target in order and take on its replication factor.
 /// Partial blocks stay partial, and the source files are removed.
@@ -24,10 +18,7 @@ fn concat_moves_the_blocks() {
     let (_, a) = written(&mut world, &mut nodes, "/d/a", &[BLOCK, 10]);
     let (_, b) = written(&mut world, &mut nodes, "/d/b", &[20]);
     let (_, c) = written(&mut world, &mut nodes, "/d/c", &[BLOCK, BLOCK, 30]);
-    world.ok(Request::SetReplication {
-        path: "/d/c".into(),
-        replication: 1,
-    });
+    world.ok(set_replication("/d/c", 1));
     let before = world.journal.len();
     assert_eq!(world.ok(concat("/d/a", &["/d/c", "/d/b"])), Response::Done);
     assert_eq!(
@@ -66,96 +57,57 @@ fn concat_rejects_invalid_requests() {
     }
     world.touch("/d/empty");
     open_replicated(&mut world, "/d/open");
-    world.ok(Request::Create {
-        path: "/d/large".into(),
-        permission: 0o644,
-        overwrite: false,
-        create_parent: false,
-        replication: 3,
-        block_size: 2 * BLOCK,
-        first_block: false,
-        writer_host: None,
-        must_exist: false,
-        storage_policy: None,
-        ec_policy: None,
-        unmasked: None,
-    });
+    world.ok(create_sized("/d/large", 3, 2 * BLOCK));
     let inode = world.stat("/d/large").unwrap().inode;
-    let block =
-        crate::datanode::expect_block(world.ok(crate::datanode::add("/d/large", inode, None)));
-    let block = crate::datanode::with_length(block.block, 5);
-    crate::datanode::report_received(&mut world, &mut nodes, block);
-    world.ok(crate::datanode::complete("/d/large", inode, Some(block)));
+    let block = expect_block(world.ok(add("/d/large", inode, None)));
+    let block = with_length(block.block, 5);
+    report_received(&mut world, &mut nodes, block);
+    world.ok(complete("/d/large", inode, Some(block)));
     let edits = world.ns.applied();
-    for (target, sources, class, expected_message) in [
+    world.assert_fails(concat("/d/none", &["/d/b"]), NotFound, "does not exist");
+    world.assert_fails(concat("/d", &["/d/b"]), IsDirectory, "not a file");
+    world.assert_fails(concat("/d/a", &["/d/none"]), NotFound, "does not exist");
+    world.assert_fails(concat("/d/a", &["/e"]), IsDirectory, "not a file");
+    for (request, text) in [
+        (concat("", &["/d/b"]), "Target file name is empty"),
+        (concat("/d/a", &[]), "No sources given"),
         (
-            "",
-            vec!["/d/b"],
-            InvalidArgument,
-            "Target file name is empty",
-        ),
-        ("/d/a", vec![], InvalidArgument, "No sources given"),
-        ("/d/none", vec!["/d/b"], NotFound, "does not exist"),
-        ("/d", vec!["/d/b"], IsDirectory, "not a file"),
-        ("/d/a", vec!["/d/none"], NotFound, "does not exist"),
-        ("/d/a", vec!["/e"], IsDirectory, "not a file"),
-        (
-            "/d/a",
-            vec!["/e/c"],
-            InvalidArgument,
+            concat("/d/a", &["/e/c"]),
             "is not in the same directory with the target",
         ),
         (
-            "/d/a",
-            vec!["/d/b", "/d/a"],
-            InvalidArgument,
+            concat("/d/a", &["/d/b", "/d/a"]),
             "is the same with the target file",
         ),
         (
-            "/d/a",
-            vec!["/d/b", "/d/b"],
-            InvalidArgument,
+            concat("/d/a", &["/d/b", "/d/b"]),
             "at least two of the source files are the same",
         ),
         (
-            "/d/a",
-            vec!["/d/empty"],
-            InvalidArgument,
+            concat("/d/a", &["/d/empty"]),
             "source file /d/empty is invalid or empty",
         ),
         (
-            "/d/a",
-            vec!["/d/open"],
-            InvalidArgument,
+            concat("/d/a", &["/d/open"]),
             "source file /d/open is invalid or empty or underConstruction",
         ),
         (
-            "/d/open",
-            vec!["/d/a"],
-            InvalidArgument,
+            concat("/d/open", &["/d/a"]),
             "target file /d/open is under construction",
         ),
         (
-            "/d/a",
-            vec!["/d/large"],
-            InvalidArgument,
+            concat("/d/a", &["/d/large"]),
             "greater than the target file's preferred block size",
         ),
     ] {
-        let (got, message) = world.fails(concat(target, &sources));
-        assert_eq!(got, class, "{target} {sources:?}: {message}");
-        assert!(message.contains(expected_message), "{message}");
+        world.assert_fails(request, InvalidArgument, text);
     }
     let alice = Caller::user("alice", &["staff"]);
-    let assert_denied = |world: &mut crate::support::World| {
+    let assert_denied = |world: &mut World| {
         let fault = world.call_as(&alice, 5, concat("/d/a", &["/d/b"]));
         assert_eq!(fault.unwrap_err().class, AccessDenied);
     };
     assert_denied(&mut world);
-    let chmod = |path: &str, permission| Request::SetPermission {
-        path: path.into(),
-        permission,
-    };
     // Write permission on the target is not enough, because the sources are read and removed from
     // their directory.
     world.ok(chmod("/d/a", 0o666));
@@ -177,9 +129,11 @@ fn a_retried_concat_runs_once() {
         written(&mut world, &mut nodes, path, &[10]);
     }
     for _ in 0..2 {
-        let ticket = world.send(&root(), 3, 8, concat("/a", &["/b"]));
         assert_eq!(
-            world.answer(ticket).unwrap().unwrap().response,
+            world
+                .exchange(&root(), 3, 8, concat("/a", &["/b"]))
+                .unwrap()
+                .response,
             Response::Done
         );
     }
@@ -188,16 +142,16 @@ fn a_retried_concat_runs_once() {
 
 #[test]
 fn concat_enforces_the_block_limit() {
-    let mut world = crate::support::World::with(NamesystemConfig {
+    let mut world = World::with(NamesystemConfig {
         max_blocks_per_file: 2,
         ..config()
     });
-    let mut nodes: Vec<_> = (1..=3)
-        .map(|id| crate::datanode::Node::register(id, &mut world))
-        .collect();
+    let mut nodes = register_nodes(&mut world, 3);
     written(&mut world, &mut nodes, "/a", &[BLOCK, 1]);
     written(&mut world, &mut nodes, "/b", &[1]);
-    let (class, message) = world.fails(concat("/a", &["/b"]));
-    assert_eq!(class, InvalidArgument);
-    assert!(message.contains("would have 3 blocks"), "{message}");
+    world.assert_fails(
+        concat("/a", &["/b"]),
+        InvalidArgument,
+        "would have 3 blocks",
+    );
 }

@@ -1,13 +1,14 @@
 //! Tests of converting replicated files to erasure coding in place, and back.
 
+use crate::append::expect_appended;
 use crate::datanode::{
     BLOCK, NO, Node, YES, add, append, assert_replays, cluster, expect_block, locate,
-    open_replicated, truncate, with_length, written,
+    open_replicated, recover_lease, truncate, with_length, written,
 };
-use crate::quotas::{set_policy, set_replication, space_quota, summary, type_quota};
+use crate::quotas::{set_policy, space_quota, summary, type_quota};
 use crate::rollback::prepare;
 use crate::snapshots::{delete_snapshot, take_snapshot};
-use crate::support::{World, delete, reload, rename, root};
+use crate::support::{World, concat, delete, reload, rename, root, set_replication};
 use hadal_blocks::ConversionPhase::{self, Encoded, Encoding, Restoring};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass;
@@ -218,10 +219,7 @@ fn deleting_a_file_that_grew_after_a_snapshot_restores_no_replicas() {
     cluster.write("/d/f", &[BLOCK]);
     take_snapshot(&mut cluster.world, "/d", "s");
     cluster.write("/d/tail", &[10, 10]);
-    cluster.world.ok(Request::Concat {
-        target: "/d/f".into(),
-        sources: vec!["/d/tail".into()],
-    });
+    cluster.world.ok(concat("/d/f", &["/d/tail"]));
     cluster.pass("/d", Some(POLICY));
     cluster.work(90);
     let before = summary(&mut cluster.world, "/d").space_consumed;
@@ -352,9 +350,7 @@ fn append_waits_until_its_block_is_replicated_again() {
     assert!(cluster.world.answer(ticket).is_none());
     cluster.work(40);
     let response = cluster.world.answer(ticket).unwrap().unwrap().response;
-    let Response::Appended { reopened, .. } = response else {
-        panic!("{response:?}");
-    };
+    let (reopened, ..) = expect_appended(response);
     assert_eq!(reopened.unwrap().locations.len(), 3);
     cluster.check(&[Encoded], 9 * BLOCK);
 }
@@ -387,10 +383,8 @@ fn lease_recovery_fences_held_calls() {
         cluster.write_encoded("/f", &[BLOCK, BLOCK, BLOCK, 100]);
         let before = cluster.world.stat("/f").unwrap().length;
         let ticket = cluster.world.send(&root(), 2, 1, request);
-        let recovered = cluster
-            .world
-            .ok(Request::RecoverLease { path: "/f".into() });
-        assert_eq!(recovered, Response::Flag { value: true });
+        let recovered = cluster.world.ok(recover_lease("/f"));
+        assert_eq!(recovered, YES);
         cluster.work(40);
         let fault = cluster.world.answer(ticket).unwrap().unwrap_err();
         assert_eq!(fault.class, FaultClass::LeaseExpired);
@@ -438,10 +432,7 @@ fn groups_follow_their_blocks_through_concat_and_snapshots() {
     let mut blocks = cluster.write_encoded("/d/f", &[BLOCK; 2]);
     blocks.extend(cluster.write_encoded("/d/g", &[BLOCK; 2]));
     cluster.world.ok(space_quota("/d", 6 * BLOCK));
-    cluster.world.ok(Request::Concat {
-        target: "/d/f".into(),
-        sources: vec!["/d/g".into()],
-    });
+    cluster.world.ok(concat("/d/f", &["/d/g"]));
     take_snapshot(&mut cluster.world, "/d", "s");
     // Splitting a group restores it at once.
     assert_eq!(

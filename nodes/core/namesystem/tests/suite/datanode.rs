@@ -1,9 +1,11 @@
 //! Fake DataNodes, and helpers for the calls that a writer makes.
 
-use crate::support::{World, reload};
+use crate::support::{World, create_sized, reload};
 use hadal_namesystem::Answer;
 use hadal_proto::Fault;
-use hadal_proto::client::{LocatedBlock, LocatedBlocks, ReplicaTarget, Request, Response};
+use hadal_proto::client::{
+    FileStatus, LocatedBlock, LocatedBlocks, ReplicaTarget, Request, Response,
+};
 use hadal_proto::datanode::{
     Action, ChangeKind, Command, Heartbeat, IncrementalReport, Newest, RecoveryWork, Registration,
     ReplicaChange, Request as FromNode, Response as ToNode, StorageReport,
@@ -189,13 +191,23 @@ impl Node {
             "{response:?}"
         );
     }
+
+    /// Finishes `work` at `length` bytes. The NameNode must accept the result.
+    #[track_caller]
+    pub(crate) fn recovers(&self, world: &mut World, work: &RecoveryWork, length: u64) {
+        self.ask(world, recovery_result(work, length)).unwrap();
+    }
 }
 
 /// Creates an active NameNode with three DataNodes.
 pub(crate) fn cluster() -> (World, Vec<Node>) {
     let mut world = World::new();
-    let nodes = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    let nodes = register_nodes(&mut world, 3);
     (world, nodes)
+}
+
+pub(crate) fn register_nodes(world: &mut World, count: u128) -> Vec<Node> {
+    (1..=count).map(|id| Node::register(id, world)).collect()
 }
 
 pub(crate) fn add(path: &str, inode: InodeId, previous: Option<Block>) -> Request {
@@ -217,10 +229,56 @@ pub(crate) fn complete(path: &str, inode: InodeId, last: Option<Block>) -> Reque
     }
 }
 
+pub(crate) fn empty_pipeline(path: &str, inode: InodeId, old: Block, new: Block) -> Request {
+    Request::UpdatePipeline {
+        path: path.into(),
+        inode,
+        old,
+        new,
+        nodes: Vec::new(),
+        members: Vec::new(),
+    }
+}
+
+pub(crate) fn fsync(path: &str, inode: InodeId, last_block_length: Option<u64>) -> Request {
+    Request::Fsync {
+        path: path.into(),
+        inode,
+        last_block_length,
+    }
+}
+
+pub(crate) fn update_block(path: &str, inode: InodeId, block: Block) -> Request {
+    Request::UpdateBlockForPipeline {
+        path: path.into(),
+        inode,
+        block,
+    }
+}
+
+pub(crate) fn abandon(path: &str, inode: InodeId, block: Block) -> Request {
+    Request::AbandonBlock {
+        path: path.into(),
+        inode,
+        block,
+    }
+}
+
+pub(crate) fn recover_lease(path: &str) -> Request {
+    Request::RecoverLease { path: path.into() }
+}
+
 pub(crate) fn expect_block(response: Response) -> LocatedBlock {
     match response {
         Response::LocatedBlock { block: Some(block) } => block,
         other => panic!("expected a block, got {other:?}"),
+    }
+}
+
+pub(crate) fn expect_created(response: Response) -> (FileStatus, Option<LocatedBlock>) {
+    match response {
+        Response::Created { status, block } => (*status, block),
+        other => panic!("expected a create response, got {other:?}"),
     }
 }
 
@@ -231,12 +289,11 @@ pub(crate) fn new_stamp(
     inode: InodeId,
     block: Block,
 ) -> GenerationStamp {
-    let request = Request::UpdateBlockForPipeline {
-        path: path.into(),
-        inode,
-        block,
-    };
-    match world.ok(request) {
+    expect_stamp(world.ok(update_block(path, inode, block)))
+}
+
+pub(crate) fn expect_stamp(response: Response) -> GenerationStamp {
+    match response {
         Response::NewStamp {
             generation_stamp, ..
         } => generation_stamp,
@@ -252,10 +309,7 @@ pub(crate) fn update_pipeline(
     block: Block,
     nodes: Vec<ReplicaTarget>,
 ) -> Block {
-    let new = Block {
-        generation_stamp: new_stamp(world, path, inode, block),
-        ..block
-    };
+    let new = with_stamp(block, new_stamp(world, path, inode, block));
     let request = Request::UpdatePipeline {
         path: path.into(),
         inode,
@@ -287,29 +341,24 @@ pub(crate) fn with_length(block: Block, length: u64) -> Block {
     Block { length, ..block }
 }
 
+pub(crate) fn with_stamp(block: Block, generation_stamp: GenerationStamp) -> Block {
+    Block {
+        generation_stamp,
+        ..block
+    }
+}
+
+pub(crate) fn restamped(block: Block, generation_stamp: GenerationStamp, length: u64) -> Block {
+    with_length(with_stamp(block, generation_stamp), length)
+}
+
 /// The block size of files created by [`written`].
 pub(crate) const BLOCK: u64 = 1024;
 
 /// Creates a file with block size [`BLOCK`] and three replicas, and leaves it open for client 1.
 pub(crate) fn open_replicated(world: &mut World, path: &str) -> InodeId {
-    let request = Request::Create {
-        path: path.into(),
-        permission: 0o644,
-        overwrite: false,
-        create_parent: true,
-        replication: 3,
-        block_size: BLOCK,
-        first_block: false,
-        writer_host: None,
-        must_exist: false,
-        storage_policy: None,
-        ec_policy: None,
-        unmasked: None,
-    };
-    match world.ok(request) {
-        Response::Created { status, .. } => status.inode,
-        other => panic!("expected a create response, got {other:?}"),
-    }
+    let (status, _) = expect_created(world.ok(create_sized(path, 3, BLOCK)));
+    status.inode
 }
 
 /// Writes and closes a file with blocks of the given lengths, each stored on all three DataNodes.
@@ -367,6 +416,25 @@ pub(crate) fn recovery_result(work: &RecoveryWork, length: u64) -> FromNode {
             .collect(),
         delete: false,
     }
+}
+
+/// The result of a recovery that found no data.
+pub(crate) fn nothing_recovered(block: BlockId, work: &RecoveryWork) -> FromNode {
+    FromNode::CommitBlockSynchronization {
+        block,
+        recovery_id: work.recovery_id,
+        length: 0,
+        nodes: Vec::new(),
+        members: Vec::new(),
+        delete: true,
+    }
+}
+
+/// Asserts that the NameNode needs nothing more after a digest report.
+#[track_caller]
+pub(crate) fn assert_in_sync(response: Result<ToNode, Fault>) {
+    let is_done = matches!(response, Ok(ToNode::Digest { ask: None, .. }));
+    assert!(is_done, "{response:?}");
 }
 
 pub(crate) fn append(path: &str, new_block: bool) -> Request {

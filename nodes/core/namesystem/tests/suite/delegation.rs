@@ -1,6 +1,6 @@
 //! Tests for delegation tokens.
 
-use crate::support::{World, config, info, mkdirs, reload};
+use crate::support::{World, config, info, mkdirs, reload, standby_call};
 use hadal_namesystem::{Caller, ImageSource, NamesystemConfig};
 use hadal_proto::JavaException::{InvalidToken, Io};
 use hadal_proto::client::{
@@ -9,7 +9,6 @@ use hadal_proto::client::{
 use hadal_proto::delegation::{DelegationToken, TokenIdentifier};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
-use hadal_types::{CallId, ClientId, TxId};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -75,26 +74,19 @@ fn proxied(login: Login, request: Request) -> ClientCall {
         is_redirected: false,
     };
     ClientCall {
-        client: ClientId(2),
-        call: CallId(1),
-        seen: TxId(0),
-        from_standby: true,
         proxied: Some(ProxiedUser {
             name: "ann".into(),
             may_be_superuser: true,
             client: Some(client),
         }),
-        trace: None,
-        request,
+        ..standby_call(2, 1, request)
     }
 }
 
 fn call_with(world: &mut World, login: Login, request: Request) -> Result<Response, Fault> {
     supply_secret(world);
     let (ann, call) = (Caller::user("ann", &[]), proxied(login, request));
-    world
-        .ns
-        .handle_client(world.now, world.wall_ms, ann.at(None), 0, call);
+    world.submit(&ann, 0, call);
     world.pump();
     world.answer(0).unwrap().map(|reply| reply.response)
 }
@@ -308,9 +300,7 @@ fn number_of_tokens_is_bounded() {
 fn safe_mode_allows_logins_but_no_changes_to_tokens() {
     let world = &mut World::with(secure());
     let token = issue(world, "ann");
-    let action = admin::SafeModeAction::Enter;
-    let enter = admin::Request::SafeMode { action };
-    world.ns.handle_admin(world.now, world.wall_ms, 77, enter);
+    world.safe_mode(admin::SafeModeAction::Enter);
     world.ok(verify(&token));
     for request in [get("", ""), renew(&token), cancel(&token)] {
         fails(

@@ -1,6 +1,6 @@
 //! The list of erasure coding policies, and how files and directories get their policies.
 
-use crate::datanode::{Node, assert_replays};
+use crate::datanode::{assert_replays, register_nodes};
 use crate::snapshots::{take_snapshot, throws};
 use crate::support::{World, create, list, reload, rename, root};
 use hadal_namesystem::Caller;
@@ -129,21 +129,24 @@ fn directories_inherit_a_policy_and_files_keep_theirs() {
 fn create_that_is_retried_after_a_restart_still_reports_its_policy() {
     let mut world = World::new();
     world.ok(set_policy("/", ""));
-    let ticket = world.send(&root(), 1, 77, create("/f"));
-    let first = world.answer(ticket).unwrap().unwrap().response;
+    let first = world
+        .exchange(&root(), 1, 77, create("/f"))
+        .unwrap()
+        .response;
     assert!(matches!(&first, Response::Created { status, .. } if status.ec_policy == DEFAULT));
-    let mut next = World::standby(reload(&world.ns));
-    next.activate(2);
-    let ticket = next.send(&root(), 1, 77, create("/f"));
-    assert_eq!(next.answer(ticket).unwrap().unwrap().response, first);
+    let mut next = World::active(reload(&world.ns), 2);
+    assert_eq!(
+        next.exchange(&root(), 1, 77, create("/f"))
+            .unwrap()
+            .response,
+        first
+    );
 }
 
 #[test]
 fn topology_check_names_what_is_lacking() {
     let mut world = World::new();
-    for id in 1..=3 {
-        Node::register(id, &mut world);
-    }
+    register_nodes(&mut world, 3);
     for (policies, expected) in [
         (vec![], "9 DataNodes are"),
         (vec!["XOR-2-1-1024k".into()], "3 racks are"),

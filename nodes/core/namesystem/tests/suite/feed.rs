@@ -1,7 +1,7 @@
 //! Tests the events that calls produce in the change feed.
 
 use crate::datanode::{BLOCK, append, cluster, truncate, written};
-use crate::support::{World, delete, overwrite, rename};
+use crate::support::{World, chmod, concat, delete, overwrite, rename};
 use hadal_proto::client::Request;
 use hadal_proto::feed::{Change, EventBatch};
 
@@ -27,16 +27,10 @@ fn events_have_the_paths_from_the_time_of_the_change() {
     written(&mut world, &mut nodes, "/d/b", &[20]);
     take_events(&mut world);
     world.ok(rename("/d", "/e", false));
-    world.ok(Request::Concat {
-        target: "/e/a".into(),
-        sources: vec!["/e/b".into()],
-    });
+    world.ok(concat("/e/a", &["/e/b"]));
     world.ok(truncate("/e/a", BLOCK));
     world.ok(append("/e/a", true));
-    world.ok(Request::SetPermission {
-        path: "/".into(),
-        permission: 0o700,
-    });
+    world.ok(chmod("/", 0o700));
     let expected = [
         ("/d", Change::Rename { to: "/e".into() }),
         ("/e/a", Change::Append { new_block: false }),

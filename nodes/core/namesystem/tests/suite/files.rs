@@ -1,9 +1,11 @@
 //! Tests for writing files: block allocation, pipelines and closing.
 
 use crate::datanode::{
-    NO, Node, YES, add, cluster, complete, expect_block, locate, new_stamp, with_length,
+    NO, Node, YES, abandon, add, cluster, complete, empty_pipeline, expect_block, expect_created,
+    expect_stamp, fsync, locate, new_stamp, register_nodes, restamped, update_block, with_length,
+    with_stamp,
 };
-use crate::support::{World, config, create, delete, overwrite, reload, rename, root};
+use crate::support::{World, config, create, delete, locations, overwrite, reload, rename, root};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass::{
     InvalidArgument, LeaseExpired, NoDatanodes, NotFound, NotReplicatedYet,
@@ -53,22 +55,11 @@ fn generation_stamps_always_increase() {
                 .call_as(&root(), client, request)
                 .expect("the call should succeed")
         };
-        let Response::Created { status, .. } = call_ok(create(path)) else {
-            panic!("expected a create response");
-        };
+        let (status, _) = expect_created(call_ok(create(path)));
         let block = expect_block(call_ok(add(path, status.inode, None))).block;
         assert!(block.generation_stamp > last, "{path}");
-        let answer = call_ok(Request::UpdateBlockForPipeline {
-            path: path.into(),
-            inode: status.inode,
-            block,
-        });
-        let Response::NewStamp {
-            generation_stamp, ..
-        } = answer
-        else {
-            panic!("{answer:?}");
-        };
+        let answer = call_ok(update_block(path, status.inode, block));
+        let generation_stamp = expect_stamp(answer);
         assert!(generation_stamp > block.generation_stamp, "{path}");
         generation_stamp
     };
@@ -76,11 +67,8 @@ fn generation_stamps_always_increase() {
     let last = issue_stamps(&mut world, 1, "/b", first);
     let sources = [world.replayed(), reload(&world.ns)];
     for (n, ns) in sources.into_iter().enumerate() {
-        let mut next = World::standby(ns);
-        next.activate(2);
-        for id in 1..=3 {
-            Node::register(id, &mut next);
-        }
+        let mut next = World::active(ns, 2);
+        register_nodes(&mut next, 3);
         issue_stamps(&mut next, 2, &format!("/later{n}"), last);
     }
 }
@@ -119,10 +107,7 @@ fn add_block_validates_its_arguments() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
     let found = expect_block(world.ok(add("/f", inode, None)));
-    let wrong_stamp = Block {
-        generation_stamp: GenerationStamp(1),
-        ..found.block
-    };
+    let wrong_stamp = with_stamp(found.block, GenerationStamp(1));
     let other = Block {
         id: hadal_types::BlockId(7),
         ..found.block
@@ -134,9 +119,11 @@ fn add_block_validates_its_arguments() {
     assert_eq!(world.fails(add("/f", InodeId(999), None)).0, NotFound);
     let mut no_datanodes = World::new();
     let inode = no_datanodes.open("/f");
-    let (class, message) = no_datanodes.fails(add("/f", inode, None));
-    assert_eq!(class, NoDatanodes);
-    assert!(message.contains("could only be written to 0"), "{message}");
+    no_datanodes.assert_fails(
+        add("/f", inode, None),
+        NoDatanodes,
+        "could only be written to 0",
+    );
     assert_eq!(world.stat("/f").unwrap().length, 0);
 }
 
@@ -146,19 +133,26 @@ fn add_block_validates_its_arguments() {
 fn a_repeated_add_block_gets_the_same_block() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
-    let ticket = world.send(&root(), 1, 500, add("/f", inode, None));
-    let first = world.answer(ticket).unwrap().unwrap();
+    let first = world
+        .exchange(&root(), 1, 500, add("/f", inode, None))
+        .unwrap();
     let block = expect_block(first.response.clone());
-    let ticket = world.send(&root(), 1, 500, add("/f", inode, None));
-    assert_eq!(world.answer(ticket).unwrap().unwrap(), first);
+    assert_eq!(
+        world
+            .exchange(&root(), 1, 500, add("/f", inode, None))
+            .unwrap(),
+        first
+    );
     let other = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(other, block);
 
-    let mut next = World::standby(world.replayed());
-    next.activate(2);
+    let mut next = World::active(world.replayed(), 2);
     Node::register(9, &mut next);
-    let ticket = next.send(&root(), 1, 500, add("/f", inode, None));
-    let retried = expect_block(next.answer(ticket).unwrap().unwrap().response);
+    let retried = expect_block(
+        next.exchange(&root(), 1, 500, add("/f", inode, None))
+            .unwrap()
+            .response,
+    );
     assert_eq!(retried.block, block.block);
     assert_eq!(retried.locations[0].datanode, DatanodeUuid(9));
 }
@@ -170,36 +164,14 @@ fn only_the_lease_holder_writes() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
     let block = expect_block(world.ok(add("/f", inode, None))).block;
-    let new = Block {
-        generation_stamp: block.generation_stamp.next(),
-        ..block
-    };
+    let new = with_stamp(block, block.generation_stamp.next());
     for request in [
         add("/f", inode, Some(block)),
         complete("/f", inode, Some(block)),
-        Request::AbandonBlock {
-            path: "/f".into(),
-            inode,
-            block,
-        },
-        Request::Fsync {
-            path: "/f".into(),
-            inode,
-            last_block_length: Some(5),
-        },
-        Request::UpdateBlockForPipeline {
-            path: "/f".into(),
-            inode,
-            block,
-        },
-        Request::UpdatePipeline {
-            path: "/f".into(),
-            inode,
-            old: block,
-            new,
-            nodes: Vec::new(),
-            members: Vec::new(),
-        },
+        abandon("/f", inode, block),
+        fsync("/f", inode, Some(5)),
+        update_block("/f", inode, block),
+        empty_pipeline("/f", inode, block, new),
         Request::GetAdditionalDatanode {
             path: "/f".into(),
             inode,
@@ -222,18 +194,7 @@ fn only_the_lease_holder_writes() {
             assert!(fault.message.contains(reports), "{name}: {fault}");
         }
     }
-    let read = world.call_as(
-        &root(),
-        2,
-        Request::GetBlockLocations {
-            path: "/f".into(),
-            offset: 0,
-            length: u64::MAX,
-            reader_host: None,
-            limit: u32::MAX,
-            opens: true,
-        },
-    );
+    let read = world.call_as(&root(), 2, locations("/f"));
     assert!(read.is_ok());
 }
 
@@ -262,37 +223,19 @@ fn abandon_fsync_and_pipeline_updates() {
     let (mut world, _nodes) = cluster();
     let inode = world.open("/f");
     let first = expect_block(world.ok(add("/f", inode, None))).block;
-    let abandon = Request::AbandonBlock {
-        path: "/f".into(),
-        inode,
-        block: first,
-    };
-    assert_eq!(world.ok(abandon.clone()), Response::Done);
-    assert_eq!(world.ok(abandon), Response::Done);
+    let request = abandon("/f", inode, first);
+    assert_eq!(world.ok(request.clone()), Response::Done);
+    assert_eq!(world.ok(request), Response::Done);
     let block = expect_block(world.ok(add("/f", inode, None))).block;
     assert!(block.id > first.id);
-    let fsync = |length| Request::Fsync {
-        path: "/f".into(),
-        inode,
-        last_block_length: length,
-    };
-    world.ok(fsync(Some(4_000)));
-    world.ok(fsync(None));
+    let sync = |length| fsync("/f", inode, length);
+    world.ok(sync(Some(4_000)));
+    world.ok(sync(None));
     assert_eq!(world.stat("/f").unwrap().length, 4_000);
-    assert_eq!(world.fails(fsync(Some(2 << 20))).0, InvalidArgument);
+    assert_eq!(world.fails(sync(Some(2 << 20))).0, InvalidArgument);
     let generation_stamp = new_stamp(&mut world, "/f", inode, block);
-    let update = |stamp, length| Request::UpdatePipeline {
-        path: "/f".into(),
-        inode,
-        old: block,
-        new: Block {
-            generation_stamp: stamp,
-            length,
-            ..block
-        },
-        nodes: Vec::new(),
-        members: Vec::new(),
-    };
+    let update =
+        |stamp, length| empty_pipeline("/f", inode, block, restamped(block, stamp, length));
     for (stamp, length) in [
         (block.generation_stamp, 5_000),
         (generation_stamp.next(), 5_000),
@@ -394,8 +337,6 @@ fn a_file_has_a_bounded_number_of_blocks() {
         node.reports(&mut world, ChangeKind::Received, block);
         previous = Some(block);
     }
-    let (class, message) = world.fails(add("/f", inode, previous));
-    assert_eq!(class, InvalidArgument);
-    assert!(message.contains("2 >= 2"), "{message}");
+    world.assert_fails(add("/f", inode, previous), InvalidArgument, "2 >= 2");
     assert_eq!(world.ns.epoch(), Epoch(1));
 }

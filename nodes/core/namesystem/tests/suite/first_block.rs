@@ -1,30 +1,15 @@
 //! Tests for returning the first block in the create response.
 
 use crate::datanode::{
-    BLOCK, Node, YES, add, assert_replays, cluster, complete, expect_block, locate,
-    report_received, with_length,
+    BLOCK, NO, Node, YES, abandon, add, assert_replays, cluster, complete, expect_block,
+    expect_created, locate, recover_lease, register_nodes, report_received, with_length,
 };
-use crate::support::{World, create, create_with_block, root};
+use crate::support::{World, client_call, create, create_with_block, reload, root};
 use hadal_namesystem::Output;
 use hadal_proto::FaultClass;
-use hadal_proto::client::{FileStatus, LocatedBlock, Request, Response};
+use hadal_proto::client::{ClientCall, Request, Response};
 use hadal_proto::edit::EditOp;
-use hadal_types::{Block, BlockState, ClientId, FormatRange, TxId};
-
-fn expect_created(response: Response) -> (FileStatus, Option<LocatedBlock>) {
-    match response {
-        Response::Created { status, block } => (*status, block),
-        other => panic!("expected a create response, got {other:?}"),
-    }
-}
-
-fn abandon(path: &str, status: &FileStatus, block: Block) -> Request {
-    Request::AbandonBlock {
-        path: path.into(),
-        inode: status.inode,
-        block,
-    }
-}
+use hadal_types::{BlockState, FormatRange, TxId};
 
 /// If a create requests the first block, the response contains the block that AddBlock would have
 /// returned. The create and add-block edits are emitted together, so they need only one journal
@@ -33,19 +18,11 @@ fn abandon(path: &str, status: &FileStatus, block: Block) -> Request {
 fn create_returns_the_first_block_on_request() {
     let (mut world, mut nodes) = cluster();
     let before = world.ns.applied();
-    let call = hadal_proto::client::ClientCall {
-        client: ClientId(1),
-        call: hadal_types::CallId(1 << 20),
+    let call = ClientCall {
         seen: before,
-        from_standby: false,
-        proxied: None,
-        request: create_with_block("/f"),
-        trace: None,
+        ..client_call(1, 1 << 20, create_with_block("/f"))
     };
-    let (now, wall_ms) = (world.now, world.wall_ms);
-    world
-        .ns
-        .handle_client(now, wall_ms, root().at(None), 1 << 30, call);
+    world.submit(&root(), 1 << 30, call);
     let Some(Output::Edits { first, records }) = world.ns.poll_output() else {
         panic!("expected edits as the first output");
     };
@@ -138,10 +115,10 @@ fn empty_file_has_no_blocks_after_close() {
     let block = block.expect("the first block was requested").block;
     assert_eq!(
         world.ok(complete("/f", status.inode, None)),
-        Response::Flag { value: false },
+        NO,
         "a block with no replicas must prevent the close"
     );
-    assert_eq!(world.ok(abandon("/f", &status, block)), Response::Done);
+    assert_eq!(world.ok(abandon("/f", status.inode, block)), Response::Done);
     assert_eq!(world.ok(complete("/f", status.inode, None)), YES);
     assert!(locate(&mut world, "/f", 0, 1).blocks.is_empty());
     assert_eq!(world.ns.blocks().stored(block.id), None);
@@ -178,10 +155,8 @@ fn overwrite_removes_an_unwritten_block() {
 fn retried_create_returns_the_same_block() {
     let (mut world, _nodes) = cluster();
     let send_create = |world: &mut World, call| {
-        let ticket = world.send(&root(), 7, call, create_with_block("/f"));
         world
-            .answer(ticket)
-            .expect("the call should get a reply")
+            .exchange(&root(), 7, call, create_with_block("/f"))
             .expect("the create should succeed")
     };
     let first = send_create(&mut world, 1);
@@ -194,16 +169,15 @@ fn retried_create_returns_the_same_block() {
     assert_eq!(world.ns.applied(), applied);
     let (_, block) = expect_created(first.response);
     let block = block.expect("the first block was requested").block;
-    for ns in [world.replayed(), crate::support::reload(&world.ns)] {
-        let mut next = World::standby(ns);
-        next.activate(2);
+    for ns in [world.replayed(), reload(&world.ns)] {
+        let mut next = World::active(ns, 2);
         // No DataNode is available yet, but a client with nothing to write still needs to know the
         // block in order to abandon it.
         let early = expect_created(send_create(&mut next, 1).response)
             .1
             .expect("the retry returns the file's only block");
         assert_eq!((early.block, early.locations.len()), (block, 0));
-        let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+        let mut nodes = register_nodes(&mut next, 3);
         let applied = next.ns.applied();
         let reply = send_create(&mut next, 1);
         assert_eq!((reply.txid, next.ns.applied()), (first.txid, applied));
@@ -218,10 +192,8 @@ fn retried_create_returns_the_same_block() {
         // The write completes after the failover.
         let last = with_length(block, 10);
         report_received(&mut next, &mut nodes, last);
-        let ticket = next.send(&root(), 7, 2, complete("/f", status.inode, Some(last)));
         let closed = next
-            .answer(ticket)
-            .expect("the call should get a reply")
+            .exchange(&root(), 7, 2, complete("/f", status.inode, Some(last)))
             .expect("the close should succeed");
         assert_eq!(closed.response, YES);
     }
@@ -244,10 +216,8 @@ fn retried_create_returns_the_same_block() {
 fn retried_create_returns_no_block_after_a_takeover() {
     let (mut world, nodes) = cluster();
     let send_create = |world: &mut World| {
-        let ticket = world.send(&root(), 7, 1, create_with_block("/f"));
         let reply = world
-            .answer(ticket)
-            .expect("the call should get a reply")
+            .exchange(&root(), 7, 1, create_with_block("/f"))
             .expect("the create should succeed");
         expect_created(reply.response).1
     };
@@ -258,7 +228,7 @@ fn retried_create_returns_no_block_after_a_takeover() {
     nodes
         .iter()
         .for_each(|node| drop(node.send_heartbeat(&mut world)));
-    world.send(&root(), 8, 1, Request::RecoverLease { path: "/f".into() });
+    world.send(&root(), 8, 1, recover_lease("/f"));
     assert_eq!(send_create(&mut world), None);
     let stored = world
         .ns

@@ -1,16 +1,16 @@
 //! Tests in which several histories continue from the same state, at the same wall-clock time.
 
 use crate::datanode::{
-    Node, add, assert_replays, cluster, expect_block, locate, new_stamp, open_replicated,
-    recoveries, recovery_result, report_received, with_length,
+    Node, add, assert_replays, cluster, empty_pipeline, expect_block, locate, new_stamp,
+    open_replicated, recover_lease, recoveries, register_nodes, report_received, restamped,
+    with_length, with_stamp,
 };
 use crate::rollback::prepare;
-use crate::stale_metadata::{PAST_RETENTION_MS, safe_mode, write};
+use crate::stale_metadata::{PAST_RETENTION_MS, write};
 use crate::support::{World, config, reload, root};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{Namesystem, NamesystemConfig};
 use hadal_proto::admin::SafeModeAction;
-use hadal_proto::client::Request;
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{Block, FormatVersion, GenerationStamp};
 use std::collections::BTreeSet;
@@ -26,15 +26,13 @@ fn fork_with(origin: &World, seed: u64, blocks: BlockConfig) -> World {
     for (txid, edit) in &origin.journal {
         ns.replay(origin.now, *txid, edit);
     }
-    let mut world = World::standby(ns);
-    world.activate(2);
-    world
+    World::active(ns, 2)
 }
 
 fn fail_over(world: &World) -> World {
-    let mut next = World::standby(reload(&world.ns));
-    next.activate(next.ns.known_epoch().next().0);
-    next
+    let ns = reload(&world.ns);
+    let epoch = ns.known_epoch().next();
+    World::active(ns, epoch.0)
 }
 
 fn write_on(world: &mut World, datanode: u128, path: &str) -> Block {
@@ -110,7 +108,7 @@ fn disk_that_returns_after_clients_have_written_is_kept_but_not_served() {
         assert!(report(&mut world).is_empty());
         assert!(world.ns.has_stale_metadata());
 
-        safe_mode(&mut world, SafeModeAction::ForceExit);
+        world.safe_mode(SafeModeAction::ForceExit);
         let mut world = fail_over(&world);
         assert!(report(&mut world).is_empty());
         assert!(!world.ns.has_stale_metadata());
@@ -136,9 +134,9 @@ fn open_block_is_recovered_from_an_abandoned_history_only_after_a_rollback() {
             true => world.ns.roll_back(world.wall_ms),
             false => world.ns.begin_new_journal(world.wall_ms),
         };
-        let mut nodes: Vec<_> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+        let mut nodes = register_nodes(&mut world, 3);
         report_received(&mut world, &mut nodes, with_length(block, 100));
-        let _ = world.call(Request::RecoverLease { path: "/f".into() });
+        let _ = world.call(recover_lease("/f"));
         let started = recoveries(&mut world, &nodes);
         assert_eq!(started.len(), usize::from(is_rollback));
         let mut excluded = started.iter().flat_map(|(_, work)| &work.foreign);
@@ -156,17 +154,14 @@ fn operator_can_salvage_an_open_file_from_its_newest_abandoned_replicas() {
         ..BlockConfig::default()
     };
     let mut world = fork_with(&origin, 2, salvage);
-    let [older, newer] = [50, 100].map(|length| Block {
-        generation_stamp: new_stamp(&mut origin, "/f", inode, block),
-        length,
-        ..block
-    });
+    let [older, newer] = [50, 100]
+        .map(|length| restamped(block, new_stamp(&mut origin, "/f", inode, block), length));
     world.ns.begin_new_journal(world.wall_ms);
     let mut nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
     report_received(&mut world, &mut nodes[..1], older);
     report_received(&mut world, &mut nodes[1..], newer);
 
-    world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
+    world.send(&root(), 9, 1, recover_lease("/f"));
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     assert_eq!(work.locations.len(), 2);
     assert!(
@@ -175,13 +170,8 @@ fn operator_can_salvage_an_open_file_from_its_newest_abandoned_replicas() {
             .iter()
             .any(|it| it.contains(newer.generation_stamp))
     );
-    nodes[primary]
-        .ask(&mut world, recovery_result(&work, 100))
-        .unwrap();
-    let recovered = Block {
-        generation_stamp: work.recovery_id,
-        ..newer
-    };
+    nodes[primary].recovers(&mut world, &work, 100);
+    let recovered = with_stamp(newer, work.recovery_id);
     report_received(&mut world, &mut nodes[1..], recovered);
     let located = locate(&mut world, "/f", 0, 100).blocks.remove(0);
     assert_eq!((located.block, located.locations.len()), (recovered, 2));
@@ -194,16 +184,11 @@ fn writer_cannot_give_its_block_a_skipped_stamp() {
     let old = expect_block(origin.ok(add("/f", inode, None))).block;
     let mut world = fork(&origin, 2);
     let generation_stamp = GenerationStamp(new_stamp(&mut world, "/f", inode, old).0 - 1);
-    let (_, message) = world.fails(Request::UpdatePipeline {
-        path: "/f".into(),
+    let (_, message) = world.fails(empty_pipeline(
+        "/f",
         inode,
         old,
-        new: Block {
-            generation_stamp,
-            ..old
-        },
-        nodes: Vec::new(),
-        members: Vec::new(),
-    });
+        with_stamp(old, generation_stamp),
+    ));
     assert!(message.contains("already issued"), "{message}");
 }

@@ -1,16 +1,20 @@
 //! Tests for HA transitions: what must survive them, and what must not happen in between.
 
 use crate::datanode::{
-    Node, add, append, cluster, complete, expect_block, report_received, truncate, with_length,
+    Node, abandon, add, append, cluster, complete, empty_pipeline, expect_block, expect_stamp,
+    fsync, register_nodes, report_received, restamped, truncate, update_block, with_length,
     written,
 };
-use crate::support::{World, create, create_with_block, delete, mkdirs, random_call, rename, root};
-use hadal_namesystem::{Answer, ImageSource, Namesystem};
+use crate::support::{
+    World, chmod, chown, concat, create, create_with_block, delete, load_chunks, mkdirs,
+    random_call, rename, root, set_replication, set_times,
+};
+use hadal_namesystem::{Answer, ImageSource};
 use hadal_proto::admin;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, CallId, GenerationStamp, Tick, TxId};
+use hadal_types::{Block, CallId, TxId};
 use std::collections::{BTreeMap, BTreeSet};
 use test_support::Rng;
 
@@ -100,8 +104,7 @@ fn no_write_takes_effect_while_standby() {
                 1..4 => {
                     let applied = world.ns.applied();
                     if active && world.ns.committed() < applied {
-                        world.ns.handle_committed(applied);
-                        world.pump();
+                        world.commit(applied);
                     }
                 }
                 _ => {
@@ -190,8 +193,7 @@ struct RetryingClient {
 
 impl RetryingClient {
     fn retry(world: &mut World, call: u64, request: &Request) -> Result<(TxId, String), Fault> {
-        let ticket = world.send(&root(), 7, call, request.clone());
-        let outcome = world.answer(ticket).expect("the retry should get a reply");
+        let outcome = world.exchange(&root(), 7, call, request.clone());
         outcome.map(|reply| (reply.txid, without_locations(&reply.response)))
     }
 
@@ -203,8 +205,7 @@ impl RetryingClient {
         self.call += 1;
         let (world, call) = (&mut self.world, self.call);
         let before = world.ns.applied();
-        let ticket = world.send(&root(), 7, call, request.clone());
-        let outcome = world.answer(ticket).expect("the call should get a reply");
+        let outcome = world.exchange(&root(), 7, call, request.clone());
         let reply = outcome.unwrap_or_else(|fault| panic!("{kind}: {fault}"));
         assert!(world.ns.applied() > before, "{kind} must write an edit");
         let first = (reply.txid, without_locations(&reply.response));
@@ -215,9 +216,8 @@ impl RetryingClient {
         let replayed = world.replayed();
         let caches = [&replayed, &world.ns].map(|ns| ns.view().retry_digest());
         assert_eq!(caches[0], caches[1], "{kind}: the retry caches differ");
-        let mut next = World::standby(replayed);
-        next.activate(2);
-        let mut next_nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+        let mut next = World::active(replayed, 2);
+        let mut next_nodes = register_nodes(&mut next, 3);
         for block in &self.finished {
             report_received(&mut next, &mut next_nodes, *block);
         }
@@ -264,48 +264,15 @@ fn every_mutating_call_runs_once() {
     let (path, inode) = ("/d/f", status.inode);
     let abandoned =
         expect_block(client.assert_runs_once("add block", add(path, inode, None))).block;
-    client.assert_runs_once(
-        "abandon block",
-        Request::AbandonBlock {
-            path: path.into(),
-            inode,
-            block: abandoned,
-        },
-    );
+    client.assert_runs_once("abandon block", abandon(path, inode, abandoned));
     let block = expect_block(client.assert_runs_once("add block", add(path, inode, None))).block;
-    let Response::NewStamp {
-        generation_stamp, ..
-    } = client.assert_runs_once(
+    let generation_stamp = expect_stamp(client.assert_runs_once(
         "update block for pipeline",
-        Request::UpdateBlockForPipeline {
-            path: path.into(),
-            inode,
-            block,
-        },
-    )
-    else {
-        panic!("expected a generation stamp")
-    };
+        update_block(path, inode, block),
+    ));
     let new = restamped(block, generation_stamp, 10);
-    client.assert_runs_once(
-        "update pipeline",
-        Request::UpdatePipeline {
-            path: path.into(),
-            inode,
-            old: block,
-            new,
-            nodes: Vec::new(),
-            members: Vec::new(),
-        },
-    );
-    client.assert_runs_once(
-        "fsync",
-        Request::Fsync {
-            path: path.into(),
-            inode,
-            last_block_length: Some(20),
-        },
-    );
+    client.assert_runs_once("update pipeline", empty_pipeline(path, inode, block, new));
+    client.assert_runs_once("fsync", fsync(path, inode, Some(20)));
     let last = with_length(new, 100);
     client.finish(last);
     client.assert_runs_once("complete", complete(path, inode, Some(last)));
@@ -317,43 +284,11 @@ fn every_mutating_call_runs_once() {
     client.assert_runs_once("truncate", truncate("/cut-inside", 50));
     client.write("/c1", &[10]);
     client.write("/c2", &[10]);
-    client.assert_runs_once(
-        "concat",
-        Request::Concat {
-            target: "/c1".into(),
-            sources: vec!["/c2".into()],
-        },
-    );
-    client.assert_runs_once(
-        "set permission",
-        Request::SetPermission {
-            path: path.into(),
-            permission: 0o600,
-        },
-    );
-    client.assert_runs_once(
-        "set owner",
-        Request::SetOwner {
-            path: path.into(),
-            owner: "alice".into(),
-            group: String::new(),
-        },
-    );
-    client.assert_runs_once(
-        "set times",
-        Request::SetTimes {
-            path: path.into(),
-            modified_ms: Some(5),
-            accessed_ms: None,
-        },
-    );
-    client.assert_runs_once(
-        "set replication",
-        Request::SetReplication {
-            path: path.into(),
-            replication: 2,
-        },
-    );
+    client.assert_runs_once("concat", concat("/c1", &["/c2"]));
+    client.assert_runs_once("set permission", chmod(path, 0o600));
+    client.assert_runs_once("set owner", chown(path, "alice", ""));
+    client.assert_runs_once("set times", set_times(path, Some(5), None));
+    client.assert_runs_once("set replication", set_replication(path, 2));
     client.assert_runs_once("rename", rename(path, "/d/g", false));
     client.assert_runs_once("rename over", rename("/d/g", "/c1", true));
     client.assert_runs_once("delete", delete("/c1", false));
@@ -362,27 +297,6 @@ fn every_mutating_call_runs_once() {
     // RecoverLease is not covered, because clients repeat it with new call IDs until it returns
     // true. See `recovery.rs`.
     assert_eq!(client.kinds_called.len(), 19, "{:?}", client.kinds_called);
-}
-
-fn restamped(block: Block, generation_stamp: GenerationStamp, length: u64) -> Block {
-    Block {
-        generation_stamp,
-        length,
-        ..block
-    }
-}
-
-/// Loads an image.
-fn loaded(world: &World, chunks: &[(hadal_namesystem::Section, bytes::Bytes)]) -> Namesystem {
-    let mut loader = world.ns.config().image_loader();
-    for (section, chunk) in chunks {
-        loader.feed(*section, chunk).expect("the image is valid");
-    }
-    let loaded = loader.finish().expect("the image is valid");
-    let blocks = hadal_blocks::BlockConfig::default();
-    let mut ns = Namesystem::load(world.ns.config().clone(), blocks, 1, loaded);
-    ns.start(Tick::from_ms(1));
-    ns
 }
 
 /// Rolls the log and saves images repeatedly between writes. Segments must be contiguous, and each
@@ -398,15 +312,7 @@ fn log_rolls_and_checkpoints_do_not_lose_edits() {
             match rng.below(10) {
                 0 => {
                     let before = world.ns.applied();
-                    let roll = admin::Request::RollEdits;
-                    world
-                        .ns
-                        .handle_admin(world.now, world.wall_ms, 1 << 50, roll);
-                    world.pump();
-                    world
-                        .answers
-                        .remove(&(1 << 50))
-                        .expect("the roll request should get a reply");
+                    world.admin(admin::Request::RollEdits).unwrap();
                     let next = *world.rolls.last().expect("the roll started a new segment");
                     assert!(next > before && next <= world.ns.applied());
                     let first_edit = world.journal.iter().find(|(txid, _)| *txid == next);
@@ -429,7 +335,7 @@ fn log_rolls_and_checkpoints_do_not_lose_edits() {
         }
         assert!(world.rolls.len() > 10 && images.len() > 10);
         for (txid, chunks) in images {
-            let mut ns = loaded(&world, &chunks);
+            let mut ns = load_chunks(chunks, world.ns.config());
             for (edit_txid, edit) in &world.journal {
                 if *edit_txid > txid {
                     ns.replay(world.now, *edit_txid, edit);

@@ -1,10 +1,12 @@
 //! Tests for behavior that Hadoop clients depend on. The expected values come from HDFS 3.5.0.
 
 use crate::datanode::{
-    BLOCK, NO, YES, add, cluster, expect_block, locate, open_replicated, written,
+    BLOCK, NO, YES, add, append, cluster, expect_block, locate, open_replicated, written,
 };
+use crate::rules::tree;
 use crate::support::{
-    World, config, create, delete, info, list, locations, mkdirs, reload, rename, root,
+    World, check_access, chmod, config, create, delete, info, list, locations, mkdirs, move_to,
+    reload, rename, root, trash,
 };
 use hadal_namesystem::{Allowed, Caller, NamesystemConfig, ProxyUser};
 use hadal_proto::client::{
@@ -16,37 +18,6 @@ use test_support::Rng;
 
 fn bob() -> Caller {
     Caller::user("bob", &["users"])
-}
-
-/// Builds a tree with the directories `/d/e` and `/empty` and the files `/d/f` and `/g`.
-fn tree() -> World {
-    let mut world = World::new();
-    world.mkdirs("/d/e");
-    world.mkdirs("/empty");
-    world.touch("/d/f");
-    world.touch("/g");
-    world
-}
-
-fn chmod(world: &mut World, path: &str, permission: u16) {
-    let path = path.into();
-    world.ok(Request::SetPermission { path, permission });
-}
-
-fn move_to(from: &str, to: &str) -> Request {
-    Request::Move {
-        from: from.into(),
-        to: to.into(),
-    }
-}
-
-fn trash(from: &str, to: &str) -> Request {
-    Request::Rename {
-        from: from.into(),
-        to: to.into(),
-        overwrite: false,
-        to_trash: true,
-    }
 }
 
 fn fault_class_as_bob(world: &mut World, request: Request) -> Option<FaultClass> {
@@ -107,7 +78,7 @@ fn extra_slashes_never_change_the_response() {
 fn an_inode_number_does_not_reveal_names_in_a_private_directory() {
     let mut world = tree();
     world.mkdirs("/d/secret");
-    chmod(&mut world, "/d", 0o700);
+    world.ok(chmod("/d", 0o700));
     let path = inode_path(world.stat("/d/secret").unwrap().inode);
     for request in [
         info(&path),
@@ -173,7 +144,7 @@ fn the_reserved_directory_can_be_listed_but_not_changed() {
         let fault = world.call(request).unwrap_err();
         assert_eq!(fault.exception, Some(JavaException::InvalidPath), "{fault}");
     }
-    chmod(&mut world, "/d", 0o777);
+    world.ok(chmod("/d", 0o777));
     assert_eq!(
         fault_class_as_bob(&mut world, info("/.reserved/raw/d")),
         None
@@ -234,7 +205,7 @@ fn move_to_trash_requires_delete_permissions() {
     // With many directories, the permission check requires a walk.
     for directories in [0, 50] {
         let mut world = World::new();
-        chmod(&mut world, "/", 0o777);
+        world.ok(chmod("/", 0o777));
         for number in 0..directories {
             let path = format!("/mine/{number}");
             world.call_as(&bob(), 2, mkdirs(&path)).unwrap();
@@ -243,7 +214,7 @@ fn move_to_trash_requires_delete_permissions() {
         world.mkdirs("/mine/theirs/private");
         let denied = fault_class_as_bob(&mut world, trash("/mine", "/trash"));
         assert_eq!(denied, Some(FaultClass::AccessDenied));
-        chmod(&mut world, "/mine/theirs", 0o777);
+        world.ok(chmod("/mine/theirs", 0o777));
         assert_eq!(
             fault_class_as_bob(&mut world, trash("/mine", "/trash")),
             None
@@ -255,7 +226,7 @@ fn move_to_trash_requires_delete_permissions() {
 #[test]
 fn move_to_trash_detects_changes_during_its_walk() {
     let mut world = World::new();
-    chmod(&mut world, "/", 0o777);
+    world.ok(chmod("/", 0o777));
     for number in 0..50 {
         let path = format!("/mine/{number}");
         world.call_as(&bob(), 2, mkdirs(&path)).unwrap();
@@ -271,27 +242,20 @@ fn move_to_trash_detects_changes_during_its_walk() {
 #[test]
 fn checking_access_changes_nothing_and_works_in_safe_mode() {
     let mut world = tree();
-    chmod(&mut world, "/g", 0o703);
-    enter_safe_mode(&mut world);
+    world.ok(chmod("/g", 0o703));
+    world.safe_mode(admin::SafeModeAction::Enter);
     let before = world.ns.applied();
     for access in 0..8 {
-        let path = "/g".into();
-        let denied = fault_class_as_bob(&mut world, Request::CheckAccess { path, access });
+        let denied = fault_class_as_bob(&mut world, check_access("/g", access));
         assert_eq!(denied.is_some(), access & 4 != 0, "access {access}");
     }
     assert_eq!(world.ns.applied(), before);
 }
 
-fn enter_safe_mode(world: &mut World) {
-    let action = admin::SafeModeAction::Enter;
-    let request = admin::Request::SafeMode { action };
-    world.ns.handle_admin(world.now, world.wall_ms, 0, request);
-}
-
 #[test]
 fn safe_mode_error_names_the_operation_and_path() {
     let mut world = tree();
-    enter_safe_mode(&mut world);
+    world.safe_mode(admin::SafeModeAction::Enter);
     let (_, message) = world.fails(delete("/g", false));
     let first = message.lines().next();
     assert_eq!(first, Some("Cannot delete /g. Name node is in safe mode."));
@@ -301,7 +265,7 @@ fn safe_mode_error_names_the_operation_and_path() {
 fn located_listing_includes_blocks_of_unreadable_files() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/d/private", &[BLOCK, 7]);
-    chmod(&mut world, "/d/private", 0o600);
+    world.ok(chmod("/d/private", 0o600));
     let request = Request::GetListing {
         path: "/d".into(),
         start_after: String::new(),
@@ -327,7 +291,7 @@ fn located_listing_includes_blocks_of_unreadable_files() {
 fn locating_a_range_of_an_open_file_returns_only_overlapping_blocks() {
     let (mut world, mut nodes) = cluster();
     let (inode, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK; 3]);
-    world.ok(crate::datanode::append("/f", true));
+    world.ok(append("/f", true));
     let finished = locate(&mut world, "/f", 0, 1).tail.unwrap();
     assert!(
         !finished.under_construction,
@@ -427,8 +391,7 @@ fn non_ascii_names_are_listed_first() {
     let expected = ["é", "😀", "a", "aé", "ab", "z"];
     assert_eq!(world.names("/"), expected);
     assert_eq!(world.listing(list("/", "😀", 1)).entries[0].name, "a");
-    let mut loaded = World::standby(reload(&world.ns));
-    loaded.activate(2);
+    let mut loaded = World::active(reload(&world.ns), 2);
     assert_eq!(loaded.names("/"), expected);
 }
 
@@ -448,7 +411,7 @@ fn opening_a_file_updates_its_access_time_at_most_once_an_hour() {
     assert!(is_updated(&mut world));
     assert!(!is_updated(&mut world));
     world.wall_ms += 3_600_001;
-    enter_safe_mode(&mut world);
+    world.safe_mode(admin::SafeModeAction::Enter);
     assert!(!is_updated(&mut world));
 }
 
@@ -466,7 +429,7 @@ fn acl(entries: &[(AclKind, &str, u8)]) -> Vec<AclEntry> {
 fn acl_with_only_base_entries_sets_permission_bits() {
     use AclKind::{Group, Other, User};
     let mut world = tree();
-    chmod(&mut world, "/d", 0o1777);
+    world.ok(chmod("/d", 0o1777));
     let set = |entries| Request::SetAcl {
         path: "/d".into(),
         entries: acl(entries),

@@ -2,8 +2,9 @@
 //! "secret", and no request does.
 
 use crate::datanode::{add, append, cluster, complete, truncate, written};
+use crate::snapshots::{diff, take_snapshot};
 use crate::support::{
-    World, create, delete, info, list, locations, mkdirs, overwrite, rename, renew,
+    World, chmod, chown, create, delete, info, list, locations, mkdirs, overwrite, rename, renew,
 };
 use hadal_namesystem::Caller;
 use hadal_proto::client::{ListingCursor, QuotaChange, Request, Response, XAttr};
@@ -99,18 +100,11 @@ pub(crate) fn bob() -> Caller {
     Caller::user("bob", &[])
 }
 
-fn chmod(world: &mut World, path: &str, permission: u16) {
-    world.ok(Request::SetPermission {
-        path: path.into(),
-        permission,
-    });
-}
-
 /// Builds a tree in which `/top/dir` has `mode` and its entries belong to `owner`. Returns the IDs
 /// of the inodes under `/top`, and one of their blocks.
 pub(crate) fn scene(mode: u16, owner: &str) -> (World, Vec<InodeId>, Block) {
     let (mut world, mut nodes) = cluster();
-    chmod(&mut world, "/", 0o777);
+    world.ok(chmod("/", 0o777));
     for path in ["/own/f", "/own/open"] {
         world.call_as(&bob(), 2, create(path)).unwrap();
     }
@@ -119,14 +113,8 @@ pub(crate) fn scene(mode: u16, owner: &str) -> (World, Vec<InodeId>, Block) {
     for name in 'a'..='h' {
         world.mkdirs(&format!("/top/dir/secret-dir/{name}"));
     }
-    chmod(&mut world, "/top/dir/secret-dir/h", 0o700);
-    world.ok(Request::AllowSnapshot {
-        path: "/own".into(),
-    });
-    world.ok(Request::CreateSnapshot {
-        path: "/own".into(),
-        name: "s".into(),
-    });
+    world.ok(chmod("/top/dir/secret-dir/h", 0o700));
+    take_snapshot(&mut world, "/own", "s");
     world.ok(rename("/own/open", "/top/dir/secret-dir/open", false));
     let path = || "/top/dir/secret-dir".to_owned();
     let full = QuotaChange::Set { limit: 1 };
@@ -135,22 +123,14 @@ pub(crate) fn scene(mode: u16, owner: &str) -> (World, Vec<InodeId>, Block) {
         names: full,
         space: full,
     });
-    world.ok(Request::AllowSnapshot { path: path() });
-    world.ok(Request::CreateSnapshot {
-        path: path(),
-        name: "s".into(),
-    });
+    take_snapshot(&mut world, &path(), "s");
     let mut inodes = vec![world.stat("/top").unwrap().inode];
     for name in ["secret-file", "secret-dir", "secret-dir/open"] {
         let path = format!("/top/dir/{name}");
         inodes.push(world.stat(&path).unwrap().inode);
-        world.ok(Request::SetOwner {
-            path,
-            owner: owner.into(),
-            group: String::new(),
-        });
+        world.ok(chown(&path, owner, ""));
     }
-    chmod(&mut world, "/top/dir", mode);
+    world.ok(chmod("/top/dir", mode));
     (world, inodes, blocks[0])
 }
 
@@ -209,7 +189,7 @@ fn hidden_names_cannot_be_probed() {
         .map(|path| world.call_as(&bob(), 2, locations(path)));
     assert_eq!(present, absent);
     for mode in [0o700, 0o711] {
-        chmod(&mut world, "/top/dir", mode);
+        world.ok(chmod("/top/dir", mode));
         let listed = world.call_as(&bob(), 2, list("/own", &inode_path(inodes[1]), 0));
         assert_eq!(listed.unwrap_err().class, FaultClass::NotFound);
     }
@@ -220,28 +200,18 @@ fn snapshots_reveal_no_hidden_names() {
     let mut world = World::new();
     world.mkdirs("/d/e");
     world.mkdirs("/d/old/secret");
-    chmod(&mut world, "/d/e", 0o744);
-    chmod(&mut world, "/d/old", 0o711);
-    chmod(&mut world, "/d/old/secret", 0o700);
-    world.ok(Request::AllowSnapshot { path: "/d".into() });
-    world.ok(Request::CreateSnapshot {
-        path: "/d".into(),
-        name: "s".into(),
-    });
+    world.ok(chmod("/d/e", 0o744));
+    world.ok(chmod("/d/old", 0o711));
+    world.ok(chmod("/d/old/secret", 0o700));
+    take_snapshot(&mut world, "/d", "s");
     world.touch("/d/e/secret");
     world.ok(rename("/d/old/secret", "/d/new", false));
-    chmod(&mut world, "/d/new", 0o755);
+    world.ok(chmod("/d/new", 0o755));
     for (path, directory) in [("/d", "/e\""), ("/d/new", "/old\"")] {
-        let diff = Request::GetSnapshotDiff {
-            path: path.into(),
-            from: "s".into(),
-            to: String::new(),
-            start_after: String::new(),
-        };
-        let fault = world.call_as(&bob(), 2, diff).unwrap_err();
+        let fault = world.call_as(&bob(), 2, diff(path, "s")).unwrap_err();
         assert!(fault.message.contains(directory), "{fault}");
     }
-    chmod(&mut world, "/d", 0o711);
+    world.ok(chmod("/d", 0o711));
     let listed = world.call_as(&bob(), 2, list("/d/.snapshot", "", 0));
     assert_eq!(listed.unwrap_err().class, FaultClass::AccessDenied);
 }
@@ -263,9 +233,9 @@ fn undo_cursors_reveal_no_names_in_deleted_directories() {
     }
     world.mkdirs("/elsewhere/z");
     let [gone, outside] = ["/d/gone", "/elsewhere/z"].map(|it| world.stat(it).unwrap().inode.0);
-    chmod(&mut world, "/d/gone", 0o700);
-    crate::snapshots::take_snapshot(&mut world, "/d", "s");
-    chmod(&mut world, "/d/gone", 0o755);
+    world.ok(chmod("/d/gone", 0o700));
+    take_snapshot(&mut world, "/d", "s");
+    world.ok(chmod("/d/gone", 0o755));
     world.ok(delete("/d/gone", true));
     let listed = world.call_as(&bob(), 2, list("/d/.snapshot/s/gone", "", 0));
     assert_eq!(listed.unwrap_err().class, FaultClass::AccessDenied);

@@ -2,10 +2,12 @@
 //! has since taken over the original file's path.
 
 use crate::datanode::{
-    NO, YES, add, append, cluster, complete, expect_block, locate, report_received, truncate,
-    with_length, written,
+    NO, YES, add, append, cluster, complete, expect_block, expect_created, locate, report_received,
+    truncate, update_block, with_length, written,
 };
-use crate::support::{World, create, delete, info, mkdirs, overwrite, reload, rename, renew, root};
+use crate::support::{
+    World, chmod, create, delete, info, mkdirs, overwrite, reload, rename, renew, root,
+};
 use hadal_namesystem::{Caller, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 use hadal_proto::FaultClass::{
     AccessDenied, AlreadyBeingCreated, AlreadyExists, LeaseExpired, NotFound,
@@ -51,10 +53,7 @@ fn inode_path_does_not_bypass_permissions() {
     let mut world = World::new();
     world.ok(mkdirs("/private"));
     let inode = world.touch("/private/f");
-    world.ok(Request::SetPermission {
-        path: "/private".into(),
-        permission: 0o700,
-    });
+    world.ok(chmod("/private", 0o700));
     let alice = Caller::user("alice", &[]);
     let outcome = world.call_as(&alice, 5, info(&inode_path(inode)));
     assert_eq!(outcome.unwrap_err().class, AccessDenied);
@@ -110,17 +109,11 @@ fn writer_cannot_discard_a_replaced_or_modified_file() {
 fn discard_requires_delete_permissions() {
     let mut world = World::new();
     world.mkdirs("/d");
-    let chmod = |permission| Request::SetPermission {
-        path: "/d".into(),
-        permission,
-    };
-    world.ok(chmod(0o777));
+    world.ok(chmod("/d", 0o777));
     let alice = Caller::user("alice", &[]);
     let response = world.call_as(&alice, 5, create("/d/f")).unwrap();
-    let Response::Created { status, .. } = response else {
-        panic!("{response:?}");
-    };
-    world.ok(chmod(0o755));
+    let (status, _) = expect_created(response);
+    world.ok(chmod("/d", 0o755));
     let rejection = world.call_as(&alice, 5, discard("/d/f", status.inode, None));
     assert_eq!(rejection.unwrap_err().class, AccessDenied);
 }
@@ -177,10 +170,7 @@ fn cached_outcome_is_private_to_its_user() {
     let mut world = World::new();
     let call = 77_000;
     for (caller, should_succeed) in [(root(), true), (Caller::user("alice", &[]), false)] {
-        let ticket = world.send(&caller, 1, call, create("/f"));
-        let outcome = world
-            .answer(ticket)
-            .expect("the edit is committed immediately");
+        let outcome = world.exchange(&caller, 1, call, create("/f"));
         assert_eq!(outcome.is_ok(), should_succeed, "{outcome:?}");
     }
 }
@@ -208,39 +198,36 @@ fn retried_call_grants_no_access_to_other_blocks() {
     let (mut world, mut nodes) = cluster();
     let alice = Caller::user("alice", &[]);
     let call_as_alice = |world: &mut World, call, request| {
-        let ticket = world.send(&alice, 5, call, request);
-        let outcome = world.answer(ticket).expect("the call should get a reply");
+        let outcome = world.exchange(&alice, 5, call, request);
         outcome.map(|reply| reply.response)
-    };
-    let stamp = |path: &str, inode, block| Request::UpdateBlockForPipeline {
-        path: path.into(),
-        inode,
-        block,
     };
     let (secret, blocks) = written(&mut world, &mut nodes, "/secret", &[100]);
     world.ok(mkdirs("/alice"));
-    world.ok(Request::SetPermission {
-        path: "/alice".into(),
-        permission: 0o777,
-    });
+    world.ok(chmod("/alice", 0o777));
     let response = world.call_as(&alice, 5, create("/alice/f")).unwrap();
-    let Response::Created { status, .. } = response else {
-        panic!("{response:?}");
-    };
+    let (status, _) = expect_created(response);
     let own_inode = status.inode;
     let block =
         expect_block(call_as_alice(&mut world, 90_001, add("/alice/f", own_inode, None)).unwrap())
             .block;
-    let first = call_as_alice(&mut world, 90_002, stamp("/alice/f", own_inode, block));
+    let first = call_as_alice(
+        &mut world,
+        90_002,
+        update_block("/alice/f", own_inode, block),
+    );
     assert!(matches!(first, Ok(Response::NewStamp { .. })));
-    let retried = call_as_alice(&mut world, 90_002, stamp("/alice/f", own_inode, block));
+    let retried = call_as_alice(
+        &mut world,
+        90_002,
+        update_block("/alice/f", own_inode, block),
+    );
     assert_eq!(retried, first);
     for (path, inode) in [
         ("/alice/f", own_inode),
         ("/secret", secret),
         ("", InodeId(0)),
     ] {
-        let taken = call_as_alice(&mut world, 90_002, stamp(path, inode, blocks[0]));
+        let taken = call_as_alice(&mut world, 90_002, update_block(path, inode, blocks[0]));
         assert!(taken.is_err(), "{path}: {taken:?}");
     }
 
@@ -265,7 +252,7 @@ fn retried_call_grants_no_access_to_other_blocks() {
     assert!(other_client.is_ok(), "{other_client:?}");
     for (call, request) in [
         (90_001, add("/alice/f", own_inode, None)),
-        (90_002, stamp("/alice/f", own_inode, last)),
+        (90_002, update_block("/alice/f", own_inode, last)),
         (90_004, append("/alice/f", false)),
     ] {
         let taken = call_as_alice(&mut world, call, request);

@@ -1,14 +1,15 @@
 //! Tests for appends whose writer keeps the old generation stamp. The first DataNode requests a new
 //! stamp on the writer's behalf.
 
+use crate::append::expect_appended;
 use crate::datanode::{
     BLOCK, Node, YES, add, append, assert_replays, cluster, complete, expect_block, locate,
-    open_replicated, recoveries, recovery_result, report_received, with_length, written,
+    open_replicated, recover_lease, recoveries, recovery_result, register_nodes, report_received,
+    with_length, with_stamp, written,
 };
 use crate::support::{World, reload, root};
 use hadal_proto::Fault;
 use hadal_proto::FaultClass::{InvalidArgument, LeaseExpired};
-use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Request as FromNode, Response as ToNode};
 use hadal_types::{Block, DatanodeUuid, GenerationStamp, InodeId};
 
@@ -25,10 +26,7 @@ fn begin(world: &mut World, node: &Node, block: Block) -> Result<Block, Fault> {
     match node.ask(world, FromNode::BeginAppend { block })? {
         ToNode::NewStamp {
             generation_stamp, ..
-        } => Ok(Block {
-            generation_stamp,
-            ..block
-        }),
+        } => Ok(with_stamp(block, generation_stamp)),
         other => panic!("expected a generation stamp, got {other:?}"),
     }
 }
@@ -79,12 +77,12 @@ fn old_stamp_stays_valid_after_failover_or_image_load() {
         let mut next = World::standby(ns);
         next.now = world.now;
         next.activate(2);
-        let nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+        let nodes = register_nodes(&mut next, 3);
         confirm(&mut next, &nodes, old_block, new).unwrap();
-        let older = Block {
-            generation_stamp: GenerationStamp(old_block.generation_stamp.0 - 1),
-            ..with_length(old_block, BLOCK)
-        };
+        let older = with_stamp(
+            with_length(old_block, BLOCK),
+            GenerationStamp(old_block.generation_stamp.0 - 1),
+        );
         assert_eq!(next.fails(add("/f", inode, Some(older))).0, InvalidArgument);
         expect_block(next.ok(add("/f", inode, Some(with_length(old_block, BLOCK)))));
         let first = locate(&mut next, "/f", 0, 1).blocks[0].block;
@@ -129,7 +127,7 @@ fn new_stamp_is_issued_only_while_the_block_is_open() {
     let competing = confirm(&mut world, &nodes[1..], old_block, second);
     assert_eq!(competing.unwrap_err().class, LeaseExpired);
 
-    let recover = Request::RecoverLease { path: "/f".into() };
+    let recover = recover_lease("/f");
     world.call_as(&root(), 2, recover).unwrap();
     assert_rejected(&mut world, first);
 }
@@ -144,9 +142,7 @@ fn append_includes_datanodes_with_reports_in_flight() {
     let block = with_length(expect_block(world.ok(add("/f", inode, None))).block, 100);
     report_received(&mut world, &mut nodes[..1], block);
     assert_eq!(world.ok(complete("/f", inode, Some(block))), YES);
-    let Response::Appended { reopened, .. } = world.ok(append("/f", false)) else {
-        panic!("expected an append response");
-    };
+    let (reopened, ..) = expect_appended(world.ok(append("/f", false)));
     assert_eq!(
         reopened
             .expect("the partial block was reopened")

@@ -1,9 +1,10 @@
 //! Tests for leases and lease recovery.
 
 use crate::datanode::{
-    NO, Node, YES, add, cluster, complete, expect_block, locate, open_replicated, recoveries,
+    NO, Node, YES, add, cluster, complete, expect_block, locate, nothing_recovered,
+    open_replicated, recover_lease, recoveries,
 };
-use crate::support::{World, create, overwrite, reload, renew, root};
+use crate::support::{World, create, open_files, overwrite, reload, renew, root};
 use hadal_blocks::HostLists;
 use hadal_namesystem::{Event, NAMENODE_HOLDER};
 use hadal_proto::FaultClass::{
@@ -29,11 +30,10 @@ fn start_writing(world: &mut World, nodes: &mut [Node]) -> (InodeId, LocatedBloc
 fn another_client_can_take_over_after_the_soft_limit() {
     let mut world = World::new();
     let inode = world.open("/f");
-    let (class, message) = world.fails(create("/f"));
-    assert_eq!(class, AlreadyBeingCreated);
-    assert!(
-        message.contains("already the current lease holder"),
-        "{message}"
+    world.assert_fails(
+        create("/f"),
+        AlreadyBeingCreated,
+        "already the current lease holder",
     );
     let other_client = |world: &mut World| world.call_as(&root(), 2, create("/f")).unwrap_err();
     let fault = other_client(&mut world);
@@ -138,16 +138,10 @@ fn leases_are_renewed_at_promotion() {
 fn no_lease_is_recovered_in_safe_mode() {
     let mut world = World::new();
     world.open("/f");
-    let safe_mode = |world: &mut World, action| {
-        let request = admin::Request::SafeMode { action };
-        world.ns.handle_admin(world.now, 0, 1 << 41, request);
-        world.pump();
-        world.answers.remove(&(1 << 41));
-    };
-    safe_mode(&mut world, admin::SafeModeAction::Enter);
+    world.safe_mode(admin::SafeModeAction::Enter);
     world.advance(4_000_000);
     assert!(world.stat("/f").unwrap().under_construction);
-    safe_mode(&mut world, admin::SafeModeAction::Leave);
+    world.safe_mode(admin::SafeModeAction::Leave);
     world.advance(3_000);
     assert!(!world.stat("/f").unwrap().under_construction);
 }
@@ -159,7 +153,7 @@ fn an_unwritten_block_is_dropped_by_recovery() {
     let inode = world.open("/f");
     let found = expect_block(world.ok(add("/f", inode, None)));
     assert_eq!(world.ok(complete("/f", inode, Some(found.block))), NO);
-    assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), YES);
+    assert_eq!(world.ok(recover_lease("/f")), YES);
     assert!(locate(&mut world, "/f", 0, 1).blocks.is_empty());
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
 }
@@ -176,14 +170,13 @@ fn recovery_waits_for_dead_datanodes() {
     }
     world.advance(4_000_000);
     Node::register(4, &mut world);
-    let recover = || Request::RecoverLease { path: "/f".into() };
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     world.advance(10_000_000);
     assert!(world.stat("/f").unwrap().under_construction);
     assert!(world.ns.blocks().stored(found.block.id).is_some());
     // One DataNode returns with its replica, and recovery proceeds.
     Node::register(1, &mut world);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let state = world.ns.blocks().stored(found.block.id).unwrap().state;
     assert_eq!(state, BlockState::UnderRecovery);
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
@@ -203,11 +196,10 @@ fn replicas_on_dead_datanodes_are_remembered_across_a_failover() {
     next.activate(2);
     next.advance(4_000_000);
     Node::register(4, &mut next);
-    let recover = || Request::RecoverLease { path: "/f".into() };
-    assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
+    assert_eq!(next.call_as(&root(), 2, recover_lease("/f")).unwrap(), NO);
     // The DataNode comes back. It has not reported the replica yet, but recovery queries it anyway.
     Node::register(1, &mut next);
-    assert_eq!(next.call_as(&root(), 2, recover()).unwrap(), NO);
+    assert_eq!(next.call_as(&root(), 2, recover_lease("/f")).unwrap(), NO);
     let state = next.ns.blocks().stored(found.block.id).unwrap().state;
     assert_eq!(state, BlockState::UnderRecovery);
 }
@@ -228,11 +220,6 @@ fn restarted_after_add_block(from_image: bool) -> (World, Block) {
     (next, block)
 }
 
-fn recover_lease(world: &mut World) -> Response {
-    let request = Request::RecoverLease { path: "/f".into() };
-    world.call_as(&root(), 2, request).unwrap()
-}
-
 /// Advances the clock while `nodes` keep sending heartbeats.
 fn wait(world: &mut World, nodes: &[Node], minutes: u64) {
     for _ in 0..minutes {
@@ -250,21 +237,14 @@ fn an_unwritten_block_is_dropped_right_after_a_restart() {
     for from_image in [false, true] {
         let (mut world, block) = restarted_after_add_block(from_image);
         let nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
-        let ticket = world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
+        let ticket = world.send(&root(), 9, 1, recover_lease("/f"));
         assert!(
             world.answer(ticket).is_none(),
             "the call must wait for the DataNodes"
         );
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
         assert_eq!((work.locations.len(), work.has_missing_member), (3, false));
-        let result = FromNode::CommitBlockSynchronization {
-            block: block.id,
-            recovery_id: work.recovery_id,
-            length: 0,
-            nodes: Vec::new(),
-            members: Vec::new(),
-            delete: true,
-        };
+        let result = nothing_recovered(block.id, &work);
         assert_eq!(nodes[primary].ask(&mut world, result), Ok(ToNode::Done));
         assert_eq!(world.answer(ticket).unwrap().unwrap().response, YES);
     }
@@ -275,7 +255,7 @@ fn held_call_gets_a_reply_even_if_recovery_never_finishes() {
     for loses_role in [false, true] {
         let (mut world, _) = restarted_after_add_block(false);
         let _nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
-        let ticket = world.send(&root(), 9, 1, Request::RecoverLease { path: "/f".into() });
+        let ticket = world.send(&root(), 9, 1, recover_lease("/f"));
         if loses_role {
             assert!(!world.ns.become_standby(world.now));
             world.pump();
@@ -293,7 +273,7 @@ fn held_call_gets_a_reply_even_if_recovery_never_finishes() {
 fn recovery_waits_for_a_member_that_has_not_registered_yet() {
     let (mut world, _) = restarted_after_add_block(false);
     let mut nodes = Vec::from([1, 2, 4].map(|id| Node::register(id, &mut world)));
-    assert_eq!(recover_lease(&mut world), NO);
+    assert_eq!(world.call_as(&root(), 2, recover_lease("/f")).unwrap(), NO);
     world.advance(25_000);
     assert!(recoveries(&mut world, &nodes).is_empty());
     nodes.push(Node::register(3, &mut world));
@@ -309,7 +289,7 @@ fn recovery_starts_once_a_member_reports_an_open_replica() {
     let (mut world, block) = restarted_after_add_block(false);
     let mut node = Node::register(1, &mut world);
     node.reports(&mut world, ChangeKind::Receiving, block);
-    assert_eq!(recover_lease(&mut world), NO);
+    assert_eq!(world.call_as(&root(), 2, recover_lease("/f")).unwrap(), NO);
     let (_, work) = recoveries(&mut world, &[node]).remove(0);
     assert!(
         work.has_missing_member,
@@ -324,7 +304,7 @@ fn block_is_not_dropped_while_its_whole_pipeline_is_down() {
     let (mut world, _) = restarted_after_add_block(true);
     let others = [Node::register(4, &mut world)];
     wait(&mut world, &others, 70);
-    assert_eq!(recover_lease(&mut world), NO);
+    assert_eq!(world.call_as(&root(), 2, recover_lease("/f")).unwrap(), NO);
     let fault = world.call_as(&root(), 3, create("/f")).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
     assert!(fault.message.contains("dn1, dn2, dn3"), "{}", fault.message);
@@ -346,9 +326,7 @@ fn block_is_not_dropped_while_its_whole_pipeline_is_down() {
 #[test]
 fn in_safe_mode_a_file_with_an_unlocated_block_cannot_be_opened() {
     let (mut world, _) = restarted_after_add_block(false);
-    let action = admin::SafeModeAction::Enter;
-    let request = admin::Request::SafeMode { action };
-    world.ns.handle_admin(world.now, 0, 1 << 41, request);
+    world.safe_mode(admin::SafeModeAction::Enter);
     let locations = |opens| Request::GetBlockLocations {
         path: "/f".into(),
         offset: 0,
@@ -384,9 +362,8 @@ fn lease_recovery_goes_through_block_recovery() {
     let (mut world, mut nodes) = cluster();
     let (inode, found, node_index) = start_writing(&mut world, &mut nodes);
 
-    let recover = || Request::RecoverLease { path: "/f".into() };
     world.auto_commit = false;
-    let ticket = world.send(&root(), 2, 1, recover());
+    let ticket = world.send(&root(), 2, 1, recover_lease("/f"));
     assert!(
         world.answer(ticket).is_none(),
         "the reply must wait until the edit is committed"
@@ -416,15 +393,12 @@ fn lease_recovery_goes_through_block_recovery() {
     // start another recovery.
     let fault = world.call(add("/f", inode, Some(found.block))).unwrap_err();
     assert_eq!(fault.class, LeaseExpired);
-    let Response::OpenFiles { files, .. } = world.ok(Request::ListOpenFiles {
-        after: InodeId(0),
-        path: String::new(),
-    }) else {
+    let Response::OpenFiles { files, .. } = world.ok(open_files("")) else {
         panic!("expected a list of open files");
     };
     assert_eq!(files[0].holder, NAMENODE_HOLDER);
     let applied_before = world.ns.applied();
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     assert_eq!(world.ns.applied(), applied_before);
     let fault = world.call_as(&root(), 3, create("/f")).unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
@@ -451,7 +425,7 @@ fn lease_recovery_goes_through_block_recovery() {
     assert_eq!(retried, Ok(ToNode::Done));
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (321, false));
-    assert_eq!(world.ok(recover()), YES);
+    assert_eq!(world.ok(recover_lease("/f")), YES);
     let located = locate(&mut world, "/f", 0, 1);
     assert_eq!(located.blocks[0].block.generation_stamp, recovery_id);
     assert_eq!(world.replayed().view().digest(), world.ns.view().digest());
@@ -463,20 +437,10 @@ fn lease_recovery_goes_through_block_recovery() {
 fn a_recovery_that_drops_the_block_is_journaled() {
     let (mut world, mut nodes) = cluster();
     let (_, found, node_index) = start_writing(&mut world, &mut nodes);
-    assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     assert_eq!(primary, node_index);
-    let done = nodes[node_index].ask(
-        &mut world,
-        FromNode::CommitBlockSynchronization {
-            block: found.block.id,
-            recovery_id: work.recovery_id,
-            length: 0,
-            nodes: Vec::new(),
-            members: Vec::new(),
-            delete: true,
-        },
-    );
+    let done = nodes[node_index].ask(&mut world, nothing_recovered(found.block.id, &work));
     assert_eq!(done, Ok(ToNode::Done));
     assert!(!world.stat("/f").unwrap().under_construction);
     assert!(locate(&mut world, "/f", 0, 1).blocks.is_empty());
@@ -488,10 +452,9 @@ fn a_recovery_that_drops_the_block_is_journaled() {
 fn recovery_resumes_after_a_failover() {
     let (mut world, mut nodes) = cluster();
     let (_, found, _) = start_writing(&mut world, &mut nodes);
-    assert_eq!(world.ok(Request::RecoverLease { path: "/f".into() }), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
 
-    let mut next = World::standby(world.replayed());
-    next.activate(2);
+    let mut next = World::active(world.replayed(), 2);
     let mut node = Node::register(1, &mut next);
     node.reports(&mut next, ChangeKind::Receiving, found.block);
     next.advance(30_000);

@@ -1,7 +1,7 @@
 //! Tests that loading an image on several threads produces the same namespace, block map and errors
 //! as loading it on one.
 
-use crate::datanode::Node;
+use crate::datanode::{Node, assert_in_sync};
 use crate::locations::{Chunks, load, root_digest_report};
 use crate::support::{World, config, inode_varint as id};
 use hadal_blocks::BlockConfig;
@@ -240,8 +240,7 @@ fn parallel_load_matches_sequential_load() {
     }
     // A storage's digest report confirms exactly the closed blocks that the image lists for that
     // storage.
-    let mut world = World::standby(parallel);
-    world.activate(9);
+    let mut world = World::active(parallel, 9);
     let is_closed = |world: &World, block: &Block| {
         let stored = world.ns.blocks().stored(block.id);
         stored.is_some_and(|stored| stored.block == *block)
@@ -259,13 +258,7 @@ fn parallel_load_matches_sequential_load() {
         assert!(stored_blocks.len() > 10_000);
         let root = root_digest_report(u128::from(id), &world, &stored_blocks);
         let response = Node::silent(u128::from(id)).ask(&mut world, root);
-        assert!(
-            matches!(
-                response,
-                Ok(hadal_proto::datanode::Response::Digest { ask: None, .. })
-            ),
-            "{response:?}"
-        );
+        assert_in_sync(response);
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
     assert!(world.ns.blocks().digests_are_consistent());

@@ -1,12 +1,10 @@
 //! Tests for images that store block locations to speed up a restart.
 
-use crate::datanode::{BLOCK, Node, cluster, locate, written};
+use crate::datanode::{BLOCK, Node, assert_in_sync, cluster, locate, written};
 use crate::support::{World, config};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{ImageError, ImageSource, Loaded, LocationSource, Namesystem, Section};
-use hadal_proto::datanode::{
-    ChangeKind, DigestReport, DigestRound, Request as FromNode, Response as ToNode,
-};
+use hadal_proto::datanode::{ChangeKind, DigestReport, DigestRound, Request as FromNode};
 use hadal_types::{Block, DatanodeUuid, DigestKey, DigestTree, StorageUuid};
 
 pub(crate) type Chunks = Vec<(Section, bytes::Bytes)>;
@@ -80,8 +78,7 @@ fn saved_locations_are_used_once_digests_confirm_them() {
     let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, loaded);
     assert_eq!(ns.blocks().unconfirmed(), 3 * blocks.len() as u64);
     ns.start(old.now);
-    let mut world = World::standby(ns);
-    world.activate(9);
+    let mut world = World::active(ns, 9);
     for id in 1..=3 {
         Node::register_without_report(id, &mut world);
     }
@@ -99,10 +96,7 @@ fn saved_locations_are_used_once_digests_confirm_them() {
         let root = root_digest_report(id, &world, &blocks);
         let node = Node::silent(id);
         let response = node.ask(&mut world, root);
-        assert!(
-            matches!(response, Ok(ToNode::Digest { ask: None, .. })),
-            "{response:?}"
-        );
+        assert_in_sync(response);
         assert_eq!(location_count(&mut world), confirmed);
     }
     assert_eq!(world.ns.blocks().unconfirmed(), 0);
@@ -176,8 +170,7 @@ fn incremental_report_overrides_a_saved_location() {
     let loaded = load(&image(&old.ns)).unwrap();
     let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, loaded);
     ns.start(old.now);
-    let mut world = World::standby(ns);
-    world.activate(9);
+    let mut world = World::active(ns, 9);
     let mut node = Node::register_without_report(1, &mut world);
     node.reports(&mut world, ChangeKind::Deleted, blocks[0]);
     let FromNode::DigestReport { mut report } = root_digest_report(1, &world, &blocks[1..]) else {
@@ -185,10 +178,7 @@ fn incremental_report_overrides_a_saved_location() {
     };
     report.includes = 1;
     let response = node.ask(&mut world, FromNode::DigestReport { report });
-    assert!(
-        matches!(response, Ok(ToNode::Digest { ask: None, .. })),
-        "{response:?}"
-    );
+    assert_in_sync(response);
     let live = |block: &Block| world.ns.blocks().stored(block.id).unwrap().live;
     assert_eq!((live(&blocks[0]), live(&blocks[1])), (0, 1));
 }

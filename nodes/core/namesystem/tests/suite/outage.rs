@@ -1,16 +1,16 @@
 //! Tests for reads without a JournalNode quorum. A NameNode with no HA peer keeps serving reads,
 //! using the namespace as of the last committed edit.
 
-use crate::datanode::{Node, complete, expect_block, with_length};
+use crate::datanode::{NO, YES, add, complete, expect_block, locate, register_nodes, with_length};
 use crate::support::{
-    World, config, create, delete, info, list, locations, mkdirs, random_call, random_path, renew,
-    root,
+    World, chmod, client_call, config, content_summary, create, delete, fresh, info, list,
+    locations, mkdirs, open_files, random_call, random_path, renew, root,
 };
 use hadal_namesystem::{Caller, NamesystemConfig};
-use hadal_proto::client::{ClientCall, LocatedBlocks, Reply, Request, Response};
+use hadal_proto::client::{LocatedBlocks, Reply, Request, Response};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{CallId, ClientId, HaState, InodeId, TxId};
+use hadal_types::{HaState, TxId};
 use test_support::Rng;
 
 fn alone() -> NamesystemConfig {
@@ -23,15 +23,7 @@ fn alone() -> NamesystemConfig {
 }
 
 fn read_as(world: &mut World, caller: &Caller, request: Request) -> Option<Result<Reply, Fault>> {
-    let call = ClientCall {
-        client: ClientId(1),
-        call: CallId(1),
-        seen: TxId(0),
-        from_standby: false,
-        proxied: None,
-        request,
-        trace: None,
-    };
+    let call = client_call(1, 1, request);
     world
         .ns
         .read_committed(world.now, world.wall_ms, caller.at(None), &call)
@@ -77,8 +69,7 @@ fn reads_see_only_committed_edits() {
             if rng.chance(30, 100) {
                 let (committed, applied) = (world.ns.committed().0, world.ns.applied().0);
                 let to = committed + rng.below(applied - committed + 1);
-                world.ns.handle_committed(TxId(to));
-                world.pump();
+                world.commit(TxId(to));
             }
             world.answers.clear();
             if call % 300 != 0 {
@@ -87,7 +78,7 @@ fn reads_see_only_committed_edits() {
             let committed = world.ns.committed();
             checks_with_uncommitted_edits += u64::from(world.ns.applied() > committed);
             let digest = world.ns.view().digest();
-            let mut expected = crate::support::fresh(NamesystemConfig {
+            let mut expected = fresh(NamesystemConfig {
                 alone: false,
                 // Otherwise, the reads below would change the reference.
                 access_time_precision_ms: 0,
@@ -98,18 +89,14 @@ fn reads_see_only_committed_edits() {
                     expected.replay(world.now, *txid, edit);
                 }
             }
-            let mut expected = World::standby(expected);
-            expected.activate(2);
-            let mut requests = vec![Request::ListOpenFiles {
-                after: InodeId(0),
-                path: String::new(),
-            }];
+            let mut expected = World::active(expected, 2);
+            let mut requests = vec![open_files("")];
             for _ in 0..6 {
                 let path = random_path(&mut rng);
                 requests.extend([
                     info(&path),
                     list(&path, "", 0),
-                    Request::GetContentSummary { path: path.clone() },
+                    content_summary(&path),
                     Request::IsFileClosed { path: path.clone() },
                     locations(&path),
                 ]);
@@ -160,21 +147,11 @@ fn edit_becomes_visible_once_committed() {
 fn reads_use_committed_permissions() {
     let mut world = World::with(alone());
     world.mkdirs("/private");
-    world.ok(Request::SetPermission {
-        path: "/private".into(),
-        permission: 0o700,
-    });
+    world.ok(chmod("/private", 0o700));
     world.auto_commit = false;
-    let open = Request::SetPermission {
-        path: "/private".into(),
-        permission: 0o755,
-    };
+    let open = chmod("/private", 0o755);
     world.send(&root(), 8, 1, open);
-    let other_user = Caller {
-        user: "mallory".into(),
-        groups: Vec::new(),
-        superuser: false,
-    };
+    let other_user = Caller::user("mallory", &[]);
     let outcome = read_as(&mut world, &other_user, list("/private", "", 0))
         .expect("reads are served during an outage");
     assert_eq!(outcome.unwrap_err().class, FaultClass::AccessDenied);
@@ -185,16 +162,13 @@ fn reads_use_committed_permissions() {
 #[test]
 fn file_with_an_uncommitted_delete_keeps_its_locations() {
     let mut world = World::with(alone());
-    let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    let mut nodes = register_nodes(&mut world, 3);
     let inode = world.open("/f");
-    let block = expect_block(world.ok(crate::datanode::add("/f", inode, None))).block;
+    let block = expect_block(world.ok(add("/f", inode, None))).block;
     let written = with_length(block, 700);
     nodes[0].reports(&mut world, ChangeKind::Received, written);
-    assert_eq!(
-        world.ok(complete("/f", inode, Some(written))),
-        crate::datanode::YES
-    );
-    let before = crate::datanode::locate(&mut world, "/f", 0, 700);
+    assert_eq!(world.ok(complete("/f", inode, Some(written))), YES);
+    let before = locate(&mut world, "/f", 0, 700);
     assert_eq!(before.blocks[0].locations.len(), 1);
     world.auto_commit = false;
     world.send(&root(), 8, 1, delete("/f", false));
@@ -228,11 +202,7 @@ fn calls_that_need_the_journal_are_not_served() {
     assert_eq!(renewed, Response::Done);
     world.advance(3_000_000);
     let closed = world.ok(Request::IsFileClosed { path: "/f".into() });
-    assert_eq!(
-        closed,
-        crate::datanode::NO,
-        "the renewal should have kept the file open"
-    );
+    assert_eq!(closed, NO, "the renewal should have kept the file open");
     let state = read(&mut world, Request::GetServiceState).response;
     assert!(matches!(
         state,

@@ -1,8 +1,11 @@
 //! Tests that compare permission checks with a simple reference model, using random trees, users
 //! and modes.
 
-use crate::datanode::{cluster, written};
-use crate::support::{World, delete, list, root};
+use crate::datanode::{YES, cluster, written};
+use crate::support::{
+    World, check_access, chmod, chown, config, content_summary, delete, info, list, mkdirs,
+    open_files, rename, root, set_times, trash,
+};
 use hadal_namesystem::Caller;
 use hadal_proto::FaultClass;
 use hadal_proto::client::{BadReplica, Request, Response};
@@ -109,10 +112,7 @@ fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
         mode: *rng.one_of(&[0o755, 0o777, 0o1777, 0o775]),
         dir: true,
     };
-    world.ok(Request::SetPermission {
-        path: "/".into(),
-        permission: root_node.mode,
-    });
+    world.ok(chmod("/", root_node.mode));
     model.0.insert("/".into(), root_node);
     let mut dirs = vec!["/".to_string()];
     for at in 0..14 {
@@ -139,15 +139,8 @@ fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
         if path == "/" {
             continue;
         }
-        world.ok(Request::SetOwner {
-            path: path.clone(),
-            owner: node.owner.clone(),
-            group: node.group.clone(),
-        });
-        world.ok(Request::SetPermission {
-            path: path.clone(),
-            permission: node.mode,
-        });
+        world.ok(chown(&path, &node.owner, &node.group));
+        world.ok(chmod(&path, node.mode));
     }
     model
 }
@@ -182,96 +175,45 @@ fn permissions_agree_with_the_reference() {
                 let access = rng.below(8) as u8;
                 let cases = [
                     (
-                        Request::CheckAccess {
-                            path: path.clone(),
-                            access,
-                        },
+                        check_access(&path, access),
                         search && model.has_access(requester, &path, access.into()),
-                        "checkAccess",
                     ),
-                    (
-                        Request::GetFileInfo { path: path.clone() },
-                        search,
-                        "getFileInfo",
-                    ),
+                    (info(&path), search),
                     (
                         list(&path, "", 0),
                         search && (!node.dir || model.has_access(requester, &path, 5)),
-                        "getListing",
                     ),
                     (
-                        Request::GetContentSummary { path: path.clone() },
+                        content_summary(&path),
                         search
                             && (!node.dir || model.has_access(requester, &path, 5))
                             && model
                                 .below(&path)
                                 .all(|(at, node)| !node.dir || model.has_access(requester, at, 5)),
-                        "getContentSummary",
                     ),
+                    (chmod(&path, node.mode), search && owns),
                     (
-                        Request::SetPermission {
-                            path: path.clone(),
-                            permission: node.mode,
-                        },
-                        search && owns,
-                        "setPermission",
-                    ),
-                    (
-                        Request::SetOwner {
-                            path: path.clone(),
-                            owner: String::new(),
-                            group: node.group.clone(),
-                        },
+                        chown(&path, "", &node.group),
                         search
                             && owns
                             && (requester.superuser || requester.groups.contains(&node.group)),
-                        "setOwner, group",
                     ),
+                    (chown(&path, &node.owner, ""), search && owns),
                     (
-                        Request::SetOwner {
-                            path: path.clone(),
-                            owner: node.owner.clone(),
-                            group: String::new(),
-                        },
-                        search && owns,
-                        "setOwner, owner",
-                    ),
-                    (
-                        Request::SetTimes {
-                            path: path.clone(),
-                            modified_ms: Some(1),
-                            accessed_ms: Some(1),
-                        },
+                        set_times(&path, Some(1), Some(1)),
                         search && model.has_access(requester, &path, 2),
-                        "setTimes",
                     ),
                 ];
-                for (request, allowed, operation) in cases {
+                for (request, allowed) in cases {
                     checks += 1;
                     denials += u32::from(!allowed);
-                    let outcome = world.call_as(requester, 3, request);
-                    check(
-                        seed,
-                        requester,
-                        &path,
-                        operation,
-                        allowed,
-                        outcome.map(|_| ()),
-                    );
+                    check(&mut world, seed, requester, request, allowed);
                 }
                 if node.dir {
                     let allowed = search
                         && model.has_access(requester, &path, 1)
                         && model.has_access(requester, &path, 2);
-                    let created = world.call_as(requester, 3, crate::support::mkdirs(&unused_path));
-                    check(
-                        seed,
-                        requester,
-                        &path,
-                        "mkdirs",
-                        allowed,
-                        created.map(|_| ()),
-                    );
+                    check(&mut world, seed, requester, mkdirs(&unused_path), allowed);
                     if allowed {
                         world.ok(delete(&unused_path, false));
                     }
@@ -282,15 +224,7 @@ fn permissions_agree_with_the_reference() {
         // Deleting changes the tree, so do it last and only once per tree.
         let (path, requester) = (rng.one_of(&paths).clone(), rng.one_of(&callers));
         let allowed = model.may_remove(requester, &path);
-        let outcome = world.call_as(requester, 3, delete(&path, true));
-        check(
-            seed,
-            requester,
-            &path,
-            "delete",
-            allowed,
-            outcome.map(|_| ()),
-        );
+        check(&mut world, seed, requester, delete(&path, true), allowed);
     }
     assert!(
         denials > 5_000,
@@ -298,33 +232,13 @@ fn permissions_agree_with_the_reference() {
     );
 }
 
-fn check(
-    seed: u64,
-    requester: &Caller,
-    path: &str,
-    operation: &str,
-    allowed: bool,
-    outcome: Result<(), hadal_proto::Fault>,
-) {
-    match outcome {
-        Ok(()) => assert!(
-            allowed,
-            "seed {seed}: {operation} {path} by {} should have been denied",
-            requester.user
-        ),
-        Err(fault) => {
-            assert_eq!(
-                fault.class,
-                FaultClass::AccessDenied,
-                "seed {seed}: {operation} {path}: {fault:?}"
-            );
-            assert!(
-                !allowed,
-                "seed {seed}: {operation} {path} by {}: {}",
-                requester.user, fault.message
-            );
-        }
-    }
+fn check(world: &mut World, seed: u64, requester: &Caller, request: Request, allowed: bool) {
+    let fault = world.call_as(requester, 3, request.clone()).err();
+    assert_eq!(
+        fault.as_ref().map(|it| it.class),
+        (!allowed).then_some(FaultClass::AccessDenied),
+        "seed {seed}: {request:?} by {requester:?}: {fault:?}"
+    );
 }
 
 /// Checks delete and rename against the model, using a fresh tree each time.
@@ -341,39 +255,18 @@ fn removal_agrees_with_the_reference() {
         let requester = Caller::user(user, &["staff"]);
         let parent_path = parent(&path);
         let to = format!("{}/moved", parent_path.trim_end_matches('/'));
-        let (request, allowed, operation) = if rng.chance(33, 100) {
-            (
-                delete(&path, true),
-                model.may_remove(&requester, &path),
-                "delete",
-            )
+        let (request, allowed) = if rng.chance(33, 100) {
+            (delete(&path, true), model.may_remove(&requester, &path))
         } else if rng.chance(50, 100) {
-            let request = Request::Rename {
-                from: path.clone(),
-                to,
-                overwrite: false,
-                to_trash: true,
-            };
-            (
-                request,
-                model.may_remove(&requester, &path),
-                "move to trash",
-            )
+            let request = trash(&path, &to);
+            (request, model.may_remove(&requester, &path))
         } else {
             let allowed = model.search(&requester, &path)
                 && model.has_access(&requester, &parent_path, 2)
                 && model.sticky(&requester, &path);
-            (crate::support::rename(&path, &to, false), allowed, "rename")
+            (rename(&path, &to, false), allowed)
         };
-        let outcome = world.call_as(&requester, 3, request);
-        check(
-            seed,
-            &requester,
-            &path,
-            operation,
-            allowed,
-            outcome.map(|_| ()),
-        );
+        check(&mut world, seed, &requester, request, allowed);
         if allowed {
             allowed_count += 1;
         } else {
@@ -392,11 +285,7 @@ fn removal_agrees_with_the_reference() {
 fn permission_errors_match_hdfs_wording() {
     let mut world = World::new();
     world.mkdirs("/home/alice");
-    world.ok(Request::SetOwner {
-        path: "/home/alice".into(),
-        owner: "alice".into(),
-        group: "staff".into(),
-    });
+    world.ok(chown("/home/alice", "alice", "staff"));
     let bob = Caller::user("bob", &["users"]);
     let denied = |world: &mut World, request| {
         let fault = world.call_as(&bob, 2, request).unwrap_err();
@@ -404,59 +293,44 @@ fn permission_errors_match_hdfs_wording() {
         fault.message
     };
     assert_eq!(
-        denied(&mut world, crate::support::mkdirs("/home/alice/x")),
+        denied(&mut world, mkdirs("/home/alice/x")),
         "Permission denied: user=bob, access=WRITE, inode=\"/home/alice\":alice:staff:drwxr-xr-x"
     );
-    let chmod = Request::SetPermission {
-        path: "/home/alice".into(),
-        permission: 0,
-    };
+    let set_mode = chmod("/home/alice", 0);
     assert_eq!(
-        denied(&mut world, chmod),
+        denied(&mut world, set_mode),
         "Permission denied. user=bob is not the owner of inode=/home/alice"
     );
     let alice = Caller::user("alice", &["staff"]);
-    let chown = |owner: &str, group: &str| Request::SetOwner {
-        path: "/home/alice".into(),
-        owner: owner.into(),
-        group: group.into(),
-    };
-    let fault = world.call_as(&alice, 2, chown("bob", "")).unwrap_err();
+    let fault = world
+        .call_as(&alice, 2, chown("/home/alice", "bob", ""))
+        .unwrap_err();
     assert_eq!(
         fault.message,
         "User alice is not a super user (non-super user cannot change owner)."
     );
-    let fault = world.call_as(&alice, 2, chown("", "wheel")).unwrap_err();
+    let fault = world
+        .call_as(&alice, 2, chown("/home/alice", "", "wheel"))
+        .unwrap_err();
     assert_eq!(fault.message, "User alice does not belong to wheel");
-    world.ok(Request::SetPermission {
-        path: "/home".into(),
-        permission: 0o1777,
-    });
+    world.ok(chmod("/home", 0o1777));
     assert_eq!(
         denied(&mut world, delete("/home/alice", true)),
         "Permission denied by sticky bit: user=bob, path=\"/home/alice\":alice:staff:drwxr-xr-x, parent=\"/home\":hdfs:supergroup:drwxrwxrwt"
     );
-    let listed = world.call_as(
-        &bob,
-        2,
-        Request::ListOpenFiles {
-            after: hadal_types::InodeId(0),
-            path: String::new(),
-        },
-    );
+    let listed = world.call_as(&bob, 2, open_files(""));
     assert_eq!(listed.unwrap_err().class, FaultClass::AccessDenied);
 }
 
 #[test]
 fn permissions_can_be_disabled() {
-    let mut config = crate::support::config();
+    let mut config = config();
     config.permissions_enabled = false;
     let mut world = World::with(config);
     let nobody = Caller::user("nobody", &[]);
-    let created = world.call_as(&nobody, 2, crate::support::mkdirs("/x"));
-    assert_eq!(created, Ok(Response::Flag { value: true }));
+    let created = world.call_as(&nobody, 2, mkdirs("/x"));
+    assert_eq!(created, Ok(YES));
     assert_eq!(world.stat("/x").unwrap().owner, "nobody");
-    let _ = root();
 }
 
 /// Verifying a replica makes the DataNode read all of it, so only users who can read the file may
@@ -465,10 +339,7 @@ fn permissions_can_be_disabled() {
 fn only_readers_can_trigger_replica_verification() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/secret", &[100]);
-    world.ok(Request::SetPermission {
-        path: "/secret".into(),
-        permission: 0o600,
-    });
+    world.ok(chmod("/secret", 0o600));
     let report = Request::ReportBadBlocks {
         blocks: vec![BadReplica {
             block: blocks[0],

@@ -1,12 +1,15 @@
 //! Examples of HDFS's rules and messages for quotas.
 
 use crate::datanode::{
-    BLOCK, add, append, assert_replays, cluster, complete, expect_block, open_replicated, truncate,
-    with_length, written,
+    BLOCK, abandon, add, append, assert_replays, cluster, complete, expect_block, expect_created,
+    open_replicated, truncate, with_length, written,
 };
 use crate::rollback::prepare;
 use crate::snapshots::{delete_snapshot, take_snapshot, throws};
-use crate::support::{World, config, create, delete, load, mkdirs, reload, rename};
+use crate::support::{
+    World, chmod, config, content_summary, create, delete, load, mkdirs, move_to, reload, rename,
+    set_replication,
+};
 use hadal_namesystem::NamesystemConfig;
 use hadal_proto::JavaException::{NameQuota, PathIsNotDirectory, SpaceQuota, TypeQuota};
 use hadal_proto::admin;
@@ -47,15 +50,8 @@ pub(crate) fn set_policy(path: &str, policy: &str) -> Request {
     }
 }
 
-pub(crate) fn set_replication(path: &str, replication: u16) -> Request {
-    Request::SetReplication {
-        path: path.into(),
-        replication,
-    }
-}
-
 pub(crate) fn summary(world: &mut World, path: &str) -> ContentSummary {
-    match world.ok(Request::GetContentSummary { path: path.into() }) {
+    match world.ok(content_summary(path)) {
         Response::ContentSummary { summary } => summary,
         other => panic!("expected a content summary, got {other:?}"),
     }
@@ -126,15 +122,8 @@ fn renamed_file_counts_toward_the_types_of_its_new_policy() {
     written(&mut world, &mut nodes, "/f", &[BLOCK]);
     written(&mut world, &mut nodes, "/g", &[BLOCK]);
     world.mkdirs("/d");
-    world.ok(Request::SetStoragePolicy {
-        path: "/d".into(),
-        policy: "ONE_SSD".into(),
-    });
-    world.ok(Request::SetTypeQuota {
-        path: "/d".into(),
-        storage_type: StorageType::Ssd,
-        space: Set { limit: BLOCK },
-    });
+    world.ok(set_policy("/d", "ONE_SSD"));
+    world.ok(type_quota("/d", StorageType::Ssd, BLOCK));
     world.ok(rename("/f", "/d/f", false));
     let types = summary(&mut world, "/d")
         .types
@@ -153,13 +142,8 @@ fn renamed_file_counts_toward_the_types_of_its_new_policy() {
 #[test]
 fn create_reports_the_inherited_policy() {
     let mut world = World::new();
-    world.ok(Request::SetStoragePolicy {
-        path: "/".into(),
-        policy: "COLD".into(),
-    });
-    let Response::Created { status, .. } = world.ok(create("/f")) else {
-        panic!("expected the new file's status");
-    };
+    world.ok(set_policy("/", "COLD"));
+    let (status, _) = expect_created(world.ok(create("/f")));
     assert_eq!(status.storage_policy, Some(StoragePolicy::Cold));
 }
 
@@ -186,12 +170,9 @@ fn large_directories_are_counted_without_a_walk_as_they_grow_move_and_shrink() {
     // From here on, a call that needs a walk gets no answer.
     world.walks = Some(Vec::new());
     let alice = hadal_namesystem::Caller::user("alice", &[]);
-    let count = Request::GetContentSummary { path: "/b".into() };
+    let count = content_summary("/b");
     world.call_as(&alice, 2, count.clone()).unwrap();
-    world.ok(Request::SetPermission {
-        path: "/b/big/2".into(),
-        permission: 0o700,
-    });
+    world.ok(chmod("/b/big/2", 0o700));
     let denied = world.call_as(&alice, 2, count).unwrap_err();
     assert!(denied.message.contains("inode=\"/b/big/2\""), "{denied}");
     for index in 0..2_000 {
@@ -200,7 +181,7 @@ fn large_directories_are_counted_without_a_walk_as_they_grow_move_and_shrink() {
             let totals = summary(&mut world, "/b");
             assert_eq!((totals.files, totals.in_snapshots.files), (2_000, index));
             world.ns.view().verify().unwrap();
-            crate::support::reload(&world.ns).view().verify().unwrap();
+            reload(&world.ns).view().verify().unwrap();
         }
         world.ok(delete(&path("/b/big", index), false));
     }
@@ -315,8 +296,8 @@ fn large_move_is_recounted_in_the_background_even_after_a_failover() {
 
 #[test]
 fn large_move_under_a_quota_is_never_overcharged() {
-    let (from, to) = (String::from("/q/d"), String::from("/q/e"));
-    for request in [rename(&from, &to, false), Request::Move { from, to }] {
+    let (from, to) = ("/q/d", "/q/e");
+    for request in [rename(from, to, false), move_to(from, to)] {
         let mut world = World::new();
         for index in 0..4_200 {
             world.touch(&format!("/q/d/{index}"));
@@ -362,19 +343,14 @@ fn charges_of_version_6_are_lowered_once_the_upgrade_is_finalized() {
         ..config()
     });
     move_out_of_snapshot(&mut old, 1);
-    let mut world = World::standby(load(old.ns.view(), &config()));
-    world.activate(old.ns.epoch().0 + 1);
+    let mut world = World::active(load(old.ns.view(), &config()), old.ns.epoch().0 + 1);
     prepare(&mut world);
     assert_eq!(files_after_recount(&mut world), 2);
-    world.ns.handle_admin(
-        world.now,
-        world.wall_ms,
-        77,
-        admin::Request::RollingUpgrade {
+    world
+        .admin(admin::Request::RollingUpgrade {
             action: UpgradeAction::Finalize,
-        },
-    );
-    world.pump();
+        })
+        .unwrap();
     assert_eq!(files_after_recount(&mut world), 1);
 }
 
@@ -384,11 +360,7 @@ fn finished_block_cannot_grow_after_its_successor_is_abandoned() {
     let inode = open_replicated(&mut world, "/q/f");
     let first = expect_block(world.ok(add("/q/f", inode, None))).block;
     let block = expect_block(world.ok(add("/q/f", inode, Some(with_length(first, 1))))).block;
-    world.ok(Request::AbandonBlock {
-        path: "/q/f".into(),
-        inode,
-        block,
-    });
+    world.ok(abandon("/q/f", inode, block));
     world.ok(space_quota("/q", 3));
     world.fails(complete("/q/f", inode, Some(with_length(first, BLOCK))));
 }

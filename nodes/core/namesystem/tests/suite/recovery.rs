@@ -3,9 +3,10 @@
 
 use crate::conversion::leaves_safe_mode;
 use crate::datanode::{
-    BLOCK, NO, Node, YES, add, assert_replays, cluster, complete, expect_block, locate, new_stamp,
-    open_replicated, recoveries, recovery_result, report_received, update_pipeline, with_length,
-    written,
+    BLOCK, NO, Node, YES, add, append, assert_replays, cluster, complete, expect_block, fsync,
+    locate, new_stamp, nothing_recovered, open_replicated, recover_lease, recoveries,
+    recovery_result, register_nodes, report_received, restamped, update_block, update_pipeline,
+    with_length, written,
 };
 use crate::support::{World, config, reload, renew, root};
 use hadal_blocks::BlockConfig;
@@ -13,15 +14,10 @@ use hadal_namesystem::{Event, Namesystem};
 use hadal_proto::FaultClass::{
     InvalidArgument, LeaseExpired, NotFound, RecoveryInProgress, StaleReplica,
 };
-use hadal_proto::client::Request;
 use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request as FromNode};
 use hadal_proto::edit::EditOp;
 use hadal_types::{Block, BlockState, GenerationStamp, Tick};
 use std::collections::BTreeSet;
-
-fn recover() -> Request {
-    Request::RecoverLease { path: "/f".into() }
-}
 
 /// Creates an open file with a block that is being written to all three DataNodes.
 fn start_block_write(world: &mut World, nodes: &mut [Node]) -> Block {
@@ -54,13 +50,13 @@ fn next_commands(world: &mut World, nodes: &[Node]) -> (u64, Vec<(usize, Recover
 fn a_lost_recovery_is_retried_with_another_primary() {
     let (mut world, mut nodes) = cluster();
     let block = start_block_write(&mut world, &mut nodes);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let first = recoveries(&mut world, &nodes);
     assert_eq!(first.len(), 1);
     let edits = world.journal.len();
     for _ in 0..5 {
         assert_eq!(
-            world.ok(recover()),
+            world.ok(recover_lease("/f")),
             NO,
             "a repeated request must not start another recovery"
         );
@@ -95,18 +91,13 @@ fn a_lost_recovery_is_retried_with_another_primary() {
     let late = nodes[first[0].0].ask(&mut world, recovery_result(&first[0].1, 10));
     assert_eq!(late.unwrap_err().class, StaleReplica);
     assert!(world.stat("/f").unwrap().under_construction);
-    let done = nodes[last.0].ask(&mut world, recovery_result(&last.1, 11));
-    assert!(done.is_ok(), "{done:?}");
+    nodes[last.0].recovers(&mut world, &last.1, 11);
     let located = locate(&mut world, "/f", 0, 1);
     assert_eq!(
         located.blocks[0].block,
-        Block {
-            generation_stamp: last.1.recovery_id,
-            length: 11,
-            ..block
-        }
+        restamped(block, last.1.recovery_id, 11)
     );
-    assert_eq!(world.ok(recover()), YES);
+    assert_eq!(world.ok(recover_lease("/f")), YES);
     assert_replays(&world);
 }
 
@@ -116,7 +107,7 @@ fn a_lost_recovery_is_retried_with_another_primary() {
 fn a_dead_primary_does_not_keep_the_file_open() {
     let (mut world, mut nodes) = cluster();
     start_block_write(&mut world, &mut nodes);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (dead, first) = recoveries(&mut world, &nodes).remove(0);
     let alive: Vec<usize> = (0..3).filter(|at| *at != dead).collect();
     let mut retries = Vec::new();
@@ -137,8 +128,7 @@ fn a_dead_primary_does_not_keep_the_file_open() {
         !participants.contains(&(dead as u128 + 1)),
         "{participants:?}"
     );
-    let done = nodes[alive[0]].ask(&mut world, recovery_result(last, 5));
-    assert!(done.is_ok());
+    nodes[alive[0]].recovers(&mut world, last, 5);
     assert!(!world.stat("/f").unwrap().under_construction);
 }
 
@@ -147,16 +137,9 @@ fn a_dead_primary_does_not_keep_the_file_open() {
 fn recovery_that_finds_no_data_leaves_an_empty_file() {
     let (mut world, mut nodes) = cluster();
     let block = start_block_write(&mut world, &mut nodes);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    let empty_result = || FromNode::CommitBlockSynchronization {
-        block: block.id,
-        recovery_id: work.recovery_id,
-        length: 0,
-        nodes: Vec::new(),
-        members: Vec::new(),
-        delete: true,
-    };
+    let empty_result = || nothing_recovered(block.id, &work);
     assert!(nodes[primary].ask(&mut world, empty_result()).is_ok());
     assert!(
         nodes[primary].ask(&mut world, empty_result()).is_ok(),
@@ -174,22 +157,11 @@ fn recovery_that_finds_no_data_leaves_an_empty_file() {
 fn lost_hsynced_data_is_reported_as_a_missing_block() {
     let (mut world, mut nodes) = cluster();
     let block = start_block_write(&mut world, &mut nodes);
-    world.ok(Request::Fsync {
-        path: "/f".into(),
-        inode: Default::default(),
-        last_block_length: Some(200),
-    });
-    assert_eq!(world.ok(recover()), NO);
+    world.ok(fsync("/f", Default::default(), Some(200)));
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     assert_eq!(work.block.length, 200);
-    let empty_result = FromNode::CommitBlockSynchronization {
-        block: block.id,
-        recovery_id: work.recovery_id,
-        length: 0,
-        nodes: Vec::new(),
-        members: Vec::new(),
-        delete: true,
-    };
+    let empty_result = nothing_recovered(block.id, &work);
     assert!(nodes[primary].ask(&mut world, empty_result).is_ok());
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (200, false));
@@ -205,19 +177,14 @@ fn unwritten_blocks_of_recovered_files_do_not_prolong_safe_mode() {
         let inode = open_replicated(&mut world, path);
         let first = expect_block(world.ok(add(path, inode, None))).block;
         world.ok(add(path, inode, Some(with_length(first, BLOCK))));
-        world.ok(Request::Fsync {
-            path: path.into(),
-            inode,
-            last_block_length: Some(200),
-        });
+        world.ok(fsync(path, inode, Some(200)));
     }
     // The next active NameNode no longer knows that the first blocks were never confirmed.
-    let mut world = World::standby(reload(&world.ns));
-    world.activate(2);
+    let mut world = World::active(reload(&world.ns), 2);
     let nodes = [1, 2, 3].map(|id| Node::register(id, &mut world));
     world.advance(60_000);
     for path in paths {
-        assert_eq!(world.ok(Request::RecoverLease { path: path.into() }), NO);
+        assert_eq!(world.ok(recover_lease(path)), NO);
         let (primary, work) = recoveries(&mut world, &nodes).pop().unwrap();
         let mut result = recovery_result(&work, 0);
         if let FromNode::CommitBlockSynchronization { delete, .. } = &mut result {
@@ -242,18 +209,10 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
         node.reports(&mut world, ChangeKind::Receiving, second);
         node.reports(&mut world, ChangeKind::Deleted, first);
     }
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-    assert!(
-        nodes[primary]
-            .ask(&mut world, recovery_result(&work, 3))
-            .is_ok()
-    );
-    let recovered = Block {
-        generation_stamp: work.recovery_id,
-        length: 3,
-        ..second
-    };
+    nodes[primary].recovers(&mut world, &work, 3);
+    let recovered = restamped(second, work.recovery_id, 3);
     report_received(&mut world, &mut nodes, recovered);
     let status = world.stat("/f").unwrap();
     assert_eq!(
@@ -269,14 +228,10 @@ fn lost_complete_blocks_do_not_block_lease_recovery() {
 fn recovery_without_replicas_writes_no_edits() {
     let (mut world, mut nodes) = cluster();
     start_block_write(&mut world, &mut nodes);
-    world.ok(Request::Fsync {
-        path: "/f".into(),
-        inode: Default::default(),
-        last_block_length: Some(200),
-    });
+    world.ok(fsync("/f", Default::default(), Some(200)));
     drop(nodes);
     world.advance(700_000);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let edits = world.journal.len();
     world.advance(10_000_000);
     assert_eq!(
@@ -285,7 +240,7 @@ fn recovery_without_replicas_writes_no_edits() {
         "a hopeless attempt must not allocate a generation stamp"
     );
     assert!(world.stat("/f").unwrap().under_construction);
-    let fault = world.call_as(&root(), 2, crate::datanode::append("/f", false));
+    let fault = world.call_as(&root(), 2, append("/f", false));
     let fault = fault.unwrap_err();
     assert_eq!(fault.class, RecoveryInProgress);
     assert!(fault.message.contains("no live DataNode holds"), "{fault}");
@@ -295,8 +250,7 @@ fn recovery_without_replicas_writes_no_edits() {
     node.reports(&mut world, ChangeKind::Receiving, known);
     let nodes = [node];
     let (_, commands) = next_commands(&mut world, &nodes);
-    let done = nodes[0].ask(&mut world, recovery_result(&commands[0].1, 200));
-    assert!(done.is_ok());
+    nodes[0].recovers(&mut world, &commands[0].1, 200);
     assert!(!world.stat("/f").unwrap().under_construction);
     assert_replays(&world);
 }
@@ -312,22 +266,16 @@ fn a_file_is_recovered_with_fewer_datanodes_than_minimal_replication() {
     };
     let mut ns = Namesystem::format(config(), blocks, 1);
     ns.start(Tick::from_ms(1));
-    let mut world = World::standby(ns);
-    world.activate(1);
-    let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    let mut world = World::active(ns, 1);
+    let mut nodes = register_nodes(&mut world, 3);
     start_block_write(&mut world, &mut nodes);
     nodes.truncate(1);
     for _ in 0..370 {
         world.advance(10_000);
         if let Some((_, work)) = recoveries(&mut world, &nodes).pop() {
             assert_eq!(work.locations.len(), 1);
-            let done = nodes[0].ask(&mut world, recovery_result(&work, 9));
-            assert!(done.is_ok(), "{done:?}");
-            let recovered = Block {
-                generation_stamp: work.recovery_id,
-                length: 9,
-                ..work.block
-            };
+            nodes[0].recovers(&mut world, &work, 9);
+            let recovered = restamped(work.block, work.recovery_id, 9);
             nodes[0].reports(&mut world, ChangeKind::Received, recovered);
         }
     }
@@ -358,20 +306,16 @@ fn recover_lease_leaves_other_files_alone() {
         let (mut world, mut nodes) = cluster();
         start_block_write(&mut world, &mut nodes);
         let other = open_replicated(&mut world, "/other");
-        assert_eq!(world.call_as(&root(), client, recover()), Ok(NO));
+        assert_eq!(world.call_as(&root(), client, recover_lease("/f")), Ok(NO));
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-        assert!(
-            nodes[primary]
-                .ask(&mut world, recovery_result(&work, 4))
-                .is_ok()
-        );
-        assert_eq!(world.call_as(&root(), client, recover()), Ok(YES));
+        nodes[primary].recovers(&mut world, &work, 4);
+        assert_eq!(world.call_as(&root(), client, recover_lease("/f")), Ok(YES));
         let block = with_length(expect_block(world.ok(add("/other", other, None))).block, 6);
         report_received(&mut world, &mut nodes, block);
         assert_eq!(world.ok(complete("/other", other, Some(block))), YES);
     }
     let (mut world, _) = cluster();
-    assert_eq!(world.fails(recover()).0, NotFound);
+    assert_eq!(world.fails(recover_lease("/f")).0, NotFound);
 }
 
 /// Once recovery starts, all calls from the old writer are rejected, even after recovery completes.
@@ -394,27 +338,15 @@ fn old_writer_is_rejected_once_recovery_starts() {
         for request in [
             complete("/f", inode, Some(written)),
             add("/f", inode, Some(written)),
-            Request::Fsync {
-                path: "/f".into(),
-                inode,
-                last_block_length: Some(50),
-            },
-            Request::UpdateBlockForPipeline {
-                path: "/f".into(),
-                inode,
-                block,
-            },
+            fsync("/f", inode, Some(50)),
+            update_block("/f", inode, block),
         ] {
             let name = request.name();
             assert_eq!(world.fails(request).0, LeaseExpired, "{name}");
         }
     };
     assert_writer_rejected(&mut world);
-    assert!(
-        nodes[*primary]
-            .ask(&mut world, recovery_result(work, 30))
-            .is_ok()
-    );
+    nodes[*primary].recovers(&mut world, work, 30);
     assert_writer_rejected(&mut world);
     assert_eq!(world.stat("/f").unwrap().length, 30);
 }
@@ -430,18 +362,14 @@ fn committed_block_without_finalized_replicas_is_recovered() {
     assert_eq!(world.ok(complete("/f", inode, Some(committed))), NO);
     let state = |world: &World| world.ns.blocks().stored(block.id).unwrap().state;
     assert_eq!(state(&world), BlockState::Committed);
-    let fault = world.ok(recover());
+    let fault = world.ok(recover_lease("/f"));
     assert_eq!(fault, NO, "the replica reports may still be in flight");
     assert!(recoveries(&mut world, &nodes).is_empty());
     let (elapsed_ms, commands) = next_commands(&mut world, &nodes);
     assert!(elapsed_ms >= 10_000, "{elapsed_ms}");
     let (primary, work) = &commands[0];
     assert_eq!(work.block, committed);
-    assert!(
-        nodes[*primary]
-            .ask(&mut world, recovery_result(work, 70))
-            .is_ok()
-    );
+    nodes[*primary].recovers(&mut world, work, 70);
     let status = world.stat("/f").unwrap();
     assert_eq!((status.length, status.under_construction), (70, false));
     assert_replays(&world);
@@ -453,19 +381,11 @@ fn committed_block_without_finalized_replicas_is_recovered() {
 fn the_result_of_a_recovery_is_one_edit() {
     let (mut world, mut nodes) = cluster();
     let block = start_block_write(&mut world, &mut nodes);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     let before = world.journal.len();
-    assert!(
-        nodes[primary]
-            .ask(&mut world, recovery_result(&work, 8))
-            .is_ok()
-    );
-    let recovered = Block {
-        generation_stamp: work.recovery_id,
-        length: 8,
-        ..block
-    };
+    nodes[primary].recovers(&mut world, &work, 8);
+    let recovered = restamped(block, work.recovery_id, 8);
     let inode = world.stat("/f").unwrap().inode;
     let edits: Vec<_> = world.journal[before..]
         .iter()
@@ -491,7 +411,7 @@ fn the_result_of_a_recovery_is_one_edit() {
 fn invalid_recovery_results_are_rejected() {
     let (mut world, mut nodes) = cluster();
     start_block_write(&mut world, &mut nodes);
-    assert_eq!(world.ok(recover()), NO);
+    assert_eq!(world.ok(recover_lease("/f")), NO);
     let (primary, work) = recoveries(&mut world, &nodes).remove(0);
     let too_long = nodes[primary].ask(&mut world, recovery_result(&work, BLOCK + 1));
     assert_eq!(too_long.unwrap_err().class, InvalidArgument);
@@ -514,23 +434,21 @@ fn only_the_writer_of_an_open_block_gets_a_new_stamp() {
     let (_, closed) = written(&mut world, &mut nodes, "/closed", &[7]);
     let block = start_block_write(&mut world, &mut nodes);
     let inode = world.stat("/f").unwrap().inode;
-    let ask = |path: &str, inode, block| Request::UpdateBlockForPipeline {
-        path: path.into(),
-        inode,
-        block,
-    };
-    let for_closed_file = ask("/closed", Default::default(), closed[0]);
+    let for_closed_file = update_block("/closed", Default::default(), closed[0]);
     assert_eq!(world.fails(for_closed_file).0, LeaseExpired);
-    let complete = world.fails(ask("/f", inode, closed[0]));
+    let complete = world.fails(update_block("/f", inode, closed[0]));
     assert_eq!(complete.0, InvalidArgument);
     let unknown = Block {
         id: hadal_types::BlockId(9),
         ..block
     };
-    assert_eq!(world.fails(ask("/f", inode, unknown)).0, InvalidArgument);
-    let foreign = world.call_as(&root(), 2, ask("/f", inode, block));
+    assert_eq!(
+        world.fails(update_block("/f", inode, unknown)).0,
+        InvalidArgument
+    );
+    let foreign = world.call_as(&root(), 2, update_block("/f", inode, block));
     assert_eq!(foreign.unwrap_err().class, LeaseExpired);
-    let null = world.call_as(&root(), 0, ask("/f", inode, block));
+    let null = world.call_as(&root(), 0, update_block("/f", inode, block));
     assert!(null.is_err());
     let generation_stamp = new_stamp(&mut world, "/f", inode, block);
     assert!(generation_stamp > block.generation_stamp);
@@ -569,16 +487,12 @@ fn pipeline_updates_succeed_when_a_dead_datanode_returns() {
 fn hsync_updates_the_recorded_length() {
     let (mut world, mut nodes) = cluster();
     start_block_write(&mut world, &mut nodes);
-    let fsync = |length| Request::Fsync {
-        path: "/f".into(),
-        inode: Default::default(),
-        last_block_length: Some(length),
-    };
-    world.ok(fsync(0));
+    let sync = |length| fsync("/f", Default::default(), Some(length));
+    world.ok(sync(0));
     assert_eq!(world.stat("/f").unwrap().length, 0);
     for length in [1, 100, 100, 50, BLOCK] {
         let before = world.stat("/f").unwrap().length;
-        world.ok(fsync(length));
+        world.ok(sync(length));
         assert_eq!(world.stat("/f").unwrap().length, before.max(length));
     }
     assert_replays(&world);

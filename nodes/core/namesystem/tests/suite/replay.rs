@@ -1,11 +1,13 @@
 //! Tests that the namespace and retry cache are identical on the active, on the standby, after
 //! replay, and after loading an image.
 
+use crate::datanode::YES;
+use crate::locations::load;
 use crate::support::{
-    World, create, delete, inode_varint as id, mkdirs, random_call, reload, root,
+    World, chmod, chown, config, create, delete, inode_varint as id, mkdirs, random_call, reload,
+    rename, root, set_times,
 };
 use hadal_namesystem::{ImageError, ImageSource, NamesystemConfig, Section};
-use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use test_support::Rng;
 
@@ -84,21 +86,10 @@ fn digest_detects_small_differences() {
         Some(mkdirs("/d")),
         Some(create("/f")),
         Some(delete("/base", true)),
-        Some(crate::support::rename("/base", "/base2", false)),
-        Some(hadal_proto::client::Request::SetPermission {
-            path: "/base".into(),
-            permission: 0o700,
-        }),
-        Some(hadal_proto::client::Request::SetOwner {
-            path: "/base".into(),
-            owner: "x".into(),
-            group: String::new(),
-        }),
-        Some(hadal_proto::client::Request::SetTimes {
-            path: "/base".into(),
-            modified_ms: Some(5),
-            accessed_ms: None,
-        }),
+        Some(rename("/base", "/base2", false)),
+        Some(chmod("/base", 0o700)),
+        Some(chown("/base", "x", "")),
+        Some(set_times("/base", Some(5), None)),
     ] {
         let mut world = World::new();
         world.mkdirs("/base");
@@ -172,8 +163,7 @@ fn large_directories_round_trip_through_an_image() {
     assert_eq!(piece_chunks.concat(), chunks);
     let other = reload(&world.ns);
     assert_eq!(other.view().digest(), world.ns.view().digest());
-    let mut other = World::standby(other);
-    other.activate(2);
+    let mut other = World::active(other, 2);
     let page = NamesystemConfig::default().listing_limit as usize;
     assert_eq!(other.names("/big").len(), page);
 }
@@ -186,15 +176,8 @@ fn corrupt_image_is_rejected() {
     world.touch("/a/f");
     world.open("/a/g");
     let chunks: Vec<_> = ImageSource::new(world.ns.view()).collect();
-    let load = |chunks: &[(Section, bytes::Bytes)]| {
-        let mut loader = world.ns.config().image_loader();
-        for (section, chunk) in chunks {
-            loader.feed(*section, chunk)?;
-        }
-        loader.finish()
-    };
     assert!(load(&chunks).is_ok());
-    assert!(matches!(load(&[]), Err(ImageError::NoHeader)));
+    assert!(matches!(load(&Vec::new()), Err(ImageError::NoHeader)));
     for missing in 0..chunks.len() {
         let mut incomplete = chunks.clone();
         let (section, _) = incomplete.remove(missing);
@@ -248,7 +231,7 @@ fn image_with_a_directory_cycle_is_rejected() {
                 directories.extend(id(*directory).iter().chain(entries));
             }
         }
-        let mut loader = crate::support::config().image_loader();
+        let mut loader = config().image_loader();
         for (section, bytes) in [
             (Section::Header, header.clone()),
             (Section::Owners, owners.clone()),
@@ -281,8 +264,7 @@ fn a_retried_call_runs_once() {
         for call in 1..200 {
             let request = random_call(&mut rng);
             let before = world.ns.applied();
-            let ticket = world.send(&root(), 7, call, request.clone());
-            let outcome = world.answer(ticket).unwrap();
+            let outcome = world.exchange(&root(), 7, call, request.clone());
             if let Ok(reply) = outcome
                 && world.ns.applied() > before
             {
@@ -294,15 +276,15 @@ fn a_retried_call_runs_once() {
             "seed {seed}: {} mutations",
             mutations.len()
         );
-        let mut replayed = World::standby(world.replayed());
-        replayed.activate(2);
-        let mut reloaded = World::standby(reload(&world.ns));
-        reloaded.activate(2);
+        let mut replayed = World::active(world.replayed(), 2);
+        let mut reloaded = World::active(reload(&world.ns), 2);
         for world in [&mut world, &mut replayed, &mut reloaded] {
             let before = world.ns.view().digest();
             for (call, request, reply) in &mutations {
-                let ticket = world.send(&root(), 7, *call, request.clone());
-                assert_eq!(world.answer(ticket).unwrap().as_ref(), Ok(reply));
+                assert_eq!(
+                    world.exchange(&root(), 7, *call, request.clone()).as_ref(),
+                    Ok(reply)
+                );
             }
             assert_eq!(world.ns.view().digest(), before);
         }
@@ -314,21 +296,21 @@ fn a_retried_call_runs_once() {
 #[test]
 fn partially_journaled_mkdirs_runs_again_on_retry() {
     let mut world = World::new();
-    let ticket = world.send(&root(), 7, 1, mkdirs("/x/y/z"));
-    assert!(world.answer(ticket).unwrap().is_ok());
+    assert!(world.exchange(&root(), 7, 1, mkdirs("/x/y/z")).is_ok());
     let mkdirs_edits = world
         .journal
         .iter()
         .filter(|(_, edit)| matches!(edit.op, EditOp::Mkdir { .. }));
     assert_eq!(mkdirs_edits.count(), 3);
     world.journal.truncate(world.journal.len() - 2);
-    let mut other = World::standby(world.replayed());
-    other.activate(2);
+    let mut other = World::active(world.replayed(), 2);
     assert!(other.stat("/x/y").is_none());
-    let ticket = other.send(&root(), 7, 1, mkdirs("/x/y/z"));
     assert_eq!(
-        other.answer(ticket).unwrap().unwrap().response,
-        Response::Flag { value: true }
+        other
+            .exchange(&root(), 7, 1, mkdirs("/x/y/z"))
+            .unwrap()
+            .response,
+        YES
     );
     assert!(other.stat("/x/y/z").is_some());
 }
@@ -341,15 +323,13 @@ fn retry_cache_entries_expire_after_ten_minutes() {
     world.answer(ticket);
     world.ok(delete("/a", false));
     write_edits_for(&mut world, 598);
-    let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
-    assert!(world.answer(ticket).unwrap().is_ok());
+    assert!(world.exchange(&root(), 7, 1, mkdirs("/a")).is_ok());
     assert!(
         world.stat("/a").is_none(),
         "the retry should have been served from the cache"
     );
     write_edits_for(&mut world, 4);
-    let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
-    assert!(world.answer(ticket).unwrap().is_ok());
+    assert!(world.exchange(&root(), 7, 1, mkdirs("/a")).is_ok());
     assert!(
         world.stat("/a").is_some(),
         "the retry should have run as a new call"
@@ -388,12 +368,10 @@ fn retry_cache_survives_wall_clock_jumps() {
     for other in [&mut reloaded, &mut World::standby(replayed.ns)] {
         assert_eq!(other.ns.view().retry_digest(), digest);
         other.activate(2);
-        let ticket = other.send(&root(), 7, 1, mkdirs("/a"));
-        assert!(other.answer(ticket).unwrap().is_ok());
+        assert!(other.exchange(&root(), 7, 1, mkdirs("/a")).is_ok());
         assert!(other.stat("/a").is_none(), "the call ran a second time");
     }
-    let ticket = world.send(&root(), 7, 1, mkdirs("/a"));
-    assert!(world.answer(ticket).unwrap().is_ok());
+    assert!(world.exchange(&root(), 7, 1, mkdirs("/a")).is_ok());
     assert!(world.stat("/a").is_none(), "the call ran a second time");
 }
 

@@ -2,25 +2,22 @@
 
 use crate::datanode::{
     BLOCK, NO, Node, YES, add, append, assert_replays, cluster, complete, expect_block, recoveries,
-    report_received, truncate, with_length, written,
+    register_nodes, report_received, truncate, with_length, written,
 };
-use crate::support::{World, config, delete, reload};
-use hadal_blocks::BlockConfig;
-use hadal_namesystem::{Answer, ImageSource, Namesystem, View};
+use crate::support::{World, config, delete, load, reload};
+use hadal_namesystem::View;
 use hadal_proto::admin;
 use hadal_proto::client::Response;
 use hadal_proto::datanode::{Request as FromNode, Response as ToNode};
 use hadal_proto::upgrade::{OpenUpgrade, UpgradeAction};
-use hadal_types::{Block, Tick};
+use hadal_types::Block;
 
 /// Starts an upgrade, and returns it along with the rollback view.
 pub(crate) fn prepare(world: &mut World) -> (OpenUpgrade, View) {
     let action = UpgradeAction::Prepare;
     let request = admin::Request::RollingUpgrade { action };
-    world.ns.handle_admin(world.now, world.wall_ms, 77, request);
-    world.pump();
-    let upgrade = match world.answers.remove(&77) {
-        Some(Answer::Admin(Ok(admin::Response::RollingUpgrade { status }))) => status.upgrade,
+    let upgrade = match world.admin(request) {
+        Ok(admin::Response::RollingUpgrade { status }) => status.upgrade,
         other => panic!("{other:?}"),
     };
     let view = world
@@ -74,16 +71,9 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
     assert_eq!(world.ok(delete("/old", false)), YES);
     let (_, new) = written(&mut world, &mut nodes, "/new", &[BLOCK]);
 
-    let mut loader = config().image_loader();
-    for (section, chunk) in ImageSource::new(view) {
-        loader.feed(section, &chunk).expect("the image is valid");
-    }
-    let image = loader.finish().expect("the image is valid");
-    let mut ns = Namesystem::load(config(), BlockConfig::default(), 1, image);
-    ns.start(Tick::from_ms(1));
+    let ns = load(view, &config());
     assert_eq!(ns.applied(), upgrade.txid);
-    let mut world = World::standby(ns);
-    world.activate(9);
+    let mut world = World::active(ns, 9);
     world.ns.roll_back(world.wall_ms);
     world.pump();
     assert_eq!(world.ns.upgrade_status().upgrade, None);
@@ -105,7 +95,7 @@ fn rollback_restores_the_namespace_without_reusing_ids() {
         );
         assert!(rollback.last_abandoned_stamp > new[0].generation_stamp);
     }
-    let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    let mut nodes = register_nodes(&mut world, 3);
     old.iter()
         .for_each(|block| report_received(&mut world, &mut nodes, *block));
     let (_, newest) = written(&mut world, &mut nodes, "/newest", &[BLOCK]);

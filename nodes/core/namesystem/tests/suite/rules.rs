@@ -1,6 +1,11 @@
 //! Tests that namespace calls succeed and fail the same way as in HDFS.
 
-use crate::support::{World, config, create, delete, list, mkdirs, overwrite, rename, root};
+use crate::datanode::{NO, YES, expect_created};
+use crate::quotas::summary;
+use crate::support::{
+    World, chmod, chown, config, content_summary, create, create_sized, delete, list, mkdirs,
+    overwrite, rename, root, set_replication, set_times,
+};
 use hadal_namesystem::NamesystemConfig;
 use hadal_proto::FaultClass::{
     AlreadyExists, InvalidArgument, IsDirectory, NotEmpty, NotFound, ParentNotDirectory,
@@ -8,10 +13,7 @@ use hadal_proto::FaultClass::{
 use hadal_proto::client::{Listing, Request, Response};
 use hadal_types::InodeId;
 
-const YES: Response = Response::Flag { value: true };
-const NO: Response = Response::Flag { value: false };
-
-fn tree() -> World {
+pub(crate) fn tree() -> World {
     let mut world = World::new();
     world.mkdirs("/d/e");
     world.mkdirs("/empty");
@@ -97,12 +99,7 @@ fn zero_replication_is_rejected() {
         ..config()
     });
     world.touch("/f");
-    let (class, message) = world.fails(Request::SetReplication {
-        path: "/f".into(),
-        replication: 0,
-    });
-    assert_eq!(class, InvalidArgument);
-    assert!(message.contains("minimum of 1"), "{message}");
+    world.assert_fails(set_replication("/f", 0), InvalidArgument, "minimum of 1");
 }
 
 /// Implicitly created directories get u+wx, so that their owner can create entries in them
@@ -123,13 +120,11 @@ fn mkdirs_adds_owner_write_and_execute_to_parents() {
 #[test]
 fn create_returns_the_new_file_status() {
     let mut world = tree();
-    let Response::Created { status, .. } = world.ok(create("/new/dir/file")) else {
-        panic!("expected a create response");
-    };
+    let (status, _) = expect_created(world.ok(create("/new/dir/file")));
     assert!(status.under_construction && !status.is_dir);
     assert_eq!((status.length, status.replication), (0, 1));
     assert_eq!(status.block_size, 1 << 20);
-    assert_eq!(world.stat("/new/dir/file").as_ref(), Some(&*status));
+    assert_eq!(world.stat("/new/dir/file").as_ref(), Some(&status));
     assert_eq!(
         world.ok(Request::IsFileClosed {
             path: "/new/dir/file".into()
@@ -138,9 +133,7 @@ fn create_returns_the_new_file_status() {
     );
     assert_eq!(world.fails(create("/d")).0, AlreadyExists);
     assert_eq!(world.fails(create("/")).0, AlreadyExists);
-    let (class, message) = world.fails(create("/g"));
-    assert_eq!(class, AlreadyExists);
-    assert!(message.contains("/g for client"), "{message}");
+    world.assert_fails(create("/g"), AlreadyExists, "/g for client");
     assert_eq!(world.fails(create("/g/x")).0, ParentNotDirectory);
     assert_eq!(world.fails(overwrite("/no/file")).0, NotFound);
     let before = world.stat("/g").unwrap();
@@ -156,29 +149,17 @@ fn create_returns_the_new_file_status() {
 #[test]
 fn create_checks_block_size_and_replication() {
     let mut world = World::new();
-    let with = |replication, block_size| Request::Create {
-        path: "/f".into(),
-        permission: 0o644,
-        overwrite: false,
-        create_parent: false,
-        replication,
-        block_size,
-        first_block: false,
-        writer_host: None,
-        must_exist: false,
-        storage_policy: None,
-        ec_policy: None,
-        unmasked: None,
-    };
     for (replication, block_size, expected_message) in [
         (1, 1023, "less than configured minimum"),
         (1, u64::MAX, "more than the maximum"),
         (0, 4096, "less than the required minimum"),
         (513, 4096, "exceeds maximum"),
     ] {
-        let (class, message) = world.fails(with(replication, block_size));
-        assert_eq!(class, InvalidArgument);
-        assert!(message.contains(expected_message), "{message}");
+        world.assert_fails(
+            create_sized("/f", replication, block_size),
+            InvalidArgument,
+            expected_message,
+        );
     }
     assert!(world.stat("/f").is_none());
 }
@@ -186,9 +167,7 @@ fn create_checks_block_size_and_replication() {
 #[test]
 fn deleting_a_non_empty_directory_requires_recursive() {
     let mut world = tree();
-    let (class, message) = world.fails(delete("/d", false));
-    assert_eq!(class, NotEmpty);
-    assert!(message.contains("/d is non empty"), "{message}");
+    world.assert_fails(delete("/d", false), NotEmpty, "/d is non empty");
     assert_eq!(world.ok(delete("/nothing", true)), NO);
     assert_eq!(world.ok(delete("/empty", false)), YES);
     assert_eq!(world.ok(delete("/g", false)), YES);
@@ -263,9 +242,7 @@ fn rename_follows_hdfs() {
     ] {
         let mut world = tree();
         let before = world.ns.view().digest();
-        let (got, message) = world.fails(rename(from, to, overwrites));
-        assert_eq!(got, class, "{from} -> {to}: {message}");
-        assert!(message.contains(text), "{from} -> {to}: {message}");
+        world.assert_fails(rename(from, to, overwrites), class, text);
         assert_eq!(world.ns.view().digest(), before);
     }
     for (from, to, overwrites, replaced_count) in [
@@ -337,19 +314,10 @@ fn file_info_of_a_missing_path_is_none() {
 #[test]
 fn content_summary_counts_the_whole_subtree() {
     let mut world = tree();
-    let Response::ContentSummary { summary } =
-        world.ok(Request::GetContentSummary { path: "/".into() })
-    else {
-        panic!("expected a content summary");
-    };
+    let summary = summary(&mut world, "/");
     assert_eq!((summary.directories, summary.files), (4, 2));
     assert_eq!(summary.quota, Some(i64::MAX as u64));
-    assert_eq!(
-        world
-            .fails(Request::GetContentSummary { path: "/x".into() })
-            .0,
-        NotFound
-    );
+    assert_eq!(world.fails(content_summary("/x")).0, NotFound);
 }
 
 #[test]
@@ -358,28 +326,13 @@ fn setters_update_attributes_and_times() {
     let before = world.stat("/d").unwrap().modified_ms;
     world.touch("/d/new");
     assert!(world.stat("/d").unwrap().modified_ms > before);
-    world.ok(Request::SetPermission {
-        path: "/g".into(),
-        permission: 0o7640,
-    });
-    world.ok(Request::SetOwner {
-        path: "/g".into(),
-        owner: "alice".into(),
-        group: String::new(),
-    });
-    world.ok(Request::SetTimes {
-        path: "/g".into(),
-        modified_ms: Some(5),
-        accessed_ms: None,
-    });
-    let set = |path: &str, replication| Request::SetReplication {
-        path: path.into(),
-        replication,
-    };
-    assert_eq!(world.ok(set("/g", 4)), YES);
-    assert_eq!(world.ok(set("/d", 4)), NO);
-    assert_eq!(world.ok(set("/none", 4)), NO);
-    assert_eq!(world.fails(set("/g", 0)).0, InvalidArgument);
+    world.ok(chmod("/g", 0o7640));
+    world.ok(chown("/g", "alice", ""));
+    world.ok(set_times("/g", Some(5), None));
+    assert_eq!(world.ok(set_replication("/g", 4)), YES);
+    assert_eq!(world.ok(set_replication("/d", 4)), NO);
+    assert_eq!(world.ok(set_replication("/none", 4)), NO);
+    assert_eq!(world.fails(set_replication("/g", 0)).0, InvalidArgument);
     let status = world.stat("/g").unwrap();
     assert_eq!(
         (status.permission, &status.owner[..], &status.group[..]),
@@ -388,13 +341,7 @@ fn setters_update_attributes_and_times() {
     assert_eq!((status.modified_ms, status.replication), (5, 4));
     assert!(status.accessed_ms > 5);
     assert_eq!(
-        world
-            .fails(Request::SetTimes {
-                path: "/g".into(),
-                modified_ms: Some(u64::MAX),
-                accessed_ms: None
-            })
-            .0,
+        world.fails(set_times("/g", Some(u64::MAX), None)).0,
         InvalidArgument
     );
     assert_eq!(
@@ -423,19 +370,18 @@ fn changing_entries_updates_the_directory_mtime() {
     assert_eq!(changed(&mut world, mkdirs("/d/y")), [false, true, false]);
     assert_eq!(changed(&mut world, mkdirs("/z")), [true, false, false]);
     assert_eq!(changed(&mut world, overwrite("/d/x")), [false, true, false]);
-    let chmod = Request::SetPermission {
-        path: "/d/y".into(),
-        permission: 0,
-    };
-    assert_eq!(changed(&mut world, chmod), [false, false, false]);
+    let set_mode = chmod("/d/y", 0);
+    assert_eq!(changed(&mut world, set_mode), [false, false, false]);
 }
 
 #[test]
 fn a_mutation_needs_a_client_id() {
     let mut world = World::new();
-    let ticket = world.send(&root(), 0, 1, mkdirs("/a"));
     assert_eq!(
-        world.answer(ticket).unwrap().unwrap_err().class,
+        world
+            .exchange(&root(), 0, 1, mkdirs("/a"))
+            .unwrap_err()
+            .class,
         hadal_proto::FaultClass::BadRequest
     );
 }

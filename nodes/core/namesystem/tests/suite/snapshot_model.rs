@@ -4,10 +4,10 @@
 //! printed.
 
 use crate::datanode::{
-    Node, YES, add, append, complete, expect_block, recoveries, recovery_result, truncate,
-    update_pipeline, with_length,
+    Node, YES, add, append, complete, expect_block, fsync, recoveries, recovery_result, truncate,
+    update_pipeline, with_length, with_stamp,
 };
-use crate::support::{World, config, reload};
+use crate::support::{World, config, content_summary, reload};
 use hadal_namesystem::{Namesystem, NamesystemConfig};
 use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{ChangeKind, Request as FromNode};
@@ -112,13 +112,7 @@ impl Cluster {
                 *delete = block.length == 0;
             }
             if self.node.ask(&mut self.world, result).is_ok() && block.length > 0 {
-                self.report(
-                    ChangeKind::Received,
-                    Block {
-                        generation_stamp: work.recovery_id,
-                        ..block
-                    },
-                );
+                self.report(ChangeKind::Received, with_stamp(block, work.recovery_id));
             }
         }
     }
@@ -250,11 +244,7 @@ impl Run {
         if let Some(block) = open {
             self.model.file(path).blocks.last_mut().unwrap().1 = block.length;
             if self.cluster.below(4) == 0 {
-                let request = Request::Fsync {
-                    path: path.into(),
-                    inode,
-                    last_block_length: Some(block.length),
-                };
+                let request = fsync(path, inode, Some(block.length));
                 self.cluster.send(request).unwrap();
                 self.cluster.report(ChangeKind::Receiving, block);
                 self.writers.insert(id, (inode, last));
@@ -369,7 +359,7 @@ impl Run {
     fn summaries(&mut self) -> Vec<Response> {
         let paths = self.model.directories().into_iter();
         paths
-            .map(|path| self.cluster.world.ok(Request::GetContentSummary { path }))
+            .map(|path| self.cluster.world.ok(content_summary(&path)))
             .collect()
     }
 

@@ -1,10 +1,13 @@
 //! Examples of HDFS's rules and messages for snapshots. See `snapshot_model` for random histories.
 
 use crate::datanode::{
-    BLOCK, add, assert_replays, cluster, complete, expect_block, locate, open_replicated, truncate,
-    written,
+    BLOCK, add, append, assert_replays, cluster, complete, expect_block, fsync, locate,
+    open_replicated, truncate, written,
 };
-use crate::support::{World, create, delete, info, mkdirs, rename, root};
+use crate::quotas::set_policy;
+use crate::support::{
+    World, chmod, chown, create, delete, info, list, mkdirs, move_to, reload, rename, root,
+};
 use hadal_namesystem::Caller;
 use hadal_proto::client::{Request, Response};
 use hadal_proto::storage::StoragePolicy;
@@ -36,7 +39,7 @@ fn rename_snapshot(path: &str, from: &str, to: &str) -> Request {
     }
 }
 
-fn diff(path: &str, from: &str) -> Request {
+pub(crate) fn diff(path: &str, from: &str) -> Request {
     Request::GetSnapshotDiff {
         path: path.into(),
         from: from.into(),
@@ -111,13 +114,7 @@ fn invalid_snapshot_calls_get_hdfs_messages() {
         (delete("/p", true), has_snapshots),
         (rename("/p", "/q", false), has_snapshots),
         (rename("/p", "/p", true), has_snapshots),
-        (
-            Request::Move {
-                from: "/p".into(),
-                to: "/missing/q".into(),
-            },
-            has_snapshots,
-        ),
+        (move_to("/p", "/missing/q"), has_snapshots),
         (diff("/p/missing", "s0"), "is neither snapshottable nor"),
     ] {
         let message = throws(&mut world, request, JavaException::Snapshot);
@@ -142,10 +139,7 @@ fn invalid_snapshot_calls_get_hdfs_messages() {
 fn diff_reveals_nothing_about_a_directory_that_the_caller_cannot_enter() {
     let mut world = World::new();
     world.mkdirs("/d");
-    world.ok(Request::SetPermission {
-        path: "/d".into(),
-        permission: 0o744,
-    });
+    world.ok(chmod("/d", 0o744));
     take_snapshot(&mut world, "/d", "s");
     world.touch("/d/secret");
     for from in ["s", "missing", ""] {
@@ -176,11 +170,7 @@ fn snapshots_are_read_only() {
 fn superuser_allows_snapshots_and_owner_takes_them() {
     let mut world = World::new();
     world.mkdirs("/d");
-    world.ok(Request::SetOwner {
-        path: "/d".into(),
-        owner: "alice".into(),
-        group: String::new(),
-    });
+    world.ok(chown("/d", "alice", ""));
     world.ok(allow("/d"));
     let denied = Some(FaultClass::AccessDenied);
     for (user, request, expected) in [
@@ -253,11 +243,7 @@ fn open_file_is_captured_at_the_length_that_the_namenode_knows() {
     expect_block(world.ok(add("/d/f", inode, None)));
     for (name, length) in [("empty", 10), ("synced", 20)] {
         take_snapshot(&mut world, "/d", name);
-        world.ok(Request::Fsync {
-            path: "/d/f".into(),
-            inode,
-            last_block_length: Some(length),
-        });
+        world.ok(fsync("/d/f", inode, Some(length)));
     }
     for (name, length, blocks) in [("empty", 0, 0), ("synced", 10, 1)] {
         let file = locate(&mut world, &format!("/d/.snapshot/{name}/f"), 0, u64::MAX);
@@ -278,7 +264,7 @@ fn listing_skips_long_runs_of_names_that_the_snapshot_lacks() {
         world.touch(&format!("/d/m{index}"));
     }
     for (after, name, remaining) in [("", "a", 1), ("a", "z", 0)] {
-        let page = world.listing(crate::support::list("/d/.snapshot/s", after, 0));
+        let page = world.listing(list("/d/.snapshot/s", after, 0));
         assert_eq!((&*page.entries[0].name, page.remaining), (name, remaining));
     }
 }
@@ -287,10 +273,7 @@ fn listing_skips_long_runs_of_names_that_the_snapshot_lacks() {
 fn diff_does_not_reveal_a_directory_that_was_private_in_the_snapshot() {
     let mut world = World::new();
     world.touch("/d/private/x/secret");
-    world.ok(Request::SetPermission {
-        path: "/d/private".into(),
-        permission: 0o700,
-    });
+    world.ok(chmod("/d/private", 0o700));
     take_snapshot(&mut world, "/d", "s");
     world.ok(delete("/d/private/x/secret", false));
     world.ok(rename("/d/private/x", "/d/x", false));
@@ -304,13 +287,9 @@ fn diff_does_not_reveal_a_directory_that_was_private_in_the_snapshot() {
 fn complete_last_block_of_an_open_file_stays_complete_in_an_image() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[BLOCK / 2]);
-    world.ok(crate::datanode::append("/f", true));
+    world.ok(append("/f", true));
     let block = world.ns.view().blocks().next().unwrap();
-    assert!(
-        crate::support::reload(&world.ns)
-            .blocks()
-            .is_complete(block.id)
-    );
+    assert!(reload(&world.ns).blocks().is_complete(block.id));
 }
 
 #[test]
@@ -337,14 +316,8 @@ fn snapshot_shows_old_permissions_and_current_storage_policy() {
     let mut world = World::new();
     world.mkdirs("/d/sub");
     take_snapshot(&mut world, "/d", "s");
-    world.ok(Request::SetPermission {
-        path: "/d".into(),
-        permission: 0o700,
-    });
-    world.ok(Request::SetStoragePolicy {
-        path: "/d/sub".into(),
-        policy: "COLD".into(),
-    });
+    world.ok(chmod("/d", 0o700));
+    world.ok(set_policy("/d/sub", "COLD"));
     let (bob, path) = (Caller::user("bob", &[]), "/d/.snapshot/s/sub");
     world.call_as(&bob, 2, info("/d/sub")).unwrap_err();
     world.call_as(&bob, 2, info(path)).unwrap();
@@ -369,10 +342,7 @@ fn diff_with_the_current_state_names_a_new_private_directory_but_not_its_content
     world.touch("/d/f");
     take_snapshot(&mut world, "/d", "s");
     world.touch("/d/private/secret");
-    world.ok(Request::SetPermission {
-        path: "/d/private".into(),
-        permission: 0o700,
-    });
+    world.ok(chmod("/d/private", 0o700));
     let alice = Caller::user("alice", &[]);
     let report = format!("{:?}", world.call_as(&alice, 2, diff("/d", "s")).unwrap());
     assert!(
@@ -390,13 +360,9 @@ fn diff_with_the_current_state_names_a_new_private_directory_but_not_its_content
 fn diff_with_the_current_state_requires_access_to_the_newest_snapshot() {
     let mut world = World::new();
     world.mkdirs("/d");
-    let chmod = |permission| Request::SetPermission {
-        path: "/d".into(),
-        permission,
-    };
-    world.ok(chmod(0o700));
+    world.ok(chmod("/d", 0o700));
     take_snapshot(&mut world, "/d", "s");
-    world.ok(chmod(0o755));
+    world.ok(chmod("/d", 0o755));
     let alice = Caller::user("alice", &[]);
     let fault = world.call_as(&alice, 2, diff("/d", "")).unwrap_err();
     assert_eq!(fault.class, FaultClass::AccessDenied);

@@ -1,12 +1,11 @@
 //! Tests for stale metadata, where the NameNode is restored from an old backup but DataNodes have
 //! seen newer state.
 
-use crate::datanode::{Node, add, complete, expect_block};
-use crate::support::{World, config, create, fresh, mkdirs, reload, root};
-use hadal_namesystem::{Answer, NamesystemConfig};
+use crate::datanode::{Node, YES, add, complete, expect_block, with_length};
+use crate::support::{World, config, create, fresh, info, mkdirs, reload, root};
+use hadal_namesystem::NamesystemConfig;
 use hadal_proto::FaultClass;
-use hadal_proto::admin::{Request as Operator, Response as ToOperator, SafeModeAction};
-use hadal_proto::client::{Request, Response};
+use hadal_proto::admin::SafeModeAction;
 use hadal_proto::datanode::{ChangeKind, Newest};
 use hadal_types::{Block, BlockId, Epoch, GenerationStamp, TxId};
 
@@ -15,19 +14,10 @@ pub(crate) const PAST_RETENTION_MS: u64 = 8 * 24 * 3_600_000;
 
 /// Writes a single-block file to a DataNode.
 pub(crate) fn write(world: &mut World, node: &mut Node, path: &str) -> Block {
-    let Response::Created { status, .. } = world.ok(create(path)) else {
-        panic!("expected a create response");
-    };
-    let inode = status.inode;
-    let block = Block {
-        length: 10,
-        ..expect_block(world.ok(add(path, inode, None))).block
-    };
+    let inode = world.open(path);
+    let block = with_length(expect_block(world.ok(add(path, inode, None))).block, 10);
     node.reports(world, ChangeKind::Received, block);
-    assert_eq!(
-        world.ok(complete(path, inode, Some(block))),
-        Response::Flag { value: true }
-    );
+    assert_eq!(world.ok(complete(path, inode, Some(block))), YES);
     block
 }
 
@@ -48,19 +38,7 @@ fn restored(world: &World, txid: TxId, epoch: u64) -> World {
     for (at, edit) in world.journal.iter().filter(|(at, _)| *at <= txid) {
         ns.replay(world.now, *at, edit);
     }
-    let mut restored = World::standby(ns);
-    restored.activate(epoch);
-    restored
-}
-
-pub(crate) fn safe_mode(world: &mut World, action: SafeModeAction) -> (bool, String) {
-    let request = Operator::SafeMode { action };
-    world.ns.handle_admin(world.now, world.wall_ms, 7, request);
-    world.pump();
-    match world.answers.remove(&7) {
-        Some(Answer::Admin(Ok(ToOperator::SafeMode { on, message }))) => (on, message),
-        other => panic!("{other:?}"),
-    }
+    World::active(ns, epoch)
 }
 
 /// Creates a cluster with an old and a new file, then restores the metadata from before the new
@@ -95,14 +73,12 @@ fn nothing_is_changed_or_deleted_until_an_operator_decides() {
             assert!(message.contains(expected_text), "{message}");
         }
         assert!(world.stat("/old").is_some(), "reads must keep working");
-        let (on, message) = safe_mode(&mut world, SafeModeAction::Leave);
+        let (on, message) = world.safe_mode(SafeModeAction::Leave);
         assert!(on && message.contains("forceExit"), "{message}");
         // The NameNode stays in safe mode across failovers, even when each new active loads an
         // image and has a higher epoch than any DataNode has seen.
         for epoch in 5..9 {
-            let mut next = World::standby(reload(&world.ns));
-            next.activate(epoch);
-            world = next;
+            world = World::active(reload(&world.ns), epoch);
             let node = Node::register_without_report(1, &mut world);
             world.advance(60_000);
             assert_eq!(node.send_heartbeat(&mut world), []);
@@ -185,15 +161,13 @@ fn restore_without_block_tokens_deletes_nothing_after_datanodes_restart() {
         node.send_heartbeat(&mut world);
         assert!(node.deleted.borrow().is_empty());
     }
-    let (class, message) = world.fails(mkdirs("/a"));
-    assert_eq!(class, FaultClass::SafeMode);
-    assert!(message.contains("forceExit"), "{message}");
+    world.assert_fails(mkdirs("/a"), FaultClass::SafeMode, "forceExit");
 }
 
 #[test]
 fn force_exit_keeps_newer_replicas_for_the_retention_period() {
     let (mut world, node, [_, new]) = stale_metadata(2);
-    let (on, _) = safe_mode(&mut world, SafeModeAction::ForceExit);
+    let (on, _) = world.safe_mode(SafeModeAction::ForceExit);
     assert!(!on);
     assert!(world.ns.needs_higher_epoch());
     // The operator's decision survives a failover. The next active NameNode claims an epoch that
@@ -279,8 +253,7 @@ fn restoring_the_newest_metadata_only_needs_a_higher_epoch() {
         txid,
         "the newer epoch must be journaled only once"
     );
-    let mut next = World::standby(reload(&world.ns));
-    next.activate(8);
+    let mut next = World::active(reload(&world.ns), 8);
     assert!(!next.ns.needs_higher_epoch());
     let node = Node::register_without_report(1, &mut next);
     node.send_heartbeat(&mut next);
@@ -329,7 +302,7 @@ fn safe_mode_counts_blocks_only_after_catching_up() {
         other.ns.in_safe_mode(),
         "none of the ten blocks has been reported"
     );
-    let fault = other.call(Request::GetFileInfo { path: "/".into() });
+    let fault = other.call(info("/"));
     let fault = fault.unwrap_err();
     assert_eq!(fault.class, FaultClass::Standby);
     let expected_text = "The reported blocks 0 needs additional 9 blocks";

@@ -3,12 +3,14 @@
 //! cannot serve the call reliably, or if the client did not opt in to standby reads.
 
 use crate::datanode::{Node, add, complete, expect_block, with_length};
-use crate::support::{World, config, create, delete, fresh, info, locations, mkdirs, renew, root};
+use crate::support::{
+    World, client_call, config, create, delete, fresh, info, locations, mkdirs, renew, root,
+};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::client::{ClientCall, Reply, Request, Response};
 use hadal_proto::datanode::ChangeKind;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{CallId, ClientId, HaState, InodeId, Tick, TxId};
+use hadal_types::{HaState, InodeId, Tick, TxId};
 
 /// An active NameNode with its journal, and a follower that has applied part of that journal.
 struct Pair {
@@ -46,22 +48,12 @@ impl Pair {
     fn send(&mut self, caller: &Caller, seen: TxId, from_standby: bool, request: Request) -> u64 {
         self.ticket += 1;
         let call = ClientCall {
-            client: ClientId(9),
-            call: CallId(self.ticket),
             seen,
             from_standby,
-            proxied: None,
-            request,
-            trace: None,
+            ..client_call(9, self.ticket, request)
         };
         let follower = &mut self.follower;
-        follower.ns.handle_client(
-            follower.now,
-            follower.wall_ms,
-            caller.at(None),
-            self.ticket,
-            call,
-        );
+        follower.submit(caller, self.ticket, call);
         follower.pump();
         self.ticket
     }
@@ -69,6 +61,21 @@ impl Pair {
     fn read(&mut self, seen: TxId, request: Request) -> Option<Result<Reply, Fault>> {
         let ticket = self.send(&root(), seen, true, request);
         self.follower.answer(ticket)
+    }
+
+    /// Reads as a client that has seen no edits, and therefore never waits.
+    #[track_caller]
+    fn read_now(&mut self, request: Request) -> Result<Reply, Fault> {
+        self.read(TxId(0), request).expect("the reply is immediate")
+    }
+
+    /// Fires the follower's next timer, and returns when it was due.
+    fn time_out(&mut self) -> Tick {
+        let ns = &mut self.follower.ns;
+        let deadline = ns.poll_timeout().expect("a waiting read has a deadline");
+        ns.handle_timeout(deadline, self.follower.wall_ms);
+        self.follower.pump();
+        deadline
     }
 }
 
@@ -140,17 +147,11 @@ fn client_with_no_seen_txid_reads_immediately() {
     world.mkdirs("/a");
     let mut pair = Pair::new(world, config());
     pair.tail_all();
-    let answer = pair
-        .read(TxId(0), info("/a"))
-        .expect("the reply is immediate");
+    let answer = pair.read_now(info("/a"));
     assert!(exists(&answer));
-    let missing = pair
-        .read(TxId(0), info("/b"))
-        .expect("the reply is immediate");
+    let missing = pair.read_now(info("/b"));
     assert!(!exists(&missing));
-    let fault = pair
-        .read(TxId(0), locations("/b"))
-        .expect("the reply is immediate");
+    let fault = pair.read_now(locations("/b"));
     assert_eq!(
         fault.expect_err("the file does not exist").class,
         FaultClass::NotFound
@@ -169,8 +170,7 @@ fn msync_returns_a_txid_covering_all_acknowledged_edits() {
         world.answer(synced).is_none(),
         "msync must wait for the commit"
     );
-    world.ns.handle_committed(world.ns.applied());
-    world.pump();
+    world.commit(world.ns.applied());
     let created = world
         .answer(created)
         .expect("the mkdirs should get a reply after the commit")
@@ -206,7 +206,7 @@ fn non_reads_and_clients_without_opt_in_are_redirected() {
         renew(&[InodeId(2)]),
         Request::GetFsStats,
     ] {
-        expect_redirect(pair.read(TxId(0), request).expect("the reply is immediate"));
+        expect_redirect(pair.read_now(request));
     }
     assert_eq!(pair.active.ns.applied(), pair.follower.ns.applied());
 }
@@ -227,15 +227,7 @@ fn read_that_times_out_is_redirected_to_the_active() {
         .read(seen, info("/a"))
         .expect("a read over the limit is rejected immediately");
     expect_redirect(full);
-    let deadline = pair
-        .follower
-        .ns
-        .poll_timeout()
-        .expect("a waiting read has a deadline");
-    assert!(deadline <= pair.follower.now.after_ms(500));
-    let wall_ms = pair.follower.wall_ms;
-    pair.follower.ns.handle_timeout(deadline, wall_ms);
-    pair.follower.pump();
+    assert!(pair.time_out() <= pair.follower.now.after_ms(500));
     let fault = expect_redirect(pair.follower.answer(ticket).expect("the read timed out"));
     assert!(fault.message.contains(&format!("txid {seen}")), "{fault}");
     // The edits arrive after the read has timed out, which is harmless.
@@ -263,14 +255,7 @@ fn total_size_of_waiting_reads_is_limited() {
         );
         pair.send(&root(), seen, true, info("/a"));
         assert_eq!(pair.follower.ns.waiting_reads(), 10);
-        let deadline = pair
-            .follower
-            .ns
-            .poll_timeout()
-            .expect("a waiting read has a deadline");
-        let wall_ms = pair.follower.wall_ms;
-        pair.follower.ns.handle_timeout(deadline, wall_ms);
-        pair.follower.pump();
+        pair.time_out();
         assert_eq!(pair.follower.ns.waiting_reads(), 0);
     }
 }
@@ -306,28 +291,16 @@ fn read_of_an_unreported_block_is_redirected_to_the_active() {
     let mut pair = Pair::new(world, config());
     pair.tail_all();
     // The DataNode that stores the open block has not registered with the follower.
-    expect_redirect(
-        pair.read(TxId(0), locations("/f"))
-            .expect("the reply is immediate"),
-    );
+    expect_redirect(pair.read_now(locations("/f")));
     let block = with_length(block, 10);
     node.reports(&mut pair.active, ChangeKind::Received, block);
     pair.active.ok(complete("/f", inode, Some(block)));
     pair.tail_all();
-    expect_redirect(
-        pair.read(TxId(0), locations("/f"))
-            .expect("the reply is immediate"),
-    );
-    assert!(exists(
-        &pair
-            .read(TxId(0), info("/f"))
-            .expect("the reply is immediate")
-    ));
+    expect_redirect(pair.read_now(locations("/f")));
+    assert!(exists(&pair.read_now(info("/f"))));
     let mut follower_node = Node::register(1, &mut pair.follower);
     follower_node.reports(&mut pair.follower, ChangeKind::Received, block);
-    let answer = pair
-        .read(TxId(0), locations("/f"))
-        .expect("the reply is immediate");
+    let answer = pair.read_now(locations("/f"));
     let Response::Locations { locations } = answer
         .expect("the follower should know the block's location")
         .response
@@ -347,11 +320,7 @@ fn observer_serves_reads_and_can_return_to_standby() {
     pair.follower.ns.follow_as(now, HaState::Observer);
     assert_eq!(pair.follower.ns.state(), HaState::Observer);
     pair.tail_all();
-    assert!(exists(
-        &pair
-            .read(TxId(0), info("/a"))
-            .expect("the reply is immediate")
-    ));
+    assert!(exists(&pair.read_now(info("/a"))));
     let ticket = pair.send(&root(), TxId(0), false, Request::GetServiceState);
     let state = pair
         .follower

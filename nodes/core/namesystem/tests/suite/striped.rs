@@ -1,13 +1,14 @@
 //! Writing, recovering and locating striped files.
 
 use crate::datanode::{
-    NO, Node, YES, add, append, assert_replays, complete, expect_block, locate, new_stamp,
-    recoveries, recovery_result, truncate, with_length, written,
+    NO, Node, YES, abandon, add, append, assert_replays, complete, expect_block, fsync, locate,
+    new_stamp, recover_lease, recoveries, register_nodes, truncate, with_length, with_stamp,
+    written,
 };
 use crate::ec_policies::{set_policy, set_state};
-use crate::quotas::{set_replication, space_quota, summary};
+use crate::quotas::{space_quota, summary};
 use crate::snapshots::{take_snapshot, throws};
-use crate::support::{World, reload};
+use crate::support::{World, concat, create_sized, reload, set_replication};
 use hadal_proto::FaultClass;
 use hadal_proto::JavaException::{HadoopIllegalArgument, SpaceQuota};
 use hadal_proto::client::Request;
@@ -25,7 +26,7 @@ const BLOCK_SIZE: u64 = 2 * CELL;
 /// Five DataNodes, and a directory `/d` whose files are striped.
 fn cluster() -> (World, Vec<Node>) {
     let mut world = World::new();
-    let nodes = (1..=5).map(|id| Node::register(id, &mut world)).collect();
+    let nodes = register_nodes(&mut world, 5);
     world.mkdirs("/d");
     world.ok(set_state(&POLICY.to_string(), PolicyState::Enabled));
     world.ok(set_policy("/d", &POLICY.to_string()));
@@ -41,16 +42,7 @@ struct Writer {
 
 impl Writer {
     fn create(world: &mut World, path: &str) -> Self {
-        let mut request = crate::support::create(path);
-        if let Request::Create {
-            block_size,
-            replication,
-            ..
-        } = &mut request
-        {
-            (*block_size, *replication) = (BLOCK_SIZE, 3);
-        }
-        world.ok(request);
+        world.ok(create_sized(path, 3, BLOCK_SIZE));
         let inode = world.stat(path).unwrap().inode;
         Self::add_group(world, inode)
     }
@@ -82,8 +74,7 @@ impl Writer {
 
 /// Restarts from an image, with DataNodes that have reported nothing.
 fn restart(world: &World) -> World {
-    let mut next = World::standby(reload(&world.ns));
-    next.activate(2);
+    let mut next = World::active(reload(&world.ns), 2);
     for id in 1..=5 {
         Node::register_without_report(id, &mut next);
     }
@@ -126,10 +117,7 @@ fn members_keep_their_indices_across_retries_and_restarts() {
         path: String::new(),
         inode,
         old: block,
-        new: Block {
-            generation_stamp,
-            ..block
-        },
+        new: with_stamp(block, generation_stamp),
         nodes: Vec::new(),
         members: members.clone(),
     });
@@ -145,11 +133,7 @@ fn readers_and_snapshots_see_only_whole_stripes_of_an_open_group() {
     let writer = Writer::create(&mut world, "/d/f");
     let open = locate(&mut world, "/d/f", 0, 1);
     assert!(open.blocks.is_empty() && open.tail.is_some_and(|it| !it.locations.is_empty()));
-    world.ok(Request::Fsync {
-        path: String::new(),
-        inode: writer.inode,
-        last_block_length: Some(STRIPE + 5),
-    });
+    world.ok(fsync("", writer.inode, Some(STRIPE + 5)));
     let open = locate(&mut world, "/d/f", 0, 1);
     assert_eq!(open.file_length, STRIPE);
     assert!(open.under_construction && !open.blocks[0].under_construction);
@@ -169,16 +153,9 @@ fn lease_recovery_keeps_the_safe_length_or_drops_the_group() {
     for (length, groups) in [(STRIPE, 1), (0, 0)] {
         let (mut world, mut nodes) = cluster();
         Writer::create(&mut world, "/d/f").store(&mut world, &mut nodes, STRIPE, 5);
-        assert_eq!(
-            world.ok(Request::RecoverLease {
-                path: "/d/f".into()
-            }),
-            NO
-        );
+        assert_eq!(world.ok(recover_lease("/d/f")), NO);
         let (primary, work) = recoveries(&mut world, &nodes).remove(0);
-        nodes[primary]
-            .ask(&mut world, recovery_result(&work, length))
-            .unwrap();
+        nodes[primary].recovers(&mut world, &work, length);
         let file = locate(&mut world, "/d/f", 0, 1);
         assert_eq!(
             (file.file_length, file.blocks.len(), file.under_construction),
@@ -222,22 +199,18 @@ fn striped_file_changes_only_by_gaining_groups() {
     assert_eq!(world.ok(set_replication("/d/f", 2)), NO);
     world.ok(append("/d/f", true));
     let Writer { inode, block, .. } = Writer::add_group(&mut world, writer.inode);
-    world.ok(Request::AbandonBlock {
-        path: String::new(),
-        inode,
-        block,
-    });
+    world.ok(abandon("", inode, block));
     Writer::add_group(&mut world, inode).close(&mut world, &mut nodes, 20);
 
     Writer::create(&mut world, "/d/same").close(&mut world, &mut nodes, 3);
     world.ok(set_policy("/d", "replication"));
     written(&mut world, &mut nodes[..3], "/d/plain", &[1]);
-    let concat = |source: &str| Request::Concat {
-        target: "/d/f".into(),
-        sources: vec![source.into()],
-    };
-    throws(&mut world, concat("/d/plain"), HadoopIllegalArgument);
-    world.ok(concat("/d/same"));
+    throws(
+        &mut world,
+        concat("/d/f", &["/d/plain"]),
+        HadoopIllegalArgument,
+    );
+    world.ok(concat("/d/f", &["/d/same"]));
     assert_eq!(world.stat("/d/f").unwrap().length, 123);
     world.ns.view().verify().unwrap();
     assert_replays(&world);

@@ -1,5 +1,6 @@
 //! Test support: a namespace that uses a vector as its journal, and a generator of random calls.
 
+use crate::locations::Chunks;
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{
     Answer, Caller, Event, ImageSource, Namesystem, NamesystemConfig, Output, View, Walk, Walked,
@@ -49,8 +50,13 @@ impl World {
     }
 
     pub(crate) fn with(config: NamesystemConfig) -> Self {
-        let mut world = Self::standby(fresh(config));
-        world.activate(1);
+        Self::active(fresh(config), 1)
+    }
+
+    /// Makes `ns` the active NameNode of `epoch`.
+    pub(crate) fn active(ns: Namesystem, epoch: u64) -> Self {
+        let mut world = Self::standby(ns);
+        world.activate(epoch);
         world
     }
 
@@ -135,6 +141,11 @@ impl World {
         }
     }
 
+    pub(crate) fn commit(&mut self, txid: TxId) {
+        self.ns.handle_committed(txid);
+        self.pump();
+    }
+
     /// Like [`Self::pump`], but does not commit anything.
     pub(crate) fn pump_without_commit(&mut self) {
         let saved_auto_commit = std::mem::replace(&mut self.auto_commit, false);
@@ -151,6 +162,12 @@ impl World {
         self.pump();
     }
 
+    /// Delivers a call, but leaves its outputs in the namesystem.
+    pub(crate) fn submit(&mut self, caller: &Caller, ticket: u64, call: ClientCall) {
+        self.ns
+            .handle_client(self.now, self.wall_ms, caller.at(None), ticket, call);
+    }
+
     /// Sends a call and returns its ticket.
     pub(crate) fn send(
         &mut self,
@@ -161,17 +178,8 @@ impl World {
     ) -> u64 {
         self.ticket += 1;
         self.wall_ms += 1;
-        let call = ClientCall {
-            client: ClientId(client),
-            call: CallId(call),
-            seen: TxId(0),
-            from_standby: false,
-            proxied: None,
-            request,
-            trace: None,
-        };
-        self.ns
-            .handle_client(self.now, self.wall_ms, caller.at(None), self.ticket, call);
+        let call = client_call(client, call, request);
+        self.submit(caller, self.ticket, call);
         self.pump();
         self.ticket
     }
@@ -183,6 +191,19 @@ impl World {
         })
     }
 
+    /// Sends a call that must get its reply immediately. Repeating `call` makes it a retry.
+    #[track_caller]
+    pub(crate) fn exchange(
+        &mut self,
+        caller: &Caller,
+        client: u128,
+        call: u64,
+        request: Request,
+    ) -> Result<Reply, Fault> {
+        let ticket = self.send(caller, client, call, request);
+        self.answer(ticket).expect("the call commits immediately")
+    }
+
     /// Makes one call with the next call ID and expects it to commit immediately.
     pub(crate) fn call_as(
         &mut self,
@@ -191,8 +212,7 @@ impl World {
         request: Request,
     ) -> Result<Response, Fault> {
         self.calls += 1;
-        let ticket = self.send(caller, client, self.calls, request);
-        let outcome = self.answer(ticket).expect("the call commits immediately");
+        let outcome = self.exchange(caller, client, self.calls, request);
         outcome.map(|reply| reply.response)
     }
 
@@ -209,6 +229,33 @@ impl World {
     pub(crate) fn fails(&mut self, request: Request) -> (FaultClass, String) {
         let fault = self.call(request).expect_err("the call should have failed");
         (fault.class, fault.message)
+    }
+
+    /// Asserts that `request` fails with `class`, and with `text` in its message.
+    #[track_caller]
+    pub(crate) fn assert_fails(&mut self, request: Request, class: FaultClass, text: &str) {
+        let (found, message) = self.fails(request.clone());
+        assert_eq!(found, class, "{request:?}: {message}");
+        assert!(message.contains(text), "{request:?}: {message}");
+    }
+
+    pub(crate) fn admin(&mut self, request: admin::Request) -> Result<admin::Response, Fault> {
+        let ticket = 1 << 41;
+        self.ns
+            .handle_admin(self.now, self.wall_ms, ticket, request);
+        self.pump();
+        match self.answers.remove(&ticket) {
+            Some(Answer::Admin(outcome)) => outcome,
+            other => panic!("expected an admin reply, got {other:?}"),
+        }
+    }
+
+    /// Returns whether safe mode is on after `action`, and the message for the operator.
+    pub(crate) fn safe_mode(&mut self, action: admin::SafeModeAction) -> (bool, String) {
+        match self.admin(admin::Request::SafeMode { action }) {
+            Ok(admin::Response::SafeMode { on, message }) => (on, message),
+            other => panic!("{other:?}"),
+        }
     }
 
     pub(crate) fn mkdirs(&mut self, path: &str) {
@@ -286,8 +333,12 @@ pub(crate) fn reload(ns: &Namesystem) -> Namesystem {
 
 /// Saves an image of `view` and loads it into a new namesystem.
 pub(crate) fn load(view: View, config: &NamesystemConfig) -> Namesystem {
+    load_chunks(ImageSource::new(view).collect(), config)
+}
+
+pub(crate) fn load_chunks(chunks: Chunks, config: &NamesystemConfig) -> Namesystem {
     let mut loader = config.image_loader();
-    for (section, chunk) in ImageSource::new(view) {
+    for (section, chunk) in chunks {
         loader.feed(section, &chunk).expect("the image is valid");
     }
     let loaded = loader.finish().expect("the image is valid");
@@ -303,6 +354,26 @@ pub(crate) fn inode_varint(number: u8) -> [u8; 3] {
 
 pub(crate) fn root() -> Caller {
     Caller::superuser("hdfs")
+}
+
+pub(crate) fn client_call(client: u128, call: u64, request: Request) -> ClientCall {
+    ClientCall {
+        client: ClientId(client),
+        call: CallId(call),
+        seen: TxId(0),
+        from_standby: false,
+        proxied: None,
+        request,
+        trace: None,
+    }
+}
+
+/// A call from a client that accepts replies from a standby.
+pub(crate) fn standby_call(client: u128, call: u64, request: Request) -> ClientCall {
+    ClientCall {
+        from_standby: true,
+        ..client_call(client, call, request)
+    }
 }
 
 pub(crate) fn info(path: &str) -> Request {
@@ -337,13 +408,17 @@ pub(crate) fn mkdirs(path: &str) -> Request {
 }
 
 pub(crate) fn create(path: &str) -> Request {
+    create_sized(path, 1, 1 << 20)
+}
+
+pub(crate) fn create_sized(path: &str, replication: u16, block_size: u64) -> Request {
     Request::Create {
         path: path.into(),
         permission: 0o644,
         overwrite: false,
         create_parent: true,
-        replication: 1,
-        block_size: 1 << 20,
+        replication,
+        block_size,
         first_block: false,
         writer_host: None,
         must_exist: false,
@@ -404,6 +479,77 @@ pub(crate) fn list(path: &str, start_after: &str, limit: u32) -> Request {
     }
 }
 
+pub(crate) fn concat(target: &str, sources: &[&str]) -> Request {
+    Request::Concat {
+        target: target.into(),
+        sources: sources.iter().map(|source| (*source).into()).collect(),
+    }
+}
+
+pub(crate) fn content_summary(path: &str) -> Request {
+    Request::GetContentSummary { path: path.into() }
+}
+
+pub(crate) fn check_access(path: &str, access: u8) -> Request {
+    Request::CheckAccess {
+        path: path.into(),
+        access,
+    }
+}
+
+pub(crate) fn open_files(path: &str) -> Request {
+    Request::ListOpenFiles {
+        after: InodeId(0),
+        path: path.into(),
+    }
+}
+
+pub(crate) fn trash(from: &str, to: &str) -> Request {
+    Request::Rename {
+        from: from.into(),
+        to: to.into(),
+        overwrite: false,
+        to_trash: true,
+    }
+}
+
+pub(crate) fn move_to(from: &str, to: &str) -> Request {
+    Request::Move {
+        from: from.into(),
+        to: to.into(),
+    }
+}
+
+pub(crate) fn set_replication(path: &str, replication: u16) -> Request {
+    Request::SetReplication {
+        path: path.into(),
+        replication,
+    }
+}
+
+pub(crate) fn set_times(path: &str, modified_ms: Option<u64>, accessed_ms: Option<u64>) -> Request {
+    Request::SetTimes {
+        path: path.into(),
+        modified_ms,
+        accessed_ms,
+    }
+}
+
+pub(crate) fn chown(path: &str, owner: &str, group: &str) -> Request {
+    Request::SetOwner {
+        path: path.into(),
+        owner: owner.into(),
+        group: group.into(),
+    }
+}
+
+pub(crate) fn chmod(path: &str, permission: u16) -> Request {
+    Request::SetPermission {
+        path: path.into(),
+        permission,
+    }
+}
+
 /// Picks a random path from a small set, so that different calls often touch the same path.
 pub(crate) fn random_path(rng: &mut Rng) -> String {
     let depth = 1 + rng.below(4);
@@ -419,30 +565,21 @@ pub(crate) fn random_call(rng: &mut Rng) -> Request {
         0..3 => mkdirs(&path),
         3..6 => create(&path),
         6 => overwrite(&path),
-        7 => Request::Move {
-            from: path,
-            to: random_path(rng),
-        },
+        7 => move_to(&path, &random_path(rng)),
         8 => rename(&path, &random_path(rng), rng.chance(50, 100)),
         9 => delete(&path, rng.chance(60, 100)),
-        10 => Request::SetPermission {
-            path,
-            permission: rng.below(0o2000) as u16,
-        },
-        11 => Request::SetOwner {
-            path,
-            owner: rng.one_of(&["", "alice", "bob"]).to_string(),
-            group: rng.one_of(&["", "staff", "users"]).to_string(),
-        },
-        12 => Request::SetTimes {
-            path,
-            modified_ms: Some(rng.below(1 << 40)),
-            accessed_ms: *rng.one_of(&[None, Some(7)]),
-        },
-        13 => Request::SetReplication {
-            path,
-            replication: 1 + rng.below(5) as u16,
-        },
+        10 => chmod(&path, rng.below(0o2000) as u16),
+        11 => chown(
+            &path,
+            rng.one_of::<&str>(&["", "alice", "bob"]),
+            rng.one_of::<&str>(&["", "staff", "users"]),
+        ),
+        12 => set_times(
+            &path,
+            Some(rng.below(1 << 40)),
+            *rng.one_of(&[None, Some(7)]),
+        ),
+        13 => set_replication(&path, 1 + rng.below(5) as u16),
         _ => Request::Complete {
             path,
             inode: InodeId(0),

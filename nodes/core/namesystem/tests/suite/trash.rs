@@ -3,7 +3,7 @@
 use crate::builder::build;
 use crate::support::{World, config, load};
 use hadal_namesystem::{Event, NamesystemConfig};
-use hadal_proto::admin::{self, SafeModeAction};
+use hadal_proto::admin::SafeModeAction;
 use hadal_proto::client::{Request, Response};
 
 const TRASH: &str = "/user/ann/.Trash";
@@ -63,8 +63,7 @@ fn imported_cluster_keeps_its_trash_until_an_interval_is_set() {
             trash_interval_ms,
             ..config()
         };
-        let mut world = World::standby(load(build(&[], &[]).unwrap(), &config));
-        world.activate(2);
+        let mut world = World::active(load(build(&[], &[]).unwrap(), &config), 2);
         world.touch(&format!("{TRASH}/Current/data/f"));
         assert_eq!(interval_ms(&mut world), trash_interval_ms.unwrap_or(0));
         pass_hours(&mut world, 30);
@@ -114,14 +113,11 @@ fn undeletable_checkpoint_does_not_block_the_others() {
 #[test]
 fn emptier_waits_for_safe_mode_to_end() {
     let mut world = with_trashed_file(config());
-    for (ticket, action, hours, remaining) in [
-        (1_001, SafeModeAction::Enter, 30, 1),
-        (1_002, SafeModeAction::Leave, 26, 0),
+    for (action, hours, remaining) in [
+        (SafeModeAction::Enter, 30, 1),
+        (SafeModeAction::Leave, 26, 0),
     ] {
-        let request = admin::Request::SafeMode { action };
-        world
-            .ns
-            .handle_admin(world.now, world.wall_ms, ticket, request);
+        world.safe_mode(action);
         pass_hours(&mut world, hours);
         assert_eq!(world.names(TRASH).len(), remaining);
     }

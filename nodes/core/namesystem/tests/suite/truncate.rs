@@ -1,11 +1,16 @@
 //! Tests for `truncate`, which completes immediately on a block boundary and otherwise goes through
 //! block recovery.
 
+use crate::append::expect_appended;
 use crate::datanode::{
-    BLOCK, NO, Node, YES, append, assert_replays, cluster, complete, locate, open_replicated,
-    recoveries, recovery_result, report_received, truncate, update_pipeline, written,
+    BLOCK, NO, Node, YES, add, append, assert_replays, cluster, complete, expect_block, locate,
+    open_replicated, recoveries, recovery_result, register_nodes, report_received, restamped,
+    truncate, update_pipeline, with_length, written,
 };
-use crate::support::{World, delete, reload, rename, root};
+use crate::quotas::summary;
+use crate::support::{
+    World, chmod, delete, fresh, open_files, reload, rename, root, set_replication,
+};
 use hadal_namesystem::{Caller, TRUNCATE_HOLDER};
 use hadal_proto::FaultClass::{
     AccessDenied, AlreadyBeingCreated, InvalidArgument, IsDirectory, NotFound, RecoveryInProgress,
@@ -14,7 +19,7 @@ use hadal_proto::FaultClass::{
 use hadal_proto::client::{Request, Response};
 use hadal_proto::datanode::{Action, ChangeKind, RecoveryWork, Request as FromNode};
 use hadal_proto::edit::EditOp;
-use hadal_types::{Block, BlockId, GenerationStamp, InodeId};
+use hadal_types::{Block, BlockId, GenerationStamp};
 use test_support::Rng;
 
 fn is_closed(world: &mut World, path: &str) -> bool {
@@ -37,13 +42,8 @@ fn finish_recovery(
     let length = work
         .truncate_to
         .expect("a truncate recovery specifies the length");
-    let done = nodes[primary].ask(world, recovery_result(work, length));
-    assert!(done.is_ok(), "{done:?}");
-    let block = Block {
-        generation_stamp: work.recovery_id,
-        length,
-        ..work.block
-    };
+    nodes[primary].recovers(world, work, length);
+    let block = restamped(work.block, work.recovery_id, length);
     report_received(world, nodes, block);
     block
 }
@@ -96,11 +96,7 @@ fn truncate_leaves_exactly_the_requested_length() {
                 .iter()
                 .all(|found| found.locations.len() == 3)
         );
-        let Response::ContentSummary { summary } =
-            world.ok(Request::GetContentSummary { path: "/f".into() })
-        else {
-            panic!("expected a content summary");
-        };
+        let summary = summary(&mut world, "/f");
         assert_eq!(
             (summary.length, summary.space_consumed),
             (target, 3 * target)
@@ -122,20 +118,40 @@ fn truncate_leaves_exactly_the_requested_length() {
 fn a_repeated_truncate_runs_once() {
     let (mut world, mut nodes) = cluster();
     written(&mut world, &mut nodes, "/f", &[100]);
-    let ticket = world.send(&root(), 1, 500, truncate("/f", 40));
-    assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
+    assert_eq!(
+        world
+            .exchange(&root(), 1, 500, truncate("/f", 40))
+            .unwrap()
+            .response,
+        NO
+    );
     let edits = world.ns.applied();
     assert_eq!(world.ok(truncate("/f", 40)), NO);
-    let ticket = world.send(&root(), 1, 500, truncate("/f", 40));
-    assert_eq!(world.answer(ticket).unwrap().unwrap().response, NO);
+    assert_eq!(
+        world
+            .exchange(&root(), 1, 500, truncate("/f", 40))
+            .unwrap()
+            .response,
+        NO
+    );
     assert_eq!(world.ns.applied(), edits);
     recover(&mut world, &mut nodes);
     assert_eq!(world.ok(truncate("/f", 40)), YES);
-    let ticket = world.send(&root(), 1, 501, truncate("/f", 0));
-    assert_eq!(world.answer(ticket).unwrap().unwrap().response, YES);
+    assert_eq!(
+        world
+            .exchange(&root(), 1, 501, truncate("/f", 0))
+            .unwrap()
+            .response,
+        YES
+    );
     let edits = world.ns.applied();
-    let ticket = world.send(&root(), 1, 501, truncate("/f", 0));
-    assert_eq!(world.answer(ticket).unwrap().unwrap().response, YES);
+    assert_eq!(
+        world
+            .exchange(&root(), 1, 501, truncate("/f", 0))
+            .unwrap()
+            .response,
+        YES
+    );
     assert_eq!(world.ns.applied(), edits);
 }
 
@@ -149,22 +165,18 @@ fn invalid_truncates_are_rejected() {
     written(&mut world, &mut nodes, "/appending", &[100]);
     world.ok(append("/appending", false));
     let edits = world.ns.applied();
-    let (class, message) = world.fails(truncate("/f", 101));
-    assert_eq!(class, InvalidArgument);
-    assert!(
-        message.contains(
-            "Cannot truncate to a larger file size. Current size: 100, truncate size: 101."
-        ),
-        "{message}"
+    world.assert_fails(
+        truncate("/f", 101),
+        InvalidArgument,
+        "Cannot truncate to a larger file size. Current size: 100, truncate size: 101.",
     );
     assert_eq!(world.fails(truncate("/d", 0)).0, IsDirectory);
     assert_eq!(world.fails(truncate("/none", 0)).0, NotFound);
     for path in ["/open", "/appending"] {
-        let (class, message) = world.fails(truncate(path, 0));
-        assert_eq!(class, AlreadyBeingCreated);
-        assert!(
-            message.contains(&format!("Failed to TRUNCATE_FILE {path}")),
-            "{message}"
+        world.assert_fails(
+            truncate(path, 0),
+            AlreadyBeingCreated,
+            &format!("Failed to TRUNCATE_FILE {path}"),
         );
         let fault = world.call_as(&root(), 2, truncate(path, 0)).unwrap_err();
         assert_eq!(fault.class, AlreadyBeingCreated);
@@ -189,10 +201,7 @@ fn file_being_truncated_rejects_other_changes() {
             assert!(fault.message.contains("is being truncated"), "{fault}");
         }
     }
-    let Response::OpenFiles { files, .. } = world.ok(Request::ListOpenFiles {
-        after: InodeId(0),
-        path: String::new(),
-    }) else {
+    let Response::OpenFiles { files, .. } = world.ok(open_files("")) else {
         panic!("expected a list of open files");
     };
     assert_eq!(files[0].holder, TRUNCATE_HOLDER);
@@ -207,19 +216,12 @@ fn a_truncate_survives_a_rename_and_a_restart() {
     let (mut world, mut nodes) = cluster();
     let (_, blocks) = written(&mut world, &mut nodes, "/f", &[BLOCK, 100]);
     assert_eq!(world.ok(truncate("/f", BLOCK + 40)), NO);
-    world.ok(Request::SetReplication {
-        path: "/f".into(),
-        replication: 2,
-    });
-    world.ok(Request::SetPermission {
-        path: "/f".into(),
-        permission: 0o600,
-    });
+    world.ok(set_replication("/f", 2));
+    world.ok(chmod("/f", 0o600));
     world.ok(rename("/f", "/g", false));
     for ns in [world.replayed(), reload(&world.ns)] {
-        let mut next = World::standby(ns);
-        next.activate(2);
-        let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut next)).collect();
+        let mut next = World::active(ns, 2);
+        let mut nodes = register_nodes(&mut next, 3);
         report_received(&mut next, &mut nodes, blocks[0]);
         report_received(&mut next, &mut nodes, blocks[1]);
         assert_eq!(next.stat("/g").unwrap().length, BLOCK + 40);
@@ -249,11 +251,7 @@ fn a_replica_that_missed_the_truncate_is_stale() {
         nodes.retain(|node| node.datanode.0 != down as u128 + 1);
     }
     nodes[primary].ask(&mut world, result).unwrap();
-    let target = Block {
-        generation_stamp: work.recovery_id,
-        length: 40,
-        ..blocks[0]
-    };
+    let target = restamped(blocks[0], work.recovery_id, 40);
     for (at, node) in nodes.iter_mut().enumerate() {
         let replica = if at == down { blocks[0] } else { target };
         node.reports(&mut world, ChangeKind::Received, replica);
@@ -284,7 +282,7 @@ fn a_truncate_waits_for_its_datanodes() {
     assert_eq!(world.ok(truncate("/f", 40)), NO);
     world.advance(700_000);
     assert!(!is_closed(&mut world, "/f"));
-    let mut nodes: Vec<Node> = (1..=3).map(|id| Node::register(id, &mut world)).collect();
+    let mut nodes = register_nodes(&mut world, 3);
     report_received(&mut world, &mut nodes, blocks[0]);
     let mut work = Vec::new();
     while work.is_empty() {
@@ -314,8 +312,7 @@ fn truncate_completes_only_with_the_requested_length() {
     let rejected = nodes[primary].ask(&mut world, recovery_result(&other, 40));
     assert_eq!(rejected.unwrap_err().class, StaleReplica);
     assert!(!is_closed(&mut world, "/f"));
-    let done = nodes[primary].ask(&mut world, recovery_result(&work, 40));
-    assert!(done.is_ok());
+    nodes[primary].recovers(&mut world, &work, 40);
     assert!(is_closed(&mut world, "/f"));
 }
 
@@ -343,12 +340,11 @@ fn replay_shows_the_length_as_of_each_edit() {
     assert_eq!(world.ok(truncate("/f", BLOCK)), YES);
     assert_eq!(world.ok(truncate("/f", 7)), NO);
     let mut lengths = Vec::new();
-    let mut other = crate::support::fresh(world.ns.config().clone());
+    let mut other = fresh(world.ns.config().clone());
     for (txid, edit) in &world.journal {
         other.replay(world.now, *txid, edit);
         if matches!(edit.op, EditOp::Truncate { .. } | EditOp::Close { .. }) {
-            let mut at = World::standby(reload(&other));
-            at.activate(9);
+            let mut at = World::active(reload(&other), 9);
             lengths.push(at.stat("/f").map(|status| status.length).unwrap());
         }
     }
@@ -395,15 +391,7 @@ fn random_appends_and_truncates_agree_with_a_model() {
 
 /// Appends the way a real writer does, by filling the partial block first and then adding new ones.
 fn append_bytes(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
-    let Response::Appended {
-        reopened,
-        mut last,
-        status,
-        ..
-    } = world.ok(append("/f", false))
-    else {
-        panic!("expected an append response");
-    };
+    let (reopened, mut last, status) = expect_appended(world.ok(append("/f", false)));
     let inode = status.inode;
     let mut remaining = bytes;
     if let Some(reopened) = reopened {
@@ -411,20 +399,13 @@ fn append_bytes(world: &mut World, nodes: &mut [Node], bytes: u64) -> u64 {
         let new = update_pipeline(world, "/f", inode, block, reopened.locations);
         let added_bytes = remaining.min(BLOCK - block.length);
         remaining -= added_bytes;
-        let done = Block {
-            length: block.length + added_bytes,
-            ..new
-        };
+        let done = with_length(new, block.length + added_bytes);
         report_received(world, nodes, done);
         last = Some(done);
     }
     while remaining > 0 {
-        let block =
-            crate::datanode::expect_block(world.ok(crate::datanode::add("/f", inode, last))).block;
-        let done = Block {
-            length: remaining.min(BLOCK),
-            ..block
-        };
+        let block = expect_block(world.ok(add("/f", inode, last))).block;
+        let done = with_length(block, remaining.min(BLOCK));
         remaining -= done.length;
         report_received(world, nodes, done);
         last = Some(done);
@@ -439,11 +420,7 @@ fn space_consumed_counts_only_open_blocks_at_full_size() {
         let (mut world, mut nodes) = cluster();
         written(&mut world, &mut nodes, "/f", &[BLOCK, 1]);
         world.ok(append("/f", new_block));
-        let Response::ContentSummary { summary } =
-            world.ok(Request::GetContentSummary { path: "/f".into() })
-        else {
-            panic!("expected a content summary");
-        };
+        let summary = summary(&mut world, "/f");
         assert_eq!(summary.space_consumed, 3 * consumed);
     }
 }

@@ -2,23 +2,14 @@
 //! upgrade is finalized.
 
 use crate::support::{World, config, reload};
-use hadal_namesystem::{Answer, NamesystemConfig};
+use hadal_namesystem::NamesystemConfig;
+use hadal_proto::FaultClass;
 use hadal_proto::admin::{Request, Response};
 use hadal_proto::upgrade::{UpgradeAction, UpgradeStatus};
-use hadal_proto::{Fault, FaultClass};
 use hadal_types::{FormatRange, FormatVersion};
 
-fn admin_call(world: &mut World, request: Request) -> Result<Response, Fault> {
-    world.ns.handle_admin(world.now, world.wall_ms, 77, request);
-    world.pump();
-    match world.answers.remove(&77) {
-        Some(Answer::Admin(outcome)) => outcome,
-        other => panic!("expected an admin reply, got {other:?}"),
-    }
-}
-
 fn upgrade(world: &mut World, action: UpgradeAction) -> UpgradeStatus {
-    match admin_call(world, Request::RollingUpgrade { action }) {
+    match world.admin(Request::RollingUpgrade { action }) {
         Ok(Response::RollingUpgrade { status }) => status,
         other => panic!("{action:?}: {other:?}"),
     }
@@ -47,8 +38,9 @@ fn next_version_edits_require_a_finalized_upgrade() {
     assert_eq!(upgrade(&mut world, UpgradeAction::Prepare).upgrade, open);
     assert!(world.ns.take_rollback_view().is_none());
 
-    let fault =
-        admin_call(&mut world, note("a")).expect_err("notes require the next format version");
+    let fault = world
+        .admin(note("a"))
+        .expect_err("notes require the next format version");
     assert_eq!(fault.class, FaultClass::Unsupported);
     assert!(fault.message.contains("finalize"), "{fault:?}");
     assert_eq!(reload(&world.ns).upgrade_status().upgrade, open);
@@ -58,7 +50,7 @@ fn next_version_edits_require_a_finalized_upgrade() {
         (finalized.upgrade, finalized.format),
         (open, FormatVersion::NEXT)
     );
-    assert_eq!(admin_call(&mut world, note("a")), Ok(Response::Done));
+    assert_eq!(world.admin(note("a")), Ok(Response::Done));
     for other in [reload(&world.ns), world.replayed()] {
         let stats = other.namenode_stats();
         assert_eq!((&*stats.note, stats.upgrade), ("a", None));
@@ -77,8 +69,9 @@ fn upgrade_finalizes_to_the_newest_version_all_nodes_support() {
     world.ns.limit_format(FormatVersion::CURRENT);
     let finalized = upgrade(&mut world, UpgradeAction::Finalize);
     assert_eq!(finalized.format, FormatVersion::CURRENT);
-    let fault =
-        admin_call(&mut world, note("a")).expect_err("the namespace still has the old version");
+    let fault = world
+        .admin(note("a"))
+        .expect_err("the namespace still has the old version");
     assert_eq!(fault.class, FaultClass::Unsupported);
     // Once the old node is replaced, another upgrade raises the version.
     assert!(

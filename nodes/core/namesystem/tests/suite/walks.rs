@@ -1,12 +1,15 @@
 //! Tests that calls on large directories do not block other callers, and that their partial effects
 //! are never visible.
 
-use crate::support::{World, create, delete, fresh, mkdirs, reload};
+use crate::datanode::{YES, complete};
+use crate::support::{
+    World, chmod, chown, content_summary, create, delete, fresh, mkdirs, reload, rename,
+    standby_call,
+};
 use hadal_namesystem::Caller;
-use hadal_proto::client::{ClientCall, ContentSummary, Reply, Request, Response};
+use hadal_proto::client::{ContentSummary, Reply, Response};
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass, admin};
-use hadal_types::{CallId, ClientId, TxId};
 
 /// Number of directories under `/big`.
 const DIRECTORIES: u64 = 100;
@@ -23,28 +26,13 @@ fn bob() -> Caller {
 fn world() -> World {
     let mut world = World::new();
     world.mkdirs("/big");
-    chown(&mut world, "/big", "ann");
-    world.ok(Request::SetPermission {
-        path: "/".into(),
-        permission: 0o777,
-    });
+    world.ok(chown("/big", "ann", ""));
+    world.ok(chmod("/", 0o777));
     for number in 0..DIRECTORIES / 2 {
         let path = format!("/big/{number}/below");
         world.call_as(&ann(), 2, mkdirs(&path)).unwrap();
     }
     world
-}
-
-fn chown(world: &mut World, path: &str, owner: &str) {
-    world.ok(Request::SetOwner {
-        path: path.into(),
-        owner: owner.into(),
-        group: String::new(),
-    });
-}
-
-fn count(path: &str) -> Request {
-    Request::GetContentSummary { path: path.into() }
 }
 
 fn directories(outcome: Option<Result<Reply, Fault>>) -> u64 {
@@ -69,12 +57,9 @@ fn inodes(world: &World) -> u64 {
 fn large_content_summary_uses_a_snapshot_and_does_not_block_others() {
     let mut world = world();
     world.walks = Some(Vec::new());
-    let counted = world.send(&bob(), 3, 1, count("/big"));
+    let counted = world.send(&bob(), 3, 1, content_summary("/big"));
     world.mkdirs("/big/0/later");
-    assert_eq!(
-        world.ok(delete("/big/1", true)),
-        Response::Flag { value: true }
-    );
+    assert_eq!(world.ok(delete("/big/1", true)), YES);
     assert!(world.stat("/big/1").is_none());
     assert!(world.answer(counted).is_none());
     world.finish_walks();
@@ -93,7 +78,7 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
     assert!(world.answer(deleted).is_none());
     world.finish_walks();
     let reply = world.answer(deleted).unwrap().unwrap();
-    assert_eq!(reply.response, Response::Flag { value: true });
+    assert_eq!(reply.response, YES);
     assert!(world.stat("/big").is_none());
     // A retry gets the original response.
     let retried = world.send(&ann(), 2, 1_000, delete("/big", true));
@@ -105,24 +90,21 @@ fn an_owner_deletes_a_large_directory_while_others_write() {
 #[test]
 fn delete_respects_permissions_changed_during_its_walk() {
     let permission_changes: [fn(&mut World); 4] = [
-        |world| chown(world, "/big/7", "eve"),
+        |world| drop(world.ok(chown("/big/7", "eve", ""))),
         |world| {
-            world.ok(Request::SetPermission {
-                path: "/big/7".into(),
-                permission: 0o500,
-            });
+            world.ok(chmod("/big/7", 0o500));
         },
         // Move another user's non-empty directory into the subtree.
         |world| {
             world.mkdirs("/eve/deep/deeper/deepest");
-            chown(world, "/eve/deep/deeper", "eve");
-            chown(world, "/eve/deep", "ann");
-            chown(world, "/eve", "ann");
-            world.ok(crate::support::rename("/eve", "/big/7/eve", false));
+            world.ok(chown("/eve/deep/deeper", "eve", ""));
+            world.ok(chown("/eve/deep", "ann", ""));
+            world.ok(chown("/eve", "ann", ""));
+            world.ok(rename("/eve", "/big/7/eve", false));
         },
         // An empty directory is exempt from the check until something is created in it.
         |world| {
-            chown(world, "/big/7/below", "eve");
+            world.ok(chown("/big/7/below", "eve", ""));
             world.mkdirs("/big/7/below/new");
         },
     ];
@@ -159,11 +141,7 @@ fn reclaim_progress_matches_on_active_standby_and_image() {
         "the directory should be too large to remove at once"
     );
     // The writer of an open file in the directory gets an error.
-    let (class, _) = world.fails(Request::Complete {
-        path: "/big/3/below/open".into(),
-        inode: open.inode,
-        last: None,
-    });
+    let (class, _) = world.fails(complete("/big/3/below/open", open.inode, None));
     assert_eq!(class, FaultClass::NotFound);
     world.mkdirs("/big/3");
     assert_eq!(world.names("/big/3"), [""; 0]);
@@ -198,14 +176,14 @@ fn each_user_runs_one_walk_at_a_time() {
     let mut world = world();
     world.walks = Some(Vec::new());
     let bob_tickets: Vec<u64> = (0..6)
-        .map(|call| world.send(&bob(), 3, call, count("/big")))
+        .map(|call| world.send(&bob(), 3, call, content_summary("/big")))
         .collect();
     assert_eq!(world.walks.as_ref().map(Vec::len), Some(1));
-    let ann_ticket = world.send(&ann(), 2, 1_000, count("/big"));
+    let ann_ticket = world.send(&ann(), 2, 1_000, content_summary("/big"));
     assert_eq!(world.walks.as_ref().map(Vec::len), Some(2));
     // A user with too many queued calls is told to retry later.
     let rejected = (6..100).find_map(|call| {
-        let ticket = world.send(&bob(), 3, call, count("/big"));
+        let ticket = world.send(&bob(), 3, call, content_summary("/big"));
         world.answer(ticket)
     });
     let fault = rejected.expect("the queue is bounded").unwrap_err();
@@ -221,8 +199,8 @@ fn stepping_down_fails_calls_waiting_for_a_walk() {
     let mut world = world();
     world.walks = Some(Vec::new());
     let tickets = [
-        world.send(&bob(), 3, 1, count("/big")),
-        world.send(&bob(), 3, 2, count("/big")),
+        world.send(&bob(), 3, 1, content_summary("/big")),
+        world.send(&bob(), 3, 2, content_summary("/big")),
         world.send(&ann(), 2, 1_000, delete("/big", true)),
     ];
     let (now, wall_ms) = (world.now, world.wall_ms);
@@ -253,19 +231,8 @@ fn standby_serves_a_content_summary_while_replaying() {
         other.ns.replay(other.now, *txid, edit);
     }
     other.walks = Some(Vec::new());
-    let call = ClientCall {
-        client: ClientId(3),
-        call: CallId(1),
-        seen: TxId(0),
-        from_standby: true,
-        proxied: None,
-        request: count("/big"),
-        trace: None,
-    };
-    let (now, wall_ms) = (other.now, other.wall_ms);
-    other
-        .ns
-        .handle_client(now, wall_ms, bob().at(None), 1, call);
+    let call = standby_call(3, 1, content_summary("/big"));
+    other.submit(&bob(), 1, call);
     other.pump();
     other.ns.replay(other.now, last.0, &last.1);
     other.finish_walks();

@@ -1,6 +1,7 @@
 //! Tests for extended attributes.
 
-use crate::support::{World, config, locations, reload, root};
+use crate::hidden_names::bob;
+use crate::support::{World, chmod, config, locations, reload, root};
 use hadal_namesystem::{Caller, NamesystemConfig};
 use hadal_proto::FaultClass;
 use hadal_proto::client::{Request, Response, XAttr};
@@ -41,10 +42,6 @@ fn dump(world: &mut World, caller: &Caller, path: &str) -> Vec<String> {
     xattrs.iter().map(text).collect()
 }
 
-fn bob() -> Caller {
-    Caller::user("bob", &[])
-}
-
 #[test]
 fn attributes_survive_a_restart_and_are_visible_by_namespace() {
     let mut world = World::new();
@@ -56,8 +53,7 @@ fn attributes_survive_a_restart_and_are_visible_by_namespace() {
     world.ok(set("/f", "USER.a", "2"));
     world.ok(remove("/f", "user.b"));
     for namesystem in [reload(&world.ns), world.replayed()] {
-        let mut world = World::standby(namesystem);
-        world.activate(2);
+        let mut world = World::active(namesystem, 2);
         assert_eq!(dump(&mut world, &root(), "/f"), ["user.a=2", "trusted.c=1"]);
         assert_eq!(dump(&mut world, &bob(), "/f"), ["user.a=2"]);
         assert_eq!(dump(&mut world, &bob(), raw), ["user.a=2", "raw.d=1"]);
@@ -103,10 +99,7 @@ fn malformed_name_is_reported_before_an_inaccessible_one() {
 fn change_requires_write_permission_or_ownership_of_a_sticky_directory() {
     let mut world = World::new();
     for (permission, is_allowed) in [(0o755, false), (0o777, true), (0o1777, false)] {
-        world.ok(Request::SetPermission {
-            path: "/".into(),
-            permission,
-        });
+        world.ok(chmod("/", permission));
         let outcome = world.call_as(&bob(), 2, set("/", "user.a", ""));
         assert_eq!(outcome.is_ok(), is_allowed, "{permission:o}");
     }
