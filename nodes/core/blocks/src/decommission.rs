@@ -168,17 +168,17 @@ fn recount_batch(editor: &mut Editor<'_>, node: u32, budget: &mut Budget) {
     let Some(recount) = entry.recount else { return };
     let storages = entry.storages.clone();
     let at = partition_at(recount.next);
-    let (keys, next, before) = editor.with_partition(at, |partition, view, _| {
+    let (keys, next, before) = editor.with_partition(at, |partition, cx| {
         let (keys, next) = partition.scan_storages(&storages, recount.next, budget);
-        let before = partition.sum_counters(&keys, view);
+        let before = partition.sum_counters(&keys, cx.view);
         (keys, next, before)
     });
     editor.nodes.advance_recount(node, next);
     if keys.is_empty() {
         return;
     }
-    editor.with_partition(at, |partition, view, out| {
-        partition.recount(keys, before, view, out);
+    editor.with_partition(at, |partition, cx| {
+        partition.recount(keys, before, cx);
     });
 }
 
@@ -200,8 +200,8 @@ fn check_batch(editor: &mut Editor<'_>, node: u32, budget: &mut Budget) -> bool 
     if !entry.alive || entry.recount.is_some() || !has_reported {
         return false;
     }
-    let (keys, next) = editor.with_partition(partition_at(from), |partition, view, _| {
-        partition.scan_storages_with_open(view.nodes, &storages, from, budget)
+    let (keys, next) = editor.with_partition(partition_at(from), |partition, cx| {
+        partition.scan_storages_with_open(cx.view.nodes, &storages, from, budget)
     });
     let under_replicated = keys.into_iter().filter_map(|key| {
         let partition = editor.map().partition(partition_at(key));

@@ -172,17 +172,17 @@ fn remove_batch(
 ) -> Option<u64> {
     let at = partition_at(departure.next);
     let storages = &departure.storages;
-    let (removed, next) = editor.with_partition(at, |partition, view, out| {
+    let (removed, next) = editor.with_partition(at, |partition, cx| {
         let (keys, next) = partition.scan_storages(storages, departure.next, budget);
         for key in &keys {
-            partition.remove_replicas_on(*key, storages, view, out);
+            partition.remove_replicas_on(*key, storages, cx);
         }
         if next.is_none_or(|next| partition_at(next) > at) {
             for storage in storages {
-                partition.forget_storage(*storage, view, out);
+                partition.forget_storage(*storage, cx);
             }
             if departure.kind != DepartureKind::Storages {
-                partition.expire_pending(Some(departure.node), view, out);
+                partition.expire_pending(Some(departure.node), cx);
             }
         }
         (keys.len(), next)

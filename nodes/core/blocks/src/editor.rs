@@ -12,7 +12,7 @@ use crate::datanodes::{Pipeline, Registry};
 use crate::events::Events;
 use crate::group_table::Groups;
 use crate::map::{
-    BlockMap, Effect, Entry, MergeTally, Partition, PartitionCommand, Reported, View,
+    BlockMap, Context, Effect, Entry, MergeTally, Partition, PartitionCommand, Reported, View,
     partition_keys,
 };
 use crate::reader::Reader;
@@ -108,8 +108,8 @@ impl<'a> Editor<'a> {
     }
 
     fn apply_to_entry(&mut self, command: PartitionCommand) {
-        self.with(command.id(), |partition, view, out| {
-            partition.apply(command, view, out);
+        self.with(command.id(), |partition, cx| {
+            partition.apply(command, cx);
         });
     }
 
@@ -117,10 +117,10 @@ impl<'a> Editor<'a> {
     pub(crate) fn with<R>(
         &mut self,
         block: BlockId,
-        f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
+        f: impl FnOnce(&mut Partition, &mut Context<'_>) -> R,
     ) -> R {
-        self.with_partition(partition_of(block), |partition, view, out| {
-            partition.change_block(mix(block), |partition| f(partition, view, out))
+        self.with_partition(partition_of(block), |partition, cx| {
+            partition.change_block(mix(block), |partition| f(partition, cx))
         })
     }
 
@@ -130,10 +130,10 @@ impl<'a> Editor<'a> {
     pub(crate) fn with_partition<R>(
         &mut self,
         at: usize,
-        f: impl FnOnce(&mut Partition, &View<'_>, &mut Vec<Effect>) -> R,
+        f: impl FnOnce(&mut Partition, &mut Context<'_>) -> R,
     ) -> R {
         let view = View::new(self.status, self.nodes);
-        let (result, mut effects) = self.map.update(at, |it, out| f(it, &view, out));
+        let (result, mut effects) = self.map.update(at, &view, f);
         self.settle(&mut effects);
         self.map.recycle(effects);
         result
@@ -202,8 +202,8 @@ impl<'a> Editor<'a> {
             Effect::Keep { storage, block } => {
                 let (node, key) = (self.nodes.node_of(storage), mix(block.id));
                 if self.nodes.deletions_mut(node).revoke(key) {
-                    self.with(block.id, |partition, view, out| {
-                        partition.reinstate(key, storage, view, out);
+                    self.with(block.id, |partition, cx| {
+                        partition.reinstate(key, storage, cx);
                     });
                 }
             }
@@ -253,7 +253,7 @@ impl<'a> Editor<'a> {
     }
 
     pub(crate) fn set_entry_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
-        self.with(block, |partition, _, _| {
+        self.with(block, |partition, _| {
             partition.set_pipeline(mix(block), pipeline);
         });
     }
@@ -268,10 +268,10 @@ impl<'a> Editor<'a> {
                 Some(storage) => alloc::vec![storage],
                 None => self.nodes.node(node).storages.clone(),
             };
-            let is_new = self.with(bad.block.id, |partition, view, out| {
+            let is_new = self.with(bad.block.id, |partition, cx| {
                 let mut is_new = false;
                 for storage in storages {
-                    is_new |= partition.report_bad(storage, bad.block, view, out);
+                    is_new |= partition.report_bad(storage, bad.block, cx);
                 }
                 is_new
             });
@@ -287,8 +287,8 @@ impl<'a> Editor<'a> {
     pub(crate) fn abandon_transfers(&mut self, node: u32) {
         self.abandon_jobs(|job, _| job.involves(node));
         for at in 0..PARTITION_COUNT {
-            self.with_partition(at, |partition, view, out| {
-                partition.expire_pending(Some(node), view, out);
+            self.with_partition(at, |partition, cx| {
+                partition.expire_pending(Some(node), cx);
             });
         }
     }
@@ -305,8 +305,8 @@ impl<'a> Editor<'a> {
             let whole_partition = partition_keys(at);
             let keys = (keys.0.max(whole_partition.0), keys.1.min(whole_partition.1));
             if self.map.partition(at).has_remembered() {
-                replicas += self.with_partition(at, |partition, view, out| {
-                    partition.confirm((image_index, storage), keys, view, out)
+                replicas += self.with_partition(at, |partition, cx| {
+                    partition.confirm((image_index, storage), keys, cx)
                 });
             }
         }

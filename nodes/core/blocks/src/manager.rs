@@ -129,7 +129,7 @@ impl BlockManager {
     pub fn begin(&mut self, now: Tick) {
         self.status.advance(now);
         for at in 0..PARTITION_COUNT {
-            self.editor().with_partition(at, |_, _, _| {});
+            self.editor().with_partition(at, |_, _| {});
         }
         let deadline = now.after_ms(self.status.config().dead_interval_ms);
         self.schedule.set(Timer::Registration, deadline);
@@ -146,8 +146,8 @@ impl BlockManager {
         for at in 0..PARTITION_COUNT {
             let keys: Vec<u64> = self.map.partition(at).queued().keys().copied().collect();
             for key in keys {
-                self.editor().with(unmix(key), |partition, view, out| {
-                    partition.replay_queued(key, view, out);
+                self.editor().with(unmix(key), |partition, cx| {
+                    partition.replay_queued(key, cx);
                 });
             }
         }
@@ -173,8 +173,8 @@ impl BlockManager {
         self.editor().abandon_jobs(|_, _| true);
         self.groups.forget_decisions();
         for at in 0..PARTITION_COUNT {
-            self.editor().with_partition(at, |partition, view, out| {
-                partition.forget_decisions(view, out);
+            self.editor().with_partition(at, |partition, cx| {
+                partition.forget_decisions(cx);
             });
         }
         self.nodes.restart_commands(epoch);

@@ -30,7 +30,7 @@ pub(crate) use redundancy::{
     BADLY_DISTRIBUTED, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP, VERY_LOW,
 };
 pub(crate) use under_construction::{OpenReported, Recovery};
-pub(crate) use view::{Effect, View};
+pub(crate) use view::{Context, Effect, View};
 
 use crate::datanodes::Registry;
 use alloc::format;
@@ -76,7 +76,8 @@ impl BlockMap {
     pub(crate) fn update<R>(
         &mut self,
         at: usize,
-        f: impl FnOnce(&mut Partition, &mut Vec<Effect>) -> R,
+        view: &View<'_>,
+        f: impl FnOnce(&mut Partition, &mut Context<'_>) -> R,
     ) -> (R, Vec<Effect>) {
         assert!(
             self.partitions_out == 0,
@@ -86,7 +87,8 @@ impl BlockMap {
         let partition = &mut self.partitions[at];
         let before = partition.counters;
         partition.unstage();
-        let result = f(partition, &mut out);
+        let effects = &mut out;
+        let result = f(partition, &mut Context { view, effects });
         self.totals.replace(before, partition.counters);
         (result, out)
     }

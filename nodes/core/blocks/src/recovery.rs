@@ -327,7 +327,7 @@ pub(crate) fn send_recovery(
         started: editor.now(),
         tried: plan.tried,
     };
-    editor.with(block, |partition, _, _| {
+    editor.with(block, |partition, _| {
         partition.begin_recovery(key, recovery)
     });
     Ok(())

@@ -228,8 +228,8 @@ fn schedule_transfer(
     if targets.is_empty() && has_corrupt {
         // Every DataNode has a replica, but some are corrupt. One of those may have to be
         // deleted to make room.
-        editor.with_partition(at, |partition, view, out| {
-            partition.delete_corrupt(key, view, out);
+        editor.with_partition(at, |partition, cx| {
+            partition.delete_corrupt(key, cx);
         });
         return false;
     }

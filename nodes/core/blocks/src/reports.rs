@@ -151,8 +151,8 @@ impl Reports {
                 if change.kind == ChangeKind::Received {
                     editor.nodes.note_received(storage);
                 }
-                editor.with(change.block.id, |partition, view, out| {
-                    partition.changed(storage, change, hint, view, out);
+                editor.with(change.block.id, |partition, cx| {
+                    partition.changed(storage, change, hint, cx);
                 });
             }
             self.sender_mut(node).incremental = report.sequence;
@@ -367,8 +367,8 @@ impl Reports {
 fn apply_open_replicas(editor: &mut Editor<'_>, storage: u32, open: &[OpenReplica], newer: &[u64]) {
     for open in open {
         if newer.binary_search(&mix(open.block.id)).is_err() {
-            editor.with(open.block.id, |partition, view, out| {
-                partition.reported(storage, open.block, open.state, view, out);
+            editor.with(open.block.id, |partition, cx| {
+                partition.reported(storage, open.block, open.state, cx);
             });
         }
     }

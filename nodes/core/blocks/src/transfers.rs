@@ -83,7 +83,7 @@ pub(crate) fn start_transfer(
         targets: editor.nodes.targets(targets)
     }];
     editor.send(source, Action::Transfer { work });
-    editor.with_partition(partition_of(block.id), |partition, _, _| {
+    editor.with_partition(partition_of(block.id), |partition, _| {
         partition.add_pending(mix(block.id), pending)
     });
     true

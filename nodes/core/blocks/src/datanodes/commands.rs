@@ -264,7 +264,6 @@ impl Deletions {
             }
         }
         let mut blocks = Vec::new();
-        let mut uncommitted = Vec::new();
         while blocks.len() < limit
             && let Some(key) = self.unsent.pop_front()
         {
@@ -277,7 +276,7 @@ impl Deletions {
             if deletion.cause > committed {
                 // Txids increase along the queue, except for a few resent deletions. Stop here,
                 // because the remaining deletions are not committed either.
-                uncommitted.push(key);
+                self.unsent.push_front(key);
                 break;
             }
             deletion.sent = Some(now);
@@ -285,9 +284,7 @@ impl Deletions {
             blocks.push(deletion.block);
             self.sent.push_back((now, key));
         }
-        for key in uncommitted {
-            self.unsent.push_front(key);
-        }
+
         blocks
     }
 }

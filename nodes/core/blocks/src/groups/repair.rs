@@ -294,7 +294,7 @@ fn expect_report(editor: &mut Editor<'_>, block: BlockId, storage: u32) {
             .is_some_and(|entry| entry.is_member() && !entry.has_pending())
     {
         let pending = Pending::unreported(editor.nodes.nodes_of(&[storage]), editor.now());
-        editor.with(block, |partition, _, _| {
+        editor.with(block, |partition, _| {
             partition.add_pending(mix(block), pending)
         });
     }

@@ -89,13 +89,13 @@ fn abandon_silent_work(editor: &mut Editor<'_>, id: BlockId, survey: &Survey) {
     }
     for member in survey.restored() {
         let key = mix(member.block.id);
-        editor.with(member.block.id, |partition, view, out| {
+        editor.with(member.block.id, |partition, cx| {
             if partition
                 .pending()
                 .get(&key)
-                .is_some_and(|it| is_stuck(it, view))
+                .is_some_and(|it| is_stuck(it, cx.view))
             {
-                partition.drop_pending(key, out);
+                partition.drop_pending(key, cx.effects);
             }
         });
     }
@@ -190,8 +190,8 @@ pub(crate) fn delete_silent_replicas(editor: &mut Editor<'_>, id: BlockId) {
                 && rack.is_none_or(|it| it == editor.nodes.rack_of(storage));
             if is_replaced && editor.nodes.is_usable(storage) && is_silent(&editor.view(), storage)
             {
-                editor.with(id, |partition, view, out| {
-                    partition.delete_excess(mix(id), storage, view, out)
+                editor.with(id, |partition, cx| {
+                    partition.delete_excess(mix(id), storage, cx)
                 });
             }
         }

@@ -102,7 +102,7 @@ pub(super) fn review_group(editor: &mut Editor<'_>, id: BlockId) -> Option<Surve
             (it.has_corrupt, it.is_badly_distributed, it.is_spreading) = flags
         });
     }
-    editor.with_partition(partition_of(representative), |partition, _, _| {
+    editor.with_partition(partition_of(representative), |partition, _| {
         partition.enter_level(mix(representative), level);
     });
     if level.is_none() {
@@ -225,8 +225,8 @@ fn delete_excess_members(editor: &mut Editor<'_>, id: BlockId, survey: &Survey) 
         }
     }
     for (block, storage) in excess {
-        editor.with(block, |partition, view, out| {
-            partition.delete_excess(mix(block), storage, view, out)
+        editor.with(block, |partition, cx| {
+            partition.delete_excess(mix(block), storage, cx)
         });
     }
     // The balancer's move is finished. Its hint must not apply to a later spare.
@@ -243,9 +243,7 @@ fn delete_replaced(editor: &mut Editor<'_>, member: &Member) {
         .any(|it| editor.nodes.is_dependable(*it))
     {
         let id = member.block.id;
-        editor.with(id, |partition, view, out| {
-            partition.delete_corrupt(mix(id), view, out)
-        });
+        editor.with(id, |partition, cx| partition.delete_corrupt(mix(id), cx));
     }
 }
 
@@ -263,8 +261,8 @@ fn awaits_report(editor: &mut Editor<'_>, block: BlockId) -> bool {
     for node in pending.targets.clone() {
         editor.send(node, Action::ReportNow);
     }
-    editor.with(block, |partition, _, out| {
-        partition.drop_pending(mix(block), out)
+    editor.with(block, |partition, cx| {
+        partition.drop_pending(mix(block), cx.effects)
     });
     false
 }

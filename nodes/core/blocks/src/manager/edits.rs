@@ -108,8 +108,8 @@ impl BlockManager {
     pub fn set_storage_policy(&mut self, block: BlockId, policy: Option<StoragePolicy>) {
         let key = mix(block);
         self.editor()
-            .with_partition(partition_of(block), |partition, view, out| {
-                partition.set_policy(key, policy, view, out);
+            .with_partition(partition_of(block), |partition, cx| {
+                partition.set_policy(key, policy, cx);
             });
     }
 

@@ -115,8 +115,8 @@ impl BlockManager {
         if self.status.is_populated() {
             for at in 0..PARTITION_COUNT {
                 if !self.map.partition(at).pending().is_empty() {
-                    self.editor().with_partition(at, |partition, view, out| {
-                        partition.expire_pending(None, view, out);
+                    self.editor().with_partition(at, |partition, cx| {
+                        partition.expire_pending(None, cx);
                     });
                 }
             }

@@ -121,8 +121,8 @@ impl BlockManager {
                 // harmless, because a node that already has the block is never chosen as a target.
                 let blamed = self.nodes.find(target).unwrap_or(source);
                 let target = (target != DatanodeUuid::default()).then_some(blamed);
-                self.editor().with(block.id, |partition, view, out| {
-                    partition.copy_failed(mix(block.id), source, target, view, out);
+                self.editor().with(block.id, |partition, cx| {
+                    partition.copy_failed(mix(block.id), source, target, cx);
                 });
                 Ok(Response::Done)
             }

@@ -9,7 +9,7 @@ use super::entry::{Entry, INLINE};
 use super::merge::partition_keys;
 use super::partition::Partition;
 use super::table::BlockTable;
-use super::view::{Effect, View};
+use super::view::{Context, Effect};
 use crate::datanodes::Registry;
 use crate::schedule::Budget;
 use alloc::vec::Vec;
@@ -98,23 +98,17 @@ impl Partition {
     }
 
     /// Removes a block's good replicas from the given storages.
-    pub(crate) fn remove_replicas_on(
-        &mut self,
-        key: u64,
-        storages: &[u32],
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn remove_replicas_on(&mut self, key: u64, storages: &[u32], cx: &mut Context<'_>) {
         for storage in self.table.replicas(key) {
             if storages.contains(&storage) {
-                self.remove_replica(key, storage, view, out);
+                self.remove_replica(key, storage, cx);
             }
         }
     }
 
     /// Drops a lost storage's corrupt replicas, open replicas, queued reports and digests. Its good
     /// replicas are removed separately.
-    pub(crate) fn forget_storage(&mut self, storage: u32, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(crate) fn forget_storage(&mut self, storage: u32, cx: &mut Context<'_>) {
         let corrupt: Vec<u64> = self
             .corrupt
             .iter()
@@ -131,13 +125,13 @@ impl Partition {
             let before = reports.len();
             reports.retain(|report| report.storage != storage);
             if before > reports.len() {
-                out.push(Effect::Dequeued {
+                cx.effects.push(Effect::Dequeued {
                     count: before - reports.len(),
                 });
             }
             !reports.is_empty()
         });
         self.digests.forget(storage);
-        self.forget_remembered(storage, partition_keys(self.index), view);
+        self.forget_remembered(storage, partition_keys(self.index), cx.view);
     }
 }

@@ -4,7 +4,7 @@
 use super::BlockMap;
 use super::merge::{MergeTally, Reported, Unsorted, partition_keys};
 use super::partition::{Counters, Partition};
-use super::view::{Effect, View};
+use super::view::{Context, Effect, View};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -39,7 +39,9 @@ struct Merge<'p, 'r> {
 impl Merge<'_, '_> {
     fn run(&mut self, view: &View<'_>) {
         self.partition.unstage();
-        self.outcome = self.partition.merge(self.report, view, &mut self.effects);
+        let effects = &mut self.effects;
+        let cx = &mut Context { view, effects };
+        self.outcome = self.partition.merge(self.report, cx);
     }
 }
 

@@ -4,7 +4,7 @@
 use super::digests::Leaves;
 use super::entry::{Entry, INLINE};
 use super::partition::{Counters, Partition};
-use super::view::{Effect, View};
+use super::view::{Context, Effect, View};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -185,14 +185,13 @@ impl Partition {
     pub(crate) fn merge(
         &mut self,
         report: Reported<'_>,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) -> Result<MergeTally, Unsorted> {
         let storage = report.storage;
-        self.forget_remembered(storage, report.keys, view);
+        self.forget_remembered(storage, report.keys, cx.view);
         let mut tally = MergeTally::default();
         let mut slow_path: Vec<Block> = Vec::new();
-        let known = self.merge_sorted(report, view, &mut slow_path, &mut tally)?;
+        let known = self.merge_sorted(report, cx.view, &mut slow_path, &mut tally)?;
         let is_whole_partition = report.keys == partition_keys(self.index);
         if !is_whole_partition
             || u64::from(self.table.count(storage)) != known
@@ -200,7 +199,7 @@ impl Partition {
         {
             for key in self.missing_from(report) {
                 self.change_block(key, |partition| {
-                    partition.remove_replica(key, storage, view, out);
+                    partition.remove_replica(key, storage, cx);
                 });
                 tally.removed += 1;
             }
@@ -223,11 +222,11 @@ impl Partition {
             }
         }
         for block in slow_path {
-            let before = out.len();
+            let before = cx.effects.len();
             self.change_block(mix(block.id), |partition| {
-                partition.reported(storage, block, ReplicaState::Finalized, view, out);
+                partition.reported(storage, block, ReplicaState::Finalized, cx);
             });
-            let unknown = out[before..]
+            let unknown = cx.effects[before..]
                 .iter()
                 .any(|effect| matches!(effect, Effect::Unknown { .. }));
             tally.unknown += u64::from(unknown);

@@ -12,7 +12,7 @@ use super::redundancy::{LEVELS, Levels, MISPLACED, Pending};
 use super::remembered::Remembered;
 use super::table::BlockTable;
 use super::under_construction::{ObsoleteReplicas, Open};
-use super::view::{Effect, View};
+use super::view::{Context, Effect, View};
 use crate::api::StoredBlock;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -228,31 +228,26 @@ impl Partition {
     }
 
     /// Applies one command from an edit, then replays the reports that were waiting for it.
-    pub(crate) fn apply(
-        &mut self,
-        command: PartitionCommand,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn apply(&mut self, command: PartitionCommand, cx: &mut Context<'_>) {
         let key = mix(command.id());
         match command {
             PartitionCommand::Allocate(block, inode, replication) => {
                 self.allocate(block, inode, replication)
             }
-            PartitionCommand::Commit(block) => self.commit(key, block, view, out),
-            PartitionCommand::Complete(block) => self.complete(key, block, view, out),
+            PartitionCommand::Commit(block) => self.commit(key, block, cx),
+            PartitionCommand::Complete(block) => self.complete(key, block, cx),
             PartitionCommand::Update(block) => self.update(key, block),
-            PartitionCommand::Reopen(block) => self.reopen(key, block, view, out),
-            PartitionCommand::Remove(_) => self.remove(key, view, out),
+            PartitionCommand::Reopen(block) => self.reopen(key, block, cx),
+            PartitionCommand::Remove(_) => self.remove(key, cx),
             PartitionCommand::SetReplication(_, replication) => {
-                let before = self.counters_of(key, view);
+                let before = self.counters_of(key, cx.view);
                 if let Some(entry) = self.table.get_mut(key) {
                     entry.replication = replication;
                 }
                 if replication == MEMBER {
                     self.leave_queues(key);
                 }
-                self.block_changed(key, before, view, out);
+                self.block_changed(key, before, cx);
             }
             PartitionCommand::Move(_, inode) => {
                 if let Some(entry) = self.table.get_mut(key) {
@@ -260,7 +255,7 @@ impl Partition {
                 }
             }
         }
-        self.replay_queued(key, view, out);
+        self.replay_queued(key, cx);
     }
 
     /// Returns the number of live replicas, which are FINALIZED, have the right generation stamp
@@ -299,57 +294,45 @@ impl Partition {
 
     /// Updates the counters, completes a COMMITTED block that has enough replicas, and decides what
     /// to replicate or delete. Call this after every change to a block.
-    pub(super) fn block_changed(
-        &mut self,
-        key: u64,
-        before: Counters,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn block_changed(&mut self, key: u64, before: Counters, cx: &mut Context<'_>) {
         let entry = self.table.get(key);
         if entry.is_some_and(Entry::is_member) {
             self.counters.subtract(before);
-            return self.evaluate(key, view, out);
+            return self.evaluate(key, cx);
         }
         let mut obsolete = ObsoleteReplicas::new();
         if let Some(entry) = entry
             && entry.state() == BlockState::Committed
             && !self.is_recovering(key)
-            && self.live(entry) >= usize::from(view.config.min_replication)
+            && self.live(entry) >= usize::from(cx.view.config.min_replication)
         {
-            out.push(Effect::Completed {
+            cx.effects.push(Effect::Completed {
                 block: entry.block(),
                 inode: entry.inode(),
             });
-            obsolete = self.make_complete(key, view);
+            obsolete = self.make_complete(key, cx.view);
         }
-        let after = self.counters_of(key, view);
+        let after = self.counters_of(key, cx.view);
         self.counters.replace(before, after);
-        if view.populated {
-            self.evaluate(key, view, out);
+        if cx.view.populated {
+            self.evaluate(key, cx);
         }
-        self.reevaluate_reports(obsolete, view, out);
+        self.reevaluate_reports(obsolete, cx);
     }
 
     /// Adds a good FINALIZED replica.
-    pub(super) fn add_replica(
-        &mut self,
-        key: u64,
-        storage: u32,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let before = self.counters_of(key, view);
-        let node = view.nodes.node_of(storage);
+    pub(super) fn add_replica(&mut self, key: u64, storage: u32, cx: &mut Context<'_>) {
+        let before = self.counters_of(key, cx.view);
+        let node = cx.view.nodes.node_of(storage);
         // A DataNode has at most one replica of a block. If another of its storages had the block,
         // the replica has moved.
         for other in self.table.replicas(key) {
-            if view.nodes.node_of(other) == node && other != storage {
+            if cx.view.nodes.node_of(other) == node && other != storage {
                 self.table.remove_replica(key, other);
                 if Planted::ForgetExcessOnMove.is_on() {
                     self.drop_excess(key, other);
                 }
-                self.move_excess(key, other, storage, out);
+                self.move_excess(key, other, storage, cx.effects);
             }
         }
         self.drop_corrupt(key, |replica| replica.storage != storage);
@@ -360,22 +343,16 @@ impl Partition {
         {
             self.table.add_replica(key, storage);
         }
-        self.copy_arrived(key, node, out);
-        self.block_changed(key, before, view, out);
+        self.copy_arrived(key, node, cx.effects);
+        self.block_changed(key, before, cx);
     }
 
     /// Removes a good or excess replica.
-    pub(super) fn remove_replica(
-        &mut self,
-        key: u64,
-        storage: u32,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let before = self.counters_of(key, view);
+    pub(super) fn remove_replica(&mut self, key: u64, storage: u32, cx: &mut Context<'_>) {
+        let before = self.counters_of(key, cx.view);
         self.table.remove_replica(key, storage);
         self.drop_excess(key, storage);
-        self.block_changed(key, before, view, out);
+        self.block_changed(key, before, cx);
     }
 
     pub(super) fn drop_excess(&mut self, key: u64, storage: u32) {
@@ -411,14 +388,14 @@ impl Partition {
     }
 
     /// Removes a block. An active NameNode also schedules every known replica for deletion.
-    fn remove(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
-        let before = self.counters_of(key, view);
+    fn remove(&mut self, key: u64, cx: &mut Context<'_>) {
+        let before = self.counters_of(key, cx.view);
         self.leave_queues(key);
         if let Some(pending) = self.pending.remove(&key) {
-            out.extend(pending.release());
+            cx.effects.extend(pending.release());
         }
         if let Some(queued) = self.queued.remove(&key) {
-            out.push(Effect::Dequeued {
+            cx.effects.push(Effect::Dequeued {
                 count: queued.len(),
             });
         }
@@ -429,7 +406,7 @@ impl Partition {
             return;
         };
         self.counters.subtract(before);
-        if !view.active {
+        if !cx.view.active {
             return;
         }
         let good = replicas.into_iter().map(|storage| (storage, entry.block()));
@@ -442,8 +419,8 @@ impl Partition {
             .flat_map(Open::into_replicas)
             .map(|replica| (replica.storage, replica.block));
         for (storage, block) in good.chain(bad).chain(open) {
-            if view.nodes.is_usable(storage) {
-                out.push(Effect::Delete { storage, block });
+            if cx.view.nodes.is_usable(storage) {
+                cx.effects.push(Effect::Delete { storage, block });
             }
         }
     }
@@ -476,7 +453,7 @@ impl Partition {
 
     /// Queues a report until an edit changes its block. Reports from the same storage stay in
     /// order.
-    pub(super) fn queue(&mut self, report: QueuedReport, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(super) fn queue(&mut self, report: QueuedReport, cx: &mut Context<'_>) {
         let queue = self.queued.entry(mix(report.block.id)).or_default();
         let mut earlier = queue.iter().rev();
         if earlier.find(|it| it.storage == report.storage) == Some(&report) {
@@ -485,11 +462,11 @@ impl Partition {
         }
         if queue.len() >= QUEUED_PER_BLOCK_MAX {
             queue.remove(0);
-            out.push(Effect::Dequeued { count: 1 });
+            cx.effects.push(Effect::Dequeued { count: 1 });
         }
         queue.push(report);
-        out.push(Effect::Queued {
-            node: view.nodes.node_of(report.storage),
+        cx.effects.push(Effect::Queued {
+            node: cx.view.nodes.node_of(report.storage),
         });
     }
 
@@ -504,22 +481,22 @@ impl Partition {
     }
 
     /// Replays a block's queued reports. Reports that are still waiting for an edit are requeued.
-    pub(crate) fn replay_queued(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(crate) fn replay_queued(&mut self, key: u64, cx: &mut Context<'_>) {
         if self.queued.is_empty() {
             return;
         }
         let Some(reports) = self.queued.remove(&key) else {
             return;
         };
-        out.push(Effect::Dequeued {
+        cx.effects.push(Effect::Dequeued {
             count: reports.len(),
         });
         for report in reports {
             match report.state {
                 Some(state) => {
-                    self.reported(report.storage, report.block, state, view, out);
+                    self.reported(report.storage, report.block, state, cx);
                 }
-                None => self.deleted(report.storage, report.block, view, out),
+                None => self.deleted(report.storage, report.block, cx),
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use super::entry::Entry;
 use super::partition::Partition;
-use super::view::{Effect, View};
+use super::view::{Context, Effect, View};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
@@ -99,13 +99,13 @@ impl Pending {
 impl Partition {
     /// Reevaluates a block, updating its replication queue and handling any excess or corrupt
     /// replicas.
-    pub(super) fn evaluate(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(super) fn evaluate(&mut self, key: u64, cx: &mut Context<'_>) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
         if entry.is_member() {
-            self.keep_excess(entry, 1_usize.saturating_sub(self.live(entry)), out);
-            out.push(Effect::MemberChanged {
+            self.keep_excess(entry, 1_usize.saturating_sub(self.live(entry)), cx.effects);
+            cx.effects.push(Effect::MemberChanged {
                 block: entry.block().id,
                 hint: self.hint,
             });
@@ -116,7 +116,7 @@ impl Partition {
         // Replicas on DataNodes that are leaving service can still be sources, but they do not
         // count toward replication.
         let available = self.live(entry);
-        let (live, wanted) = (self.in_service(entry, view), self.wanted(entry, view));
+        let (live, wanted) = (self.in_service(entry, cx.view), self.wanted(entry, cx.view));
         let replication_factor = usize::from(entry.replication);
         let pending = if entry.has_pending() {
             self.pending
@@ -134,12 +134,12 @@ impl Partition {
                 _ => level_of(live, wanted),
             };
             (live + pending < wanted).then_some(level)
-        } else if pending == 0 && self.is_on_one_rack(key, view) {
+        } else if pending == 0 && self.is_on_one_rack(key, cx.view) {
             Some(BADLY_DISTRIBUTED)
         } else {
             None
         };
-        let is_misplaced = self.check_policy(key, view);
+        let is_misplaced = self.check_policy(key, cx.view);
         if level.is_none() && pending == 0 && !is_misplaced && !self.failed.is_empty() {
             self.failed.remove(&key);
         }
@@ -155,16 +155,18 @@ impl Partition {
         if live < wanted
             && let Some(entry) = self.table.get(key)
         {
-            self.keep_excess(entry, wanted - live, out);
+            self.keep_excess(entry, wanted - live, cx.effects);
         }
         // The choice depends on the block's policy, which may be unknown while moves are paused.
         // Resuming them starts a scan that finds the block again.
-        if live > replication_factor && !view.status.moves_paused() && !self.is_moving_locally(key)
+        if live > replication_factor
+            && !cx.view.status.moves_paused()
+            && !self.is_moving_locally(key)
         {
-            self.choose_excess(key, replication_factor, view, out);
+            self.choose_excess(key, replication_factor, cx);
         }
         if has_corrupt {
-            self.delete_corrupt(key, view, out);
+            self.delete_corrupt(key, cx);
         }
     }
 
@@ -173,14 +175,7 @@ impl Partition {
             return false;
         }
         let replicas = self.spread(key, view);
-        if replicas.len() < 2 {
-            return false;
-        }
-        let mut racks = replicas
-            .into_iter()
-            .map(|storage| view.nodes.rack_of(storage));
-        let first = racks.next();
-        racks.all(|rack| Some(rack) == first)
+        replicas.len() >= 2 && view.nodes.sole_rack(replicas).is_some()
     }
 
     /// Tries to cancel the deletion of `count` excess replicas.
@@ -215,12 +210,12 @@ impl Partition {
     /// content-stale storage, the decision is postponed. The previous active may have scheduled
     /// *other* replicas for deletion, and the two sets of deletions together could remove every
     /// replica.
-    fn choose_excess(&mut self, key: u64, keep: usize, view: &View<'_>, out: &mut Vec<Effect>) {
-        let mut candidates = self.in_service_replicas(key, view);
-        candidates.retain(|storage| view.nodes.is_usable(*storage));
+    fn choose_excess(&mut self, key: u64, keep: usize, cx: &mut Context<'_>) {
+        let mut candidates = self.in_service_replicas(key, cx.view);
+        candidates.retain(|storage| cx.view.nodes.is_usable(*storage));
         if candidates
             .iter()
-            .any(|storage| view.nodes.storage(*storage).content_stale)
+            .any(|storage| cx.view.nodes.storage(*storage).content_stale)
         {
             self.postponed.insert(key);
             return;
@@ -228,40 +223,35 @@ impl Partition {
         let Some(policy) = self
             .table
             .get(key)
-            .map(|it| it.repair_policy(view.nodes, &candidates))
+            .map(|it| it.repair_policy(cx.view.nodes, &candidates))
         else {
             return;
         };
         // Count only the candidates. Replicas on a lost storage stay in the map for a while.
         while candidates.len() > keep {
-            let fit = view.nodes.fit(policy, keep, &candidates);
-            let Some(storage) = choose_replica_to_delete(&candidates, fit, self.hint, view) else {
+            let fit = cx.view.nodes.fit(policy, keep, &candidates);
+            let Some(storage) = choose_replica_to_delete(&candidates, fit, self.hint, cx.view)
+            else {
                 return;
             };
             candidates.retain(|other| *other != storage);
-            self.delete_excess(key, storage, view, out);
+            self.delete_excess(key, storage, cx);
         }
     }
 
     /// Marks a live replica as excess and schedules its deletion.
-    pub(crate) fn delete_excess(
-        &mut self,
-        key: u64,
-        storage: u32,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let before = self.counters_of(key, view);
+    pub(crate) fn delete_excess(&mut self, key: u64, storage: u32, cx: &mut Context<'_>) {
+        let before = self.counters_of(key, cx.view);
         let Some(entry) = self.table.get_mut(key) else {
             return;
         };
         entry.set_excess(true);
-        out.push(Effect::Delete {
+        cx.effects.push(Effect::Delete {
             storage,
             block: entry.block(),
         });
         self.excess.entry(key).or_default().push(storage);
-        let after = self.counters_of(key, view);
+        let after = self.counters_of(key, cx.view);
         self.counters.replace(before, after);
     }
 
@@ -303,18 +293,13 @@ impl Partition {
 
     /// Abandons pending transfers and requeues their blocks. If `dead` is set, abandons the
     /// transfers to or from that DataNode. Otherwise, abandons the transfers that have timed out.
-    pub(crate) fn expire_pending(
-        &mut self,
-        dead: Option<u32>,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn expire_pending(&mut self, dead: Option<u32>, cx: &mut Context<'_>) {
         let expired: Vec<u64> = self
             .pending
             .iter()
             .filter(|(_, pending)| match dead {
                 Some(node) => pending.involves(node),
-                None => pending.has_timed_out(view),
+                None => pending.has_timed_out(cx.view),
             })
             .map(|(key, _)| *key)
             .collect();
@@ -324,30 +309,30 @@ impl Partition {
             {
                 self.failed.entry(key).or_default().note_source(source);
             }
-            self.drop_pending(key, out);
-            if view.populated {
-                self.evaluate(key, view, out);
+            self.drop_pending(key, cx.effects);
+            if cx.view.populated {
+                self.evaluate(key, cx);
             }
         }
     }
 
     /// Drops all replication and deletion decisions on a role change, since the next active makes
     /// its own.
-    pub(crate) fn forget_decisions(&mut self, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(crate) fn forget_decisions(&mut self, cx: &mut Context<'_>) {
         for key in self.excess.keys().copied().collect::<Vec<_>>() {
-            let before = self.counters_of(key, view);
+            let before = self.counters_of(key, cx.view);
             self.excess.remove(&key);
             if let Some(entry) = self.table.get_mut(key) {
                 entry.set_excess(false);
                 if entry.is_member() {
-                    self.evaluate(key, view, out);
+                    self.evaluate(key, cx);
                 }
             }
-            let after = self.counters_of(key, view);
+            let after = self.counters_of(key, cx.view);
             self.counters.replace(before, after);
         }
         for key in self.pending.keys().copied().collect::<Vec<_>>() {
-            self.drop_pending(key, out);
+            self.drop_pending(key, cx.effects);
         }
         for level in 0..LEVELS {
             for key in core::mem::take(&mut self.levels.0[level]) {
@@ -383,8 +368,7 @@ impl Partition {
         key: u64,
         source: u32,
         target: Option<u32>,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) {
         let pending = self.pending.get(&key);
         if pending.is_none_or(|pending| pending.source != Some(source)) {
@@ -395,23 +379,17 @@ impl Partition {
             Some(target) => failed.note_target(target),
             None => failed.note_source(source),
         }
-        self.drop_pending(key, out);
-        if view.populated {
-            self.evaluate(key, view, out);
+        self.drop_pending(key, cx.effects);
+        if cx.view.populated {
+            self.evaluate(key, cx);
         }
     }
 
     /// Counts an excess replica as live again, after its deletion has been revoked.
-    pub(crate) fn reinstate(
-        &mut self,
-        key: u64,
-        storage: u32,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let before = self.counters_of(key, view);
+    pub(crate) fn reinstate(&mut self, key: u64, storage: u32, cx: &mut Context<'_>) {
+        let before = self.counters_of(key, cx.view);
         self.drop_excess(key, storage);
-        self.block_changed(key, before, view, out);
+        self.block_changed(key, before, cx);
     }
 
     /// Evaluates up to `budget` blocks after key `after`. Returns their number and the last key, or
@@ -420,10 +398,9 @@ impl Partition {
         &mut self,
         after: u64,
         budget: usize,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) -> Option<(usize, u64)> {
-        if after == 0 && !self.needs_scan(view) {
+        if after == 0 && !self.needs_scan(cx.view) {
             return None;
         }
         let keys: Vec<u64> = self
@@ -435,19 +412,14 @@ impl Partition {
         // Groups have their own scan, which visits each group once.
         for key in &keys {
             if self.table.get(*key).is_some_and(|entry| !entry.is_member()) {
-                self.evaluate(*key, view, out);
+                self.evaluate(*key, cx);
             }
         }
         keys.last().map(|last| (keys.len(), *last))
     }
 
     /// Evaluates up to `budget` postponed blocks, and returns their number.
-    pub(crate) fn recheck(
-        &mut self,
-        budget: usize,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) -> usize {
+    pub(crate) fn recheck(&mut self, budget: usize, cx: &mut Context<'_>) -> usize {
         // Skip blocks that would only be postponed again.
         let keys: Vec<u64> = self
             .postponed
@@ -455,14 +427,14 @@ impl Partition {
             .copied()
             .filter(|key| {
                 self.live_replicas(*key).iter().all(|storage| {
-                    !view.nodes.storage(*storage).content_stale
-                        && !view.nodes.is_unreadable(*storage)
+                    !cx.view.nodes.storage(*storage).content_stale
+                        && !cx.view.nodes.is_unreadable(*storage)
                 })
             })
             .take(budget)
             .collect();
         for key in &keys {
-            self.evaluate(*key, view, out);
+            self.evaluate(*key, cx);
         }
         keys.len()
     }

@@ -24,7 +24,7 @@ use super::digests::{Leaves, PARTITION_LEAVES};
 use super::entry::Entry;
 use super::merge::partition_keys;
 use super::partition::Partition;
-use super::view::{Effect, View};
+use super::view::{Context, View};
 use crate::datanodes::Registry;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -243,14 +243,13 @@ impl Partition {
         &mut self,
         (image_index, storage): (u32, u32),
         keys: (u64, u64),
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) -> u64 {
         let sums = self.sums_unchanged(image_index);
         let confirmed = self.remembered.take(image_index, keys);
         let whole_partition = keys == partition_keys(self.index);
         let sums = sums.as_ref().filter(|_| whole_partition);
-        let (mut replicas, slow_path) = self.merge_keys(storage, &confirmed, sums, view);
+        let (mut replicas, slow_path) = self.merge_keys(storage, &confirmed, sums, cx.view);
         for key in slow_path {
             let entry = self.table.get(key);
             let Some(block) = entry.and_then(|entry| self.remembered_replica(entry, storage))
@@ -259,7 +258,7 @@ impl Partition {
             };
             replicas += 1;
             self.change_block(key, |partition| {
-                partition.reported(storage, block, ReplicaState::Finalized, view, out);
+                partition.reported(storage, block, ReplicaState::Finalized, cx);
             });
         }
         replicas

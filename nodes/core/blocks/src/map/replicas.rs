@@ -1,7 +1,7 @@
 //! Applies a single replica report to its block, and handles corrupt replicas.
 
 use super::partition::{CorruptReason, CorruptReplica, Partition, QueuedReport};
-use super::view::{Effect, View};
+use super::view::{Context, Effect, View};
 use alloc::vec::Vec;
 use hadal_proto::datanode::{ChangeKind, ReplicaChange};
 use hadal_types::{Block, Planted, ReplicaState, mix};
@@ -13,47 +13,48 @@ impl Partition {
         storage: u32,
         block: Block,
         state: ReplicaState,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) {
         let key = mix(block.id);
-        self.forget_remembered(storage, (key, key), view);
+        self.forget_remembered(storage, (key, key), cx.view);
         let report = QueuedReport {
             storage,
             block,
             state: Some(state),
         };
-        let future = view.status.is_future(&block);
-        if !view.active && (future || self.is_queued(key, storage)) {
+        let future = cx.view.status.is_future(&block);
+        if !cx.view.active && (future || self.is_queued(key, storage)) {
             if self.is_queued(key, storage) || !self.is_already_recorded(key, &report) {
-                self.queue(report, view, out);
+                self.queue(report, cx);
             }
             return;
         }
         let Some(entry) = self.table.get(key) else {
-            out.push(if future || view.status.newer().is_kept(&block) {
-                Effect::Newer { storage, block }
-            } else {
-                Effect::Unknown { storage, block }
-            });
+            cx.effects
+                .push(if future || cx.view.status.newer().is_kept(&block) {
+                    Effect::Newer { storage, block }
+                } else {
+                    Effect::Unknown { storage, block }
+                });
             return;
         };
         if future
-            || view
+            || cx
+                .view
                 .status
                 .lineage()
                 .awaits_decision(block.generation_stamp)
         {
-            out.push(Effect::Newer { storage, block });
+            cx.effects.push(Effect::Newer { storage, block });
         }
         if !entry.is_final() {
-            self.reported_open(key, report, state, view, out);
+            self.reported_open(key, report, state, cx);
             return;
         }
         let same_stamp = entry.stamp() == block.generation_stamp.0;
         match state {
             _ if Planted::AcceptStaleReplicas.is_on() => {
-                self.add_replica(key, storage, view, out);
+                self.add_replica(key, storage, cx);
             }
             ReplicaState::Finalized if entry.matches(&block) => {
                 let bad = self.corrupt.get(&key).is_some_and(|corrupt| {
@@ -64,45 +65,39 @@ impl Partition {
                 // A replica that has failed its checksums does not become good just because the
                 // DataNode still lists it.
                 if !bad {
-                    self.add_replica(key, storage, view, out);
+                    self.add_replica(key, storage, cx);
                 }
             }
             // A striped writer gives up on a member without changing the generation stamp.
             ReplicaState::Rbw
-                if view.active
+                if cx.view.active
                     && entry.is_member()
                     && entry.is_complete()
                     && !entry.has_pending()
                     && !self.table.contains(entry, storage) =>
             {
-                self.mark_stale(key, report, view, out)
+                self.mark_stale(key, report, cx)
             }
             // The block was closed while this report was in flight.
             ReplicaState::Rbw | ReplicaState::Rur if same_stamp => {}
             ReplicaState::Rwr if same_stamp && !entry.is_complete() => {}
             ReplicaState::Temporary => {}
-            _ => self.mark_stale(key, report, view, out),
+            _ => self.mark_stale(key, report, cx),
         }
     }
 
     /// Handles a DataNode's report that a replica was deleted.
-    pub(super) fn deleted(
-        &mut self,
-        storage: u32,
-        block: Block,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn deleted(&mut self, storage: u32, block: Block, cx: &mut Context<'_>) {
         let key = mix(block.id);
-        self.forget_remembered(storage, (key, key), view);
-        let future = view.status.is_future(&block);
-        if !view.active && (future || self.is_queued(key, storage)) {
+        self.forget_remembered(storage, (key, key), cx.view);
+        let future = cx.view.status.is_future(&block);
+        if !cx.view.active && (future || self.is_queued(key, storage)) {
             let report = QueuedReport {
                 storage,
                 block,
                 state: None,
             };
-            self.queue(report, view, out);
+            self.queue(report, cx);
             return;
         }
         let stamp = block.generation_stamp;
@@ -121,21 +116,15 @@ impl Partition {
             .get(key)
             .is_some_and(|entry| entry.stamp() == stamp.0 && self.table.contains(entry, storage))
         {
-            self.remove_replica(key, storage, view, out);
+            self.remove_replica(key, storage, cx);
         }
     }
 
     /// Handles a replica whose generation stamp, length or state contradicts its block. An active
     /// NameNode marks it corrupt. A standby queues the report, because it may just be missing the
     /// edit that explains the difference.
-    pub(super) fn mark_stale(
-        &mut self,
-        key: u64,
-        report: QueuedReport,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        if view.active {
+    pub(super) fn mark_stale(&mut self, key: u64, report: QueuedReport, cx: &mut Context<'_>) {
+        if cx.view.active {
             let new = CorruptReplica {
                 storage: report.storage,
                 block: report.block,
@@ -143,9 +132,9 @@ impl Partition {
                 finalized: report.state == Some(ReplicaState::Finalized),
                 deleting: false,
             };
-            self.mark_corrupt(key, new, view, out);
+            self.mark_corrupt(key, new, cx);
         } else if !self.is_already_recorded(key, &report) {
-            self.queue(report, view, out);
+            self.queue(report, cx);
         }
     }
 
@@ -163,15 +152,9 @@ impl Partition {
     }
 
     /// Marks a replica as corrupt. It is deleted once there are enough good replicas.
-    pub(crate) fn mark_corrupt(
-        &mut self,
-        key: u64,
-        new: CorruptReplica,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(crate) fn mark_corrupt(&mut self, key: u64, new: CorruptReplica, cx: &mut Context<'_>) {
         let storage = new.storage;
-        let before = self.counters_of(key, view);
+        let before = self.counters_of(key, cx.view);
         self.table.remove_replica(key, storage);
         self.drop_excess(key, storage);
         if let Some(open) = self.open.get_mut(&key) {
@@ -179,8 +162,8 @@ impl Partition {
         }
         // Any transfer from this replica is bound to fail.
         let source = self.pending.get(&key).and_then(|pending| pending.source);
-        if source == Some(view.nodes.node_of(storage)) {
-            self.drop_pending(key, out);
+        if source == Some(cx.view.nodes.node_of(storage)) {
+            self.drop_pending(key, cx.effects);
         }
         let Some(entry) = self.table.get_mut(key) else {
             return;
@@ -195,7 +178,7 @@ impl Partition {
             Some(old) => *old = new,
             None => corrupt.push(new),
         }
-        self.block_changed(key, before, view, out);
+        self.block_changed(key, before, cx);
     }
 
     /// Drops a storage's non-FINALIZED corrupt replicas in the ranges whose digests matched. Any
@@ -223,13 +206,7 @@ impl Partition {
 
     /// Handles corrupt data found by a reader or scanner. Returns `true` if the corruption was not
     /// already known.
-    pub(crate) fn report_bad(
-        &mut self,
-        storage: u32,
-        block: Block,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) -> bool {
+    pub(crate) fn report_bad(&mut self, storage: u32, block: Block, cx: &mut Context<'_>) -> bool {
         let key = mix(block.id);
         let Some(entry) = self.table.get(key) else {
             return false;
@@ -246,7 +223,7 @@ impl Partition {
             finalized: true,
             deleting: false,
         };
-        self.mark_corrupt(key, new, view, out);
+        self.mark_corrupt(key, new, cx);
         true
     }
 
@@ -261,18 +238,18 @@ impl Partition {
     ///
     /// Nothing is deleted while a good replica is on a content-stale storage, because a previous
     /// active may have told the DataNode to delete that replica.
-    pub(crate) fn delete_corrupt(&mut self, key: u64, view: &View<'_>, out: &mut Vec<Effect>) {
+    pub(crate) fn delete_corrupt(&mut self, key: u64, cx: &mut Context<'_>) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
         if !entry.is_complete() {
             return;
         }
-        let live = self.in_service(entry, view);
-        let minimum = entry.minimum(view.config.min_replication);
+        let live = self.in_service(entry, cx.view);
+        let minimum = entry.minimum(cx.view.config.min_replication);
         let wanted = entry.target().max(minimum);
         let stamp = entry.stamp();
-        let readable = self.readable(key, view);
+        let readable = self.readable(key, cx.view);
         if readable < live {
             // Check again when the hung disk recovers.
             self.postponed.insert(key);
@@ -284,7 +261,7 @@ impl Partition {
         if self
             .live_replicas(key)
             .iter()
-            .any(|storage| view.nodes.storage(*storage).content_stale)
+            .any(|storage| cx.view.nodes.storage(*storage).content_stale)
         {
             self.postponed.insert(key);
             return;
@@ -294,15 +271,15 @@ impl Partition {
         };
         let is_older = |replica: &CorruptReplica| replica.block.generation_stamp.0 < stamp;
         // A node that is leaving cannot be a target. Stop counting once there are clearly enough.
-        let alive = view.nodes.alive().iter();
-        let staying = alive.filter(|node| !view.nodes.node(**node).is_leaving());
+        let alive = cx.view.nodes.alive().iter();
+        let staying = alive.filter(|node| !cx.view.nodes.node(**node).is_leaving());
         let nodes = staying.take(live + corrupt.len() + 1).count();
         let mut kept = corrupt
             .iter()
             .filter(|replica| !replica.deleting && !is_older(replica))
             .count();
         let is_deletable = |replica: &&mut CorruptReplica| {
-            !replica.deleting && !view.status.newer().is_kept(&replica.block)
+            !replica.deleting && !cx.view.status.newer().is_kept(&replica.block)
         };
         for replica in corrupt.iter_mut().filter(is_deletable) {
             // A DataNode with an unreadable replica cannot be a target either.
@@ -312,7 +289,7 @@ impl Partition {
             if readable >= wanted || is_older(replica) || prevents_replication {
                 kept -= usize::from(!is_older(replica));
                 replica.deleting = true;
-                out.push(Effect::Delete {
+                cx.effects.push(Effect::Delete {
                     storage: replica.storage,
                     block: replica.block,
                 });
@@ -338,20 +315,19 @@ impl Partition {
         storage: u32,
         change: &ReplicaChange,
         hint: Option<u32>,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) {
         self.hint = hint;
         match change.kind {
             ChangeKind::Receiving => {
                 let state = ReplicaState::Rbw;
-                self.reported(storage, change.block, state, view, out);
+                self.reported(storage, change.block, state, cx);
             }
             ChangeKind::Received => {
                 let state = ReplicaState::Finalized;
-                self.reported(storage, change.block, state, view, out);
+                self.reported(storage, change.block, state, cx);
             }
-            ChangeKind::Deleted => self.deleted(storage, change.block, view, out),
+            ChangeKind::Deleted => self.deleted(storage, change.block, cx),
         }
         self.hint = None;
     }

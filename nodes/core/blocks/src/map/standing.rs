@@ -3,7 +3,7 @@
 use super::entry::Entry;
 use super::partition::{Counters, Partition};
 use super::redundancy::MISPLACED;
-use super::view::{Effect, View};
+use super::view::{Context, Effect, View};
 use crate::datanodes::Standing;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -119,18 +119,12 @@ impl Partition {
 
     /// Reevaluates blocks whose replicas count differently now. `before` is their old
     /// [`Self::sum_counters`].
-    pub(crate) fn recount(
-        &mut self,
-        keys: Vec<u64>,
-        before: Counters,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let after = self.sum_counters(&keys, view);
+    pub(crate) fn recount(&mut self, keys: Vec<u64>, before: Counters, cx: &mut Context<'_>) {
+        let after = self.sum_counters(&keys, cx.view);
         self.counters.replace(before, after);
-        if view.populated {
+        if cx.view.populated {
             for key in keys {
-                self.evaluate(key, view, out);
+                self.evaluate(key, cx);
             }
         }
     }
@@ -139,16 +133,15 @@ impl Partition {
         &mut self,
         key: u64,
         policy: Option<StoragePolicy>,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) {
         let Some(entry) = self.table.get_mut(key).filter(|it| it.policy != policy) else {
             return;
         };
         entry.policy = policy;
         self.has_policies = true;
-        if view.populated {
-            self.evaluate(key, view, out);
+        if cx.view.populated {
+            self.evaluate(key, cx);
         }
     }
 

@@ -2,9 +2,8 @@
 
 use super::partition::{CorruptReason, Partition, QueuedReport};
 use super::redundancy::Pending;
-use super::view::{Effect, View};
+use super::view::{Context, View};
 use crate::datanodes::{Pipeline, Registry};
-use alloc::vec::Vec;
 use hadal_types::{Block, BlockState, GenerationStamp, ReplicaState, Tick};
 use smallvec::SmallVec;
 
@@ -127,24 +126,18 @@ impl Partition {
 
     /// Sets the block's final length and generation stamp. Replicas that were reported as FINALIZED
     /// with matching values become good replicas.
-    pub(super) fn commit(
-        &mut self,
-        key: u64,
-        block: Block,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn commit(&mut self, key: u64, block: Block, cx: &mut Context<'_>) {
         // A writer's `complete` call can complete a block without an edit. If this NameNode was then
         // deposed, its successor may have recovered the block with another stamp and length.
-        if !view.active
+        if !cx.view.active
             && self
                 .table
                 .get(key)
                 .is_some_and(|it| it.is_complete() && !it.matches(&block))
         {
-            self.reopen(key, block, view, out);
+            self.reopen(key, block, cx);
         }
-        let before = self.counters_of(key, view);
+        let before = self.counters_of(key, cx.view);
         let Some(entry) = self.table.get_mut(key) else {
             return;
         };
@@ -195,12 +188,12 @@ impl Partition {
                 }
             }
         }
-        if !view.active {
-            self.make_complete(key, view);
+        if !cx.view.active {
+            self.make_complete(key, cx.view);
         }
-        self.block_changed(key, before, view, out);
+        self.block_changed(key, before, cx);
         for replica in mismatched {
-            self.reported(replica.storage, replica.block, replica.state, view, out);
+            self.reported(replica.storage, replica.block, replica.state, cx);
         }
         // Reconsider replicas that were marked stale but match the final generation stamp and
         // length exactly.
@@ -211,28 +204,22 @@ impl Partition {
             .map(|it| it.storage)
             .collect();
         for storage in matching {
-            self.reported(storage, block, ReplicaState::Finalized, view, out);
+            self.reported(storage, block, ReplicaState::Finalized, cx);
         }
     }
 
     /// Commits the block and makes it COMPLETE, whether or not any replicas have been reported.
-    pub(super) fn complete(
-        &mut self,
-        key: u64,
-        block: Block,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        self.commit(key, block, view, out);
+    pub(super) fn complete(&mut self, key: u64, block: Block, cx: &mut Context<'_>) {
+        self.commit(key, block, cx);
         if self
             .table
             .get(key)
             .is_some_and(|entry| !entry.is_complete())
         {
-            let before = self.counters_of(key, view);
-            let obsolete = self.make_complete(key, view);
-            self.block_changed(key, before, view, out);
-            self.reevaluate_reports(obsolete, view, out);
+            let before = self.counters_of(key, cx.view);
+            let obsolete = self.make_complete(key, cx.view);
+            self.block_changed(key, before, cx);
+            self.reevaluate_reports(obsolete, cx);
         }
     }
 
@@ -301,14 +288,9 @@ impl Partition {
 
     /// Replays reports that were received while the block was open, so that they are evaluated
     /// against the completed block.
-    pub(super) fn reevaluate_reports(
-        &mut self,
-        replicas: ObsoleteReplicas,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
+    pub(super) fn reevaluate_reports(&mut self, replicas: ObsoleteReplicas, cx: &mut Context<'_>) {
         for it in replicas {
-            self.reported(it.storage, it.block, it.state, view, out);
+            self.reported(it.storage, it.block, it.state, cx);
         }
     }
 
@@ -328,14 +310,8 @@ impl Partition {
     }
 
     /// Reopens a COMPLETE block. Its good replicas become the expected pipeline.
-    pub(super) fn reopen(
-        &mut self,
-        key: u64,
-        block: Block,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
-    ) {
-        let before = self.counters_of(key, view);
+    pub(super) fn reopen(&mut self, key: u64, block: Block, cx: &mut Context<'_>) {
+        let before = self.counters_of(key, cx.view);
         let live = self.live_replicas(key);
         let replicas = self.table.replicas(key);
         let Some(entry) = self.table.get_mut(key) else {
@@ -351,16 +327,16 @@ impl Partition {
         self.excess.remove(&key);
         self.postponed.remove(&key);
         self.leave_level(key);
-        self.drop_pending(key, out);
+        self.drop_pending(key, cx.effects);
         let mut open = Open {
-            pipeline: live.iter().map(|it| view.nodes.member(*it)).collect(),
+            pipeline: live.iter().map(|it| cx.view.nodes.member(*it)).collect(),
             ..Open::default()
         };
         for storage in live {
             open.note(storage, old, ReplicaState::Finalized);
         }
         self.open.insert(key, open);
-        self.block_changed(key, before, view, out);
+        self.block_changed(key, before, cx);
     }
 
     /// Records or queues a report for a block whose length and generation stamp are not final yet.
@@ -369,35 +345,35 @@ impl Partition {
         key: u64,
         report: QueuedReport,
         state: ReplicaState,
-        view: &View<'_>,
-        out: &mut Vec<Effect>,
+        cx: &mut Context<'_>,
     ) {
         let Some(entry) = self.table.get(key) else {
             return;
         };
         let (reported_stamp, current_stamp) = (report.block.generation_stamp.0, entry.stamp());
-        let is_foreign = view.status.is_foreign(&report.block)
-            && !view
+        let is_foreign = cx.view.status.is_foreign(&report.block)
+            && !cx
+                .view
                 .status
                 .lineage()
                 .continues(&entry.block(), &report.block);
-        if !view.active && reported_stamp > current_stamp {
+        if !cx.view.active && reported_stamp > current_stamp {
             if !self.is_already_recorded(key, &report) {
-                self.queue(report, view, out);
+                self.queue(report, cx);
             }
         } else if is_foreign || (reported_stamp < current_stamp && state == ReplicaState::Finalized)
         {
-            self.mark_stale(key, report, view, out);
+            self.mark_stale(key, report, cx);
         } else {
             // The DataNode may have replaced a foreign replica with this one from its trash.
-            let node = view.nodes.node_of(report.storage);
+            let node = cx.view.nodes.node_of(report.storage);
             self.drop_corrupt(key, |it| {
-                view.nodes.node_of(it.storage) != node || !view.status.is_foreign(&it.block)
+                cx.view.nodes.node_of(it.storage) != node || !cx.view.status.is_foreign(&it.block)
             });
             let open = self.open.entry(key).or_default();
-            if view.nodes.has_tiers() {
+            if cx.view.nodes.has_tiers() {
                 // A replica that moved between volumes as its block was reopened must count once.
-                for other in &view.nodes.owner(report.storage).storages {
+                for other in &cx.view.nodes.owner(report.storage).storages {
                     open.forget(*other, |block| *block == report.block);
                 }
             }

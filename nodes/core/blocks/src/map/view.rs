@@ -3,6 +3,7 @@
 use crate::config::BlockConfig;
 use crate::datanodes::Registry;
 use crate::status::Status;
+use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, InodeId, Tick};
 
 /// A DataNode is silent after this many missed heartbeats, or the stale interval divided by this,
@@ -73,4 +74,11 @@ pub(crate) enum Effect {
     Queued { node: u32 },
     /// `count` reports were removed from the queue.
     Dequeued { count: usize },
+}
+
+/// What a partition can reach while it changes: it reads the rest of the block manager through
+/// `view`, and changes it only by adding to `effects`.
+pub(crate) struct Context<'a> {
+    pub(crate) view: &'a View<'a>,
+    pub(crate) effects: &'a mut Vec<Effect>,
 }

@@ -14,9 +14,7 @@ pub(crate) fn scan_step(editor: &mut Editor<'_>) {
             editor.schedule.set_scan(None);
             return;
         }
-        let next = editor.with_partition(at, |partition, view, out| {
-            partition.scan(after, budget, view, out)
-        });
+        let next = editor.with_partition(at, |partition, cx| partition.scan(after, budget, cx));
         match next {
             Some((scanned, last)) => {
                 budget -= scanned;
@@ -45,9 +43,7 @@ pub(crate) fn recheck_postponed(editor: &mut Editor<'_>) {
             editor.schedule.request_recheck();
             return;
         }
-        let evaluated = editor.with_partition(at, |partition, view, out| {
-            partition.recheck(budget, view, out)
-        });
+        let evaluated = editor.with_partition(at, |partition, cx| partition.recheck(budget, cx));
         budget -= evaluated.min(budget);
     }
 }

@@ -234,10 +234,9 @@ impl Reports {
                 keys,
                 newer,
             };
-            let merged = editor
-                .with_partition(partition_of(unmix(keys.0)), |partition, view, out| {
-                    partition.merge(reported, view, out)
-                });
+            let merged = editor.with_partition(partition_of(unmix(keys.0)), |partition, cx| {
+                partition.merge(reported, cx)
+            });
             match merged {
                 Ok(tally) => {
                     // The replica count was already sent with the root.
@@ -274,7 +273,7 @@ fn forget_unlisted(editor: &mut Editor<'_>, storage: u32, session: &DigestSessio
     };
     for at in 0..PARTITION_COUNT {
         if !editor.map().partition(at).corrupt().is_empty() {
-            editor.with_partition(at, |partition, _, _| {
+            editor.with_partition(at, |partition, _| {
                 partition.drop_open_corrupt(storage, is_in_matching_leaf);
             });
         }
