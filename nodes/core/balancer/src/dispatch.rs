@@ -588,13 +588,8 @@ mod tests {
                             .iter()
                             .filter(|(_, (_, holders))| holders.contains(&source))
                             .map(|(block, (length, holders))| Candidate {
-                                block: Block {
-                                    id: BlockId(*block),
-                                    generation_stamp: GenerationStamp(1),
-                                    length: *length,
-                                },
                                 holders: holders.iter().copied().collect(),
-                                siblings: Vec::new(),
+                                ..candidate(*block, *length, &[])
                             })
                             .collect();
                         dispatch.handle_blocks(source, candidates, false);

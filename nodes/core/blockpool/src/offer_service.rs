@@ -285,6 +285,8 @@ impl OfferService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ClaimOutcome::{Acknowledged, Ignored, Lost, Unchanged};
+    use HaState::{Active, Standby};
     use hadal_proto::datanode::Action;
     use hadal_types::{BlockPoolId, ClusterId};
 
@@ -308,45 +310,38 @@ mod tests {
 
     #[test]
     fn the_newest_claim_wins_and_older_ones_are_ignored() {
-        use HaState::{Active, Standby};
         let mut service = OfferService::default();
         assert_eq!(service.active(), None);
         assert_eq!(
             service.handle_claim(1, &claim(Active, 1, 10)),
-            ClaimOutcome::Acknowledged { taken_over: false }
+            Acknowledged { taken_over: false }
         );
         assert_eq!(
             service.handle_claim(2, &claim(Active, 2, 8)),
-            ClaimOutcome::Acknowledged { taken_over: true },
+            Acknowledged { taken_over: true },
             "a newer epoch wins over a higher txid"
         );
-        assert_eq!(
-            service.handle_claim(1, &claim(Active, 1, 99)),
-            ClaimOutcome::Ignored
-        );
+        assert_eq!(service.handle_claim(1, &claim(Active, 1, 99)), Ignored);
         assert_eq!(service.active(), Some(2));
-        assert_eq!(
-            service.handle_claim(2, &claim(Standby, 0, 0)),
-            ClaimOutcome::Lost
-        );
+        assert_eq!(service.handle_claim(2, &claim(Standby, 0, 0)), Lost);
         assert_eq!(service.active(), None);
         assert_eq!(
             service.handle_claim(1, &claim(Active, 1, 99)),
-            ClaimOutcome::Ignored,
+            Ignored,
             "still deposed while there is no active"
         );
         assert_eq!(
             service.handle_claim(1, &claim(Active, 3, 9)),
-            ClaimOutcome::Acknowledged { taken_over: false }
+            Acknowledged { taken_over: false }
         );
         assert_eq!(
             service.handle_claim(2, &claim(Standby, 0, 0)),
-            ClaimOutcome::Unchanged,
+            Unchanged,
             "it was not the acknowledged active"
         );
         assert_eq!(
             service.handle_claim(1, &claim(Active, 3, 5)),
-            ClaimOutcome::Unchanged,
+            Unchanged,
             "late reply"
         );
     }
@@ -358,7 +353,7 @@ mod tests {
             matches!(service.admit(1, &command(1, 1)), Admission::Refuse(_)),
             "commands should be rejected while there is no active"
         );
-        service.handle_claim(1, &claim(HaState::Active, 1, 1));
+        service.handle_claim(1, &claim(Active, 1, 1));
         assert!(
             matches!(service.admit(1, &command(1, 1)), Admission::Refuse(_)),
             "commands should be rejected until the epoch is durable"
@@ -374,7 +369,7 @@ mod tests {
             matches!(service.admit(2, &command(1, 3)), Admission::Refuse(_)),
             "a command from a standby should be rejected"
         );
-        service.handle_claim(2, &claim(HaState::Active, 2, 1));
+        service.handle_claim(2, &claim(Active, 2, 1));
         service.handle_persisted(Epoch(2));
         assert!(
             matches!(service.admit(1, &command(1, 3)), Admission::Refuse(_)),
@@ -403,15 +398,15 @@ mod tests {
     #[test]
     fn resent_command_does_not_rerun_after_reregistration() {
         let mut service = OfferService::default();
-        service.handle_claim(1, &claim(HaState::Active, 1, 1));
+        service.handle_claim(1, &claim(Active, 1, 1));
         service.handle_persisted(Epoch(1));
         for sequence in 1..=3 {
             assert_eq!(service.admit(1, &command(1, sequence)), Admission::Run);
         }
         // The DataNode re-registers with the active and a standby, whose responses carry these
         // claims.
-        service.handle_claim(1, &claim(HaState::Active, 1, 2));
-        service.handle_claim(2, &claim(HaState::Standby, 0, 0));
+        service.handle_claim(1, &claim(Active, 1, 2));
+        service.handle_claim(2, &claim(Standby, 0, 0));
         assert_eq!(service.executed(Epoch(1)), 3);
         for sequence in 1..=3 {
             assert_eq!(service.admit(1, &command(1, sequence)), Admission::Repeated);
@@ -426,13 +421,10 @@ mod tests {
     #[test]
     fn a_restarted_datanode_does_not_fall_back_to_a_deposed_active() {
         let mut service = OfferService::new(None, Epoch(2));
+        assert_eq!(service.handle_claim(1, &claim(Active, 1, 1000)), Ignored);
         assert_eq!(
-            service.handle_claim(1, &claim(HaState::Active, 1, 1000)),
-            ClaimOutcome::Ignored
-        );
-        assert_eq!(
-            service.handle_claim(2, &claim(HaState::Active, 2, 3)),
-            ClaimOutcome::Acknowledged { taken_over: false }
+            service.handle_claim(2, &claim(Active, 2, 3)),
+            Acknowledged { taken_over: false }
         );
     }
 
@@ -440,9 +432,9 @@ mod tests {
     fn committed_txid_is_kept_when_newer_epoch_has_lower_txid() {
         let mut service = OfferService::new(None, Epoch(2));
         assert_eq!(service.newest().epoch, Epoch(2), "loaded from disk");
-        service.handle_claim(1, &claim(HaState::Active, 3, 900));
-        service.handle_claim(1, &claim(HaState::Standby, 0, 0));
-        service.handle_claim(2, &claim(HaState::Active, 4, 500));
+        service.handle_claim(1, &claim(Active, 3, 900));
+        service.handle_claim(1, &claim(Standby, 0, 0));
+        service.handle_claim(2, &claim(Active, 4, 500));
         let newest = service.newest();
         assert_eq!(newest.epoch, Epoch(4));
         assert_eq!((newest.txid, newest.txid_epoch), (TxId(900), Epoch(3)));

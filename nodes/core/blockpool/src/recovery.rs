@@ -393,6 +393,7 @@ pub fn conclude(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use RecoveryError::{OnlyRestarted, Preempted, TooShort, Unknown, UpdatesFailed};
     use ReplicaState::{Finalized, Rbw, Rwr};
     use alloc::format;
     use alloc::string::ToString;
@@ -441,12 +442,9 @@ mod tests {
             ..work(1, None)
         };
         let absent = plan(&work, &[LocationResponse::Absent]);
-        assert!(matches!(absent, Err(RecoveryError::Unknown { .. })));
+        assert!(matches!(absent, Err(Unknown { .. })));
         let restarted = plan(&work, &[replica(ReplicaState::Rwr, 7)]);
-        assert!(matches!(
-            restarted,
-            Err(RecoveryError::OnlyRestarted { .. })
-        ));
+        assert!(matches!(restarted, Err(OnlyRestarted { .. })));
         let running = plan(&work, &[replica(ReplicaState::Rbw, 7)]);
         assert_eq!(running.map(|plan| plan.length), Ok(7));
     }
@@ -464,7 +462,7 @@ mod tests {
         let planned = plan(&work, &[foreign.clone(), replica(Rbw, N)]).unwrap();
         assert_eq!((planned.length, planned.participants.len()), (N, 1));
         let alone = plan(&work, &[foreign, LocationResponse::Absent]);
-        assert!(matches!(alone, Err(RecoveryError::Unknown { .. })));
+        assert!(matches!(alone, Err(Unknown { .. })));
     }
 
     pub(super) fn replica(state: ReplicaState, length: u64) -> LocationResponse {
@@ -534,10 +532,7 @@ mod tests {
         let silent = || LocationResponse::Silent("cut off".into());
         for known in [LocationResponse::Absent, replica(Rwr, M), failed()] {
             let error = decide(&[replica(Rwr, N), known, silent()]).unwrap_err();
-            assert!(
-                matches!(error, RecoveryError::OnlyRestarted { .. }),
-                "{error:?}"
-            );
+            assert!(matches!(error, OnlyRestarted { .. }), "{error:?}");
         }
         assert_eq!(decide(&[replica(Rwr, N), failed()]), Ok((N, vec![0])));
         for better in [Rbw, Finalized] {
@@ -550,10 +545,7 @@ mod tests {
     fn newer_recovery_preempts_this_one() {
         let error =
             decide(&[replica(Finalized, N), LocationResponse::Preempted, failed()]).unwrap_err();
-        assert!(
-            matches!(error, RecoveryError::Preempted { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, Preempted { .. }), "{error:?}");
     }
 
     #[test]
@@ -590,7 +582,7 @@ mod tests {
         for known in [LocationResponse::Absent, replica(Rwr, 0)] {
             let error = decide(&[known, failed()]).unwrap_err();
             assert!(
-                matches!(error, RecoveryError::Unknown { .. }),
+                matches!(error, Unknown { .. }),
                 "the unresponsive location may have the data: {error:?}"
             );
         }
@@ -618,10 +610,7 @@ mod tests {
         let plan = plan(&work, &responses).unwrap();
         let refused = || Err("recovery id differs".to_string());
         let error = conclude(&work, &plan, &[refused(), refused()]).unwrap_err();
-        assert!(
-            matches!(error, RecoveryError::UpdatesFailed { .. }),
-            "{error:?}"
-        );
+        assert!(matches!(error, UpdatesFailed { .. }), "{error:?}");
         let done = conclude(&work, &plan, &[refused(), Ok(StorageUuid(7))]).unwrap();
         assert!(!done.delete && done.length == M);
         let nodes: Vec<_> = done
@@ -651,7 +640,7 @@ mod tests {
         assert_eq!(decide(&short), Ok((M, vec![1])));
         assert!(matches!(
             decide(&[replica(Finalized, M - 1)]),
-            Err(RecoveryError::TooShort { .. })
+            Err(TooShort { .. })
         ));
     }
 }

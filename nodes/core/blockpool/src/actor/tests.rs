@@ -1,6 +1,10 @@
 //! Tests that step a single actor through its calls to one NameNode.
 
 use super::*;
+use ActorOutput::{
+    SendBadBlocks, SendDigest, SendErrorReport, SendHeartbeat, SendIncremental, SendRegister,
+    SendReport, SendTransferFailed, SendVersionRequest,
+};
 use hadal_types::{BlockId, GenerationStamp};
 
 fn actor() -> Actor {
@@ -13,13 +17,10 @@ fn actor() -> Actor {
 
 fn registered() -> Actor {
     let mut actor = actor();
-    assert_eq!(
-        actor.poll_output(Tick(0)),
-        Some(ActorOutput::SendVersionRequest)
-    );
+    assert_eq!(actor.poll_output(Tick(0)), Some(SendVersionRequest));
     assert_eq!(actor.poll_output(Tick(0)), None);
     actor.handle_version(Tick(0));
-    assert_eq!(actor.poll_output(Tick(0)), Some(ActorOutput::SendRegister));
+    assert_eq!(actor.poll_output(Tick(0)), Some(SendRegister));
     actor.handle_registered(Tick(0));
     actor
 }
@@ -37,15 +38,28 @@ fn received(id: u64) -> ReplicaChange {
     }
 }
 
+fn deleted(id: u64) -> ReplicaChange {
+    ReplicaChange {
+        kind: ChangeKind::Deleted,
+        ..received(id)
+    }
+}
+
+/// Asserts that a heartbeat is due at `now`, and returns the storages that want to report.
+#[track_caller]
+fn expect_heartbeat(actor: &mut Actor, now: Tick) -> Vec<StorageUuid> {
+    match actor.poll_output(now) {
+        Some(SendHeartbeat { wants_report }) => wants_report,
+        other => panic!("expected a heartbeat, got {other:?}"),
+    }
+}
+
 #[test]
 fn handshake_is_retried_indefinitely() {
     let mut actor = actor();
     let mut now = Tick(0);
     for _ in 0..100 {
-        assert_eq!(
-            actor.poll_output(now),
-            Some(ActorOutput::SendVersionRequest)
-        );
+        assert_eq!(actor.poll_output(now), Some(SendVersionRequest));
         actor.handle_version_failed(now);
         assert_eq!(actor.poll_output(now), None);
         // Retries happen every 5 s, plus or minus 25%.
@@ -54,7 +68,7 @@ fn handshake_is_retried_indefinitely() {
         now = next;
     }
     actor.handle_version(now);
-    assert_eq!(actor.poll_output(now), Some(ActorOutput::SendRegister));
+    assert_eq!(actor.poll_output(now), Some(SendRegister));
     actor.handle_register_failed(now);
     assert_eq!(actor.poll_timeout(), Some(now.after_ms(1000)));
 }
@@ -81,14 +95,12 @@ fn handshake_precedes_registration() {
                 accepted = false;
             }
             match actor.poll_output(now) {
-                Some(ActorOutput::SendVersionRequest)
-                    if actor.random.next_u64().is_multiple_of(2) =>
-                {
+                Some(SendVersionRequest) if actor.random.next_u64().is_multiple_of(2) => {
                     actor.handle_version(now);
                     accepted = true;
                 }
-                Some(ActorOutput::SendVersionRequest) => actor.handle_version_failed(now),
-                Some(ActorOutput::SendRegister) => {
+                Some(SendVersionRequest) => actor.handle_version_failed(now),
+                Some(SendRegister) => {
                     assert!(
                         accepted,
                         "seed {seed}: registered without a handshake in phase {before:?}"
@@ -111,9 +123,7 @@ fn each_storage_is_reported_once_after_registration() {
     let mut reported = Vec::new();
     for _ in 0..2 {
         assert!(!actor.has_reported());
-        let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-            panic!("expected a heartbeat");
-        };
+        let wants_report = expect_heartbeat(&mut actor, now);
         assert!(!wants_report.is_empty());
         assert_eq!(
             actor.poll_output(now),
@@ -121,7 +131,7 @@ fn each_storage_is_reported_once_after_registration() {
             "no report is sent without a slot"
         );
         actor.handle_heartbeat(Some(wants_report[0]));
-        let Some(ActorOutput::SendDigest { storage, .. }) = actor.poll_output(now) else {
+        let Some(SendDigest { storage, .. }) = actor.poll_output(now) else {
             panic!("expected a digest report");
         };
         actor.handle_digest(now, storage, None);
@@ -130,9 +140,7 @@ fn each_storage_is_reported_once_after_registration() {
     assert_eq!(reported, [StorageUuid(1), StorageUuid(2)]);
     assert!(actor.has_reported());
     let next = actor.poll_timeout().unwrap();
-    let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(next) else {
-        panic!("expected a heartbeat");
-    };
+    let wants_report = expect_heartbeat(&mut actor, next);
     assert!(
         wants_report.is_empty(),
         "no report is needed until the next interval"
@@ -144,22 +152,13 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     let mut actor = registered();
     actor.poll_output(Tick(0));
     let first = StorageUuid(1);
-    actor.push_change(
-        Tick(0),
-        ReplicaChange {
-            kind: ChangeKind::Deleted,
-            ..received(7)
-        },
-    );
+    actor.push_change(Tick(0), deleted(7));
     assert_eq!(actor.poll_output(Tick(0)), None, "a deletion can wait");
     actor.handle_heartbeat(Some(first));
     let sent = actor.poll_output(Tick(0));
-    assert!(matches!(
-        sent,
-        Some(ActorOutput::SendIncremental { sequence: 1, .. })
-    ));
+    assert!(matches!(sent, Some(SendIncremental { sequence: 1, .. })));
     let digest = |report_id, includes, ask| {
-        Some(ActorOutput::SendDigest {
+        Some(SendDigest {
             storage: first,
             report_id,
             includes,
@@ -176,7 +175,7 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     actor.handle_incremental(1);
     assert!(matches!(
         actor.poll_output(Tick(1)),
-        Some(ActorOutput::SendIncremental { sequence: 2, .. })
+        Some(SendIncremental { sequence: 2, .. })
     ));
     assert_eq!(
         actor.poll_output(Tick(1)),
@@ -185,7 +184,7 @@ fn digest_rounds_wait_for_pending_changes_and_follow_requests() {
     actor.handle_digest(Tick(1), first, Some(DigestRequest::Full));
     assert_eq!(
         actor.poll_output(Tick(1)),
-        Some(ActorOutput::SendReport {
+        Some(SendReport {
             storage: first,
             report_id: 2,
             includes: 2
@@ -205,15 +204,13 @@ fn operator_can_trigger_a_full_report() {
     let mut actor = registered();
     actor.full_report_now(Tick(0));
     for full in [true, true, false] {
-        let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(Tick(0)) else {
-            panic!("expected a heartbeat");
-        };
+        let wants_report = expect_heartbeat(&mut actor, Tick(0));
         actor.handle_heartbeat(Some(wants_report[0]));
         match actor.poll_output(Tick(0)) {
-            Some(ActorOutput::SendReport { storage, .. }) if full => {
+            Some(SendReport { storage, .. }) if full => {
                 actor.handle_report_done(Tick(0), storage);
             }
-            Some(ActorOutput::SendDigest { .. }) if !full => return,
+            Some(SendDigest { .. }) if !full => return,
             other => panic!("{other:?}"),
         }
         if actor.due_reports.is_empty() {
@@ -229,7 +226,7 @@ fn rejected_report_is_retried() {
     actor.handle_heartbeat(Some(StorageUuid(1)));
     assert!(matches!(
         actor.poll_output(Tick(0)),
-        Some(ActorOutput::SendDigest { .. })
+        Some(SendDigest { .. })
     ));
     actor.handle_report_failed(
         Tick(0),
@@ -237,9 +234,7 @@ fn rejected_report_is_retried() {
     );
     assert_eq!(actor.poll_output(Tick(0)), None, "paused");
     let later = actor.poll_timeout().unwrap();
-    let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(later) else {
-        panic!("expected another request for a slot");
-    };
+    let wants_report = expect_heartbeat(&mut actor, later);
     assert!(wants_report.contains(&StorageUuid(1)));
 }
 
@@ -253,8 +248,7 @@ fn received_block_is_reported_immediately() {
     assert_eq!(actor.poll_output(Tick(5)), None);
     actor.push_change(Tick(5), received(1));
     assert_eq!(actor.poll_timeout(), Some(Tick(0)));
-    let Some(ActorOutput::SendIncremental { sequence, changes }) = actor.poll_output(Tick(5))
-    else {
+    let Some(SendIncremental { sequence, changes }) = actor.poll_output(Tick(5)) else {
         panic!("expected an immediate incremental report");
     };
     assert_eq!(changes, [received(1)]);
@@ -263,19 +257,15 @@ fn received_block_is_reported_immediately() {
     actor.handle_incremental(sequence);
     assert!(matches!(
         actor.poll_output(Tick(6)),
-        Some(ActorOutput::SendIncremental { .. })
+        Some(SendIncremental { .. })
     ));
 }
 
 #[test]
 fn deletions_wait_for_their_interval_or_the_next_report() {
-    let deleted = |id| ReplicaChange {
-        kind: ChangeKind::Deleted,
-        ..received(id)
-    };
     let sent = |changes: &[ReplicaChange], sequence| {
         let changes = changes.to_vec();
-        Some(ActorOutput::SendIncremental { sequence, changes })
+        Some(SendIncremental { sequence, changes })
     };
     let mut actor = registered();
     actor.push_change(Tick::from_ms(10), deleted(1));
@@ -302,10 +292,10 @@ fn changes_survive_a_lost_connection() {
     actor.push_change(Tick(1), received(1));
     assert!(matches!(
         actor.poll_output(Tick(1)),
-        Some(ActorOutput::SendIncremental { .. })
+        Some(SendIncremental { .. })
     ));
     actor.handle_disconnected(Tick(2));
-    let Some(ActorOutput::SendIncremental { changes, .. }) = actor.poll_output(Tick(2)) else {
+    let Some(SendIncremental { changes, .. }) = actor.poll_output(Tick(2)) else {
         panic!("expected the batch to be resent");
     };
     assert_eq!(changes, [received(1)]);
@@ -320,17 +310,12 @@ fn reregistration_replaces_pending_changes_with_block_reports() {
         &Fault::new(FaultClass::UnregisteredNode, "who are you"),
     );
     assert!(!actor.is_registered());
-    assert_eq!(
-        actor.poll_output(Tick(1)),
-        Some(ActorOutput::SendVersionRequest)
-    );
+    assert_eq!(actor.poll_output(Tick(1)), Some(SendVersionRequest));
     actor.handle_version(Tick(1));
     actor.poll_output(Tick(1));
     actor.handle_registered(Tick(1));
     assert!(actor.pending().is_empty());
-    let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(Tick(1)) else {
-        panic!("expected an immediate heartbeat");
-    };
+    let wants_report = expect_heartbeat(&mut actor, Tick(1));
     assert_eq!(wants_report.len(), 2);
 }
 
@@ -340,11 +325,11 @@ fn failed_registration_is_retried() {
         let mut actor = actor();
         actor.poll_output(Tick(0));
         actor.handle_version(Tick(0));
-        assert_eq!(actor.poll_output(Tick(0)), Some(ActorOutput::SendRegister));
+        assert_eq!(actor.poll_output(Tick(0)), Some(SendRegister));
         actor.handle_fault(Tick(0), &Fault::new(class, "not now").with_value(500));
         let retry_at = actor.poll_timeout().unwrap();
         assert!(retry_at <= Tick::from_ms(10_000), "{class:?}");
-        assert_eq!(actor.poll_output(retry_at), Some(ActorOutput::SendRegister));
+        assert_eq!(actor.poll_output(retry_at), Some(SendRegister));
     }
 }
 
@@ -366,17 +351,11 @@ fn rejected_datanode_retries() {
         actor.heartbeat_now(Tick(1));
         assert_eq!(actor.poll_output(Tick(1)), None, "the retry is delayed");
         assert_eq!(actor.poll_timeout(), Some(retry_at));
-        assert_eq!(
-            actor.poll_output(retry_at),
-            Some(ActorOutput::SendVersionRequest)
-        );
+        assert_eq!(actor.poll_output(retry_at), Some(SendVersionRequest));
         // The DataNode is rejected again, and then another NameNode accepts it.
         actor.handle_refused(retry_at, "other cluster");
         actor.retry_refused(retry_at);
-        assert_eq!(
-            actor.poll_output(retry_at),
-            Some(ActorOutput::SendVersionRequest)
-        );
+        assert_eq!(actor.poll_output(retry_at), Some(SendVersionRequest));
     }
 }
 
@@ -392,7 +371,7 @@ fn bad(id: u64) -> BadReplica {
 fn next_report(actor: &mut Actor, now: Tick) -> Option<ActorOutput> {
     loop {
         match actor.poll_output(now) {
-            Some(ActorOutput::SendHeartbeat { .. }) => actor.handle_heartbeat(None),
+            Some(SendHeartbeat { .. }) => actor.handle_heartbeat(None),
             other => return other,
         }
     }
@@ -405,7 +384,7 @@ fn corrupt_replicas_are_reported_until_accepted_or_rejected() {
     actor.push_bad(bad(1));
     let expected = |blocks: &[u64]| {
         let blocks = blocks.iter().map(|id| bad(*id)).collect();
-        Some(ActorOutput::SendBadBlocks { blocks })
+        Some(SendBadBlocks { blocks })
     };
     let mut now = Tick(1);
     assert_eq!(next_report(&mut actor, now), expected(&[1]));
@@ -435,7 +414,7 @@ fn corrupt_replicas_are_reported_until_accepted_or_rejected() {
 fn error_reports_are_resent_until_acknowledged() {
     let mut actor = registered();
     actor.push_error("volume /a failed".into());
-    let expected = Some(ActorOutput::SendErrorReport {
+    let expected = Some(SendErrorReport {
         message: "volume /a failed".into(),
     });
     assert!(actor.has_unanswered_reports(Tick(1)));
@@ -457,13 +436,13 @@ fn failed_transfer_is_reported_after_corrupt_replica() {
     let now = Tick(1);
     assert!(matches!(
         next_report(&mut actor, now),
-        Some(ActorOutput::SendBadBlocks { .. })
+        Some(SendBadBlocks { .. })
     ));
     assert_eq!(next_report(&mut actor, now), None);
     actor.handle_bad_blocks(now, None);
     assert_eq!(
         next_report(&mut actor, now),
-        Some(ActorOutput::SendTransferFailed {
+        Some(SendTransferFailed {
             block,
             target: DatanodeUuid(0)
         })
@@ -475,11 +454,9 @@ fn triggered_report_covers_only_storages_in_use() {
     let mut actor = registered();
     let now = Tick(0);
     for _ in 0..2 {
-        let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-            panic!("expected a heartbeat");
-        };
+        let wants_report = expect_heartbeat(&mut actor, now);
         actor.handle_heartbeat(Some(wants_report[0]));
-        let Some(ActorOutput::SendDigest { storage, .. }) = actor.poll_output(now) else {
+        let Some(SendDigest { storage, .. }) = actor.poll_output(now) else {
             panic!("expected a digest report");
         };
         actor.handle_digest(now, storage, None);
@@ -488,9 +465,7 @@ fn triggered_report_covers_only_storages_in_use() {
     actor.handle_heartbeat(None);
     let now = Tick::from_ms(10);
     actor.report_now(now);
-    let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-        panic!("expected an immediate heartbeat");
-    };
+    let wants_report = expect_heartbeat(&mut actor, now);
     assert_eq!(wants_report, [StorageUuid(1), StorageUuid(2)]);
     // A storage whose volume failed is no longer reported.
     actor.set_storages([StorageUuid(2)].into());
@@ -501,8 +476,6 @@ fn triggered_report_covers_only_storages_in_use() {
         "a failed storage is not reported"
     );
     actor.heartbeat_now(now);
-    let Some(ActorOutput::SendHeartbeat { wants_report }) = actor.poll_output(now) else {
-        panic!("expected a heartbeat");
-    };
+    let wants_report = expect_heartbeat(&mut actor, now);
     assert_eq!(wants_report, [StorageUuid(2)]);
 }

@@ -1,12 +1,10 @@
 //! Tests for which blocks the balancer can move and how the new replicas are handled.
 
-use crate::world::{World, block, config};
+use crate::world::{RACK, World, block, config};
 use hadal_blocks::BlockConfig;
-use hadal_proto::datanode::{Action, ChangeKind};
+use hadal_proto::datanode::Action;
 use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, unmix};
 use std::collections::BTreeSet;
-
-const RACK: &str = "/default-rack";
 
 /// Collects all pages of a DataNode's movable blocks.
 fn movable(w: &World, dn: usize, min_bytes: u64, limit: usize) -> Vec<(Block, Vec<String>)> {
@@ -83,9 +81,7 @@ fn balancer_move_deletes_only_the_hinted_replica() {
         let dns: &[usize] = if replication == 1 { &[from] } else { &[0, 2] };
         let block = w.stored_on(replication, dns);
         let racks = w.m.racks_of(block.id).len();
-        let mut moved = w.change(to, ChangeKind::Received, block);
-        moved.delete_hint = w.dns[from].uuid;
-        w.incremental(to, vec![moved]);
+        w.moved(from, to, block);
         assert_eq!(w.live(block.id), replication);
         assert_eq!(w.m.racks_of(block.id).len(), racks);
         assert_eq!(w.deletions(from), [block], "{from} to {to}");

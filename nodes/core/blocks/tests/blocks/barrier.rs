@@ -1,11 +1,9 @@
 //! Tests that no command is sent before the edit that caused it is committed, and that no command
 //! runs twice.
 
-use crate::world::{EPOCH, World, config};
+use crate::world::{EPOCH, RACK, World, config};
 use hadal_proto::datanode::Action;
 use hadal_types::{DatanodeUuid, Epoch, HaState};
-
-const RACK: &str = "/default-rack";
 
 #[test]
 fn deletion_waits_for_its_edit_to_commit() {

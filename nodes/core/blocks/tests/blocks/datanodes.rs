@@ -1,16 +1,13 @@
 //! Tests for DataNode registration, heartbeats, staleness and death.
 
-use crate::world::{EPOCH, World, block, class, config, info};
+use crate::world::{EPOCH, RACK, World, block, class, config, info};
 use hadal_blocks::BlockEvent;
-use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{Action, ChangeKind, Heartbeat, IncrementalReport, Request, Response};
-use hadal_proto::{Fault, FaultClass};
+use hadal_proto::FaultClass;
+use hadal_proto::datanode::{Action, Heartbeat, IncrementalReport, Request, Response};
 use hadal_types::{
     BlockPoolId, ClusterId, DatanodeUuid, Epoch, FormatRange, FormatVersion, HaState, StorageUuid,
     Tick, TxId,
 };
-
-const RACK: &str = "/default-rack";
 
 #[test]
 fn datanode_from_another_cluster_namespace_or_pool_is_rejected() {
@@ -94,8 +91,7 @@ fn unknown_and_dead_datanodes_are_told_to_register() {
     assert_eq!(actions(&mut w), [Action::Register], "never registered");
     w.register(0);
     assert_eq!(actions(&mut w), []);
-    w.advance(630_000);
-    w.run_due();
+    w.pass(630_000, &[]);
     assert_eq!(actions(&mut w), [Action::Register], "dead");
     w.register(0);
     assert_eq!(actions(&mut w), []);
@@ -146,16 +142,14 @@ fn silent_datanode_becomes_stale_then_dead() {
     w.heartbeat(1);
     w.m.handle_timeout(w.now);
     assert_eq!(w.m.stats().stale_datanodes, 0);
-    w.advance(3_001);
-    w.heartbeat(1);
-    w.run_due();
+    w.pass(3_001, &[1]);
     let stats = w.m.stats();
     assert_eq!((stats.stale_datanodes, stats.live_datanodes), (1, 2));
     assert_eq!(w.locations(b.id), ["dn0", "dn1"], "stale nodes still count");
     let first = w.m.locate(b.id, None).unwrap().locations[0].name.clone();
     assert_eq!(first, "dn1", "stale nodes come last");
     while w.m.stats().dead_datanodes == 0 {
-        w.round_with_only(1);
+        w.pass(3_000, &[1]);
     }
     let silent = w.now.ms_since(Tick::from_ms(1_000_000));
     assert!((630_000..637_000).contains(&silent), "{silent}");
@@ -183,25 +177,12 @@ impl World {
         let heartbeat = Heartbeat {
             uuid: self.dns[dn].uuid,
             storages,
-            transfers: 0,
-            streams: 0,
             failed_volumes: 1,
             acknowledged: EPOCH,
-            wants_report: vec![],
-            executed: 0,
             newest: self.dns[dn].newest,
-            registered_epoch: Epoch(0),
-            round_trips: vec![],
-            set_aside: vec![],
-            adopted: None,
-            impairments: Vec::new(),
+            ..Heartbeat::default()
         };
         self.call(dn, Request::Heartbeat { heartbeat }).unwrap();
-    }
-
-    fn try_register(&mut self, dn: usize) -> Result<Response, Fault> {
-        let registration = self.registration(dn);
-        self.call(dn, Request::Register { registration })
     }
 
     /// Adds a clone of `dn0` with the same certificate but a different address.
@@ -215,7 +196,7 @@ impl World {
     /// DataNode report.
     fn assert_clone_rejected(&mut self, accepted: usize, refused: usize) {
         assert!(self.try_register(refused).is_err());
-        self.round_with_only(accepted);
+        self.pass(3_000, &[accepted]);
         let fault = self.try_register(refused).unwrap_err();
         assert_eq!(fault.class, FaultClass::IdentityMismatch);
         let report = self.m.datanode_report(self.now);
@@ -226,13 +207,6 @@ impl World {
             assert_eq!(listed.unwrap().state.name(), state);
             assert!(fault.message.contains(&address.to_string()), "{fault}");
         }
-    }
-
-    /// Runs a round in which only one DataNode sends a heartbeat.
-    fn round_with_only(&mut self, dn: usize) {
-        self.advance(3_000);
-        self.heartbeat(dn);
-        self.run_due();
     }
 }
 
@@ -245,7 +219,7 @@ fn a_dead_datanode_comes_back_with_its_replicas() {
             w.m.become_standby(w.now, HaState::Standby);
         }
         for _ in 0..211 {
-            w.round_with_only(1);
+            w.pass(3_000, &[1]);
         }
         assert_eq!(w.locations(b.id), ["dn1"]);
         w.register(0);
@@ -277,20 +251,15 @@ fn dead_datanode_replicas_are_removed_incrementally() {
         ["dn1"],
         "readers are not sent to the dead node"
     );
-    let under_replicated = |w: &World| w.m.stats().under_replicated;
-    assert!(
-        (1..5_000).contains(&under_replicated(&w)),
-        "{}",
-        under_replicated(&w)
-    );
-    let registration = w.registration(0);
-    let early = w.call(0, Request::Register { registration });
+    let so_far = w.m.stats().under_replicated;
+    assert!((1..5_000).contains(&so_far), "{so_far}");
+    let early = w.try_register(0);
     assert_eq!(class(early), FaultClass::Retry);
     w.run_due();
     w.register(0);
-    assert_eq!(under_replicated(&w), 5_000);
+    assert_eq!(w.m.stats().under_replicated, 5_000);
     w.report(0, &blocks);
-    assert_eq!(under_replicated(&w), 0);
+    assert_eq!(w.m.stats().under_replicated, 0);
 }
 
 /// Replicas on a live DataNode's failed volume are also removed incrementally. Reports from that
@@ -301,12 +270,8 @@ fn failed_volume_replicas_are_removed_incrementally() {
     let blocks: Vec<_> = (0..5_000).map(|_| w.stored_on(2, &[0, 1])).collect();
     w.run_due();
     w.fail_volume(0);
-    let under_replicated = |w: &World| w.m.stats().under_replicated;
-    assert!(
-        (1..5_000).contains(&under_replicated(&w)),
-        "{}",
-        under_replicated(&w)
-    );
+    let so_far = w.m.stats().under_replicated;
+    assert!((1..5_000).contains(&so_far), "{so_far}");
     assert_eq!(
         w.locations(blocks[0].id),
         ["dn1"],
@@ -317,7 +282,7 @@ fn failed_volume_replicas_are_removed_incrementally() {
     while w.m.poll_timeout().is_some_and(|due| due <= w.now) {
         w.m.handle_timeout(w.now);
     }
-    assert_eq!(under_replicated(&w), 5_000);
+    assert_eq!(w.m.stats().under_replicated, 5_000);
     assert!(blocks.iter().all(|block| w.live(block.id) == 1));
     assert_eq!(w.m.stats().live_datanodes, 2);
 }
@@ -415,9 +380,7 @@ fn standby_follows_the_active_when_identities_conflict() {
     w.dns[1].registered_epoch = EPOCH;
     w.register(1);
     assert_eq!(w.m.stats().live_datanodes, 1);
-    let registration = w.registration(0);
-    let request = Request::Register { registration };
-    assert_eq!(class(w.call(0, request)), FaultClass::IdentityMismatch);
+    assert_eq!(class(w.try_register(0)), FaultClass::IdentityMismatch);
     // The rejection is also visible on the standby.
     assert_eq!(
         (w.state(0).as_str(), w.state(1).as_str()),
@@ -460,7 +423,7 @@ fn old_clone_rejection_does_not_affect_a_moved_datanode() {
     w.add_clone();
     w.assert_clone_rejected(0, 1);
     for _ in 0..50 {
-        w.round_with_only(0);
+        w.pass(3_000, &[0]);
     }
     w.dns[0].address = ([10, 8, 8, 8], 9866).into();
     assert_eq!(class(w.try_register(0)), FaultClass::Retry);
@@ -496,9 +459,7 @@ fn failed_volume_loses_only_its_own_replicas() {
     w.heartbeat(0);
     let a = w.stored_on(1, &[0]);
     let b = w.create(1, 100);
-    let mut change = w.change(0, ChangeKind::Received, b);
-    change.storage = StorageUuid(5);
-    w.incremental(0, vec![change]);
+    w.received_on(0, StorageUuid(5), b);
     assert_eq!((w.live(a.id), w.live(b.id)), (1, 1));
     w.fail_volume(0);
     assert_eq!((w.live(a.id), w.live(b.id)), (0, 1));
@@ -507,11 +468,7 @@ fn failed_volume_loses_only_its_own_replicas() {
 #[test]
 fn standby_rejects_corrupt_replica_reports() {
     let mut w = World::active(config(), &[RACK]);
-    let bad = BadReplica {
-        block: block(1, 1, 1),
-        datanode: w.dns[0].uuid,
-        storage: w.dns[0].storages[0],
-    };
+    let bad = w.bad_replica(block(1, 1, 1), 0);
     let request = Request::ReportBadBlocks { blocks: vec![bad] };
     w.call(0, request.clone()).unwrap();
     w.m.become_standby(w.now, HaState::Standby);

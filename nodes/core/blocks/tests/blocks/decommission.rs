@@ -1,11 +1,10 @@
 //! Tests for the include and exclude lists and for decommissioning.
 
-use crate::world::{World, class, config};
+use crate::maintenance::kill_all_except;
+use crate::world::{RACK, World, class, config, with_length};
 use hadal_blocks::{BlockConfig, BlockEvent, HostLists};
 use hadal_proto::FaultClass;
-use hadal_proto::datanode::{ChangeKind, Request};
-
-const RACK: &str = "/default-rack";
+use hadal_proto::datanode::ChangeKind;
 
 fn lists(include: &[&str], exclude: &[&str]) -> HostLists {
     HostLists {
@@ -51,11 +50,7 @@ fn decommissioning_finishes_once_all_blocks_are_re_replicated() {
         BlockEvent::Decommissioned { name, .. } if name == "dn0"
     )));
     // Shutting the node down permanently leaves no block under-replicated.
-    for _ in 0..220 {
-        w.advance(3_000);
-        (1..5).for_each(|dn| drop(w.heartbeat(dn)));
-        w.run_due();
-    }
+    kill_all_except(&mut w, &[1, 2, 3, 4]);
     let stats = w.m.stats();
     assert_eq!(
         (stats.live_datanodes, stats.under_replicated, stats.missing),
@@ -93,20 +88,19 @@ fn decommissioning_recounts_blocks_incrementally() {
         w.stored_on(2, &[0, 1]);
     }
     w.run_due();
-    let under_replicated = |w: &World| w.m.stats().under_replicated;
     w.exclude(&["dn0"]);
-    assert!(
-        (1..5_000).contains(&under_replicated(&w)),
-        "{}",
-        under_replicated(&w)
-    );
+    let so_far = w.m.stats().under_replicated;
+    assert!((1..5_000).contains(&so_far), "{so_far}");
     // Remove the node from the list while the recount is still running.
     w.exclude(&[]);
     w.run_due();
-    assert_eq!((w.state(0).as_str(), under_replicated(&w)), ("live", 0));
+    assert_eq!(
+        (w.state(0).as_str(), w.m.stats().under_replicated),
+        ("live", 0)
+    );
     w.exclude(&["dn0"]);
     w.run_due();
-    assert_eq!(under_replicated(&w), 5_000);
+    assert_eq!(w.m.stats().under_replicated, 5_000);
 }
 
 /// As in HDFS, the node stays in the "decommissioning" state and no replica is deleted.
@@ -133,10 +127,9 @@ fn an_open_block_keeps_a_datanode_from_being_decommissioned() {
     w.exclude(&["dn0"]);
     assert_eq!(w.copies(5), 0);
     assert_eq!(w.state(0), "decommissioning");
-    let done = crate::world::block(open.id.0, open.generation_stamp.0, 9);
+    let done = with_length(open, 9);
     w.received(0, done);
-    let txid = w.next_txid();
-    w.m.completed(txid, done);
+    w.complete(done);
     w.applied();
     assert_eq!(w.copies(5), 1);
     assert_eq!(w.state(0), "decommissioned");
@@ -196,8 +189,7 @@ fn moved_datanode_retries_while_the_include_list_catches_up() {
         (120_000, FaultClass::Forbidden),
     ] {
         w.advance(wait_ms);
-        let registration = w.registration(0);
-        let response = w.call(0, Request::Register { registration });
+        let response = w.try_register(0);
         assert_eq!(class(response), expected);
     }
 }
@@ -211,8 +203,7 @@ fn only_included_datanodes_are_admitted() {
     w.m.set_hosts(w.now, lists(&["dn0", "10.0.0.2"], &[]));
     assert_eq!(w.m.stats().live_datanodes, 2);
     assert_eq!(w.locations(b.id), ["dn0"]);
-    let registration = w.registration(1);
-    let refused = w.call(1, Request::Register { registration });
+    let refused = w.try_register(1);
     assert!(
         refused
             .as_ref()

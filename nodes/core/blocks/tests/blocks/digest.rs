@@ -1,9 +1,8 @@
 //! Tests that digest reports produce the same block map as full reports, and cost almost nothing
 //! when nothing has changed.
 
-use crate::world::{EPOCH, World, block, class, config, info};
+use crate::world::{EPOCH, RACK, World, block, class, config, info, sorted_names, with_length};
 use hadal_blocks::{BlockConfig, BlockEvent};
-use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{
     Action, ChangeKind, DigestReport, DigestRequest, DigestRound, OpenReplica, Request, Response,
 };
@@ -15,7 +14,6 @@ use hadal_types::{
 use std::collections::BTreeMap;
 use test_support::Rng;
 
-const RACK: &str = "/default-rack";
 const DNS: usize = 3;
 
 /// The replicas that a DataNode actually has, whether FINALIZED or open.
@@ -142,11 +140,9 @@ pub(crate) fn map(w: &mut World, blocks: u64) -> Vec<String> {
         let Some(stored) = w.m.stored(BlockId(id)) else {
             continue;
         };
-        let located = w.m.locate(BlockId(id), None).map(|it| {
-            let mut names: Vec<String> = it.locations.into_iter().map(|t| t.name).collect();
-            names.sort();
-            (names, it.corrupt)
-        });
+        let located =
+            w.m.locate(BlockId(id), None)
+                .map(|it| (sorted_names(it.locations), it.corrupt));
         all.push(format!("{stored:?} {located:?}"));
     }
     let corrupt = w.m.corrupt(1000);
@@ -261,7 +257,7 @@ impl NamenodePair {
             }
             (3..=5, Some(it)) => {
                 let length = it.length + self.random.index(2) as u64;
-                let it = Block { length, ..it };
+                let it = with_length(it, length);
                 let state = match self.random.index(5) {
                     0 => ReplicaState::Rbw,
                     1 => ReplicaState::Rwr,
@@ -310,12 +306,7 @@ impl NamenodePair {
             (13, Some(it)) => {
                 let bad = self.disks[dn].get(&it.id.0).map(|(block, _)| *block);
                 self.both(|w| {
-                    let bad = BadReplica {
-                        block: bad.unwrap_or(it),
-                        datanode: w.dns[dn].uuid,
-                        storage: w.dns[dn].storages[0],
-                    };
-                    w.m.report_bad_blocks(w.now, &[bad]);
+                    w.mark_corrupt(dn, bad.unwrap_or(it));
                 });
             }
             (14, _) => {
@@ -338,8 +329,7 @@ impl NamenodePair {
             _ => self.heartbeat(dn),
         }
         self.both(|w| {
-            w.advance(100);
-            w.run_due();
+            w.pass(100, &[]);
         });
     }
 
@@ -496,9 +486,7 @@ fn orphans_cause_a_mismatch_but_pending_deletions_do_not() {
 #[test]
 fn digests_include_reports_waiting_for_edits() {
     let mut w = World::new(config(), &[RACK]);
-    w.m.become_standby(w.now, HaState::Standby);
-    w.applied();
-    w.m.start(w.now);
+    w.start_as_standby();
     w.register(0);
     let mut disk = Disk::new();
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);

@@ -1,21 +1,10 @@
 //! Tests for failed transfers. A transfer fails if the source finds that its replica is corrupt or
 //! if the target rejects the block.
 
-use crate::world::{World, config};
+use crate::world::{RACK, World, config};
 use hadal_blocks::BlockConfig;
-use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{Action, Request, TransferWork};
 use hadal_types::{Block, DatanodeUuid};
-
-const RACK: &str = "/default-rack";
-
-fn bad_replica(w: &World, b: Block, dn: usize) -> BadReplica {
-    BadReplica {
-        block: b,
-        datanode: w.dns[dn].uuid,
-        storage: w.dns[dn].storages[0],
-    }
-}
 
 /// Runs a round and returns the single transfer that it scheduled, if any, along with the source
 /// DataNode.
@@ -37,7 +26,7 @@ fn next_transfer(w: &mut World) -> Option<(usize, TransferWork)> {
     found
 }
 
-fn report_failure(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) {
+pub(crate) fn report_failure(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) {
     let uuid = w.dns[dn].uuid;
     let request = Request::TransferFailed {
         uuid,
@@ -52,8 +41,7 @@ fn report_failure(w: &mut World, dn: usize, block: Block, target: DatanodeUuid) 
 fn setup_with_corrupt_replica(config: BlockConfig) -> (World, Block) {
     let mut w = World::active(config, &[RACK; 6]);
     let b = w.stored_on(5, &[0, 1, 2, 3, 4]);
-    let corrupt = bad_replica(&w, b, 0);
-    w.m.report_bad_blocks(w.now, &[corrupt]);
+    w.mark_corrupt(0, b);
     (w, b)
 }
 
@@ -106,14 +94,9 @@ fn timed_out_source_is_tried_last() {
 fn corruption_found_during_transfer_is_repaired() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let corrupt = bad_replica(&w, b, 0);
-    w.m.report_bad_blocks(w.now, &[corrupt]);
+    w.mark_corrupt(0, b);
     let (source, _) = next_transfer(&mut w).expect("a transfer is scheduled");
-    let found = bad_replica(&w, b, source);
-    let request = Request::ReportBadBlocks {
-        blocks: vec![found],
-    };
-    w.call(source, request).unwrap();
+    w.report_bad(source, w.bad_replica(b, source));
     report_failure(&mut w, source, b, DatanodeUuid(0));
     assert_eq!(w.m.stats().pending_replication, 0);
     let good = 3 - source;
@@ -147,8 +130,7 @@ fn corruption_found_during_transfer_is_repaired() {
 fn corrupt_replica_is_deleted_when_no_other_target_exists() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let corrupt = bad_replica(&w, b, 0);
-    w.m.report_bad_blocks(w.now, &[corrupt]);
+    w.mark_corrupt(0, b);
     assert_eq!(w.deletions(0), [b]);
     w.deleted(0, b);
     let (_, work) = next_transfer(&mut w).expect("a transfer is scheduled");
@@ -162,8 +144,7 @@ fn corrupt_replica_is_deleted_when_the_only_other_node_is_leaving() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(2, &[0, 1]);
     w.exclude(&["dn2"]);
-    let corrupt = bad_replica(&w, b, 0);
-    w.m.report_bad_blocks(w.now, &[corrupt]);
+    w.mark_corrupt(0, b);
     assert_eq!(w.deletions(0), [b]);
 }
 
@@ -173,22 +154,15 @@ fn corrupt_replica_is_deleted_when_the_only_other_node_is_leaving() {
 fn corrupt_replica_is_deleted_when_the_only_target_dies() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let corrupt = bad_replica(&w, b, 0);
-    w.m.report_bad_blocks(w.now, &[corrupt]);
+    w.mark_corrupt(0, b);
     assert!(w.deletions(0).is_empty(), "dn3 is available as a target");
-    let heartbeat = |w: &mut World| {
-        w.advance(3_000);
-        for dn in 0..3 {
-            w.heartbeat(dn);
-        }
-        w.run_due();
-    };
+
     while w.m.stats().dead_datanodes == 0 {
-        heartbeat(&mut w);
+        w.pass(3_000, &[0, 1, 2]);
     }
     // The pending transfer to dn3 is eventually abandoned.
     for _ in 0..200 {
-        heartbeat(&mut w);
+        w.pass(3_000, &[0, 1, 2]);
     }
     assert_eq!(w.deletions(0).first(), Some(&b));
 }

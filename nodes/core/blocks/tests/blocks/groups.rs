@@ -2,7 +2,7 @@
 
 use crate::import::set_phase;
 use crate::maintenance::{kill_all_except, set_maintenance};
-use crate::world::{EPOCH, World, config};
+use crate::world::{EPOCH, RACK, World, config, with_length};
 use hadal_blocks::{BlockConfig, ConversionPhase, Lineage, PlacementRequest, RecoveryError};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{Action, ChangeKind, Request, StampRange};
@@ -13,11 +13,10 @@ use hadal_proto::erasure::{
 };
 use hadal_proto::import::ImportPhase;
 use hadal_proto::storage::StorageType;
-use hadal_types::{Block, BlockId, Epoch, GenerationStamp, HaState, InodeId};
+use hadal_types::{Block, BlockId, Epoch, GenerationStamp, HaState, InodeId, TxId};
 use std::collections::BTreeSet;
 
 const RS_3_2: EcPolicy = EcPolicy::SYSTEM[1];
-const RACK: &str = "/r";
 const INODE: InodeId = InodeId(7);
 
 fn number(target: &ReplicaTarget) -> usize {
@@ -54,7 +53,7 @@ impl World {
     fn striped_on(&mut self, length: u64, dns: &[usize]) -> BlockGroup {
         let (block, txid) = (self.next_group(length), self.next_txid());
         self.m
-            .allocated_striped(txid, Block { length: 0, ..block }, RS_3_2, INODE);
+            .allocated_striped(txid, with_length(block, 0), RS_3_2, INODE);
         let group = BlockGroup::striped(block, RS_3_2);
         for ((_, member), dn) in group.members().zip(dns) {
             self.received(*dn, member);
@@ -102,8 +101,13 @@ impl World {
 
     /// Starts converting three blocks that have replicas on `dns`.
     fn converting_on(&mut self, dns: &[usize]) -> BlockGroup {
+        let converted = (0..3).map(|_| self.stored_on(3, dns)).collect();
+        self.convert(converted)
+    }
+
+    fn convert(&mut self, converted: Vec<Block>) -> BlockGroup {
         let group = BlockGroup {
-            converted: (0..3).map(|_| self.stored_on(3, dns)).collect(),
+            converted,
             block: self.next_group(300),
             policy: RS_3_2,
         };
@@ -144,17 +148,22 @@ impl World {
             },
             false => GroupOutcome::Rebuilt,
         };
+        self.report_outcome(dn, work, outcome);
+        for it in &work.targets {
+            self.deliver(&it.target, group.member(it.index));
+        }
+    }
+
+    /// Tells the NameNode how `work` ended.
+    fn report_outcome(&mut self, dn: usize, work: &GroupWork, outcome: GroupOutcome) {
         let request = Request::GroupProcessed {
             uuid: self.dns[dn].uuid,
-            group: group.block.id,
+            group: work.sources.group.block.id,
             attempt: work.attempt,
             outcome,
             corrupt: Vec::new(),
         };
         self.call(dn, request).unwrap();
-        for it in &work.targets {
-            self.deliver(&it.target, group.member(it.index));
-        }
     }
 
     /// Runs enough rounds for all work to finish.
@@ -375,9 +384,7 @@ fn balancer_cannot_put_two_members_on_one_datanode() {
     let page = w.m.movable_blocks(w.dns[0].uuid, None, 0, 10).unwrap();
     assert_eq!(page.blocks[0].siblings.len(), 4);
     for (target, kept) in [(1, 0), (5, 5)] {
-        let mut change = w.change(target, ChangeKind::Received, group.member(0));
-        change.delete_hint = w.dns[0].uuid;
-        w.incremental(target, vec![change]);
+        w.moved(0, target, group.member(0));
         w.settle();
         assert_eq!(w.holders(&group), [kept, 1, 2, 3, 4]);
     }
@@ -390,16 +397,8 @@ fn conversion_keeps_one_replica_per_datanode_and_can_be_undone() {
         let converted: Vec<_> = (0..3)
             .map(|_| w.stored_on(holders.len() as u16, holders))
             .collect();
-        let (group, txid) = (
-            BlockGroup {
-                block: w.next_group(300),
-                policy: RS_3_2,
-                converted,
-            },
-            w.next_txid(),
-        );
+        let (group, txid) = (w.convert(converted), TxId(w.txid));
         let dropped = 3 * (holders.len() - 1);
-        w.m.converted(txid, &group, INODE, ConversionPhase::Encoding);
         assert_eq!(w.settle(), done(2, moved, dropped + moved));
         assert_eq!(BTreeSet::from_iter(w.holders(&group)).len(), 5);
         assert_eq!(
@@ -424,8 +423,7 @@ fn former_active_accepts_the_recovery_of_a_group_that_it_had_completed() {
     for (index, member) in group.members() {
         w.received(index.into(), member);
     }
-    let txid = w.next_txid();
-    w.m.completed(txid, group.block);
+    w.complete(group.block);
     w.m.become_active(w.now, Epoch(9));
     assert_eq!(w.m.stored(group.block.id).unwrap().block, group.block);
     assert_eq!(w.holders(&group), [0, 1, 2, 3, 4]);
@@ -434,13 +432,7 @@ fn former_active_accepts_the_recovery_of_a_group_that_it_had_completed() {
 #[test]
 fn restore_finishes_while_a_holder_is_in_maintenance() {
     let mut w = World::active(config(), &[RACK; 5]);
-    let group = BlockGroup {
-        converted: (0..3).map(|_| w.stored_on(3, &[0, 1, 2])).collect(),
-        block: w.next_group(300),
-        policy: RS_3_2,
-    };
-    let txid = w.next_txid();
-    w.m.converted(txid, &group, INODE, ConversionPhase::Encoding);
+    let (group, txid) = (w.converting_on(&[0, 1, 2]), TxId(w.txid));
     w.settle();
     set_maintenance(&mut w, &[("dn0", None)]);
     w.m.set_conversion_phase(txid, group.block.id, ConversionPhase::Restoring);
@@ -465,13 +457,7 @@ fn corrupt_replica_on_the_only_free_datanode_does_not_block_decommissioning() {
     let mut w = World::active(config(), &[RACK; 6]);
     let group = w.verified_on(&[0, 1, 2, 3, 4]);
     w.exclude(&["dn4"]);
-    w.received(
-        5,
-        Block {
-            length: 1,
-            ..group.member(4)
-        },
-    );
+    w.received(5, with_length(group.member(4), 1));
     w.settle();
     assert_eq!(w.state(4), "decommissioned");
     assert_eq!(BTreeSet::from_iter(w.holders(&group)).len(), 6);
@@ -482,13 +468,7 @@ fn corrupt_replica_on_the_only_free_datanode_does_not_block_decommissioning() {
 fn late_report_does_not_complete_a_group_or_block_that_is_being_recovered() {
     let mut w = World::active(config(), &[RACK; 5]);
     let group = w.striped_on(10 << 20, &[0, 1]);
-    let (replicated, txid) = (
-        Block {
-            length: 100,
-            ..w.allocate(1)
-        },
-        w.next_txid(),
-    );
+    let (replicated, txid) = (with_length(w.allocate(1), 100), w.next_txid());
     w.change_now(2, ChangeKind::Receiving, replicated);
     w.m.committed(txid, replicated);
     for (id, late) in [
@@ -514,14 +494,7 @@ fn inconsistent_group_is_retried_with_a_new_fingerprint_or_source() {
         for dn in [0, 5] {
             for action in w.execute(dn) {
                 if let Action::ProcessGroup { work } = action {
-                    let request = Request::GroupProcessed {
-                        uuid: w.dns[dn].uuid,
-                        group: group.block.id,
-                        attempt: work.attempt,
-                        outcome: GroupOutcome::Inconsistent,
-                        corrupt: Vec::new(),
-                    };
-                    w.call(dn, request).unwrap();
+                    w.report_outcome(dn, &work, GroupOutcome::Inconsistent);
                 }
             }
         }
@@ -640,9 +613,7 @@ fn converted_group_that_cannot_be_rebuilt_regains_rack_tolerance() {
 fn balancer_cannot_overload_a_rack() {
     let mut w = World::active(config(), &["/a", "/a", "/b", "/b", "/c", "/a"]);
     let group = w.verified_on(&[0, 1, 2, 3, 4]);
-    let mut change = w.change(5, ChangeKind::Received, group.member(4));
-    change.delete_hint = w.dns[4].uuid;
-    w.incremental(5, vec![change]);
+    w.moved(4, 5, group.member(4));
     w.settle_with_rack_tolerance(&group);
 }
 
@@ -715,7 +686,7 @@ fn open_group_is_recovered_only_from_members_of_this_history() {
     for (foreign, is_recoverable) in [(2, true), (3, false)] {
         let mut w = World::active(config(), &[RACK; 5]);
         let (block, txid) = (w.next_group(3 << 20), w.next_txid());
-        w.m.allocated_striped(txid, Block { length: 0, ..block }, RS_3_2, INODE);
+        w.m.allocated_striped(txid, with_length(block, 0), RS_3_2, INODE);
         let (group, stamp) = (BlockGroup::striped(block, RS_3_2), w.foreign_stamp());
         for (dn, (_, mut member)) in group.members().enumerate() {
             if dn < foreign {
@@ -734,13 +705,7 @@ fn open_group_is_recovered_only_from_members_of_this_history() {
 fn datanode_with_a_foreign_replica_is_not_offered_as_a_decoder() {
     let mut w = World::active(config(), &[RACK; 5]);
     let converted = (0..3).map(|dn| w.stored_on(1, &[dn])).collect();
-    let (block, txid) = (w.next_group(300), w.next_txid());
-    let group = BlockGroup {
-        block,
-        policy: RS_3_2,
-        converted,
-    };
-    w.m.converted(txid, &group, INODE, ConversionPhase::Encoding);
+    let group = w.convert(converted);
     w.settle();
     let (mut replica, decoder) = (group.member(0), w.holders(&group)[4]);
     assert!(w.locations(replica.id).contains(&w.dns[decoder].name));

@@ -1,8 +1,7 @@
 //! Tests for DataNodes that report a hung volume or unreachable peers.
 
-use crate::world::{World, config};
+use crate::world::{World, config, sorted_names};
 use hadal_blocks::{HostLists, PlacementRequest};
-use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{Impairment, Response};
 
 fn isolate(w: &mut World, dn: usize) {
@@ -26,14 +25,10 @@ fn place(w: &mut World) -> Result<Vec<String>, hadal_blocks::NotEnoughTargets> {
         count: 3,
         block_size: 1 << 20,
         writer_host: Some(w.dns[0].address.ip()),
-        existing: &[],
-        exclude: &[],
-        favored: &[],
+
         ..Default::default()
     })?;
-    let mut names: Vec<String> = targets.into_iter().map(|target| target.name).collect();
-    names.sort();
-    Ok(names)
+    Ok(sorted_names(targets))
 }
 
 #[test]
@@ -141,12 +136,7 @@ fn corrupt_replica_is_kept_while_the_good_one_is_unreadable() {
     let mut w = World::active(config(), &["/a"; 2]);
     let block = w.stored_on(2, &[0, 1]);
     hang(&mut w, 0);
-    let bad = BadReplica {
-        block,
-        datanode: w.dns[1].uuid,
-        storage: w.dns[1].storages[0],
-    };
-    w.m.report_bad_blocks(w.now, &[bad]);
+    w.mark_corrupt(1, block);
     // The block no longer needs a transfer, so only the disk's recovery can trigger the deletion.
     w.set_replication(block.id, 1);
     w.round();

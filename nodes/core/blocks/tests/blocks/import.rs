@@ -1,12 +1,10 @@
 //! Tests for a cluster that was imported from HDFS.
 
-use crate::world::{World, block, config};
+use crate::world::{RACK, World, block, config};
 use hadal_blocks::BlockConfig;
 use hadal_proto::datanode::Action;
 use hadal_proto::import::{AdoptedReplicas, ImportInfo, ImportPhase};
 use hadal_types::{BlockId, HaState, InodeId};
-
-const RACK: &str = "/default-rack";
 
 /// Marks all existing blocks as imported.
 pub(crate) fn set_phase(w: &mut World, phase: ImportPhase) {

@@ -1,11 +1,9 @@
 //! Tests for entering and leaving maintenance, and for how replicas are counted while a DataNode is
 //! in maintenance.
 
-use crate::world::{World, config};
+use crate::world::{RACK, World, config};
 use hadal_blocks::{BlockEvent, HostLists};
 use hadal_proto::datanode::ChangeKind;
-
-const RACK: &str = "/default-rack";
 
 /// Puts each named DataNode into maintenance for the given number of milliseconds, or indefinitely.
 pub(crate) fn set_maintenance(w: &mut World, names: &[(&str, Option<u64>)]) {
@@ -22,9 +20,7 @@ pub(crate) fn set_maintenance(w: &mut World, names: &[(&str, Option<u64>)]) {
 /// Sends heartbeats from only the given DataNodes until all others are declared dead.
 pub(crate) fn kill_all_except(w: &mut World, alive: &[usize]) {
     for _ in 0..220 {
-        w.advance(3_000);
-        alive.iter().for_each(|dn| drop(w.heartbeat(*dn)));
-        w.run_due();
+        w.pass(3_000, alive);
     }
 }
 
@@ -118,9 +114,7 @@ fn maintenance_expires() {
         ("in maintenance".into(), "in maintenance".into())
     );
     for _ in 0..10 {
-        w.advance(3_000);
-        (0..4).for_each(|dn| drop(w.heartbeat(dn)));
-        w.run_due();
+        w.round();
     }
     assert_eq!(
         (w.state(0), w.state(1)),

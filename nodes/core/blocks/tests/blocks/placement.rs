@@ -1,6 +1,6 @@
 //! Tests for replica placement and read order.
 
-use crate::world::{World, config};
+use crate::world::{World, config, sorted_names};
 use hadal_blocks::PlacementRequest;
 use hadal_proto::client::ReplicaTarget;
 use std::collections::BTreeMap;
@@ -97,30 +97,14 @@ fn unsuitable_datanodes_are_avoided() {
     let mut w = World::active(config(), &["/a"; 6]);
     w.dns[0].remaining = 1 << 19;
     w.dns[1].streams = 100;
-    w.advance(31_000);
-    for dn in [0, 1, 3, 4, 5] {
-        w.heartbeat(dn);
-    }
-    w.run_due();
+    w.pass(31_000, &[0, 1, 3, 4, 5]);
     w.exclude(&["dn3"]);
     for _ in 0..100 {
-        let mut names: Vec<String> =
-            w.m.choose_targets(&request(2, None))
-                .unwrap()
-                .into_iter()
-                .map(|t| t.name)
-                .collect();
-        names.sort();
+        let names = sorted_names(w.m.choose_targets(&request(2, None)).unwrap());
         assert_eq!(names, ["dn4", "dn5"]);
     }
     // Stale and busy nodes are used as a last resort, but full and decommissioning nodes never are.
-    let mut names: Vec<String> =
-        w.m.choose_targets(&request(6, None))
-            .unwrap()
-            .into_iter()
-            .map(|t| t.name)
-            .collect();
-    names.sort();
+    let names = sorted_names(w.m.choose_targets(&request(6, None)).unwrap());
     assert_eq!(names, ["dn1", "dn2", "dn4", "dn5"]);
 }
 
@@ -156,18 +140,13 @@ fn placement_error_explains_why_each_datanode_was_skipped() {
     let mut w = World::active(config(), &["/a"; 6]);
     w.dns[0].remaining = 1 << 19;
     w.dns[1].remaining = 3 << 19;
-    w.advance(600_000);
-    for dn in [0, 1, 3, 4] {
-        w.heartbeat(dn);
-    }
-    w.run_due();
+    w.pass(600_000, &[0, 1, 3, 4]);
     w.m.choose_targets(&PlacementRequest {
         exclude: &[w.dns[3].uuid, w.dns[4].uuid],
         ..request(1, host(1))
     })
     .expect("dn1 has room for one block");
-    w.advance(31_000);
-    w.run_due();
+    w.pass(31_000, &[]);
     w.exclude(&["dn3"]);
     let excluded = [w.dns[4].uuid];
     let mut request = request(1, None);

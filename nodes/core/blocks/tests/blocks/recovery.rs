@@ -1,14 +1,12 @@
 //! Tests for the NameNode's side of block recovery.
 
-use crate::world::{EPOCH, World, block, config};
+use crate::world::{EPOCH, RACK, World, block, config, with_length};
 use hadal_blocks::RecoveryError;
 use hadal_proto::datanode::{Action, ChangeKind, OpenReplica, RecoveryWork};
 use hadal_proto::import::ImportInfo;
 use hadal_types::{
     Block, BlockId, BlockState, Epoch, GenerationStamp, HaState, ReplicaState, TxId,
 };
-
-const RACK: &str = "/default-rack";
 
 fn open_block_on(w: &mut World, dns: &[usize]) -> Block {
     let open = w.allocate(3);
@@ -64,12 +62,10 @@ fn live_primary_receives_all_candidate_replicas() {
     );
     // Apply the result: edits set the new generation stamp and length and close the block.
     let done = block(open.id.0, id.0, 33);
-    let txid = w.next_txid();
-    w.m.updated(txid, done);
+    w.update(done);
     w.received(0, done);
     w.received(1, done);
-    let txid = w.next_txid();
-    w.m.completed(txid, done);
+    w.complete(done);
     assert_eq!(w.locations(open.id), ["dn0", "dn1"]);
     assert_eq!(
         w.m.check_recovery(open.id, id),
@@ -124,9 +120,7 @@ fn recovery_does_not_wait_for_a_dead_primary() {
             "the primary may just be slow"
         );
     }
-    w.advance(340_000);
-    w.heartbeat(1 - dead);
-    w.run_due();
+    w.pass(340_000, &[1 - dead]);
     assert_eq!(w.m.check_start(w.now, open.id), Ok(()));
     start(&mut w, open.id).unwrap();
     let found = recovery_commands(&mut w);
@@ -137,10 +131,7 @@ fn recovery_does_not_wait_for_a_dead_primary() {
 fn dead_datanodes_are_not_asked_to_recover() {
     let mut w = World::active(config(), &[RACK; 3]);
     let open = open_block_on(&mut w, &[0, 1]);
-    w.advance(640_000);
-    w.heartbeat(1);
-    w.heartbeat(2);
-    w.run_due();
+    w.pass(640_000, &[1, 2]);
     start(&mut w, open.id).unwrap();
     let found = recovery_commands(&mut w);
     assert_eq!(found[0].0, 1);
@@ -158,7 +149,7 @@ fn two_replicas_suffice_to_recover_a_block_that_hdfs_left_open() {
     let txid = w.next_txid();
     w.m.set_import(txid, info);
     let replica = || OpenReplica {
-        block: block(open.id.0, open.generation_stamp.0, 5),
+        block: with_length(open, 5),
         state: ReplicaState::Rwr,
     };
     w.report_with(0, &[], vec![replica()]);
@@ -175,7 +166,7 @@ fn two_replicas_suffice_to_recover_a_block_that_hdfs_left_open() {
 #[test]
 fn recovery_waits_if_only_restarted_replicas_are_known() {
     let replica = |open: Block, state, length| OpenReplica {
-        block: block(open.id.0, open.generation_stamp.0, length),
+        block: with_length(open, length),
         state,
     };
     let restarted = || {
@@ -270,7 +261,7 @@ fn recovering_a_committed_block_drops_replicas_with_the_old_stamp() {
     };
     let mut w = World::active(min_two_config, &[RACK; 2]);
     let open = open_block_on(&mut w, &[0, 1]);
-    let done = block(open.id.0, open.generation_stamp.0, 10);
+    let done = with_length(open, 10);
     w.received(0, done);
     let txid = w.next_txid();
     w.m.committed(txid, done);
@@ -280,8 +271,7 @@ fn recovering_a_committed_block_drops_replicas_with_the_old_stamp() {
     let nodes: Vec<_> = w.dns.iter().map(|dn| (dn.uuid, dn.storages[0])).collect();
     let targets = w.m.targets_of(&nodes);
     w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
-    let txid = w.next_txid();
-    w.m.completed(txid, recovered);
+    w.complete(recovered);
     assert_eq!((w.live(open.id), w.m.stats().corrupt), (0, 0));
     w.received(0, recovered);
     w.received(1, recovered);
@@ -292,10 +282,7 @@ fn recovering_a_committed_block_drops_replicas_with_the_old_stamp() {
 fn copy_on_truncate_waits_for_the_source_and_is_readable_at_once() {
     let mut w = World::active(config(), &[RACK; 3]);
     let source = w.stored_on(3, &[]);
-    let copy = Block {
-        length: 33,
-        ..w.allocate(3)
-    };
+    let copy = with_length(w.allocate(3), 33);
     w.m.updated(TxId(w.txid), copy);
     assert_eq!(
         w.m.check_copy(w.now, copy.id, source.id),
@@ -314,8 +301,7 @@ fn copy_on_truncate_waits_for_the_source_and_is_readable_at_once() {
     w.m.check_recovery(copy.id, id).unwrap();
     let pipeline = w.m.pipeline_members(&work.locations);
     w.m.set_pipeline(copy.id, pipeline.into());
-    let txid = w.next_txid();
-    w.m.completed(txid, block(copy.id.0, id.0, 33));
+    w.complete(block(copy.id.0, id.0, 33));
     assert_eq!(w.locations(copy.id), ["dn0", "dn1"]);
     assert_eq!(w.locations(source.id), ["dn0", "dn1"]);
 }

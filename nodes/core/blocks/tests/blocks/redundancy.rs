@@ -1,12 +1,10 @@
 //! Tests for under-replicated, over-replicated and corrupt blocks, including across a failover.
 
-use crate::world::{GB, World, block, config};
+use crate::maintenance::kill_all_except;
+use crate::world::{GB, RACK, World, block, config, with_length};
 use hadal_blocks::{BlockConfig, BlockEvent};
-use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{Action, ChangeKind};
+use hadal_proto::datanode::Action;
 use hadal_types::{Block, Epoch, HaState, StorageUuid};
-
-const RACK: &str = "/default-rack";
 
 /// Has every DataNode execute its commands until there is no work left. Returns the number of
 /// transfers and deletions performed.
@@ -55,14 +53,6 @@ fn work(w: &mut World, disks: &mut [Vec<Block>]) -> (usize, usize) {
     (copies, deletions)
 }
 
-fn bad_replica(w: &World, b: Block, dn: usize) -> BadReplica {
-    BadReplica {
-        block: b,
-        datanode: w.dns[dn].uuid,
-        storage: w.dns[dn].storages[0],
-    }
-}
-
 #[test]
 fn blocks_of_a_dead_datanode_are_copied_to_others() {
     let mut w = World::active(config(), &[RACK; 5]);
@@ -75,11 +65,7 @@ fn blocks_of_a_dead_datanode_are_copied_to_others() {
             b
         })
         .collect();
-    for _ in 0..220 {
-        w.advance(3_000);
-        (1..5).for_each(|dn| drop(w.heartbeat(dn)));
-        w.run_due();
-    }
+    kill_all_except(&mut w, &[1, 2, 3, 4]);
     assert_eq!(w.m.stats().live_datanodes, 4);
     let dead = std::mem::take(&mut disks[0]);
     assert_eq!(w.m.stats().under_replicated, dead.len() as u64);
@@ -171,10 +157,9 @@ fn closing_a_file_waits_for_pipeline_reports_before_replicating() {
         .collect();
     let targets = w.m.targets_of(&nodes);
     w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
-    let done = block(open.id.0, open.generation_stamp.0, 9);
+    let done = with_length(open, 9);
     w.received(0, done);
-    let txid = w.next_txid();
-    w.m.completed(txid, done);
+    w.complete(done);
     w.round();
     let stats = w.m.stats();
     assert_eq!((stats.under_replicated, stats.pending_replication), (1, 1));
@@ -202,11 +187,10 @@ fn replica_on_an_unexpected_volume_is_not_left_pending() {
     let targets = w.m.targets_of(&expected);
     assert_eq!(targets.len(), 2);
     w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
-    let done = block(open.id.0, open.generation_stamp.0, 9);
+    let done = with_length(open, 9);
     w.received(0, done);
     w.received(1, done);
-    let txid = w.next_txid();
-    w.m.completed(txid, done);
+    w.complete(done);
     assert_eq!(w.m.stats().pending_replication, 0);
     assert_eq!(w.copies(2), 1);
     assert_eq!(w.locations(done.id).len(), 3);
@@ -244,14 +228,10 @@ fn excess_replica_is_deleted_from_fullest_node_on_shared_rack() {
 fn the_hinted_replica_is_deleted_unless_a_rack_would_be_lost() {
     let mut w = World::active(config(), &["/a", "/a", "/b"]);
     let b = w.stored_on(2, &[0, 2]);
-    let mut moved = w.change(1, ChangeKind::Received, b);
-    moved.delete_hint = w.dns[0].uuid;
-    w.incremental(1, vec![moved]);
+    w.moved(0, 1, b);
     assert_eq!(w.deletions(0), [b]);
     let b = w.stored_on(2, &[0, 2]);
-    let mut moved = w.change(1, ChangeKind::Received, b);
-    moved.delete_hint = w.dns[2].uuid;
-    w.incremental(1, vec![moved]);
+    w.moved(2, 1, b);
     assert_eq!(w.deletions(2), []);
     assert_eq!(w.m.racks_of(b.id).len(), 2);
 }
@@ -270,7 +250,7 @@ fn single_rack_block_is_replicated_to_another_rack() {
 fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(2, &[0, 1]);
-    let report = [bad_replica(&w, b, 1)];
+    let report = [w.bad_replica(b, 1)];
     w.m.report_bad_blocks(w.now, &report);
     w.m.report_bad_blocks(w.now, &report);
     let events = core::iter::from_fn(|| w.m.poll_event());
@@ -300,7 +280,7 @@ fn corrupt_replicas_are_deleted_after_enough_good_ones_exist() {
 fn corrupt_replicas_are_kept_if_no_good_one_exists() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(2, &[0, 1]);
-    let reports = [bad_replica(&w, b, 0), bad_replica(&w, b, 1)];
+    let reports = [w.bad_replica(b, 0), w.bad_replica(b, 1)];
     w.m.report_bad_blocks(w.now, &reports);
     for _ in 0..5 {
         w.round();
@@ -519,8 +499,7 @@ fn counters_agree_with_a_recount_after_random_events() {
                 }
                 10 if !blocks.is_empty() => {
                     let b = blocks[random(blocks.len() as u64) as usize];
-                    let report = [bad_replica(&w, b, dn)];
-                    w.m.report_bad_blocks(w.now, &report);
+                    w.mark_corrupt(dn, b);
                 }
                 11 if !blocks.is_empty() => {
                     let b = blocks[random(blocks.len() as u64) as usize];

@@ -1,21 +1,17 @@
 //! Tests for full and incremental reports, covering their ordering, queuing on a standby, and their
 //! effect on the map.
 
-use crate::world::{EPOCH, World, block, class, config};
+use crate::world::{EPOCH, RACK, World, block, class, config};
 use bytes::Bytes;
 use hadal_blocks::{BlockConfig, BlockEvent, Helpers, Piece};
 use hadal_proto::FaultClass;
 use hadal_proto::datanode::{Action, ChangeKind, IncrementalReport, Request, Response};
-use hadal_types::{Block, Epoch, HaState};
+use hadal_types::{Block, Epoch};
 use std::sync::Arc;
-
-const RACK: &str = "/default-rack";
 
 fn standby(dns: usize) -> World {
     let mut w = World::new(config(), &vec![RACK; dns]);
-    w.m.become_standby(w.now, HaState::Standby);
-    w.applied();
-    w.m.start(w.now);
+    w.start_as_standby();
     for dn in 0..dns {
         w.register(dn);
         w.report(dn, &[]);
@@ -351,8 +347,7 @@ fn standby_queues_reports_in_order_until_the_edit_arrives() {
     assert_eq!(w.m.stored(next.id), None);
     assert_eq!(w.allocate(2), next);
     assert_eq!(w.m.stats().queued_reports, 0);
-    let txid = w.next_txid();
-    w.m.completed(txid, done);
+    w.complete(done);
     assert_eq!(w.locations(next.id), ["dn0"]);
     w.received(1, done);
     assert_eq!(w.locations(next.id), ["dn0", "dn1"]);
@@ -383,10 +378,8 @@ fn append_reported_before_its_edits_is_not_marked_corrupt() {
         for _ in 0..1000 {
             w.new_stamp();
         }
-        let txid = w.next_txid();
-        w.m.updated(txid, open);
-        let txid = w.next_txid();
-        w.m.completed(txid, closed);
+        w.update(open);
+        w.complete(closed);
         if promote {
             w.m.become_active(w.now, EPOCH);
         }
@@ -436,9 +429,7 @@ fn a_datanode_that_fills_the_queue_must_register_again() {
         ..config()
     };
     let mut w = World::new(small_queue, &[RACK, RACK]);
-    w.m.become_standby(w.now, HaState::Standby);
-    w.applied();
-    w.m.start(w.now);
+    w.start_as_standby();
     w.register(0);
     w.register(1);
     w.received(1, block(500, 1, 1));
@@ -462,8 +453,7 @@ fn queued_deletion_is_replayed_in_order() {
     w.deleted(0, b);
     assert_eq!(w.m.stats().queued_reports, 2);
     w.allocate(1);
-    let txid = w.next_txid();
-    w.m.completed(txid, b);
+    w.complete(b);
     assert_eq!(w.live(b.id), 0);
 }
 

@@ -2,13 +2,11 @@
 //! digest confirms them. Confirmation takes one small call per storage.
 
 use crate::digest::{Disk, digest, map};
-use crate::world::{EPOCH, World, block, config};
+use crate::world::{EPOCH, RACK, World, block, config, info, with_length};
 use hadal_blocks::{BlockConfig, BlockManager};
 use hadal_proto::datanode::ChangeKind;
-use hadal_types::{Block, BlockId, DatanodeUuid, HaState, InodeId, ReplicaState, StorageUuid};
+use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, ReplicaState, StorageUuid};
 use test_support::Rng;
-
-const RACK: &str = "/default-rack";
 
 /// The block data in an image. Each block has its replication factor and the indices of its
 /// storages.
@@ -66,9 +64,7 @@ fn load_image(
         };
         w.m.load_remembered(*block, InodeId(7), *replication, false, image_indices);
     }
-    w.m.become_standby(w.now, HaState::Standby);
-    w.applied();
-    w.m.start(w.now);
+    w.start_as_standby();
     if active {
         w.m.become_active(w.now, EPOCH);
     }
@@ -148,7 +144,7 @@ fn only_differing_leaves_are_transferred() {
     let lost = blocks[17].0;
     disks[1].remove(&lost.id.0);
     let truncated = blocks[99].0;
-    let shorter = block(truncated.id.0, truncated.generation_stamp.0, 1);
+    let shorter = with_length(truncated, 1);
     disks[1].insert(truncated.id.0, (shorter, ReplicaState::Finalized));
     for (dn, disk) in disks.iter().enumerate() {
         w.register(dn);
@@ -249,9 +245,7 @@ fn locations_of_storages_that_never_register_are_dropped() {
     assert_eq!(w.m.unconfirmed(), 400);
     // dn1 goes silent before it reports, and dn2 never registers.
     for _ in 0..config().dead_interval_ms / 3_000 + 2 {
-        w.advance(3_000);
-        w.heartbeat(0);
-        w.run_due();
+        w.pass(3_000, &[0]);
     }
     assert_eq!(w.m.unconfirmed(), 0);
     assert!(blocks.iter().all(|(block, _)| w.live(block.id) == 1));
@@ -301,7 +295,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
                 match random.index(40) {
                     0 => drop(disk.remove(&found.id.0)),
                     1 => {
-                        let truncated_replica = block(found.id.0, found.generation_stamp.0, 3);
+                        let truncated_replica = with_length(*found, 3);
                         disk.insert(
                             truncated_replica.id.0,
                             (truncated_replica, ReplicaState::Finalized),
@@ -390,7 +384,7 @@ fn remembered_locations_and_full_reports_produce_the_same_map() {
 /// A block has no locations even if it is looked up before the image's entries have been sorted.
 #[test]
 fn blocks_have_no_locations_while_the_image_is_loading() {
-    let mut m = BlockManager::new(config(), crate::world::info(), 1);
+    let mut m = BlockManager::new(config(), info(), 1);
     m.remember_storages(vec![(DatanodeUuid(100), StorageUuid(1_000))]);
     for id in 1..200 {
         m.load_remembered(block(id, 1_001, 5), InodeId(7), 1, false, &[0]);

@@ -1,11 +1,9 @@
 //! Tests for safe mode and its block counts.
 
-use crate::world::{EPOCH, World, block, config};
+use crate::world::{EPOCH, RACK, World, block, config, with_length};
 use hadal_blocks::{BlockConfig, BlockEvent};
 use hadal_proto::datanode::{Action, ChangeKind};
 use hadal_types::{Block, BlockId, HaState, InodeId, TxId};
-
-const RACK: &str = "/default-rack";
 
 /// Creates a restarted standby with `n` complete blocks in its image and one DataNode that has not
 /// reported yet.
@@ -26,13 +24,12 @@ fn added_blocks_count_whether_the_edit_or_the_report_comes_first() {
     assert_eq!(w.safe(), (3, 3));
     for _ in 0..5 {
         let new = w.allocate(1);
-        let done = block(new.id.0, new.generation_stamp.0, 10);
+        let done = with_length(new, 10);
         if blocks.len().is_multiple_of(2) {
             w.received(0, done);
             assert_eq!(w.safe().1, blocks.len() as u64);
         }
-        let txid = w.next_txid();
-        w.m.completed(txid, done);
+        w.complete(done);
         if !blocks.len().is_multiple_of(2) {
             w.received(0, done);
         }
@@ -79,12 +76,10 @@ fn open_blocks_are_not_counted() {
     assert_eq!(w.safe(), (4, 4));
     let stamp = w.new_stamp();
     let appended = block(blocks[4].id.0, stamp, 15);
-    let txid = w.next_txid();
-    w.m.updated(txid, appended);
+    w.update(appended);
     w.received(0, appended);
     assert_eq!(w.safe(), (4, 4), "still open");
-    let txid = w.next_txid();
-    w.m.completed(txid, appended);
+    w.complete(appended);
     assert_eq!(w.safe(), (5, 5));
     let open = w.allocate(1);
     w.change_now(0, ChangeKind::Receiving, open);
@@ -104,9 +99,7 @@ fn loaded_blocks_are_complete_unless_open() {
 fn safe_mode_ends_after_the_threshold_and_the_extension() {
     let (mut w, blocks) = restarted(1000);
     w.report(0, &blocks[..998]);
-    w.advance(40_000);
-    w.heartbeat(0);
-    w.run_due();
+    w.pass(40_000, &[0]);
     assert!(w.m.in_safe_mode());
     w.received(0, blocks[998]);
     assert!(
@@ -162,8 +155,7 @@ fn the_safe_mode_message_names_missing_blocks_and_dead_datanodes() {
         .filter(|b| text.contains(&format!("{} (inode 7)", b.id)))
         .count();
     assert_eq!(named, 5, "{text}");
-    w.advance(700_000);
-    w.run_due();
+    w.pass(700_000, &[]);
     assert!(w.m.safe_mode_message().contains("Dead datanodes: dn0"));
 }
 
@@ -171,9 +163,7 @@ fn the_safe_mode_message_names_missing_blocks_and_dead_datanodes() {
 fn manual_safe_mode_must_be_left_manually() {
     let mut w = World::active(config(), &[RACK]);
     w.m.enter_safe_mode(w.now);
-    w.advance(100_000);
-    w.heartbeat(0);
-    w.run_due();
+    w.pass(100_000, &[0]);
     assert!(w.m.in_safe_mode());
     assert!(
         w.m.safe_mode_message()
@@ -193,9 +183,7 @@ fn safe_mode_counts_stay_correct_after_promotion() {
     let ids: Vec<BlockId> = unreported.iter().map(|b| b.id).collect();
     w.remove(&ids);
     assert_eq!(w.safe(), (4, 4));
-    w.advance(30_000);
-    w.heartbeat(0);
-    w.run_due();
+    w.pass(30_000, &[0]);
     assert!(!w.m.in_safe_mode());
 }
 
@@ -206,9 +194,7 @@ fn standby_queues_no_replication_after_leaving_safe_mode() {
     let ids: Vec<BlockId> = blocks.iter().map(|b| b.id).collect();
     w.m.replication_changed(txid, &ids, 3);
     w.report(0, &blocks);
-    w.advance(30_000);
-    w.heartbeat(0);
-    w.run_due();
+    w.pass(30_000, &[0]);
     assert!(!w.m.in_safe_mode());
     let stats = w.m.stats();
     assert_eq!((stats.under_replicated, stats.pending_replication), (0, 0));

@@ -1,11 +1,9 @@
 //! Tests for how replica reports affect a block's state and its good and corrupt replicas.
 
-use crate::world::{World, block, config};
+use crate::world::{RACK, World, block, config, with_length};
 use hadal_blocks::{BlockConfig, BlockEvent};
 use hadal_proto::datanode::{ChangeKind, OpenReplica};
 use hadal_types::{BlockId, BlockState, HaState, InodeId, ReplicaState, StorageUuid};
-
-const RACK: &str = "/default-rack";
 
 fn state(w: &World, id: BlockId) -> BlockState {
     w.m.stored(id).unwrap().state
@@ -16,7 +14,7 @@ fn late_rbw_report_for_a_closed_block_is_not_corrupt() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.create(1, 10);
     let rbw = |state| OpenReplica {
-        block: block(b.id.0, b.generation_stamp.0, 5),
+        block: with_length(b, 5),
         state,
     };
     w.report_with(0, &[], vec![rbw(ReplicaState::Rbw)]);
@@ -32,7 +30,7 @@ fn mismatched_replicas_are_deleted_once_good_replicas_exist() {
     let mut w = World::active(config(), &[RACK; 4]);
     let b = w.create(2, 100);
     let stale = block(b.id.0, b.generation_stamp.0 - 1, 100);
-    let short = block(b.id.0, b.generation_stamp.0, 99);
+    let short = with_length(b, 99);
     w.report(2, &[stale]);
     w.report(3, &[short]);
     let stats = w.m.stats();
@@ -72,7 +70,7 @@ fn block_stays_committed_until_it_has_minimum_replication() {
     let mut w = World::active(min_two_config, &[RACK; 2]);
     let open = w.allocate(2);
     assert_eq!(state(&w, open.id), BlockState::UnderConstruction);
-    let done = block(open.id.0, open.generation_stamp.0, 64);
+    let done = with_length(open, 64);
     w.received(0, done);
     assert!(!w.m.is_min_replicated(open.id));
     let txid = w.next_txid();
@@ -100,8 +98,7 @@ fn block_stays_committed_until_it_has_minimum_replication() {
     // When a new block is allocated, the previous one is always forced to COMPLETE. A standby
     // likewise forces any committed block to COMPLETE.
     let other = w.allocate(2);
-    let txid = w.next_txid();
-    w.m.completed(txid, other);
+    w.complete(other);
     assert!(w.m.is_complete(other.id) && !w.m.is_min_replicated(other.id));
     let third = w.allocate(2);
     w.m.become_standby(w.now, HaState::Standby);
@@ -122,15 +119,13 @@ fn replicas_with_old_stamp_are_dropped_on_update() {
     let newer = block(open.id.0, stamp, 30);
     w.change_now(0, ChangeKind::Receiving, newer);
     w.change_now(1, ChangeKind::Receiving, newer);
-    let txid = w.next_txid();
-    w.m.updated(txid, newer);
+    w.update(newer);
     assert_eq!(w.locations(open.id), ["dn0", "dn1"]);
     let done = block(open.id.0, stamp, 50);
     w.received(0, done);
     w.received(1, done);
-    let txid = w.next_txid();
-    w.m.completed(txid, done);
-    w.report(2, &[block(open.id.0, open.generation_stamp.0, 30)]);
+    w.complete(done);
+    w.report(2, &[with_length(open, 30)]);
     assert_eq!(w.m.stats().corrupt, 1);
     assert_eq!(w.locations(open.id), ["dn0", "dn1"]);
 }
@@ -144,7 +139,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
     for state in [ReplicaState::Finalized, ReplicaState::Rwr] {
         let mut w = World::active(config(), &[RACK; 3]);
         let open = w.allocate(3);
-        let old = block(open.id.0, open.generation_stamp.0, 50);
+        let old = with_length(open, 50);
         for dn in 0..3 {
             w.change_now(dn, ChangeKind::Receiving, open);
         }
@@ -156,14 +151,12 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
             w.report_with(2, &[], vec![OpenReplica { block: old, state }]);
         }
         let done = block(open.id.0, w.new_stamp(), 50);
-        let txid = w.next_txid();
-        w.m.updated(txid, done);
+        w.update(done);
         let pipeline = [0, 1].map(|dn: usize| (w.dns[dn].uuid, w.dns[dn].storages[0]));
         let targets = w.m.targets_of(&pipeline);
         w.m.set_pipeline(open.id, w.m.pipeline_members(&targets).into());
         w.received(0, done);
-        let txid = w.next_txid();
-        w.m.completed(txid, done);
+        w.complete(done);
         assert_eq!(w.deletions(2), [old], "{state}");
         assert_eq!(w.deletions(1), [], "dn1's report is still in flight");
         w.received(1, done);
@@ -179,9 +172,7 @@ fn a_replica_that_missed_the_new_stamp_is_deleted_and_replaced() {
 fn replica_moved_between_storages_counts_once() {
     let mut w = World::active(config(), &[RACK]);
     let b = w.stored_on(2, &[0]);
-    let mut moved = w.change(0, ChangeKind::Received, b);
-    moved.storage = StorageUuid(4321);
-    w.incremental(0, vec![moved]);
+    w.received_on(0, StorageUuid(4321), b);
     assert_eq!(w.live(b.id), 1);
     assert_eq!(
         w.m.locate(b.id, None).unwrap().locations[0].storage,
@@ -210,10 +201,7 @@ fn replica_moved_between_storages_counts_once() {
 fn former_active_accepts_the_recovery_of_a_block_that_it_had_completed() {
     let mut w = World::active(config(), &["/r"]);
     let open = w.allocate(1);
-    let (written, txid) = (
-        block(open.id.0, open.generation_stamp.0, 100),
-        w.next_txid(),
-    );
+    let (written, txid) = (with_length(open, 100), w.next_txid());
     w.m.committed(txid, written);
     w.received(0, written);
     w.m.become_standby(w.now, hadal_types::HaState::Standby);

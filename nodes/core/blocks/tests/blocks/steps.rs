@@ -36,18 +36,14 @@ fn the_blocks_of_a_large_file_are_removed_in_steps() {
 fn large_replication_change_runs_in_steps_and_keeps_edit_order() {
     let mut w = World::active(config(), &RACKS);
     let ids = large_file(&mut w);
-    let under_replicated = |w: &World| w.m.stats().under_replicated;
     let txid = w.next_txid();
     w.m.replication_changed(txid, &ids, 3);
     // The earlier edit takes longer to process, but it must not overwrite this one.
     w.set_replication(ids[9_999], 2);
-    assert!(
-        (1..9_999).contains(&under_replicated(&w)),
-        "{}",
-        under_replicated(&w)
-    );
+    let so_far = w.m.stats().under_replicated;
+    assert!((1..9_999).contains(&so_far), "{so_far}");
     steps(&mut w);
-    assert_eq!(under_replicated(&w), 9_999);
+    assert_eq!(w.m.stats().under_replicated, 9_999);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::world::{World, config};
 use hadal_blocks::PlacementRequest;
 use hadal_proto::client::ReplicaTarget;
-use hadal_proto::datanode::{Action, ChangeKind, ReplicaChange, Request};
+use hadal_proto::datanode::{Action, Request};
 use hadal_proto::storage::StoragePolicy::{self, AllSsd, Cold, Hot, OneSsd, Warm};
 use hadal_proto::storage::StorageType::{self, Archive, Disk, Ssd};
 use hadal_types::{Block, StorageUuid};
@@ -42,14 +42,6 @@ fn place(w: &mut World, policy: StoragePolicy) -> Result<Vec<StorageType>, Strin
     Ok(types(&targets))
 }
 
-fn receive(w: &mut World, dn: usize, storage: StorageUuid, block: Block) {
-    let change = ReplicaChange {
-        storage,
-        ..w.change(dn, ChangeKind::Received, block)
-    };
-    w.incremental(dn, vec![change]);
-}
-
 /// Carries out transfers, checks that the block never loses a replica or a rack, and returns the
 /// types that it ends up on.
 fn settle(w: &mut World, block: Block) -> Vec<StorageType> {
@@ -62,7 +54,7 @@ fn settle(w: &mut World, block: Block) -> Vec<StorageType> {
                     continue;
                 };
                 for target in work.into_iter().flat_map(|it| it.targets) {
-                    receive(w, target.name[2..].parse().unwrap(), target.storage, block);
+                    w.received_on(target.name[2..].parse().unwrap(), target.storage, block);
                     assert!(w.live(block.id) >= live && w.m.racks_of(block.id).len() >= racks);
                 }
             }
@@ -131,7 +123,7 @@ fn loses_the_block_in_a_late_move() -> bool {
     w.m.set_storage_policy(block.id, Some(Cold));
     assert_eq!(w.deletions(0), [block]);
     let archive = w.dns[0].storages[1];
-    receive(&mut w, 0, archive, block);
+    w.received_on(0, archive, block);
     w.deleted(0, block);
     !w.deletions(1).is_empty()
 }

@@ -1,19 +1,8 @@
 //! Tests for replicas that are suspected of being corrupt.
 
-use crate::world::{World, config};
-use hadal_proto::client::BadReplica;
-use hadal_proto::datanode::{Action, Request};
+use crate::world::{RACK, World, block, config};
+use hadal_proto::datanode::Action;
 use hadal_types::{Block, GenerationStamp};
-
-const RACK: &str = "/default-rack";
-
-fn bad_replica(w: &World, block: Block, dn: usize) -> BadReplica {
-    BadReplica {
-        block,
-        datanode: w.dns[dn].uuid,
-        storage: w.dns[dn].storages[0],
-    }
-}
 
 /// A false report cannot cause good replicas to be deleted. Only the DataNode that holds a replica
 /// can mark it corrupt, and it verifies the replica first.
@@ -21,13 +10,10 @@ fn bad_replica(w: &World, block: Block, dn: usize) -> BadReplica {
 fn only_the_holder_can_mark_a_replica_corrupt() {
     let mut w = World::active(config(), &[RACK; 3]);
     let b = w.stored_on(3, &[0, 1, 2]);
-    let reports = [bad_replica(&w, b, 0), bad_replica(&w, b, 1)];
+    let reports = [w.bad_replica(b, 0), w.bad_replica(b, 1)];
     w.m.suspect_blocks(w.now, &reports);
     // If one DataNode reports another's replica, that replica is also only marked as suspect.
-    let request = Request::ReportBadBlocks {
-        blocks: vec![bad_replica(&w, b, 0)],
-    };
-    w.call(2, request).unwrap();
+    w.report_bad(2, w.bad_replica(b, 0));
     assert_eq!((w.live(b.id), w.m.stats().corrupt), (3, 0));
     let verify = [Action::Verify { blocks: vec![b] }];
     assert_eq!(w.execute(0), verify);
@@ -35,10 +21,7 @@ fn only_the_holder_can_mark_a_replica_corrupt() {
     assert_eq!(w.execute(2), []);
     assert_eq!(w.execute(0), [], "the command is sent only once");
     // Of the two suspects, only dn1's replica turns out to be corrupt.
-    let request = Request::ReportBadBlocks {
-        blocks: vec![bad_replica(&w, b, 1)],
-    };
-    w.call(1, request).unwrap();
+    w.report_bad(1, w.bad_replica(b, 1));
     assert_eq!(w.locations(b.id), ["dn0", "dn2"]);
     assert_eq!(w.deletions(1), [b]);
 }
@@ -52,11 +35,11 @@ fn reports_about_unknown_replicas_are_ignored() {
         generation_stamp: GenerationStamp(1),
         ..b
     };
-    let unknown = crate::world::block(77, 1, 1);
+    let unknown = block(77, 1, 1);
     let reports = [
-        bad_replica(&w, b, 1),
-        bad_replica(&w, older, 0),
-        bad_replica(&w, unknown, 0),
+        w.bad_replica(b, 1),
+        w.bad_replica(older, 0),
+        w.bad_replica(unknown, 0),
     ];
     w.m.suspect_blocks(w.now, &reports);
     assert_eq!((w.execute(0), w.execute(1)), (vec![], vec![]));

@@ -1,12 +1,10 @@
 //! Tests for which replicas DataNodes keep during a rolling upgrade.
 
-use crate::world::{EPOCH, World, config};
+use crate::world::{EPOCH, RACK, World, config};
 use hadal_blocks::{DiscardedMetadata, Lineage};
 use hadal_proto::datanode::{Action, Request, Response, RolledBack};
 use hadal_proto::upgrade::OpenUpgrade;
 use hadal_types::{BlockId, FormatVersion, GenerationStamp, TxId};
-
-const RACK: &str = "/default-rack";
 
 /// Applies an edit that starts or ends an upgrade.
 fn set_upgrade(w: &mut World, upgrade: Option<OpenUpgrade>) {

@@ -1,11 +1,10 @@
 //! Tests that replication runs as fast as DataNodes finish their transfers, and no faster.
 
-use crate::world::{World, config};
+use crate::failed_copies::report_failure;
+use crate::world::{RACK, World, config};
 use hadal_blocks::BlockConfig;
-use hadal_proto::datanode::Request;
 use hadal_types::{Block, DatanodeUuid, StorageUuid};
 
-const RACK: &str = "/default-rack";
 /// How long a scripted DataNode takes to carry out the transfers that it was given.
 const TRANSFER_MS: u64 = 10;
 
@@ -26,8 +25,7 @@ fn transfer_all(w: &mut World) -> usize {
         if created == before {
             return created;
         }
-        w.advance(TRANSFER_MS);
-        w.run_due();
+        w.pass(TRANSFER_MS, &[]);
     }
 }
 
@@ -108,15 +106,8 @@ fn one_transfer() -> (World, Block) {
 #[test]
 fn failed_transfer_is_not_retried_before_the_next_round() {
     let (mut w, block) = one_transfer();
-    let (uuid, target) = (w.dns[0].uuid, DatanodeUuid(0));
-    let failed = Request::TransferFailed {
-        uuid,
-        block,
-        target,
-    };
-    w.call(0, failed).unwrap();
-    w.advance(1_000);
-    w.run_due();
+    report_failure(&mut w, 0, block, DatanodeUuid(0));
+    w.pass(1_000, &[]);
     assert_eq!(w.transfers(0), []);
     w.round();
     assert_eq!(w.transfers(0).len(), 1);
@@ -163,9 +154,7 @@ fn stale_datanodes_are_neither_sources_nor_targets() {
 #[test]
 fn transfers_of_a_stale_source_are_abandoned() {
     let (mut w, _) = one_transfer();
-    w.advance(config().stale_interval_ms);
-    w.heartbeat(1);
-    w.run_due();
+    w.pass(config().stale_interval_ms, &[1]);
     assert_eq!(w.m.stats().pending_replication, 0);
     // The source comes back.
     w.round();

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use hadal_blocks::{BlockConfig, BlockManager, HostLists};
+use hadal_proto::client::{BadReplica, ReplicaTarget};
 use hadal_proto::datanode::{
     Action, BlockReport, ChangeKind, Command, Heartbeat, Impairment, IncrementalReport, Newest,
     OpenReplica, Registration, ReplicaChange, ReportEntries, Request, Response, RoundTrip,
@@ -17,6 +18,7 @@ use hadal_types::{
 use std::net::SocketAddr;
 
 pub(crate) const EPOCH: Epoch = Epoch(3);
+pub(crate) const RACK: &str = "/default-rack";
 pub(crate) const GB: u64 = 1 << 30;
 
 /// A simulated DataNode.
@@ -75,6 +77,10 @@ pub(crate) fn block(id: u64, stamp: u64, length: u64) -> Block {
     }
 }
 
+pub(crate) fn with_length(block: Block, length: u64) -> Block {
+    Block { length, ..block }
+}
+
 pub(crate) fn config() -> BlockConfig {
     BlockConfig {
         safe_mode_extension_ms: 0,
@@ -131,9 +137,7 @@ impl World {
     /// and acknowledged its epoch.
     pub(crate) fn active(config: BlockConfig, racks: &[&str]) -> Self {
         let mut w = Self::new(config, racks);
-        w.m.become_standby(w.now, HaState::Standby);
-        w.applied();
-        w.m.start(w.now);
+        w.start_as_standby();
         w.m.become_active(w.now, EPOCH);
         for dn in 0..w.dns.len() {
             w.dns[dn].acknowledged = EPOCH;
@@ -145,6 +149,12 @@ impl World {
         assert!(!w.m.in_safe_mode());
         assert_eq!(w.m.stats().content_stale_storages, 0);
         w
+    }
+
+    pub(crate) fn start_as_standby(&mut self) {
+        self.m.become_standby(self.now, HaState::Standby);
+        self.applied();
+        self.m.start(self.now);
     }
 
     pub(crate) fn registration(&self, dn: usize) -> Registration {
@@ -191,8 +201,12 @@ impl World {
 
     pub(crate) fn register(&mut self, dn: usize) {
         self.dns[dn].sequence = 0;
+        self.try_register(dn).unwrap();
+    }
+
+    pub(crate) fn try_register(&mut self, dn: usize) -> Result<Response, Fault> {
         let registration = self.registration(dn);
-        self.call(dn, Request::Register { registration }).unwrap();
+        self.call(dn, Request::Register { registration })
     }
 
     pub(crate) fn heartbeat_response(&mut self, dn: usize) -> Response {
@@ -382,6 +396,37 @@ impl World {
         self.change_now(dn, ChangeKind::Deleted, block);
     }
 
+    pub(crate) fn received_on(&mut self, dn: usize, storage: StorageUuid, block: Block) {
+        let mut change = self.change(dn, ChangeKind::Received, block);
+        change.storage = storage;
+        self.incremental(dn, vec![change]);
+    }
+
+    /// Reports that the balancer has moved a replica.
+    pub(crate) fn moved(&mut self, from: usize, to: usize, block: Block) {
+        let mut change = self.change(to, ChangeKind::Received, block);
+        change.delete_hint = self.dns[from].uuid;
+        self.incremental(to, vec![change]);
+    }
+
+    pub(crate) fn bad_replica(&self, block: Block, dn: usize) -> BadReplica {
+        BadReplica {
+            block,
+            datanode: self.dns[dn].uuid,
+            storage: self.dns[dn].storages[0],
+        }
+    }
+
+    pub(crate) fn mark_corrupt(&mut self, dn: usize, block: Block) {
+        let bad = self.bad_replica(block, dn);
+        self.m.report_bad_blocks(self.now, &[bad]);
+    }
+
+    pub(crate) fn report_bad(&mut self, reporter: usize, bad: BadReplica) {
+        let request = Request::ReportBadBlocks { blocks: vec![bad] };
+        self.call(reporter, request).unwrap();
+    }
+
     pub(crate) fn next_txid(&mut self) -> TxId {
         self.txid += 1;
         TxId(self.txid)
@@ -404,12 +449,21 @@ impl World {
         new
     }
 
+    pub(crate) fn update(&mut self, block: Block) {
+        let txid = self.next_txid();
+        self.m.updated(txid, block);
+    }
+
+    pub(crate) fn complete(&mut self, block: Block) {
+        let txid = self.next_txid();
+        self.m.completed(txid, block);
+    }
+
     /// Applies edits that allocate and close a block.
     pub(crate) fn create(&mut self, replication: u16, length: u64) -> Block {
         let new = self.allocate(replication);
-        let done = block(new.id.0, new.generation_stamp.0, length);
-        let txid = self.next_txid();
-        self.m.completed(txid, done);
+        let done = with_length(new, length);
+        self.complete(done);
         self.applied();
         done
     }
@@ -474,22 +528,21 @@ impl World {
 
     /// Sends a heartbeat from every running DataNode, then runs one replication round.
     pub(crate) fn round(&mut self) {
-        self.advance(3_000);
-        for dn in self.running() {
-            self.heartbeat(dn);
+        self.pass(3_000, &self.running());
+    }
+
+    /// Lets `ms` pass, takes a heartbeat from each of `dns`, and runs the jobs that are due.
+    pub(crate) fn pass(&mut self, ms: u64, dns: &[usize]) {
+        self.advance(ms);
+        for dn in dns {
+            self.heartbeat(*dn);
         }
         self.run_due();
     }
 
     pub(crate) fn locations(&self, id: BlockId) -> Vec<String> {
         let located = self.m.locate(id, None).unwrap();
-        let mut names: Vec<String> = located
-            .locations
-            .into_iter()
-            .map(|target| target.name)
-            .collect();
-        names.sort();
-        names
+        sorted_names(located.locations)
     }
 
     pub(crate) fn live(&self, id: BlockId) -> u16 {
@@ -504,4 +557,10 @@ impl World {
 
 pub(crate) fn class(result: Result<Response, Fault>) -> FaultClass {
     result.unwrap_err().class
+}
+
+pub(crate) fn sorted_names(targets: Vec<ReplicaTarget>) -> Vec<String> {
+    let mut names: Vec<String> = targets.into_iter().map(|target| target.name).collect();
+    names.sort();
+    names
 }

@@ -1,7 +1,7 @@
 //! Measures, in virtual time, how long the cluster has no active after the active NameNode dies.
 //! The outage may last only slightly longer than the time left on the dead NameNode's lease.
 
-use crate::world::{MS, TTL, World, names};
+use crate::world::{MS, TTL, World, failover_to};
 use hadal_failover::Command;
 
 /// Extra time allowed beyond the lease for in-flight messages, slow clocks and the claim.
@@ -69,14 +69,7 @@ fn outage_ms(seed: u64, scenario: Scenario) -> u64 {
 
 fn hand_over(world: &mut World) {
     let active = world.serving()[0];
-    let peer = names()[1 - active].to_string();
-    let id = world.command(
-        active,
-        Command::FailoverTo {
-            peer,
-            force_active: false,
-        },
-    );
+    let id = world.command(active, failover_to(1 - active, false));
     assert!(world.run_until(15_000, |world| world.outcome(id).is_some()));
     assert_eq!(world.outcome(id), Some(&Ok(())));
     world.run_for(500);

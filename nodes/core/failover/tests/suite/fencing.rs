@@ -15,6 +15,20 @@ fn plan() -> FailoverPlan {
     }
 }
 
+fn forced_fence() -> FailoverPlan {
+    FailoverPlan {
+        force_fence: true,
+        ..plan()
+    }
+}
+
+fn required_fence() -> FailoverPlan {
+    FailoverPlan {
+        fence_required: true,
+        ..plan()
+    }
+}
+
 /// The scripted outcome of each step, where `false` means failure.
 struct Outcomes {
     ready: bool,
@@ -97,20 +111,15 @@ fn graceful_failover_does_not_fence() {
         left_to_lease: false,
     };
     assert_eq!(outcome, Ok(failed_over));
-    let required = FailoverPlan {
-        fence_required: true,
-        ..plan()
-    };
-    assert_eq!(run(required, &ALL_SUCCEED).0, "check demote promote");
+    assert_eq!(
+        run(required_fence(), &ALL_SUCCEED).0,
+        "check demote promote"
+    );
 }
 
 #[test]
 fn forced_fencing_runs_with_the_targets_environment() {
-    let forced = FailoverPlan {
-        force_fence: true,
-        ..plan()
-    };
-    let (steps, outcome) = run(forced, &ALL_SUCCEED);
+    let (steps, outcome) = run(forced_fence(), &ALL_SUCCEED);
     assert_eq!(steps, "check demote fence promote");
     assert!(outcome.is_ok_and(|failed_over| failed_over.fenced));
     let environment = fence_environment("nn1", "10.0.0.1", 8020);
@@ -172,11 +181,7 @@ fn unreachable_active_is_fenced_only_if_required() {
         demotes: false,
         ..ALL_SUCCEED
     };
-    let required = FailoverPlan {
-        fence_required: true,
-        ..plan()
-    };
-    let (steps, outcome) = run(required, &outcomes);
+    let (steps, outcome) = run(required_fence(), &outcomes);
     assert_eq!(steps, "check demote fence promote");
     assert!(outcome.is_ok_and(|failed_over| failed_over.fenced && !failed_over.left_to_lease));
     // If fencing is not required, the lease and the epoch stop the old active.
@@ -192,11 +197,7 @@ fn failed_fencing_prevents_promotion() {
         fences: false,
         ..ALL_SUCCEED
     };
-    let required = FailoverPlan {
-        fence_required: true,
-        ..plan()
-    };
-    let (steps, outcome) = run(required, &outcomes);
+    let (steps, outcome) = run(required_fence(), &outcomes);
     assert_eq!(steps, "check demote fence");
     let message = outcome
         .expect_err("the failover should stop when fencing fails")
@@ -231,36 +232,31 @@ fn the_old_active_is_restored_when_the_target_fails() {
         "{message}"
     );
     // An old active that was fenced is not restored.
-    let forced = FailoverPlan {
-        force_fence: true,
-        ..plan()
-    };
-    assert_eq!(run(forced, &outcomes).0, "check demote fence promote");
+    assert_eq!(
+        run(forced_fence(), &outcomes).0,
+        "check demote fence promote"
+    );
 }
 
 /// When there is no lease, a target whose promotion failed must be back in standby or fenced before
 /// the old active serves again.
 #[test]
 fn a_failed_target_is_stopped_before_the_old_active_is_restored() {
-    let required = || FailoverPlan {
-        fence_required: true,
-        ..plan()
-    };
     let mut outcomes = Outcomes {
         promotes: false,
         ..ALL_SUCCEED
     };
-    let (steps, outcome) = run(required(), &outcomes);
+    let (steps, outcome) = run(required_fence(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw restore");
     let message = outcome.expect_err("the promotion should fail").to_string();
     assert!(message.ends_with("nn1 is active again"), "{message}");
     outcomes.withdraws = false;
-    let (steps, outcome) = run(required(), &outcomes);
+    let (steps, outcome) = run(required_fence(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw fence-target restore");
     let message = outcome.expect_err("the promotion should fail").to_string();
     assert!(message.ends_with("nn1 is active again"), "{message}");
     outcomes.fences_target = false;
-    let (steps, outcome) = run(required(), &outcomes);
+    let (steps, outcome) = run(required_fence(), &outcomes);
     assert_eq!(steps, "check demote promote withdraw fence-target");
     let message = outcome.expect_err("the promotion should fail").to_string();
     assert!(
@@ -285,10 +281,7 @@ fn failover_to_the_same_node_is_rejected() {
 /// An active NameNode that responds but does not hand over is not fenced and remains active.
 #[test]
 fn responsive_active_is_not_fenced() {
-    let mut failover = Failover::new(FailoverPlan {
-        fence_required: true,
-        ..plan()
-    });
+    let mut failover = Failover::new(required_fence());
     failover.handle_ready(Ok(()));
     failover.handle_refused("nn2 did not become active".into());
     let Step::Done(Err(error)) = failover.step() else {

@@ -5,7 +5,7 @@ mod election;
 mod handover;
 mod health;
 
-use crate::world::World;
+use crate::world::{World, failover_to};
 use hadal_failover::Command;
 
 fn world(seed: u64) -> World {
@@ -43,15 +43,7 @@ fn run_command(world: &mut World, nn: usize, command: Command) -> Result<(), Str
 }
 
 fn failover(world: &mut World, from: usize, to: usize) -> Result<(), String> {
-    let peer = crate::world::names()[to].to_string();
-    run_command(
-        world,
-        from,
-        Command::FailoverTo {
-            peer,
-            force_active: false,
-        },
-    )
+    run_command(world, from, failover_to(to, false))
 }
 
 const ACTIVE: Command = Command::TransitionToActive { force: false };

@@ -100,6 +100,19 @@ fn view(response: Response) -> ActiveView {
     }
 }
 
+/// A candidate's first request.
+fn first_lease(ttl_ms: u32) -> Call {
+    let lease = LeaseRequest {
+        term: 1,
+        seq: 1,
+        ttl_ms,
+        epoch: Epoch(0),
+        last_epoch: Epoch(0),
+        serving: false,
+    };
+    Call::Lease { lease }
+}
+
 #[test]
 fn lease_is_exclusive_until_it_expires() {
     let mut table = Table::new();
@@ -234,16 +247,7 @@ fn only_namenodes_of_the_namespace_get_the_lease() {
         votes,
         promised: Epoch(3),
     };
-    let lease = Call::Lease {
-        lease: LeaseRequest {
-            term: 1,
-            seq: 1,
-            ttl_ms: TTL,
-            epoch: Epoch(0),
-            last_epoch: Epoch(0),
-            serving: false,
-        },
-    };
+    let lease = first_lease(TTL);
     let release = Call::Release { term: 1, seq: 1 };
     let later = Tick::from_ms(5_000);
     for role in Role::ALL {
@@ -294,16 +298,7 @@ fn request_for_a_longer_lease_is_rejected() {
     let mut grantor = Grantor::new(grantor_config(0), Tick(0));
     let request = Request {
         namespace_id: 7,
-        call: Call::Lease {
-            lease: LeaseRequest {
-                term: 1,
-                seq: 1,
-                ttl_ms: TTL + 1,
-                epoch: Epoch(0),
-                last_epoch: Epoch(0),
-                serving: false,
-            },
-        },
+        call: first_lease(TTL + 1),
     };
     let voter = Voter {
         namespace_id: Some(7),

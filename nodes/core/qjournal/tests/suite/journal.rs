@@ -1,6 +1,8 @@
 //! Tests for what a single JournalNode accepts, rejects and persists.
 
-use crate::world::{World, digest_before, framing, info, name};
+use crate::world::{
+    World, digest_before, epoch_call, format_call, framing, info, name, request_for,
+};
 use hadal_proto::qjournal::{
     BatchHead, Call, CommitMark, JournalStream, LogDigest, Promise, Request, Response, Standing,
 };
@@ -9,11 +11,11 @@ use hadal_qjournal::acceptor::{Output, StreamKey};
 use hadal_types::{Epoch, NamespaceInfo, Principal, Role, TxId};
 
 fn new_epoch(world: &mut World, epoch: u64) -> Result<Promise, Fault> {
-    let call = Call::NewEpoch {
-        info: info(),
-        epoch: Epoch(epoch),
-        claim: world.writers.len() as u64 * 1000 + world.counts.len() as u64 + epoch,
-    };
+    let call = epoch_call(
+        info(),
+        Epoch(epoch),
+        world.writers.len() as u64 * 1000 + world.counts.len() as u64 + epoch,
+    );
     claim(world, call)
 }
 
@@ -52,11 +54,7 @@ fn send(
         records.extend_from_slice(&framing::frame(Epoch(epoch), TxId(txid), b"op"));
     }
     let records = bytes::Bytes::from(records);
-    let before = world
-        .acceptor(0)
-        .segments()
-        .find(|s| s.first == TxId(segment))
-        .map_or(LogDigest::default(), |s| s.digest_end);
+    let before = segment_digest(world, segment);
     let digest_end = framing::digest(before, TxId(first), &records).unwrap().1;
     let head = BatchHead {
         epoch: Epoch(epoch),
@@ -70,11 +68,7 @@ fn send(
 }
 
 fn finalize(world: &mut World, epoch: u64, first: u64, last: u64) -> Result<(), Fault> {
-    let digest = world
-        .acceptor(0)
-        .segments()
-        .find(|s| s.first == TxId(first))
-        .map_or(LogDigest::default(), |s| s.digest_end);
+    let digest = segment_digest(world, first);
     let call = Call::FinalizeSegment {
         epoch: Epoch(epoch),
         first: TxId(first),
@@ -84,7 +78,11 @@ fn finalize(world: &mut World, epoch: u64, first: u64, last: u64) -> Result<(), 
     world.call(0, call).map(|_| ())
 }
 
-/// Returns a node on which epoch 1 has started the first segment.
+fn no_mark() -> CommitMark {
+    CommitMark::default()
+}
+
+/// One JournalNode that has promised epoch 1 and started the first segment.
 fn started() -> World {
     let mut world = World::new(1);
     new_epoch(&mut world, 1).unwrap();
@@ -92,23 +90,25 @@ fn started() -> World {
     world
 }
 
-/// Returns the head of a batch that holds only the first record of the log.
-fn first_head(records: &bytes::Bytes) -> BatchHead {
-    let digest_end = framing::digest(LogDigest::default(), TxId(1), records)
-        .unwrap()
-        .1;
-    BatchHead {
+fn segment_digest(world: &World, first: u64) -> LogDigest {
+    let mut segments = world.acceptor(0).segments();
+    let found = segments.find(|s| s.first == TxId(first));
+    found.map_or(LogDigest::default(), |s| s.digest_end)
+}
+
+/// A batch with `op` as the first edit of the log.
+fn first_batch(op: &[u8]) -> (BatchHead, bytes::Bytes) {
+    let records = framing::frame(Epoch(1), TxId(1), op);
+    let (_, digest_end) = framing::digest(LogDigest::default(), TxId(1), &records).unwrap();
+    let head = BatchHead {
         epoch: Epoch(1),
         segment: TxId(1),
         first: TxId(1),
         count: 1,
         committed: no_mark(),
         digest_end,
-    }
-}
-
-fn no_mark() -> CommitMark {
-    CommitMark::default()
+    };
+    (head, records)
 }
 
 /// Each epoch is promised only once. Another claim cannot get a promise for the same epoch or a
@@ -118,11 +118,7 @@ fn promised_epochs_only_increase() {
     let mut world = World::new(1);
     assert_eq!(new_epoch(&mut world, 1).unwrap().epoch, Epoch(1));
     assert_eq!(new_epoch(&mut world, 3).unwrap().epoch, Epoch(3));
-    let call = Call::NewEpoch {
-        info: info(),
-        epoch: Epoch(3),
-        claim: 999,
-    };
+    let call = epoch_call(info(), Epoch(3), 999);
     let fault = claim(&mut world, call).unwrap_err();
     assert_eq!((fault.class, fault.value), (FaultClass::Fenced, 3));
     assert!(fault.message.contains("proposed epoch 3 <= last promise 3"));
@@ -133,11 +129,7 @@ fn promised_epochs_only_increase() {
 #[test]
 fn only_the_original_claim_can_retry_a_promised_epoch() {
     let mut world = World::new(1);
-    let call = |claim| Call::NewEpoch {
-        info: info(),
-        epoch: Epoch(4),
-        claim,
-    };
+    let call = |claim| epoch_call(info(), Epoch(4), claim);
     claim(&mut world, call(1)).unwrap();
     claim(&mut world, call(1)).unwrap();
     claim(&mut world, call(2)).unwrap_err();
@@ -227,11 +219,7 @@ fn a_format_removes_promises_and_segments() {
         namespace_id: 8,
         ..info()
     };
-    let format = |force| Call::Format {
-        info: other.clone(),
-        initial: true,
-        force,
-    };
+    let format = |force| format_call(other.clone(), force);
     let fault = world.call(0, format(false)).unwrap_err();
     assert_eq!(fault.class, FaultClass::AlreadyExists);
     let uuid = world.acceptor(0).record().uuid;
@@ -345,16 +333,8 @@ fn only_a_namenode_changes_the_journal() {
     let before = world.nodes[0].disk.clone();
     let (epoch, first, namespace_id) = (Epoch(1), TxId(1), info().namespace_id);
     let changes = [
-        Call::Format {
-            info: info(),
-            initial: true,
-            force: true,
-        },
-        Call::NewEpoch {
-            info: info(),
-            epoch: Epoch(2),
-            claim: 1,
-        },
+        format_call(info(), true),
+        epoch_call(info(), Epoch(2), 1),
         Call::StartSegment {
             epoch,
             first: TxId(2),
@@ -406,21 +386,13 @@ fn other_namespaces_are_rejected() {
     let mut world = World::new(1);
     let mut other = info();
     other.namespace_id = 8;
-    let call = Call::NewEpoch {
-        info: other,
-        epoch: Epoch(1),
-        claim: 1,
-    };
+    let call = epoch_call(other, Epoch(1), 1);
     let fault = claim(&mut world, call).unwrap_err();
     assert_eq!(fault.class, FaultClass::IdentityMismatch);
     assert!(fault.message.contains("incompatible namespace"));
     let mut other = info();
     other.cluster_id.0 = "CID-other".into();
-    let call = Call::NewEpoch {
-        info: other,
-        epoch: Epoch(1),
-        claim: 1,
-    };
+    let call = epoch_call(other, Epoch(1), 1);
     claim(&mut world, call).unwrap_err();
     assert_eq!(world.promised(0), Epoch(0));
 }
@@ -430,8 +402,7 @@ fn other_namespaces_are_rejected() {
 #[test]
 fn unknown_operations_are_stored_and_finalized() {
     let mut world = started();
-    let records = framing::frame(Epoch(1), TxId(1), &[0xff; 300]);
-    let head = first_head(&records);
+    let (head, records) = first_batch(&[0xff; 300]);
     assert_eq!(world.frame(0, StreamKey(1), &head, records).unwrap(), 1);
     world.restart(0);
     finalize(&mut world, 1, 1, 1).unwrap();
@@ -441,8 +412,7 @@ fn unknown_operations_are_stored_and_finalized() {
 #[test]
 fn corrupt_batches_are_rejected() {
     let mut world = started();
-    let records = framing::frame(Epoch(1), TxId(1), b"op");
-    let head = first_head(&records);
+    let (head, records) = first_batch(b"op");
     for at in 0..records.len() {
         let mut corrupted = records.to_vec();
         corrupted[at] ^= 0x10;
@@ -471,8 +441,7 @@ fn corrupt_batches_are_rejected() {
 #[test]
 fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
     let world = started();
-    let records = framing::frame(Epoch(1), TxId(1), b"op");
-    let head = first_head(&records);
+    let (head, records) = first_batch(b"op");
     let now = world.now;
     let mut acceptor = world.acceptor(0).clone();
     acceptor.handle_batch(now, StreamKey(1), 0, &head, records);
@@ -484,14 +453,7 @@ fn acks_wait_for_the_disk_and_are_fenced_by_a_newer_promise() {
         None,
         "the ack must wait until the write is durable"
     );
-    let request = Request {
-        namespace_id: info().namespace_id,
-        call: Call::NewEpoch {
-            info: info(),
-            epoch: Epoch(2),
-            claim: 5,
-        },
-    };
+    let request = request_for(epoch_call(info(), Epoch(2), 5));
     acceptor.handle_call(now, &crate::world::namenode(), request);
     let Some(Output::Store { write: promise, .. }) = acceptor.poll_output() else {
         panic!("expected the promise to be stored");
@@ -531,15 +493,8 @@ fn a_failed_write_stops_the_node() {
     let world = World::new(1);
     let now = world.now;
     let mut acceptor = world.acceptor(0).clone();
-    let call = Call::NewEpoch {
-        info: info(),
-        epoch: Epoch(2),
-        claim: 5,
-    };
-    let request = Request {
-        namespace_id: info().namespace_id,
-        call,
-    };
+    let call = epoch_call(info(), Epoch(2), 5);
+    let request = request_for(call);
     acceptor.handle_call(now, &crate::world::namenode(), request.clone());
     let Some(Output::Store { write, .. }) = acceptor.poll_output() else {
         panic!("expected the promise to be stored");

@@ -1,9 +1,10 @@
 //! Tests for copying segments from peers, repairing bit rot, and turning a learner back into a
 //! voter.
 
-use crate::world::{World, info, namenode};
+use crate::model::join_as_learner;
+use crate::world::{World, await_call, format_call, info, namenode};
 use hadal_proto::FaultClass;
-use hadal_proto::qjournal::{Call, Request, Standing};
+use hadal_proto::qjournal::{Request, Standing};
 use hadal_qjournal::reader::Until;
 use hadal_qjournal::writer::{ClaimError, WriterConfig};
 use hadal_types::{NamespaceInfo, TxId};
@@ -98,11 +99,7 @@ fn missed_segments_are_copied_from_peers() {
 fn purged_segments_do_not_come_back() {
     let (mut world, w) = world_with_segments();
     world.set_up(2, false);
-    world.writers[w]
-        .purge(TxId(10))
-        .expect("the writer should be in the writing phase");
-    world.drain_writer(w);
-    world.quiesce();
+    world.purge(w, TxId(10));
     world.set_up(2, true);
     advance_clock(&mut world, 20_000);
     assert_eq!(finalized(&world, 0), [(10, 12), (13, 15)]);
@@ -119,13 +116,7 @@ fn purged_segments_do_not_come_back() {
 fn rot_is_repaired_from_a_peer() {
     for (first, bad) in [(1, 1), (4, 5), (13, 15)] {
         let (mut world, _) = world_with_segments();
-        world.crash(1);
-        let segments = &mut world.nodes[1].disk.segments;
-        segments
-            .get_mut(&TxId(first))
-            .expect("the segment should exist")
-            .bad = Some(TxId(bad));
-        world.start(1);
+        world.rot(1, TxId(first), TxId(bad));
         assert_ne!(finalized(&world, 1), all_segments());
         advance_clock(&mut world, 20_000);
         assert_eq!(finalized(&world, 1), all_segments(), "{first} {bad}");
@@ -207,15 +198,7 @@ fn no_majority_error_lists_the_learners() {
     let (mut world, w) = world_with_segments();
     world.kill_writer(w);
     for jn in [0, 1] {
-        world.wipe(jn);
-        let call = Call::Format {
-            info: info(),
-            initial: false,
-            force: false,
-        };
-        world
-            .call(jn, call)
-            .expect("the node should join as a learner");
+        join_as_learner(&mut world, jn);
     }
     advance_clock(&mut world, 10_000);
     let w = world.writer();
@@ -248,11 +231,7 @@ fn edits_discarded_by_a_rollback_do_not_return() {
         ..info()
     };
     for jn in [0, 1] {
-        let call = Call::Format {
-            info: rolled_back_info.clone(),
-            initial: true,
-            force: true,
-        };
+        let call = format_call(rolled_back_info.clone(), true);
         world.call(jn, call).expect("the format should succeed");
     }
     world.acked.clear();
@@ -263,11 +242,7 @@ fn edits_discarded_by_a_rollback_do_not_return() {
     assert!(finalized(&world, 0).is_empty() && finalized(&world, 1).is_empty());
     let request = Request {
         namespace_id: rolled_back_info.history(),
-        call: Call::AwaitCommitted {
-            after: TxId(0),
-            wait_ms: 0,
-            max_bytes: 1_000,
-        },
+        call: await_call(TxId(0), 0, 1_000),
     };
     let read = world.call_as(2, &namenode(), request);
     assert_eq!(read.unwrap_err().class, FaultClass::IdentityMismatch);

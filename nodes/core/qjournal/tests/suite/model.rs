@@ -1,8 +1,8 @@
 //! Counterexamples that justify the protocol's rules. Each test is a sequence of events that breaks
 //! the journal if one rule is disabled, as [`planted`] demonstrates.
 
-use crate::world::disk::DiskSegment;
-use crate::world::{Delivery, Message, Wire, World, info};
+use crate::quorum::{active_with, recover_with};
+use crate::world::{Delivery, Message, Wire, World, epoch_call, info};
 use hadal_proto::qjournal::{Call, Standing};
 use hadal_qjournal::reader::Until;
 use hadal_qjournal::writer::Event;
@@ -16,7 +16,7 @@ fn deliver_only(world: &mut World, wanted: impl Fn(&Message) -> bool) {
     }
 }
 
-fn join_as_learner(world: &mut World, jn: usize) {
+pub fn join_as_learner(world: &mut World, jn: usize) {
     world.wipe(jn);
     let call = Call::Format {
         info: info(),
@@ -105,15 +105,7 @@ fn a_restarted_node_votes_with_one_peer_missing() {
 fn world_with_corrupt_edits(lengths: [u64; 3], bad: [Option<u64>; 3]) -> World {
     let mut world = World::with(3, false);
     let w = world.active();
-    for txid in 1..=2 {
-        for (jn, length) in lengths.into_iter().enumerate() {
-            world.set_up(jn, length >= txid);
-        }
-        world.append(w, 1);
-        world.quiesce();
-    }
-    world.kill_writer(w);
-    world.only(&[0, 1, 2]);
+    world.write_unevenly(w, 1..=2, lengths);
     for (jn, bad) in bad.into_iter().enumerate() {
         world.crash(jn);
         if let Some(segment) = world.nodes[jn].disk.segments.get_mut(&TxId(1)) {
@@ -134,8 +126,7 @@ fn torn_tails_do_not_block_recovery() {
     world.only(&[0, 2]);
     let w = world.writer();
     world.claim(w).unwrap_err();
-    world.only(&[0, 1, 2]);
-    let w = world.active();
+    let w = active_with(&mut world, &[0, 1, 2]);
     assert!(world.write(w, 3) && world.roll(w));
     world.quiesce();
     assert_eq!(
@@ -153,12 +144,7 @@ fn edits_after_an_unreadable_edit_are_also_doubtful() {
     world.only(&[1, 2]);
     let w = world.writer();
     let _ = world.recover(w);
-    world.only(&[0, 1, 2]);
-    let w = world.writer();
-    assert_eq!(
-        world.recover(w).expect("all three nodes respond").txid,
-        TxId(2)
-    );
+    assert_eq!(recover_with(&mut world, &[0, 1, 2]), 2);
 }
 
 /// Builds a world in which a writer wrote edits 1 to 3 and then died. `lengths` gives the number of
@@ -166,22 +152,8 @@ fn edits_after_an_unreadable_edit_are_also_doubtful() {
 fn world_with_torn_edit(lengths: [u64; 3], bad: u64) -> World {
     let mut world = World::with(3, true);
     let w = world.active();
-    for txid in 1..=3 {
-        for (jn, length) in lengths.into_iter().enumerate() {
-            world.set_up(jn, length >= txid);
-        }
-        world.append(w, 1);
-        world.quiesce();
-    }
-    world.kill_writer(w);
-    world.only(&[0, 1, 2]);
-    world.crash(2);
-    let segments = &mut world.nodes[2].disk.segments;
-    segments
-        .get_mut(&TxId(1))
-        .expect("the first segment should have been started")
-        .bad = Some(TxId(bad));
-    world.start(2);
+    world.write_unevenly(w, 1..=3, lengths);
+    world.rot(2, TxId(1), TxId(bad));
     world
 }
 
@@ -224,9 +196,7 @@ fn doubt_bound_never_drops_an_acknowledged_edit() {
         world.only(&[0, 2]);
         let w = world.writer();
         assert!(world.recover(w).is_err());
-        world.only(&[0, 1, 2]);
-        let w = world.writer();
-        assert_eq!(world.recover(w).expect("all nodes respond").txid, TxId(3));
+        assert_eq!(recover_with(&mut world, &[0, 1, 2]), 3);
     }
 }
 
@@ -275,15 +245,12 @@ fn recovery_compares_content_and_not_length() {
     for holder in [2, 0] {
         // The edit reaches only one node, and the next recovery queries the other two.
         let others: Vec<usize> = (0..3).filter(|jn| *jn != holder).collect();
-        world.only(if holder == 2 { &[0, 1, 2] } else { &[0, 1] });
-        let w = world.active();
+        let w = active_with(&mut world, if holder == 2 { &[0, 1, 2] } else { &[0, 1] });
         world.quiesce();
         for jn in others {
             world.set_up(jn, false);
         }
-        world.append(w, 1);
-        world.quiesce();
-        world.kill_writer(w);
+        world.append_and_die(w, 1);
     }
     assert_eq!(world.ends(), [1, 0, 1]);
     // W2 recovers using JN1 and JN2, and chooses JN2's edit. JN0 accepts that choice late, and JN1
@@ -339,11 +306,8 @@ fn edits_are_served_only_if_they_match_the_commit_mark() {
     assert!(world.write(w, 1));
     world.quiesce();
     world.only(&[0]);
-    world.append(w, 1);
-    world.quiesce();
-    world.kill_writer(w);
-    world.only(&[1, 2]);
-    let w = world.active();
+    world.append_and_die(w, 1);
+    let w = active_with(&mut world, &[1, 2]);
     assert!(world.write(w, 2));
     world.run(|_| false);
     let mark = world.writers[w]
@@ -352,11 +316,7 @@ fn edits_are_served_only_if_they_match_the_commit_mark() {
     // JN0 receives the mark, but its edit 2 differs from the committed one.
     world.set_up(0, true);
     let epoch = world.writers[w].epoch();
-    let call = Call::NewEpoch {
-        info: info(),
-        epoch,
-        claim: 1,
-    };
+    let call = epoch_call(info(), epoch, 1);
     world
         .call(0, call)
         .expect("the node should promise the epoch");
@@ -378,11 +338,8 @@ fn newer_epoch_wins_over_a_longer_log() {
     let w = world.active();
     world.quiesce();
     world.only(&[0]);
-    world.append(w, 5);
-    world.quiesce();
-    world.kill_writer(w);
-    world.only(&[1, 2]);
-    let w = world.active();
+    world.append_and_die(w, 5);
+    let w = active_with(&mut world, &[1, 2]);
     assert!(world.write(w, 2));
     world.kill_writer(w);
     world.only(&[0, 1]);
@@ -426,12 +383,7 @@ fn acceptance_is_durable() {
     for jn in [0, 1] {
         world.restart(jn);
     }
-    world.only(&[1, 2]);
-    let w = world.writer();
-    assert_eq!(
-        world.recover(w).expect("recovery should succeed").txid,
-        TxId(1)
-    );
+    assert_eq!(recover_with(&mut world, &[1, 2]), 1);
 }
 
 /// Bit rot in a committed, finalized segment is reported, and the data is served from another
@@ -442,14 +394,7 @@ fn corrupt_segment_is_reported_and_read_from_another_node() {
     let w = world.active();
     assert!(world.write(w, 4) && world.roll(w) && world.write(w, 1));
     world.run(|_| false);
-    world.crash(0);
-    let rot = |segment: &mut DiskSegment| segment.bad = Some(TxId(2));
-    rot(world.nodes[0]
-        .disk
-        .segments
-        .get_mut(&TxId(1))
-        .expect("the segment should exist"));
-    world.start(0);
+    world.rot(0, TxId(1), TxId(2));
     let call = Call::GetManifest {
         from: TxId(1),
         in_progress: true,

@@ -14,28 +14,20 @@ fn state(lengths: [u64; 3]) -> World {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3));
-    for txid in 4..=lengths.into_iter().max().unwrap() {
-        for (jn, length) in lengths.into_iter().enumerate() {
-            world.set_up(jn, length >= txid);
-        }
-        world.append(w, 1);
-        world.quiesce();
-    }
-    world.kill_writer(w);
-    world.only(&[0, 1, 2]);
+    world.write_unevenly(w, 4..=lengths.into_iter().max().unwrap(), lengths);
     assert_eq!(world.ends(), lengths);
     world
 }
 
 /// Recovers using only these nodes, and returns the last txid of the log.
-fn recover_with(world: &mut World, up: &[usize]) -> u64 {
+pub fn recover_with(world: &mut World, up: &[usize]) -> u64 {
     world.only(up);
     let w = world.writer();
     world.recover(w).expect("recovery should succeed").txid.0
 }
 
 /// Claims the journal using only these nodes, and starts writing.
-fn active_with(world: &mut World, up: &[usize]) -> usize {
+pub fn active_with(world: &mut World, up: &[usize]) -> usize {
     world.only(up);
     world.active()
 }
@@ -46,6 +38,17 @@ fn finalized(world: &World, jn: usize) -> Vec<(u64, u64)> {
         .filter(|s| s.finalized)
         .map(|s| (s.first.0, s.last().0))
         .collect()
+}
+
+/// Asks the writer to finalize its segment and stop.
+fn finish(world: &mut World, w: usize) {
+    world.writers[w].finish(world.now).unwrap();
+    world.drain_writer(w);
+}
+
+fn finishes_at(world: &mut World, w: usize, txid: u64) -> bool {
+    let is_end = |event: &Event| matches!(event, Event::Finished { end } if end.txid.0 == txid);
+    world.wait(w, is_end)
 }
 
 #[test]
@@ -151,9 +154,7 @@ fn uncommitted_edit_survives_only_if_its_node_joins_recovery() {
         world.set_up(2, false);
         assert!(world.roll(w));
         world.set_up(1, false);
-        world.append(w, 1);
-        world.quiesce();
-        world.kill_writer(w);
+        world.append_and_die(w, 1);
         assert_eq!(
             recover_with(&mut world, &up),
             expected,
@@ -235,9 +236,7 @@ fn accepted_on_one() -> World {
     assert!(world.write(w, 100) && world.roll(w));
     world.quiesce();
     world.only(&[0]);
-    world.append(w, 1);
-    world.quiesce();
-    world.kill_writer(w);
+    world.append_and_die(w, 1);
     world.only(&[0, 1]);
     let w = world.writer();
     world.delivery = Some(Box::new(|message: &Message, _| match &message.wire {
@@ -313,9 +312,7 @@ fn a_purge_removes_whole_segments_everywhere() {
         assert!(world.write(w, 1) && world.roll(w));
     }
     world.quiesce();
-    world.writers[w].purge(TxId(3)).unwrap();
-    world.drain_writer(w);
-    world.quiesce();
+    world.purge(w, TxId(3));
     for jn in 0..3 {
         assert_eq!(finalized(&world, jn), [(3, 3), (4, 4), (5, 5)]);
         assert!(
@@ -351,9 +348,7 @@ fn an_uncommitted_tail_is_recovered() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 5));
-    world.append(w, 3);
-    world.quiesce();
-    world.kill_writer(w);
+    world.append_and_die(w, 3);
     let w = world.writer();
     let end = world.recover(w).unwrap();
     let (log, _) = world.read(TxId(0), Until::End(end)).unwrap();
@@ -476,9 +471,7 @@ fn only_edits_held_by_a_majority_are_committed() {
     assert!(world.write(w, 1));
     world.run(|_| false);
     world.set_up(1, false);
-    world.append(w, 1);
-    world.quiesce();
-    world.kill_writer(w);
+    world.append_and_die(w, 1);
     world.only(&[0, 1, 2]);
     assert_eq!(world.ends(), [1, 2, 3]);
     let (log, _) = world.read(TxId(0), Until::Committed).unwrap();
@@ -576,8 +569,7 @@ fn new_writer_fences_the_old_writer() {
         let old = world.active();
         assert!(world.write(old, 3));
         world.quiesce();
-        world.only(&up);
-        let new = world.active();
+        let new = active_with(&mut world, &up);
         assert!(world.writers[new].epoch() > world.writers[old].epoch());
         assert!(
             world.write(new, 2),
@@ -695,16 +687,10 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
         // These edits are still in flight when the writer starts finishing.
         assert!(world.append(w, 2));
         world.events[w].clear();
-        world.writers[w]
-            .finish(world.now)
-            .expect("the writer should be in the writing phase");
-        world.drain_writer(w);
+        finish(&mut world, w);
         assert!(!world.append(w, 1) && world.writers[w].roll(world.now).is_err());
         assert!(!world.writers[w].can_append());
-        assert!(world.wait(
-            w,
-            |event| matches!(event, Event::Finished { end } if end.txid == TxId(5))
-        ));
+        assert!(finishes_at(&mut world, w, 5));
         let last = if rolled { (4, 5) } else { (1, 5) };
         let holders = (0..3).filter(|jn| finalized(&world, *jn).last() == Some(&last));
         assert!(holders.count() >= 2);
@@ -724,38 +710,20 @@ fn a_writer_that_finishes_leaves_nothing_to_recover() {
 fn finish_waits_for_a_majority_only_if_edits_are_pending() {
     let mut world = World::new(3);
     let w = world.active();
-    world.writers[w]
-        .finish(world.now)
-        .expect("the writer should be in the writing phase");
-    world.drain_writer(w);
-    assert!(world.wait(
-        w,
-        |event| matches!(event, Event::Finished { end } if end.txid == TxId(0))
-    ));
+    finish(&mut world, w);
+    assert!(finishes_at(&mut world, w, 0));
     let w = world.active();
     assert!(world.write(w, 1) && world.roll(w));
-    world.writers[w]
-        .finish(world.now)
-        .expect("the writer should be in the writing phase");
-    world.drain_writer(w);
-    assert!(world.wait(
-        w,
-        |event| matches!(event, Event::Finished { end } if end.txid == TxId(1))
-    ));
+    finish(&mut world, w);
+    assert!(finishes_at(&mut world, w, 1));
     let w = world.active();
     world.only(&[1]);
     world.append(w, 1);
-    world.writers[w]
-        .finish(world.now)
-        .expect("the writer should be in the writing phase");
-    world.drain_writer(w);
+    finish(&mut world, w);
     assert!(
         !world.wait(w, |event| matches!(event, Event::Finished { .. })),
         "finishing must not complete without a majority"
     );
     world.only(&[0, 1, 2]);
-    assert!(world.wait(
-        w,
-        |event| matches!(event, Event::Finished { end } if end.txid == TxId(2))
-    ));
+    assert!(finishes_at(&mut world, w, 2));
 }

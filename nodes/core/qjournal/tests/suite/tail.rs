@@ -1,7 +1,8 @@
 //! Tests for a standby that tails the log.
 
-use crate::world::{World, framing, info, namenode};
-use hadal_proto::qjournal::{AWAIT_CAP_MS, Call, CommitMark, LogDigest, Request};
+use crate::quorum::active_with;
+use crate::world::{World, await_call, framing, info, namenode, request_for};
+use hadal_proto::qjournal::{AWAIT_CAP_MS, CommitMark, LogDigest};
 use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::reader::Until;
 use hadal_qjournal::tail::{Output, Tail, TailConfig};
@@ -44,8 +45,7 @@ fn a_standby_never_sees_uncommitted_edits() {
     assert_eq!(world.standby.as_ref().unwrap().read.len(), 2);
     // The writer dies, and the other nodes continue with a different edit 3.
     world.kill_writer(w);
-    world.only(&[1, 2]);
-    let w = world.active();
+    let w = active_with(&mut world, &[1, 2]);
     assert!(world.write(w, 1) && world.run_until_standby_reaches(3));
     world.only(&[0, 1, 2]);
     assert!(world.write(w, 1) && world.run_until_standby_reaches(4));
@@ -142,11 +142,7 @@ fn standby_is_notified_of_purged_edits() {
     let mut world = World::new(3);
     let w = world.active();
     assert!(world.write(w, 3) && world.roll(w) && world.write(w, 3));
-    world.writers[w]
-        .purge(TxId(4))
-        .expect("the writer should be in the writing phase");
-    world.drain_writer(w);
-    world.quiesce();
+    world.purge(w, TxId(4));
     world.add_standby();
     world.run(|world| world.standby.as_ref().unwrap().missing > 0);
     let standby = world.standby.as_ref().unwrap();
@@ -161,14 +157,7 @@ fn divergent_logs_and_corrupt_responses_are_skipped() {
     let w = world.active();
     assert!(world.write(w, 2));
     world.run(|world| world.acceptor(0).committed().txid == TxId(2));
-    let request = Request {
-        namespace_id: info().namespace_id,
-        call: Call::AwaitCommitted {
-            after: TxId(0),
-            wait_ms: 0,
-            max_bytes: 1 << 20,
-        },
-    };
+    let request = request_for(await_call(TxId(0), 0, 1 << 20));
     let Ok(response) = world.call_as(0, &namenode(), request) else {
         panic!("the node should return edits");
     };
@@ -223,11 +212,7 @@ fn waits_are_bounded() {
     let w = world.active();
     assert!(world.write(w, 1));
     let wait = |world: &mut World, after: u64, wait_ms: u32| {
-        let call = Call::AwaitCommitted {
-            after: TxId(after),
-            wait_ms,
-            max_bytes: 1 << 20,
-        };
+        let call = await_call(TxId(after), wait_ms, 1 << 20);
         world.call(0, call)
     };
     world.run(|world| world.acceptor(0).committed().txid == TxId(1));

@@ -3,7 +3,7 @@
 use super::{
     ACTIVE, manual_world, partition, run_command, run_until_elected, run_until_serving, world,
 };
-use crate::world::MS;
+use crate::world::{MS, failover_to};
 use hadal_failover::Command;
 use hadal_types::HaState;
 
@@ -13,10 +13,7 @@ use hadal_types::HaState;
 fn demoted_namenode_takes_over_if_no_other_is_serving() {
     let mut world = world(7);
     let active = run_until_elected(&mut world);
-    assert_eq!(
-        run_command(&mut world, active, Command::TransitionToStandby),
-        Ok(())
-    );
+    run_command(&mut world, active, Command::TransitionToStandby).unwrap();
     run_until_serving(&mut world, 1 - active);
     // The new active dies, which cuts the 10 s delay short.
     world.crash(1 - active);
@@ -32,10 +29,7 @@ fn transition_to_standby_lets_the_peer_take_over() {
     let mut world = world(10);
     let active = run_until_elected(&mut world);
     let before = world.now;
-    assert_eq!(
-        run_command(&mut world, active, Command::TransitionToStandby),
-        Ok(())
-    );
+    run_command(&mut world, active, Command::TransitionToStandby).unwrap();
     assert!(world.now - before < 1_000 * MS);
     run_until_serving(&mut world, 1 - active);
     world.run_for(15_000);
@@ -66,7 +60,7 @@ fn timed_out_activation_is_abandoned() {
         world.serving().is_empty(),
         "a NameNode became active without a command"
     );
-    assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
+    run_command(&mut world, 1, ACTIVE).unwrap();
     assert_eq!(world.serving(), [1]);
 }
 
@@ -82,18 +76,15 @@ fn an_observer_never_becomes_active_directly() {
         (Command::TransitionToObserver, HaState::Observer),
         (Command::TransitionToObserver, HaState::Observer),
     ] {
-        assert_eq!(run_command(&mut world, 0, command), Ok(()));
+        run_command(&mut world, 0, command).unwrap();
         assert_eq!(world.states()[0], Some(state));
     }
     let error =
         run_command(&mut world, 0, ACTIVE).expect_err("an observer should not become active");
     assert!(error.contains("observer cannot become active"), "{error}");
-    assert_eq!(
-        run_command(&mut world, 0, Command::TransitionToStandby),
-        Ok(())
-    );
+    run_command(&mut world, 0, Command::TransitionToStandby).unwrap();
     for _ in 0..2 {
-        assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
+        run_command(&mut world, 0, ACTIVE).unwrap();
         assert_eq!(world.states()[0], Some(HaState::Active));
     }
     let error = run_command(&mut world, 0, Command::TransitionToObserver)
@@ -108,16 +99,13 @@ fn an_observer_never_becomes_active_directly() {
 #[test]
 fn transition_to_active_does_not_steal_the_lease() {
     let mut world = manual_world(14);
-    assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
+    run_command(&mut world, 0, ACTIVE).unwrap();
     let error = run_command(&mut world, 1, Command::TransitionToActive { force: true })
         .expect_err("the transition should fail while the lease is held");
     assert!(error.starts_with("nn1 is active"), "{error}");
     assert_eq!(world.serving(), [0]);
     world.crash(0);
-    assert_eq!(
-        run_command(&mut world, 1, Command::TransitionToActive { force: true }),
-        Ok(())
-    );
+    run_command(&mut world, 1, Command::TransitionToActive { force: true }).unwrap();
     world.start(0);
     world.run_for(10_000);
     assert_eq!(world.serving(), [1]);
@@ -136,7 +124,7 @@ fn manual_mode_keeps_the_chosen_active() {
     let mut world = manual_world(15);
     world.run_for(10_000);
     assert!(world.serving().is_empty());
-    assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
+    run_command(&mut world, 1, ACTIVE).unwrap();
     partition(&mut world, 1, true);
     world.run_for(5_000);
     assert!(
@@ -148,7 +136,7 @@ fn manual_mode_keeps_the_chosen_active() {
     // If an operator activates the other NameNode during the outage, the original stays a standby.
     partition(&mut world, 1, true);
     world.run_for(2_000);
-    assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
+    run_command(&mut world, 0, ACTIVE).unwrap();
     partition(&mut world, 1, false);
     world.run_for(2_000);
     world.crash(0);
@@ -170,11 +158,7 @@ fn a_barred_namenode_never_becomes_active() {
     let error = run_command(&mut world, other, forced.clone())
         .expect_err("a barred NameNode should reject the transition");
     assert!(error.contains("in safe mode"), "{error}");
-    let peer = crate::world::names()[other].to_string();
-    let hand_over = Command::FailoverTo {
-        peer,
-        force_active: true,
-    };
+    let hand_over = failover_to(other, true);
     let error = run_command(&mut world, active, hand_over)
         .expect_err("a handover to a barred NameNode should fail");
     assert!(error.contains("in safe mode"), "{error}");

@@ -3,7 +3,7 @@
 use super::{
     ACTIVE, failover, manual_world, run_command, run_until_elected, run_until_serving, world,
 };
-use crate::world::{MS, World};
+use crate::world::{MS, World, failover_to};
 use hadal_failover::Command;
 
 /// Manual failover and failback work in both automatic and manual mode, without any lease expiring.
@@ -12,7 +12,7 @@ fn manual_failover_and_failback_succeed() {
     for automatic in [true, false] {
         let mut world = World::new(11, automatic);
         if !automatic {
-            assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
+            run_command(&mut world, 0, ACTIVE).unwrap();
         }
         let active = run_until_elected(&mut world);
         let elections = world.elections;
@@ -45,13 +45,7 @@ fn failed_handover_leaves_a_namenode_serving() {
     assert_eq!(world.serving(), [active]);
     world.ready[1 - active] = Ok(());
     world.claims_fail[1 - active] = true;
-    let id = world.command(
-        active,
-        Command::FailoverTo {
-            peer: crate::world::names()[1 - active].into(),
-            force_active: false,
-        },
-    );
+    let id = world.command(active, failover_to(1 - active, false));
     assert!(world.run_until(30_000, |world| world.outcome(id).is_some()));
     let error = world
         .outcome(id)
@@ -64,7 +58,7 @@ fn failed_handover_leaves_a_namenode_serving() {
     // In manual mode, the old active must be the one that resumes, because no other NameNode can
     // stand for election.
     let mut world = manual_world(12);
-    assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
+    run_command(&mut world, 0, ACTIVE).unwrap();
     world.claims_fail[1] = true;
     assert!(failover(&mut world, 0, 1).is_err());
     run_until_serving(&mut world, 0);
@@ -76,13 +70,7 @@ fn the_old_active_returns_when_its_successor_dies() {
     for seed in 0..20 {
         let mut world = world(seed);
         let active = run_until_elected(&mut world);
-        let id = world.command(
-            active,
-            Command::FailoverTo {
-                peer: crate::world::names()[1 - active].into(),
-                force_active: false,
-            },
-        );
+        let id = world.command(active, failover_to(1 - active, false));
         assert!(world.run_until(5_000, |world| world.serving().is_empty()));
         world.run_for(seed * 10);
         world.crash(1 - active);
@@ -98,7 +86,7 @@ fn stuck_handover_is_abandoned() {
     for automatic in [true, false] {
         let mut world = World::new(21, automatic);
         if !automatic {
-            assert_eq!(run_command(&mut world, 0, ACTIVE), Ok(()));
+            run_command(&mut world, 0, ACTIVE).unwrap();
         }
         let active = run_until_elected(&mut world);
         world.run_for(2_000);
@@ -121,13 +109,7 @@ fn journal_stall_preempts_a_requested_handover() {
     let mut world = world(23);
     let active = run_until_elected(&mut world);
     world.run_for(2_000);
-    let id = world.command(
-        active,
-        Command::FailoverTo {
-            peer: crate::world::names()[1 - active].into(),
-            force_active: false,
-        },
-    );
+    let id = world.command(active, failover_to(1 - active, false));
     world.stall(active);
     assert!(world.serving().is_empty(), "the stall was ignored");
     let error = world.outcome(id).expect("the command has finished").clone();
@@ -170,11 +152,7 @@ fn handover_does_not_wait_for_the_lease_to_expire() {
         let mut world = world(seed);
         let active = run_until_elected(&mut world);
         world.run_for(2_000);
-        let peer = crate::world::names()[1 - active].to_string();
-        let command = Command::FailoverTo {
-            peer,
-            force_active: false,
-        };
+        let command = failover_to(1 - active, false);
         world.command(active, command);
         assert!(world.run_until(5_000, |world| world.serving().is_empty()));
         assert!(world.run_until(5_000, |world| world.resigned(active)));

@@ -135,7 +135,7 @@ fn a_stalled_journal_moves_the_role_to_a_ready_peer() {
     run_until_serving(&mut world, 1 - active);
     // In manual mode, only an operator can move the role.
     let mut world = manual_world(18);
-    assert_eq!(run_command(&mut world, 1, ACTIVE), Ok(()));
+    run_command(&mut world, 1, ACTIVE).unwrap();
     world.run_for(3_000);
     world.stall(1);
     run_until_serving(&mut world, 1);

@@ -26,6 +26,11 @@ pub fn names() -> [&'static str; 2] {
     ["nn1", "nn2"]
 }
 
+pub fn failover_to(nn: usize, force_active: bool) -> Command {
+    let peer = names()[nn].into();
+    Command::FailoverTo { peer, force_active }
+}
+
 /// Returns the controller configuration for one of the two NameNodes.
 pub fn controller_config(nn: usize) -> ControllerConfig {
     let mut config = ControllerConfig::new(

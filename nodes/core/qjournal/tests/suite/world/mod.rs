@@ -47,6 +47,32 @@ pub fn name(jn: usize) -> String {
     format!("jn{jn}")
 }
 
+pub fn request_for(call: Call) -> Request {
+    let namespace_id = info().namespace_id;
+    Request { namespace_id, call }
+}
+
+pub fn epoch_call(info: NamespaceInfo, epoch: Epoch, claim: u64) -> Call {
+    Call::NewEpoch { info, epoch, claim }
+}
+
+/// Formats a founding member, which votes immediately.
+pub fn format_call(info: NamespaceInfo, force: bool) -> Call {
+    Call::Format {
+        info,
+        initial: true,
+        force,
+    }
+}
+
+pub fn await_call(after: TxId, wait_ms: u32, max_bytes: u32) -> Call {
+    Call::AwaitCommitted {
+        after,
+        wait_ms,
+        max_bytes,
+    }
+}
+
 /// A message in flight between a writer and a JournalNode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wire {
@@ -152,14 +178,7 @@ impl World {
         let mut world = Self::unformatted(n, with_peers);
         for jn in 0..n {
             world
-                .call(
-                    jn,
-                    Call::Format {
-                        info: info(),
-                        initial: true,
-                        force: false,
-                    },
-                )
+                .call(jn, format_call(info(), false))
                 .expect("the format should succeed");
         }
         world
@@ -255,6 +274,13 @@ impl World {
     pub fn wipe(&mut self, jn: usize) {
         self.crash(jn);
         self.nodes[jn].disk = Disk::default();
+        self.start(jn);
+    }
+
+    /// Restarts a node with the edit `bad` unreadable in the segment that starts at `first`.
+    pub fn rot(&mut self, jn: usize, first: TxId, bad: TxId) {
+        self.crash(jn);
+        self.nodes[jn].disk.segments.get_mut(&first).unwrap().bad = Some(bad);
         self.start(jn);
     }
 
@@ -386,27 +412,13 @@ impl World {
                     peer,
                     request,
                 } => {
-                    let other = (0..self.nodes.len())
-                        .find(|other| name(*other) == peer)
-                        .expect("the peer is known");
-                    let from = Principal {
-                        role: Role::Journalnode,
-                        name: name(jn),
-                    };
-                    let outcome = self.call_as(other, &from, request);
+                    let outcome = self.call_peer(jn, &peer, request);
                     if let Some(acceptor) = self.nodes[jn].acceptor.as_mut() {
                         acceptor.handle_peer_response(self.now, query, outcome);
                     }
                 }
                 acceptor::Output::Exchange { peer, request } => {
-                    let other = (0..self.nodes.len())
-                        .find(|other| name(*other) == peer)
-                        .expect("the peer is known");
-                    let from = Principal {
-                        role: Role::Journalnode,
-                        name: name(jn),
-                    };
-                    let counts = match self.call_as(other, &from, request) {
+                    let counts = match self.call_peer(jn, &peer, request) {
                         Ok(Response::Counts { counts }) => Some(counts),
                         _ => None,
                     };
@@ -479,11 +491,18 @@ impl World {
 
     /// Calls a JournalNode synchronously, acting as a NameNode.
     pub fn call(&mut self, jn: usize, call: Call) -> Result<Response, Fault> {
-        let request = Request {
-            namespace_id: info().namespace_id,
-            call,
-        };
+        let request = request_for(call);
         self.call_as(jn, &namenode(), request)
+    }
+
+    /// Makes a call from one JournalNode to another.
+    fn call_peer(&mut self, jn: usize, peer: &str, request: Request) -> Result<Response, Fault> {
+        let other = self.names().iter().position(|name| name == peer);
+        let from = Principal {
+            role: Role::Journalnode,
+            name: name(jn),
+        };
+        self.call_as(other.expect("the peer is known"), &from, request)
     }
 
     pub fn call_as(

@@ -7,6 +7,7 @@ use hadal_qjournal::reader::{self, ReadError, Reader, Until};
 use hadal_qjournal::writer::{self, ClaimError, EditBatch, Event, Writer, WriterConfig};
 use hadal_types::{NamespaceInfo, TxId};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 impl World {
     pub fn writer(&mut self) -> usize {
@@ -246,6 +247,32 @@ impl World {
             node.streams.retain(|(writer, _)| *writer != w);
         }
         self.events[w].clear();
+    }
+
+    /// Delivers `count` edits to the nodes that are up, and kills the writer.
+    pub fn append_and_die(&mut self, w: usize, count: u64) {
+        self.append(w, count);
+        self.quiesce();
+        self.kill_writer(w);
+    }
+
+    /// Delivers `txids` to each node only up to its entry in `lengths`, and kills the writer.
+    pub fn write_unevenly(&mut self, w: usize, txids: RangeInclusive<u64>, lengths: [u64; 3]) {
+        for txid in txids {
+            for (jn, length) in lengths.into_iter().enumerate() {
+                self.set_up(jn, length >= txid);
+            }
+            self.append(w, 1);
+            self.quiesce();
+        }
+        self.kill_writer(w);
+        self.only(&[0, 1, 2]);
+    }
+
+    pub fn purge(&mut self, w: usize, below: TxId) {
+        self.writers[w].purge(below).unwrap();
+        self.drain_writer(w);
+        self.quiesce();
     }
 
     /// Adds a writer that has claimed an epoch and started a segment.
