@@ -1,4 +1,6 @@
 use super::*;
+use CheckpointCommand::{Save, Upload};
+use UploadOutcome::{Cancelled, Failed, Later, Published, UpToDate};
 use alloc::vec;
 
 const MINUTE: u64 = 60_000;
@@ -15,7 +17,7 @@ fn policy(targets: usize) -> Checkpointer {
 }
 
 fn upload(txid: u64, targets: &[usize]) -> Option<CheckpointCommand> {
-    Some(CheckpointCommand::Upload {
+    Some(Upload {
         txid: TxId(txid),
         targets: targets.to_vec(),
     })
@@ -35,11 +37,11 @@ fn simulate(
     loop {
         while let Some(command) = policy.poll_command(at(now), TxId(now / 1_000)) {
             match command {
-                CheckpointCommand::Save => {
+                Save => {
                     saved.push(now);
                     policy.handle_saved(at(now), TxId(now / 1_000));
                 }
-                CheckpointCommand::Upload { txid, targets } => {
+                Upload { txid, targets } => {
                     for target in targets {
                         attempts.push((now, target));
                         policy.handle_uploaded(at(now), target, txid, outcome_for(target));
@@ -68,7 +70,7 @@ fn edit_count_and_period_trigger_checkpoints() {
     assert_eq!(policy.poll_command(at(MINUTE), TxId(999_999)), None);
     assert_eq!(
         policy.poll_command(at(2 * MINUTE), TxId(1_000_000)),
-        Some(CheckpointCommand::Save)
+        Some(Save)
     );
     assert_eq!(
         policy.poll_timeout(),
@@ -80,11 +82,11 @@ fn edit_count_and_period_trigger_checkpoints() {
         policy.poll_command(at(3 * MINUTE), TxId(1_000_000)),
         upload(1_000_000, &[0])
     );
-    policy.handle_uploaded(at(3 * MINUTE), 0, TxId(1_000_000), UploadOutcome::Published);
+    policy.handle_uploaded(at(3 * MINUTE), 0, TxId(1_000_000), Published);
     assert_eq!(policy.poll_command(at(62 * MINUTE), TxId(1_000_001)), None);
     assert_eq!(
         policy.poll_command(at(63 * MINUTE), TxId(1_000_001)),
-        Some(CheckpointCommand::Save)
+        Some(Save)
     );
 }
 
@@ -93,9 +95,7 @@ fn timers_start_when_the_namenode_becomes_a_standby() {
     let mut policy = Checkpointer::new(CheckpointConfig::default(), 1);
     assert_eq!(policy.poll_command(at(5 * HOUR), TxId(1)), None);
     policy.handle_standby(at(5 * HOUR), TxId(0));
-    let (saved, _) = simulate(&mut policy, 5 * HOUR, 6 * HOUR, |_| {
-        UploadOutcome::Published
-    });
+    let (saved, _) = simulate(&mut policy, 5 * HOUR, 6 * HOUR, |_| Published);
     assert_eq!(saved, [6 * HOUR]);
 }
 
@@ -129,13 +129,13 @@ fn nothing_is_saved_without_new_edits() {
         let now = at(second * 1_000);
         while let Some(command) = policy.poll_command(now, applied) {
             match command {
-                CheckpointCommand::Save => {
+                Save => {
                     assert!(second >= 50);
                     saved += 1;
                     policy.handle_saved(now, applied);
                 }
-                CheckpointCommand::Upload { txid, .. } => {
-                    policy.handle_uploaded(now, 0, txid, UploadOutcome::Published);
+                Upload { txid, .. } => {
+                    policy.handle_uploaded(now, 0, txid, Published);
                 }
             }
         }
@@ -147,17 +147,12 @@ fn nothing_is_saved_without_new_edits() {
 #[test]
 fn slow_checkpoint_is_not_immediately_followed_by_another() {
     let mut policy = policy(1);
-    assert_eq!(
-        policy.poll_command(at(HOUR), TxId(10)),
-        Some(CheckpointCommand::Save)
-    );
+    assert_eq!(policy.poll_command(at(HOUR), TxId(10)), Some(Save));
     let done = 3 * HOUR;
     policy.handle_saved(at(done), TxId(10));
     assert_eq!(policy.poll_command(at(done), TxId(20)), upload(10, &[0]));
-    policy.handle_uploaded(at(done + HOUR / 2), 0, TxId(10), UploadOutcome::Published);
-    let (saved, _) = simulate(&mut policy, done + HOUR / 2, done + 3 * HOUR, |_| {
-        UploadOutcome::Published
-    });
+    policy.handle_uploaded(at(done + HOUR / 2), 0, TxId(10), Published);
+    let (saved, _) = simulate(&mut policy, done + HOUR / 2, done + 3 * HOUR, |_| Published);
     assert_eq!(saved, [done + HOUR, done + 2 * HOUR, done + 3 * HOUR]);
 }
 
@@ -168,8 +163,8 @@ fn slow_checkpoint_is_not_immediately_followed_by_another() {
 fn a_namenode_that_is_down_causes_no_extra_images() {
     let mut policy = policy(2);
     let down = |target| match target {
-        0 => UploadOutcome::Published,
-        _ => UploadOutcome::Failed,
+        0 => Published,
+        _ => Failed,
     };
     let (saved, attempts) = simulate(&mut policy, 0, 10 * HOUR, down);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
@@ -183,9 +178,7 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
     // image.
     assert_eq!(to(0), saved.len() - usize::from(to(0) < saved.len()));
     assert!(to(1) <= 2 * saved.len() + 8, "{} attempts", to(1));
-    let (saved, attempts) = simulate(&mut policy, 10 * HOUR, 12 * HOUR, |_| {
-        UploadOutcome::Published
-    });
+    let (saved, attempts) = simulate(&mut policy, 10 * HOUR, 12 * HOUR, |_| Published);
     assert!(saved.len() <= 2);
     assert!(attempts.iter().any(|(_, target)| *target == 1));
 }
@@ -193,7 +186,7 @@ fn a_namenode_that_is_down_causes_no_extra_images() {
 #[test]
 fn one_image_per_period_when_all_others_are_down() {
     let mut policy = policy(2);
-    let (saved, attempts) = simulate(&mut policy, 0, 10 * HOUR, |_| UploadOutcome::Failed);
+    let (saved, attempts) = simulate(&mut policy, 0, 10 * HOUR, |_| Failed);
     assert!((9..=10).contains(&saved.len()), "{saved:?}");
     assert!(attempts.len() <= 60, "{} attempts", attempts.len());
 }
@@ -203,37 +196,28 @@ fn one_image_per_period_when_all_others_are_down() {
 #[test]
 fn second_standby_uploads_only_after_the_quiet_period() {
     let mut first = policy(2);
-    let (_, attempts) = simulate(&mut first, 0, 89 * MINUTE, |_| UploadOutcome::Published);
+    let (_, attempts) = simulate(&mut first, 0, 89 * MINUTE, |_| Published);
     assert!(
         attempts.is_empty(),
         "no uploads expected during the 90-minute quiet period"
     );
-    let (_, attempts) = simulate(&mut first, 89 * MINUTE, 2 * HOUR, |_| {
-        UploadOutcome::Published
-    });
+    let (_, attempts) = simulate(&mut first, 89 * MINUTE, 2 * HOUR, |_| Published);
     assert!(attempts.len() >= 2 && first.is_primary());
     // The second standby receives those images and uploads nothing.
     let mut second = policy(2);
     for hour in 1..20 {
         let (saved, attempts) =
             simulate(&mut second, (hour - 1) * HOUR + 1, hour * HOUR - 1, |_| {
-                UploadOutcome::Published
+                Published
             });
         assert_eq!((saved.len(), attempts.len()), (0, 0), "hour {hour}");
         second.handle_received(at(hour * HOUR), TxId(hour * 3_600));
     }
     assert!(!second.is_primary());
-    let (saved, attempts) = simulate(&mut second, 19 * HOUR, 22 * HOUR, |_| {
-        UploadOutcome::Published
-    });
+    let (saved, attempts) = simulate(&mut second, 19 * HOUR, 22 * HOUR, |_| Published);
     assert!(!saved.is_empty() && !attempts.is_empty() && second.is_primary());
     // A rejected upload makes the primary step down.
-    second.handle_uploaded(
-        at(23 * HOUR),
-        0,
-        TxId(1),
-        UploadOutcome::UpToDate(TxId(90_000)),
-    );
+    second.handle_uploaded(at(23 * HOUR), 0, TxId(1), UpToDate(TxId(90_000)));
     assert!(!second.is_primary());
 }
 
@@ -270,13 +254,13 @@ fn rejected_upload_is_retried_later() {
     let mut policy = policy(1);
     policy.handle_saved(at(HOUR), TxId(10));
     assert_eq!(policy.poll_command(at(HOUR), TxId(10)), upload(10, &[0]));
-    policy.handle_uploaded(at(HOUR), 0, TxId(10), UploadOutcome::Later(5 * MINUTE));
+    policy.handle_uploaded(at(HOUR), 0, TxId(10), Later(5 * MINUTE));
     assert_eq!(policy.poll_command(at(HOUR + 4 * MINUTE), TxId(10)), None);
     assert_eq!(
         policy.poll_command(at(HOUR + 5 * MINUTE), TxId(10)),
         upload(10, &[0])
     );
-    policy.handle_uploaded(at(HOUR), 0, TxId(10), UploadOutcome::UpToDate(TxId(11)));
+    policy.handle_uploaded(at(HOUR), 0, TxId(10), UpToDate(TxId(11)));
     assert_eq!(policy.poll_command(at(90 * MINUTE), TxId(10)), None);
 }
 
@@ -286,10 +270,7 @@ fn rejected_upload_is_retried_later() {
 fn canceled_checkpoint_does_not_delay_the_next() {
     let mut policy = policy(1);
     let now = at(HOUR);
-    assert_eq!(
-        policy.poll_command(now, TxId(10)),
-        Some(CheckpointCommand::Save)
-    );
+    assert_eq!(policy.poll_command(now, TxId(10)), Some(Save));
     policy.handle_role_ended();
     policy.handle_cancelled();
     assert_eq!(policy.cancelled(), 1);
@@ -299,16 +280,13 @@ fn canceled_checkpoint_does_not_delay_the_next() {
     policy.prevent(at(12 * HOUR));
     assert_eq!(policy.poll_command(at(11 * HOUR), TxId(10)), None);
     assert_eq!(policy.poll_timeout(), Some(at(12 * HOUR)));
-    assert_eq!(
-        policy.poll_command(at(12 * HOUR), TxId(10)),
-        Some(CheckpointCommand::Save)
-    );
+    assert_eq!(policy.poll_command(at(12 * HOUR), TxId(10)), Some(Save));
     policy.handle_saved(at(12 * HOUR), TxId(10));
     assert_eq!(
         policy.poll_command(at(12 * HOUR), TxId(10)),
         upload(10, &[0])
     );
-    policy.handle_uploaded(at(12 * HOUR), 0, TxId(10), UploadOutcome::Cancelled);
+    policy.handle_uploaded(at(12 * HOUR), 0, TxId(10), Cancelled);
     policy.handle_cancelled();
     assert_eq!(
         policy.poll_command(at(12 * HOUR), TxId(10)),
@@ -320,13 +298,10 @@ fn canceled_checkpoint_does_not_delay_the_next() {
 /// finishes. This is a regression test: an active NameNode used to restart uploads forever.
 #[test]
 fn upload_finishing_after_leaving_standby_starts_no_work() {
-    for outcome in [UploadOutcome::Cancelled, UploadOutcome::Failed] {
+    for outcome in [Cancelled, Failed] {
         let mut policy = policy(1);
         let now = at(HOUR);
-        assert_eq!(
-            policy.poll_command(now, TxId(10)),
-            Some(CheckpointCommand::Save)
-        );
+        assert_eq!(policy.poll_command(now, TxId(10)), Some(Save));
         policy.handle_saved(now, TxId(10));
         assert_eq!(policy.poll_command(now, TxId(10)), upload(10, &[0]));
         policy.handle_role_ended();

@@ -5,6 +5,14 @@ use hadal_proto::Fault;
 use hadal_proto::election::{Request, Response};
 use hadal_proto::ha;
 
+/// Identifies claim `number` of one process of a NameNode.
+#[derive(Clone, Copy)]
+pub(super) struct ClaimId {
+    pub(super) nn: usize,
+    pub(super) process: u64,
+    pub(super) number: u64,
+}
+
 #[derive(Clone)]
 pub(super) enum Event {
     Timer {
@@ -32,42 +40,30 @@ pub(super) enum Event {
     },
     /// A claim queries the promised epoch. `State` is the response.
     AskState {
-        nn: usize,
-        process: u64,
-        number: u64,
+        id: ClaimId,
         jn: Jn,
     },
     State {
-        nn: usize,
-        process: u64,
-        number: u64,
+        id: ClaimId,
         jn: Jn,
         promised: u64,
     },
     NewEpoch {
-        nn: usize,
-        process: u64,
-        number: u64,
+        id: ClaimId,
         jn: Jn,
         epoch: u64,
     },
     Promised {
-        nn: usize,
-        process: u64,
-        number: u64,
+        id: ClaimId,
         jn: Jn,
         epoch: u64,
         ok: bool,
     },
     ClaimTimeout {
-        nn: usize,
-        process: u64,
-        number: u64,
+        id: ClaimId,
     },
     Applied {
-        nn: usize,
-        process: u64,
-        number: u64,
+        id: ClaimId,
         epoch: u64,
     },
     Resigned {
@@ -105,12 +101,12 @@ impl Event {
             Self::Timer { nn } | Self::Probe { nn } => Some((*nn, None)),
             Self::Reply { nn, process, .. }
             | Self::CallFailed { nn, process, .. }
-            | Self::State { nn, process, .. }
-            | Self::Promised { nn, process, .. }
-            | Self::ClaimTimeout { nn, process, .. }
-            | Self::Applied { nn, process, .. }
             | Self::Resigned { nn, process }
             | Self::FromPeer { nn, process, .. } => Some((*nn, Some(*process))),
+            Self::State { id, .. }
+            | Self::Promised { id, .. }
+            | Self::ClaimTimeout { id }
+            | Self::Applied { id, .. } => Some((id.nn, Some(id.process))),
             Self::AtPeer { from, .. } => Some((1 - *from, None)),
             Self::Write { nn } => Some((*nn, None)),
             Self::AtJournal { .. }

@@ -6,7 +6,7 @@ mod claim;
 mod event;
 
 use claim::Claim;
-use event::Event;
+use event::{ClaimId, Event};
 use hadal_failover::controller::{CallTag, Jn};
 use hadal_failover::{
     Command, CommandId, Condition, Controller, ControllerConfig, Grantor, GrantorConfig, Output,
@@ -454,26 +454,19 @@ impl World {
                     it.driver.claims += 1;
                     let number = it.driver.claims;
                     it.driver.claim = Some(Claim::numbered(number));
+                    let id = ClaimId {
+                        nn,
+                        process,
+                        number,
+                    };
                     if self.claims_hang[nn] {
                         continue;
                     }
                     for jn in 0..3 {
-                        let query = Event::AskState {
-                            nn,
-                            process,
-                            number,
-                            jn,
-                        };
+                        let query = Event::AskState { id, jn };
                         self.send(query);
                     }
-                    self.at(
-                        3000 * MS,
-                        Event::ClaimTimeout {
-                            nn,
-                            process,
-                            number,
-                        },
-                    );
+                    self.at(3000 * MS, Event::ClaimTimeout { id });
                 }
                 Output::StepDown { reason } => {
                     self.lapses += 1;

@@ -142,11 +142,7 @@ impl Explorer {
             .iter()
             .find(|jn| state.wires.contains_key(&(w, **jn, true)))
         {
-            let action = super::Action::Deliver(w, *jn, true);
-            *state = self
-                .apply(state, action)
-                .expect("no invariant is violated")
-                .expect("the action has an effect");
+            self.deliver_some(state, w, *jn, 1);
         }
     }
 
@@ -360,8 +356,11 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
         ticks: 2,
         ..Budget::default()
     };
+    let wipe = Budget { wipes: 1, ..base };
+    let cut = Budget { crashes: 1, ..base };
+    let idle_cut = Budget { edits: 0, ..cut };
     let bounds = [
-        ("wipe", explorer.writing(0), Budget { wipes: 1, ..base }),
+        ("wipe", explorer.writing(0), wipe),
         (
             "two wipes",
             explorer.writing(1),
@@ -384,15 +383,14 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
             "wipe and partition",
             explorer.writing(0),
             Budget {
-                wipes: 1,
                 partitions: 1,
-                ..base
+                ..wipe
             },
         ),
         (
             "learner, with power failures",
             explorer.catching_up_a_learner(),
-            Budget { crashes: 1, ..base },
+            cut,
         ),
         (
             "learner, with a broken connection",
@@ -402,11 +400,7 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
         (
             "accepting, with power failures",
             explorer.accepting(),
-            Budget {
-                crashes: 1,
-                edits: 0,
-                ..base
-            },
+            idle_cut,
         ),
         (
             "learner, with a rival",
@@ -416,43 +410,27 @@ fn no_order_of_events_breaks_the_log_with_wiped_or_restored_nodes() {
         (
             "finalizing, with power failures",
             explorer.finalizing(),
-            Budget {
-                crashes: 1,
-                edits: 0,
-                ..base
-            },
+            idle_cut,
         ),
         (
             "in doubt, with power failures",
             explorer.in_doubt(true),
-            Budget {
-                crashes: 1,
-                edits: 0,
-                ..base
-            },
+            idle_cut,
         ),
         (
             "in bounded doubt, with power failures",
             explorer.in_doubt(false),
-            Budget { crashes: 1, ..base },
+            cut,
         ),
         (
             "writing alongside a learner, with power failures",
             explorer.writing_with_a_learner(),
-            Budget {
-                crashes: 1,
-                edits: 2,
-                ..base
-            },
+            Budget { edits: 2, ..cut },
         ),
         (
             "accepting, with a wipe",
             explorer.accepting(),
-            Budget {
-                wipes: 1,
-                edits: 0,
-                ..base
-            },
+            Budget { edits: 0, ..wipe },
         ),
     ];
     for (name, mut state, budget) in bounds {

@@ -358,11 +358,7 @@ impl World {
                         if ack.fault.is_some() {
                             self.nodes[jn].streams.remove(&(writer, stream));
                         }
-                        self.wire.push_back(Message {
-                            writer,
-                            jn,
-                            wire: Wire::Ack(stream, ack),
-                        });
+                        self.post(writer, jn, Wire::Ack(stream, ack));
                     }
                 }
                 acceptor::Output::Read {
@@ -474,11 +470,7 @@ impl World {
 
     fn route_reply(&mut self, jn: usize, ticket: Ticket, outcome: Result<Response, Fault>) {
         match self.nodes[jn].callers.remove(&ticket) {
-            Some(Caller::Writer(writer, id)) => self.wire.push_back(Message {
-                writer,
-                jn,
-                wire: Wire::Reply(id, outcome),
-            }),
+            Some(Caller::Writer(writer, id)) => self.post(writer, jn, Wire::Reply(id, outcome)),
             Some(Caller::Tail(id)) => {
                 if let Some(standby) = &mut self.standby {
                     standby.replies.push_back((id, outcome));
@@ -487,6 +479,11 @@ impl World {
             Some(Caller::Direct) => self.nodes[jn].direct = Some((ticket, outcome)),
             None => {}
         }
+    }
+
+    /// Puts a message in flight.
+    fn post(&mut self, writer: usize, jn: usize, wire: Wire) {
+        self.wire.push_back(Message { writer, jn, wire });
     }
 
     /// Calls a JournalNode synchronously, acting as a NameNode.

@@ -1,6 +1,6 @@
 //! Helpers that drive the simulated writers and readers.
 
-use super::{Message, Wire, World, framing, info, namenode};
+use super::{Wire, World, framing, info, namenode};
 use bytes::Bytes;
 use hadal_proto::qjournal::{CommitMark, LogDigest};
 use hadal_qjournal::reader::{self, ReadError, Reader, Until};
@@ -38,11 +38,9 @@ impl World {
     pub fn drain_writer(&mut self, w: usize) {
         while let Some(output) = self.writers[w].poll_output() {
             match output {
-                writer::Output::Call { jn, id, request } => self.wire.push_back(Message {
-                    writer: w,
-                    jn,
-                    wire: Wire::Call(id, request),
-                }),
+                writer::Output::Call { jn, id, request } => {
+                    self.post(w, jn, Wire::Call(id, request))
+                }
                 writer::Output::OpenStream { jn, stream, .. } => {
                     self.nodes[jn].streams.insert((w, stream));
                 }
@@ -55,11 +53,7 @@ impl World {
                     let next = self.sequences.entry((w, stream)).or_default();
                     let sequence = *next;
                     *next += 1;
-                    self.wire.push_back(Message {
-                        writer: w,
-                        jn,
-                        wire: Wire::Frame(stream, sequence, head, records),
-                    });
+                    self.post(w, jn, Wire::Frame(stream, sequence, head, records));
                 }
                 writer::Output::CloseStream { jn, stream } => {
                     self.nodes[jn].streams.remove(&(w, stream));
