@@ -307,6 +307,13 @@ pub(crate) struct DevOptions {
 pub(crate) enum DevCommand {
     /// Start the cluster (the default command)
     Up(DevOptions),
+    /// Write the certificates and configuration for a test cluster on several hosts, with default
+    /// settings. Starts nothing
+    Prepare {
+        /// A node and its host, such as nn1=10.0.0.1. IDs start with nn, jn or dn
+        #[arg(required = true, value_name = "ID=HOST")]
+        nodes: Vec<String>,
+    },
     /// Show the cluster's processes
     Status,
     /// Kill one node with SIGKILL
@@ -460,8 +467,10 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
     let is_default_dir = dir.is_none();
     let dir = &dir.unwrap_or_else(dev_dir::nearest_dir);
     anyhow::ensure!(
-        !matches!(verb, Some(DevCommand::Up(_) | DevCommand::Restart { .. }))
-            || options == DevOptions::default(),
+        !matches!(
+            verb,
+            Some(DevCommand::Up(_) | DevCommand::Prepare { .. } | DevCommand::Restart { .. })
+        ) || options == DevOptions::default(),
         "these options apply only to starting a cluster: put them after `hadal dev up`"
     );
     anyhow::ensure!(
@@ -499,6 +508,11 @@ fn run_dev(global: &Global, args: DevArgs) -> Result<i32> {
             fresh: args.fresh,
             detach: args.detach,
         }),
+        DevCommand::Prepare { nodes } => {
+            // Other commands would mistake the default directory for a development cluster.
+            anyhow::ensure!(!is_default_dir, "specify a new directory with --dir");
+            dev::prepare(dir, &nodes, &global.node_overrides()?)
+        }
         DevCommand::Status => dev::status(dir, global.json),
         DevCommand::Kill { id } => dev::kill(dir, &id),
         DevCommand::Stop { id } => dev::stop(dir, &id),

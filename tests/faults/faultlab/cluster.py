@@ -5,7 +5,7 @@ import time
 
 from .network import Network
 from .node import DATANODE, JOURNALNODE, NAMENODE, Node, Role, libfaketime
-from .system import HADAL, WORK, HarnessError, run, spawn
+from .system import CONFIG, HADAL, HarnessError, run, spawn
 
 # The fourth DataNode lets writers replace a failed one.
 _ROLES = {
@@ -13,6 +13,19 @@ _ROLES = {
     **{f"nn{n}": NAMENODE for n in (1, 2)},
     **{f"dn{n}": DATANODE for n in (1, 2, 3, 4)},
 }
+_SETTINGS = [
+    "cluster.nameservice=faults",
+    "hadoop.listen=0.0.0.0",
+    "hadoop.domain_socket=",
+    "namenode.shards=2",
+    "datanode.shards=2",
+    "audit.max_size=32MiB",
+    # Small blocks, so that small files cross block boundaries.
+    "namenode.block_size=2MiB",
+    # Low thresholds, so that checkpoints and purges happen during the run.
+    "namenode.checkpoint_txns=5000",
+    "namenode.extra_edits_retained=5000",
+]
 USER = "tester"
 #: Seconds that the cluster has to restore full redundancy once a fault is over.
 RECOVERY_LIMIT = 300
@@ -25,14 +38,10 @@ class Cluster:
         self.network = Network([*_ROLES, "client"])
         self.client_host = self.network.hosts["client"]
         self.nodes = [
-            Node(role, self.network.hosts[name], fake_clocks) for name, role in _ROLES.items()
+            Node(role, self.network.hosts[name], host_names, fake_clocks)
+            for name, role in _ROLES.items()
         ]
-        self._host_names = host_names
-        self._issue_certificates(backdate=fake_clocks)
-        for node in self.nodes:
-            node.config.write_text(self._common_config("hdfs") + self._node_config(node))
-        for user in ("hdfs", USER):
-            (WORK / f"{user}.toml").write_text(self._common_config(user))
+        self._prepare(backdate=fake_clocks)
 
     def start(self) -> None:
         first, second = self.with_role(NAMENODE)
@@ -52,7 +61,8 @@ class Cluster:
 
     def command(self, *words: object, user: str = "hdfs") -> list[str]:
         """Returns the command line that runs `hadal` on the clients' host."""
-        return self.client_host.command(HADAL, "--config", WORK / f"{user}.toml", *words)
+        options = ["--config", CONFIG / "client.toml", "-D", f"tls.name={user}"]
+        return self.client_host.command(HADAL, *options, *words)
 
     def active(self) -> Node:
         """Waits for an active NameNode."""
@@ -105,55 +115,11 @@ class Cluster:
                 node.supervise()
             time.sleep(0.1)
 
-    def _issue_certificates(self, backdate: bool) -> None:
+    def _prepare(self, backdate: bool) -> None:
         # A node whose clock jumps back would reject certificates that were issued just now.
         past = {"LD_PRELOAD": libfaketime(), "FAKETIME": "-1d"} if backdate else {}
-        env, directory = os.environ | past, WORK / "tls"
-        run(HADAL, "tls", "init-ca", directory, env=env)
-        holders = {node.name: node.role.name for node in self.nodes}
-        for name, role in (holders | {"hdfs": "admin", USER: "client"}).items():
-            run(HADAL, "tls", "issue", "--role", role, "--name", name, directory, env=env)
-
-    def _address(self, node: Node, port: int) -> str:
-        return f"{node.host.domain_name if self._host_names else node.host.address}:{port}"
-
-    def _common_config(self, user: str) -> str:
-        def members(role: Role) -> str:
-            return ", ".join(
-                f'{{ id = "{node.name}", address = "{self._address(node, role.port)}", '
-                f'http = "{self._address(node, role.http_port)}" }}'
-                for node in self.with_role(role)
-            )
-
-        return f"""
-cluster.nameservice = "faults"
-cluster.namenodes = [{members(NAMENODE)}]
-cluster.journalnodes = [{members(JOURNALNODE)}]
-hadoop.listen = "0.0.0.0"
-hadoop.domain_socket = ""
-tls.dir = "{WORK}/tls"
-tls.name = "{user}"
-# Small blocks, so that small files cross block boundaries.
-namenode.block_size = "2MiB"
-"""
-
-    def _node_config(self, node: Node) -> str:
-        if node.role is JOURNALNODE:
-            return f'journalnode.dir = "{node.disk.directory}"\n'
-        if node.role is NAMENODE:
-            return f"""
-namenode.dir = "{node.disk.directory}"
-namenode.shards = 2
-# Low thresholds, so that checkpoints and purges happen during the run.
-namenode.checkpoint_txns = 5000
-namenode.extra_edits_retained = 5000
-audit.dir = "{node.audit_disk.directory}"
-audit.max_size = "32MiB"
-"""
-        return f"""
-datanode.address = "{self._address(node, DATANODE.port)}"
-datanode.http = "{self._address(node, DATANODE.http_port)}"
-datanode.dirs = ["{node.disk.directory}"]
-datanode.state_dir = "{WORK}/state/{node.name}"
-datanode.shards = 2
-"""
+        env = os.environ | past
+        settings = [word for setting in _SETTINGS for word in ("-D", setting)]
+        nodes = [f"{node.name}={node.configured_host}" for node in self.nodes]
+        run(HADAL, *settings, "dev", "--dir", CONFIG, "prepare", *nodes, env=env)
+        run(HADAL, "tls", "issue", "--role", "client", "--name", USER, CONFIG / "tls", env=env)

@@ -15,19 +15,18 @@ from pathlib import Path
 
 from .disks import Disk
 from .network import Host
-from .system import HADAL, WORK, HarnessError, run, spawn
+from .system import CONFIG, HADAL, WORK, HarnessError, run, spawn
 
 
 @dataclass(frozen=True)
 class Role:
     name: str
-    port: int
     http_port: int
 
 
-NAMENODE = Role("namenode", 8020, 9870)
-JOURNALNODE = Role("journalnode", 8485, 8480)
-DATANODE = Role("datanode", 9866, 9864)
+NAMENODE = Role("namenode", 9870)
+JOURNALNODE = Role("journalnode", 8480)
+DATANODE = Role("datanode", 9864)
 
 # As in the packaged systemd unit.
 _RESTART_DELAY = 2
@@ -35,12 +34,12 @@ _REFUSED_TO_START = 76
 
 
 class Node:
-    def __init__(self, role: Role, host: Host, fake_clock: bool):
+    def __init__(self, role: Role, host: Host, host_name: bool, fake_clock: bool):
         self.role, self.host, self.name = role, host, host.name
         self.disk = Disk(self.name)
         self.audit_disk = Disk(f"{self.name}-audit") if role is NAMENODE else None
         self.log = Log(WORK / f"{self.name}.log")
-        self.config = WORK / f"{self.name}.toml"
+        self.configured_host = host.domain_name if host_name else str(host.address)
         #: The exit codes of the processes that ended without being told to.
         self.exits: list[int] = []
         #: None while the harness keeps the node stopped.
@@ -143,9 +142,14 @@ class Node:
         pending.replace(self._clock_file)
 
     def _command(self, *options: object) -> list[str]:
-        return self.host.command(
-            HADAL, "--config", self.config, self.role.name, "--id", self.name, *options
-        )
+        words = ["--config", CONFIG / self.configured_host / "hadal.toml"]
+        if self.role is DATANODE:
+            words += ["-D", f'datanode.dirs=["{self.disk.directory}"]']
+        else:
+            words += ["-D", f"{self.role.name}.dir={self.disk.directory}"]
+        if self.audit_disk:
+            words += ["-D", f"audit.dir={self.audit_disk.directory}"]
+        return self.host.command(HADAL, *words, self.role.name, "--id", self.name, *options)
 
 
 class Log:

@@ -13,6 +13,7 @@ HADAL = Path(os.environ.get("HADAL_BIN", "")).resolve()
 TOOLS = HOME / "tools"
 #: Holds the logs and the report of the most recent run.
 WORK = HOME / "run"
+CONFIG = WORK / "config"
 
 _STARTED = time.monotonic()
 

@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 /// Validity period of the development certificates, in days.
-const VALIDITY_DAYS: u32 = 3650;
+pub(super) const VALIDITY_DAYS: u32 = 3650;
 /// Number of ports that a cluster uses, starting at its base port.
 const PORTS: u16 = 100;
 /// Offset of the first HTTP port from the base port.

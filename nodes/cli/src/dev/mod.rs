@@ -8,6 +8,7 @@ mod import;
 pub(crate) mod kdc;
 mod kerberos;
 mod layout;
+mod prepare;
 mod process;
 mod shape;
 mod status;
@@ -15,6 +16,7 @@ mod status;
 pub(crate) use cluster::{down, kill, logs, restart, start, stop, up};
 pub(crate) use import::{HdfsTree, ImportedCluster};
 pub(crate) use kerberos::parse_protection;
+pub(crate) use prepare::prepare;
 pub(crate) use shape::UpArgs;
 pub(crate) use status::status;
 
