@@ -173,7 +173,7 @@ async fn measure_all(
     }
     for datanode in 1..=datanodes {
         let id = format!("dn{datanode}");
-        tokio::task::block_in_place(|| cluster.reconfigure(&id, SCANNING))?;
+        tokio::task::block_in_place(|| cluster.nodes().reconfigure(&id, SCANNING));
     }
     await_datanodes(cluster, &dfs, datanodes).await?;
     for run in 0..settings.runs {

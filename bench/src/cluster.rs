@@ -15,19 +15,14 @@ use hadal_env::Expect;
 use hadal_proto::admin::{NamenodeStats, Request, Response};
 use hadal_quic::transport::SAFE_MTU;
 use hadal_types::{Epoch, Role};
+use harness::{Output, Ports, TestCluster};
 use serde::Deserialize;
-use std::net::{Ipv4Addr, UdpSocket};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// The first base port to try for a new cluster, the step between attempts, and the number of
-/// attempts.
-const PORT_BASE: u16 = 21_000;
+/// The number of ports that a cluster uses.
 pub(crate) const PORTS: u16 = 100;
-const PORT_TRIES: u16 = 100;
 /// How long to wait for the NameNodes to settle into their roles and catch up.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The poll interval and timeout for waiting on NameNode statistics.
@@ -91,24 +86,16 @@ impl Default for Shape {
 
 /// The cluster under test.
 pub struct Cluster {
-    binary: PathBuf,
-    shape: Shape,
-    /// `cluster.mtu`, if the benchmark started this cluster.
-    mtu: Option<u16>,
-    port_base: String,
-    dir: PathBuf,
+    nodes: TestCluster,
     config: Config,
     processes: Vec<(String, i32)>,
-    /// The cluster's temporary directory, set only if the benchmark started the cluster. In that
-    /// case, the cluster is stopped and the directory is removed on drop.
-    own: Option<TempDir>,
 }
 
 impl Cluster {
     /// Uses the running cluster named in `settings`, or starts a new one.
     ///
     /// # Errors
-    /// Fails if the binary cannot be built or the cluster does not start.
+    /// Fails if the cluster does not start.
     pub fn open(settings: &Settings) -> Result<Self> {
         Self::open_with(settings, 1)
     }
@@ -134,130 +121,68 @@ impl Cluster {
             settings.cluster.is_none() || settings.mtu.is_none(),
             "--mtu cannot be used with --cluster: a running cluster has its own cluster.mtu setting"
         );
-        let binary = binary()?;
-        let (dir, own) = match &settings.cluster {
-            Some(dir) => (dir.clone(), None),
-            None => {
-                let own = tempfile::Builder::new()
-                    .prefix("hadal-bench-")
-                    .tempdir_in(&settings.dir)?;
-                (own.path().join("cluster"), Some(own))
-            }
-        };
-        let mut cluster = Self {
-            binary,
-            shape,
-            mtu: settings.datagram_bytes(),
-            port_base: String::new(),
-            dir,
-            config: Config::default(),
-            processes: Vec::new(),
-            own,
-        };
-        if cluster.own.is_some() {
-            cluster.port_base = free_ports(settings.port_base)?.to_string();
-            cluster.up(&["--fresh"])?;
+        let mtu = settings.datagram_bytes();
+        let environment = std::env::vars()
+            .filter(|(name, _)| name.starts_with("HADAL_"))
+            .chain(
+                shape
+                    .set
+                    .iter()
+                    .map(|&(name, value)| (name.into(), value.into())),
+            )
+            .chain(mtu.map(|mtu| ("HADAL_CLUSTER__MTU".into(), mtu.to_string())))
+            .collect();
+        let dir = tempfile::Builder::new()
+            .prefix("hadal-bench-")
+            .tempdir_in(&settings.dir)?;
+        let ports = reserve_ports(settings.port_base)?;
+        let mut nodes =
+            TestCluster::unstarted_in(dir, ports, shape.namenodes, shape.datanodes, environment);
+        match &settings.cluster {
+            Some(root) => nodes.attach(std::path::absolute(root)?),
+            None => succeeded(&nodes.up())?,
         }
-        let path = cluster.dir.join("client.toml");
-        cluster.config =
-            hadal_config::load(Some(&path), std::iter::empty::<(String, String)>(), &[])
-                .with_context(|| {
-                    format!(
-                        "is there a development cluster in {}?",
-                        cluster.dir.display()
-                    )
-                })?
-                .config;
-        cluster.config.cluster.mtu = cluster.mtu.unwrap_or(cluster.config.cluster.mtu);
+        let root = nodes.root();
+        let mut config = hadal_config::load(Some(&root.join("client.toml")), [], &[])
+            .with_context(|| format!("is there a development cluster in {}?", root.display()))?
+            .config;
+        config.cluster.mtu = mtu.unwrap_or(config.cluster.mtu);
+        let mut cluster = Self {
+            nodes,
+            config,
+            processes: Vec::new(),
+        };
         cluster.processes = cluster.status()?;
         Ok(cluster)
     }
 
-    /// Runs `hadal` against this cluster's directory. If the command fails, the error includes its
-    /// output.
-    fn hadal(&self, arguments: &[&str]) -> Result<Output> {
-        let output = Command::new(&self.binary)
-            .args(arguments)
-            .envs(self.shape.set.iter().copied())
-            .envs(self.mtu.map(|mtu| ("HADAL_CLUSTER__MTU", mtu.to_string())))
-            .arg("--dir")
-            .arg(&self.dir)
-            .output()
-            .with_context(|| format!("cannot run {}", self.binary.display()))?;
-        ensure!(
-            output.status.success(),
-            "`hadal {}' failed: {}{}",
-            arguments.join(" "),
-            String::from_utf8_lossy(&output.stderr).trim(),
-            String::from_utf8_lossy(&output.stdout).trim()
-        );
-        Ok(output)
-    }
-
-    fn up(&self, extra_args: &[&str]) -> Result<()> {
-        let (namenodes, datanodes) = (self.shape.namenodes, self.shape.datanodes);
-        let (namenodes, datanodes) = (namenodes.to_string(), datanodes.to_string());
-        let mut arguments = vec!["dev", "--detach", "--port-base", &self.port_base];
-        arguments.extend(["--namenodes", &namenodes, "--datanodes", &datanodes]);
-        arguments.extend(extra_args);
-        self.hadal(&arguments).map(|_| ())
+    /// The cluster's processes, files and logs.
+    pub(crate) fn nodes(&self) -> &TestCluster {
+        &self.nodes
     }
 
     /// Adds DataNodes until there are `datanodes` in total.
-    ///
-    /// # Errors
-    /// Fails if the new DataNodes do not start.
-    pub fn grow(&mut self, datanodes: u16) -> Result<()> {
-        self.shape.datanodes = datanodes;
-        self.up(&[])?;
+    pub(crate) fn grow(&mut self, datanodes: u16) -> Result<()> {
+        self.nodes.grow(datanodes);
         self.processes = self.status()?;
         Ok(())
     }
 
-    /// Kills a daemon with SIGKILL.
-    ///
-    /// # Errors
-    /// Fails if the daemon is not running.
-    pub fn kill(&self, id: &str) -> Result<()> {
-        self.hadal(&["dev", "kill", id]).map(|_| ())
+    /// Runs `hadal dev COMMAND...` on this cluster.
+    pub(crate) fn dev(&self, words: &[&str]) -> Result<()> {
+        succeeded(&self.nodes.dev(words)).with_context(|| words.join(" "))
     }
 
-    fn config_file(&self, id: &str) -> PathBuf {
-        self.dir.join("conf").join(format!("{id}.toml"))
-    }
-
-    /// Returns a daemon's data directory.
-    pub fn data(&self, id: &str) -> PathBuf {
-        self.dir.join("data").join(id)
+    /// Runs the binary as a client of this cluster.
+    fn client_command(&self, words: &[&str]) -> Result<()> {
+        succeeded(&self.nodes.run(words)).with_context(|| words.join(" "))
     }
 
     /// Makes a DataNode accept its data directory as a new disk. The caller must empty the
     /// directory first.
     pub fn accept_new_disk(&self, id: &str) -> Result<()> {
-        let config = self.config_file(id);
-        let (config, data) = (config.display().to_string(), self.data(id));
-        let data = data.display().to_string();
-        let arguments = ["datanode", "--id", id, "--config", &config];
-        self.client_command(&[&arguments[..], &["-acceptVolume", &data]].concat())
-            .map(|_| ())
-    }
-
-    /// Runs the binary as a client of this cluster and returns its output.
-    ///
-    /// # Errors
-    /// Returns an error if the command fails.
-    pub fn client_command(&self, arguments: &[&str]) -> Result<Vec<u8>> {
-        let output = Command::new(&self.binary)
-            .args(arguments)
-            .env("HADAL_CONFIG", self.dir.join("client.toml"))
-            .output()?;
-        ensure!(
-            output.status.success(),
-            "`hadal {}' failed: {}",
-            arguments.join(" "),
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-        Ok(output.stdout)
+        let data = self.nodes.data(id).display().to_string();
+        self.run_offline(id, &["datanode", "-acceptVolume", &data])
     }
 
     /// Spawns the binary as a client of this cluster without waiting for it. Its output is
@@ -266,13 +191,14 @@ impl Cluster {
     /// # Errors
     /// Fails if the process cannot be spawned.
     pub fn start_client(&self, arguments: &[&str]) -> Result<Child> {
-        Command::new(&self.binary)
+        let mut command = self.nodes.command();
+        command
             .args(arguments)
-            .env("HADAL_CONFIG", self.dir.join("client.toml"))
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stderr(Stdio::null());
+        command
             .spawn()
-            .with_context(|| format!("cannot run {}", self.binary.display()))
+            .with_context(|| format!("cannot run {command:?}"))
     }
 
     /// Polls the statistics of a single-NameNode cluster until `condition` returns true.
@@ -334,29 +260,18 @@ impl Cluster {
             .with_context(|| format!("{id} is not running"))
     }
 
-    /// Stops a daemon with SIGTERM.
-    ///
-    /// # Errors
-    /// Fails if the daemon is not running.
-    pub fn stop(&self, id: &str) -> Result<()> {
-        self.hadal(&["dev", "stop", id]).map(|_| ())
-    }
-
     /// Starts a new journal that continues from a stopped NameNode's latest image.
     ///
     /// # Errors
     /// Fails if the JournalNodes reject the request.
     pub fn begin_journal(&self, id: &str) -> Result<()> {
-        self.run_offline(id, "-initializeSharedEdits")
+        self.run_offline(id, &["namenode", "-initializeSharedEdits", "--force"])
     }
 
-    /// Runs a stopped NameNode with a startup option such as `-bootstrapStandby`, without prompting.
-    pub(crate) fn run_offline(&self, id: &str, option: &str) -> Result<()> {
-        let config = self.config_file(id);
-        let config = config.display().to_string();
-        let args = ["namenode", option, "--force"];
-        self.client_command(&[&args[..], &["--id", id, "--config", &config]].concat())
-            .map(|_| ())
+    /// Runs a command such as `namenode -bootstrapStandby` for a stopped node.
+    pub(crate) fn run_offline(&self, id: &str, words: &[&str]) -> Result<()> {
+        let config = self.nodes.config_file(id).display().to_string();
+        self.client_command(&[words, &["--id", id, "--config", &config]].concat())
     }
 
     /// Restarts a daemon that was killed.
@@ -364,7 +279,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the daemon does not start.
     pub fn restart_daemon(&self, id: &str) -> Result<()> {
-        self.hadal(&["dev", "start", "--no-wait", id]).map(|_| ())
+        succeeded(&self.nodes.try_start_node(id))
     }
 
     /// Runs `haadmin -failover`.
@@ -372,35 +287,7 @@ impl Cluster {
     /// # Errors
     /// Returns an error if the failover does not succeed.
     pub fn failover(&self, from: &str, to: &str) -> Result<()> {
-        let args = ["haadmin", "-failover", from, to];
-        self.client_command(&args).map(|_| ())
-    }
-
-    /// Reads a daemon's log.
-    ///
-    /// # Errors
-    /// Fails if the log does not exist.
-    pub fn log(&self, id: &str) -> Result<String> {
-        let path = self.dir.join("logs").join(format!("{id}.log"));
-        std::fs::read_to_string(&path).with_context(|| path.display().to_string())
-    }
-
-    /// Changes a daemon's settings and restarts it. Values are TOML, so strings must be quoted.
-    ///
-    /// # Errors
-    /// Fails if a key is missing from the daemon's configuration or the daemon does not start.
-    pub fn reconfigure(&self, id: &str, settings: &[(&str, &str)]) -> Result<()> {
-        let path = self.config_file(id);
-        let mut config = std::fs::read_to_string(&path)?;
-        for (key, value) in settings {
-            let has_key = |line: &&str| line.split(" =").next() == Some(*key);
-            let old = config.lines().find(has_key).map(str::to_owned);
-            let old = old.with_context(|| format!("no {key} in {}", path.display()))?;
-            config = config.replace(&format!("{old}\n"), &format!("{key} = {value}\n"));
-        }
-        std::fs::write(&path, config)?;
-        self.stop(id)?;
-        self.restart_daemon(id)
+        self.client_command(&["haadmin", "-failover", from, to])
     }
 
     /// Makes the active NameNode save an image.
@@ -445,7 +332,7 @@ impl Cluster {
         if self.namenode_stats(dfs, id).await?.epoch == epoch {
             return Ok(());
         }
-        let log = self.log(id)?;
+        let log = self.nodes.log(id);
         let reason = log.lines().rfind(|line| line.contains("the active role"));
         bail!(
             "{id} is no longer active in epoch {epoch}: {}",
@@ -485,8 +372,9 @@ impl Cluster {
     }
 
     fn query_processes(&self) -> Result<Vec<Process>> {
-        let output = self.hadal(&["dev", "status", "--json"])?;
-        let status: Status = serde_json::from_slice(&output.stdout)
+        let output = self.nodes.dev(&["status", "--json"]);
+        succeeded(&output)?;
+        let status: Status = serde_json::from_str(&output.stdout)
             .context("cannot parse the output of `hadal dev status --json'")?;
         Ok(status.processes)
     }
@@ -564,14 +452,11 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        if self.own.is_some()
-            && let Err(error) = self.hadal(&["dev", "down"])
-        {
-            eprintln!("hadal-bench: {error:#}");
-        }
-    }
+/// Returns an error where a test would panic, so that the remaining benchmarks still run.
+fn succeeded(output: &Output) -> Result<()> {
+    let (stderr, stdout) = (output.stderr.trim(), output.stdout.trim());
+    ensure!(output.code == 0, "hadal failed: {stderr}{stdout}");
+    Ok(())
 }
 
 /// Builds the client runtime. It has two workers because a client has two kinds of work: RPCs and
@@ -595,70 +480,12 @@ pub fn one_worker() -> Result<Runtime> {
         .build()?)
 }
 
-/// Returns the path of the `hadal` binary next to this executable. Builds the binary if it is
-/// missing.
-///
-/// # Errors
-/// Fails if the binary cannot be built.
-pub fn binary() -> Result<PathBuf> {
-    let own = std::env::current_exe()?;
-    let sibling = own
-        .parent()
-        .context("this executable has no parent directory")?
-        .join("hadal");
-    if sibling.exists() {
-        return Ok(sibling);
-    }
-    eprintln!("hadal-bench: {} is missing, building it", sibling.display());
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo
-        .args(["build", "--quiet", "-p", "hadal"])
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")));
-    if !cfg!(debug_assertions) {
-        cargo.arg("--release");
-    }
-    let built = cargo.status().context("cannot run cargo")?;
-    if !built.success() || !sibling.exists() {
-        bail!(
-            "{} is missing: build it with `cargo build --release -p hadal'",
-            sibling.display()
-        );
-    }
-    Ok(sibling)
-}
-
-/// Returns the base port to use. If none is `requested`, searches for a port range whose first ten
-/// ports are free.
-///
-/// # Errors
-/// Fails if no range is free.
-pub fn free_ports(requested: Option<u16>) -> Result<u16> {
-    if let Some(base) = requested {
-        return Ok(base);
-    }
-    let bases = (0..PORT_TRIES).map(|number| PORT_BASE + number * PORTS);
-    let free = |base: &u16| {
-        (*base..base + 10).all(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok())
-    };
-    bases
-        .into_iter()
-        .find(free)
-        .context("no free range of UDP ports: specify one with --port-base")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn free_ports_skips_range_in_use() {
-        let base = free_ports(None).unwrap();
-        let _taken = UdpSocket::bind((Ipv4Addr::LOCALHOST, base + 3)).unwrap();
-        let other = free_ports(None).unwrap();
-        assert!(
-            other > base && other.is_multiple_of(PORTS),
-            "the new base port {other} should be the start of a range above {base}"
-        );
-        assert_eq!(free_ports(Some(base)).unwrap(), base);
+/// Reserves the ports that start at `base`, or any free range.
+pub(crate) fn reserve_ports(base: Option<u16>) -> Result<Ports> {
+    match base {
+        Some(base) => Ports::try_take(base).with_context(|| {
+            format!("--port-base {base}: the {PORTS} ports from there are not all free")
+        }),
+        None => Ok(Ports::take()),
     }
 }

@@ -1,7 +1,7 @@
 //! `edits`: sends records through the journal writer to three JournalNode processes that share one
 //! device.
 
-use crate::cluster::{binary, free_ports};
+use crate::cluster::reserve_ports;
 use crate::cpu::{own_cpu_seconds, process_seconds};
 use crate::disk;
 use crate::journal_driver::JournalDriver;
@@ -47,9 +47,8 @@ impl Drop for Journalnodes {
 }
 
 impl Journalnodes {
-    fn start(dir: &Path, settings: &Settings) -> Result<Self> {
-        let binary = binary()?;
-        let base = free_ports(settings.port_base)?;
+    fn start(dir: &Path, base: u16) -> Result<Self> {
+        let binary = harness::hadal();
         let tls = dir.join("tls");
         let ca = ClusterCa::init(&tls, "hadal-bench")?;
         let name = |number: u16| format!("jn{number}");
@@ -70,7 +69,7 @@ impl Journalnodes {
             let file = dir.join(format!("{}.toml", member.id));
             std::fs::write(&file, toml::to_string(&config)?)?;
             let log = std::fs::File::create(dir.join(format!("{}.log", member.id)))?;
-            let child = Command::new(&binary)
+            let child = Command::new(binary)
                 .args(["journalnode", "--id", &member.id, "--config"])
                 .arg(&file)
                 .stdout(Stdio::null())
@@ -113,7 +112,8 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let dir = tempfile::Builder::new()
         .prefix("hadal-bench-")
         .tempdir_in(&settings.dir)?;
-    let nodes = Journalnodes::start(dir.path(), settings)?;
+    let ports = reserve_ports(settings.port_base)?;
+    let nodes = Journalnodes::start(dir.path(), ports.base())?;
     let tls = dir.path().join("tls");
     let path = |name: &str| tls.join(name);
     let identity = Identity::load(

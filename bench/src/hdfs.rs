@@ -16,7 +16,6 @@ pub mod striped;
 
 pub use results::{Results, Table};
 
-use crate::cluster::binary;
 use crate::cpu::{ThreadTimes, process_seconds};
 use crate::hosted::HostedCluster;
 use crate::hosts::{Hosts, Process};
@@ -103,7 +102,7 @@ fn run_setup(
         .map(|realm| (realm.hadal_settings(), realm.hdfs_settings()))
         .unwrap_or_default();
     let hadal_dir = dir.join("hadal");
-    let cluster = HostedCluster::start_with(&hosts, &binary()?, &hadal_dir, &hadal_settings)?;
+    let cluster = HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &hadal_settings)?;
     let systems = [
         System::of_hadal(cluster, &hadal_dir)?,
         apache::start(&hosts, java, &dir.join("hdfs"), &hdfs_settings)?,

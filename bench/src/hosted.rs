@@ -3,9 +3,18 @@
 
 use crate::hosts::{Host, Hosts, Process, all_datanodes, finish, retry};
 use anyhow::Result;
-use std::fs;
+use std::fs::File;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+const SETTINGS: [&str; 5] = [
+    "cluster.nameservice=hadal",
+    "namenode.safe_mode_extension=0",
+    "hadoop.listen=0.0.0.0",
+    "hadoop.remote_superuser=true",
+    "audit.enabled=false",
+];
 
 pub(crate) struct HostedCluster<'a> {
     hosts: &'a Hosts,
@@ -62,29 +71,27 @@ impl<'a> HostedCluster<'a> {
             overrides,
             servers: Vec::new(),
         };
-        fs::create_dir_all(dir)?;
-        cluster.tls(&["init-ca"])?;
-        cluster.tls(&["issue", "--role", "admin", "--name", "hdfs"])?;
-        fs::write(
-            cluster.config(Host::CLIENT),
-            settings(hosts, dir, Host::FIRST),
-        )?;
+        // `binary` may be too old to have this command.
+        let mut prepare = Command::new(harness::hadal());
+        prepare.args(SETTINGS.iter().flat_map(|setting| ["-D", setting]));
+        prepare.args(["dev", "--dir"]).arg(dir).arg("prepare");
+        // As with HDFS, a second NameNode is configured but never started.
+        for (role, hosts) in [
+            ("namenode", &Host::SERVERS[..2]),
+            ("journalnode", &Host::SERVERS),
+            ("datanode", hosts.datanodes),
+        ] {
+            prepare.args(
+                hosts
+                    .iter()
+                    .map(|&host| format!("{}={}", node_id(role, host), host.ip())),
+            );
+        }
+        finish(&mut prepare)?;
         for host in hosts.servers() {
-            fs::write(
-                cluster.config(host),
-                settings(hosts, dir, host) + &extra(host),
-            )?;
-        }
-        let issue = |role: &str, host: Host| {
-            cluster.tls(&["issue", "--role", role, "--name", &node_id(role, host)])
-        };
-        issue("namenode", Host::FIRST)?;
-        for host in Host::SERVERS {
-            issue("journalnode", host)?;
-        }
-        for &host in hosts.datanodes {
-            fs::create_dir_all(dir.join(node_id("datanode", host)))?;
-            issue("datanode", host)?;
+            let mut config = File::options().append(true).open(cluster.config(host))?;
+            let socket = hosts.socket("hadal", host);
+            write!(config, "hadoop.domain_socket = '{socket}'\n{}", extra(host))?;
         }
         Ok(cluster)
     }
@@ -106,16 +113,10 @@ impl<'a> HostedCluster<'a> {
     }
 
     fn config(&self, host: Host) -> PathBuf {
-        self.dir.join(format!("host{}.toml", host.0))
-    }
-
-    fn tls(&self, arguments: &[&str]) -> Result<String> {
-        finish(
-            Command::new(&self.binary)
-                .arg("tls")
-                .args(arguments)
-                .arg(self.dir.join("tls")),
-        )
+        match host {
+            Host::CLIENT => self.dir.join("client.toml"),
+            _ => self.dir.join(format!("{}/hadal.toml", host.ip())),
+        }
     }
 
     pub(crate) fn start_node(&self, role: &str, host: Host) -> Result<Process> {
@@ -128,43 +129,4 @@ impl<'a> HostedCluster<'a> {
 /// Returns an ID such as `jn2`.
 fn node_id(role: &str, host: Host) -> String {
     format!("{}n{}", &role[..1], host.0)
-}
-
-/// Generates a host's configuration. As with HDFS, a second NameNode is configured but never
-/// started.
-fn settings(hosts: &Hosts, dir: &Path, host: Host) -> String {
-    let members = |kind, member_hosts: &[Host], port| {
-        let member = |host: &Host| {
-            format!(
-                "{{ id = '{kind}{}', address = '{}:{port}' }}",
-                host.0,
-                host.ip()
-            )
-        };
-        member_hosts
-            .iter()
-            .map(member)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    let (namenodes, journalnodes) = (
-        members("nn", &Host::SERVERS[..2], 8020),
-        members("jn", &Host::SERVERS, 8485),
-    );
-    let (dir, ip, number, socket) = (
-        dir.display(),
-        host.ip(),
-        host.0,
-        hosts.socket("hadal", host),
-    );
-    format!(
-        "cluster = {{ nameservice = 'hadal', namenodes = [{namenodes}], journalnodes = [{journalnodes}] }}
-namenode = {{ dir = '{dir}/nn{number}', safe_mode_extension = '0' }}
-journalnode = {{ dir = '{dir}/jn{number}' }}
-datanode = {{ address = '{ip}:9866', http = '{ip}:9864', dirs = ['{dir}/dn{number}'], state_dir = '{dir}/state{number}' }}
-hadoop = {{ listen = '0.0.0.0', remote_superuser = true, domain_socket = '{socket}' }}
-audit = {{ enabled = false }}
-tls = {{ dir = '{dir}/tls', name = 'hdfs' }}
-"
-    )
 }

@@ -48,9 +48,9 @@ impl LargeNamespace {
         files_per_dir: usize,
         datanodes: usize,
     ) -> Result<Self> {
-        cluster.kill("dn1")?;
-        cluster.stop(NAMENODE)?;
-        let directory = cluster.data(NAMENODE).join("images");
+        cluster.dev(&["kill", "dn1"])?;
+        cluster.dev(&["stop", NAMENODE])?;
+        let directory = cluster.nodes().data(NAMENODE).join("images");
         std::fs::remove_dir_all(&directory)?;
         std::fs::create_dir(&directory)?;
         write_image(&directory, &info, files, files_per_dir)?;
@@ -89,7 +89,7 @@ impl LargeNamespace {
     /// Fails if the NameNode does not start or rejects a DataNode.
     pub async fn register(&self, cluster: &Cluster) -> Result<Vec<CallClient<DatanodeProtocol>>> {
         tokio::task::block_in_place(|| {
-            cluster.stop(NAMENODE)?;
+            cluster.dev(&["stop", NAMENODE])?;
             cluster.restart_daemon(NAMENODE)
         })?;
         let admin = cluster.clients(1, true)?.remove(0);

@@ -3,7 +3,6 @@
 mod floor;
 mod links;
 
-use crate::cluster::binary;
 use crate::cpu::process_seconds;
 use crate::hosted::HostedCluster;
 use crate::hosts::{Host, Hosts, finish};
@@ -53,7 +52,7 @@ fn cpu_time(settings: &Settings, baseline: Option<&Path>, dir: &Path) -> Result<
         &mut File::open("/dev/urandom")?.take(bytes),
         &mut File::create(&file)?,
     )?;
-    let mut programs = vec![("", binary()?)];
+    let mut programs = vec![("", harness::hadal().to_owned())];
     if let Some(baseline) = baseline {
         programs.push((", baseline", std::path::absolute(baseline)?));
     }

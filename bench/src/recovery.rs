@@ -168,10 +168,10 @@ async fn measure_failures(
             )
             .await?;
         let victim = format!("dn{}", 1 + round % usize::from(DATANODES));
-        tokio::task::block_in_place(|| cluster.kill(&victim))?;
+        tokio::task::block_in_place(|| cluster.dev(&["kill", &victim]))?;
         // Remove the dead DataNode's files in the background, so that the measurement does not wait
         // for the removal.
-        let disk = cluster.data(&victim);
+        let disk = cluster.nodes().data(&victim);
         let wipe_task = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(disk));
         let dead = cluster
             .await_stats(
@@ -320,7 +320,7 @@ async fn write(
             .get(1)
             .context("expected a pipeline of three nodes")?
             .clone();
-        tokio::task::block_in_place(|| cluster.kill(victim))?;
+        tokio::task::block_in_place(|| cluster.dev(&["kill", victim]))?;
     }
     let first = bytes / CHUNK as u64;
     let chunks = BLOCKS * first;

@@ -121,14 +121,14 @@ fn memory(cluster: &Cluster) -> Result<f64> {
 
 fn restart(cluster: &Cluster, is_crash: bool) -> Result<Duration> {
     if is_crash {
-        cluster.kill(DATANODE)?;
+        cluster.dev(&["kill", DATANODE])?;
     } else {
-        cluster.stop(DATANODE)?;
+        cluster.dev(&["stop", DATANODE])?;
     }
-    let openings = || anyhow::Ok(cluster.log(DATANODE)?.matches(OPENED).count());
-    let (before, started) = (openings()?, Instant::now());
+    let openings = || cluster.nodes().log(DATANODE).matches(OPENED).count();
+    let (before, started) = (openings(), Instant::now());
     cluster.restart_daemon(DATANODE)?;
-    while openings()? == before {
+    while openings() == before {
         ensure!(
             started.elapsed() < OPEN_TIMEOUT,
             "{DATANODE} did not open its store within {OPEN_TIMEOUT:?}"

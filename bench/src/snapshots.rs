@@ -66,7 +66,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let cluster = Cluster::open_shape(settings, shape)?;
     let runtime = runtime()?;
     let (info, _) = runtime.block_on(cluster.as_datanode(NAMENODES[0], "dn0"))?;
-    cluster.stop(NAMENODES[1])?;
+    cluster.dev(&["stop", NAMENODES[1]])?;
     let namespace = LargeNamespace::install_with(&cluster, info, files, files_per_dir, DATANODES)?;
     let rows = runtime.block_on(async {
         let scenario = Scenario {
@@ -140,7 +140,7 @@ impl Scenario<'_> {
             .await_stats(admin, "waiting for an active NameNode", is_active)
             .await?;
         tokio::task::block_in_place(|| {
-            cluster.run_offline(NAMENODES[1], "-bootstrapStandby")?;
+            cluster.run_offline(NAMENODES[1], &["namenode", "-bootstrapStandby", "--force"])?;
             cluster.restart_daemon(NAMENODES[1])
         })?;
         self.await_blocks(self.files).await?;

@@ -207,7 +207,7 @@ async fn run_failover(
             let first =
                 first_after(&seen.acknowledged, triggered_at + IN_FLIGHT_GRACE)? - triggered_at;
             timings.first.push(figure(first));
-            let split = Split::read(&cluster.log(&standby)?)?;
+            let split = Split::read(&cluster.nodes().log(&standby))?;
             // The two timestamps come from different processes but share the same clock.
             let until_serving = split
                 .serving

@@ -8,7 +8,6 @@ use super::java::{DOWNTIME, GENERATOR, Java, LOCAL_READS, Program};
 use super::plan::Workload;
 use super::striped::DATANODES;
 use super::{System, in_scratch_dir, measure};
-use crate::cluster::binary;
 use crate::hosted::HostedCluster;
 use crate::hosts::{Host, Hosts, Process, finish};
 use crate::memory::resident;
@@ -307,7 +306,7 @@ impl Bench<'_> {
             )
         };
         let cluster =
-            HostedCluster::configure(self.hosts, &binary()?, dir, &HADAL_SETTINGS, section)?;
+            HostedCluster::configure(self.hosts, harness::hadal(), dir, &HADAL_SETTINGS, section)?;
         let system = System {
             dir: dir.into(),
             conf: cluster.write_hadoop_conf()?,

@@ -7,7 +7,6 @@ use super::java::{Java, Program, STRIPED_FILES};
 use super::plan::{WARM_UP_ROUNDS, Workload};
 use super::results::{Comparison, Measurement, Table};
 use super::{SETTLE, System, apache, in_scratch_dir, measure};
-use crate::cluster::binary;
 use crate::environment::Environment;
 use crate::hosted::HostedCluster;
 use crate::hosts::{Host, Hosts, finish};
@@ -122,7 +121,7 @@ fn run_in(dir: &Path, java: &Java, rounds: usize) -> Result<Table> {
     let (hadal_dir, delay) = (dir.join("hadal"), format!("{}s", CHECK_DELAY.as_secs()));
     let mut overrides: Vec<(&str, &str)> = HADAL_SETTINGS.to_vec();
     overrides.push(("HADAL_NAMENODE__PARITY_CHECK_DELAY", delay.as_str()));
-    let cluster = HostedCluster::start_with(&hosts, &binary()?, &hadal_dir, &overrides)?;
+    let cluster = HostedCluster::start_with(&hosts, harness::hadal(), &hadal_dir, &overrides)?;
     let mut report = cluster.hadal(Host::CLIENT);
     report.args(["dfsadmin", "-report"]);
     let connect = |system: System| -> Result<Contender> {

@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 pub fn hadal() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| match std::env::var_os("HADAL_BIN") {
-        Some(path) => path.into(),
+        Some(path) => std::path::absolute(path).expect("HADAL_BIN is a valid path"),
         None => from_build_dir(),
     })
 }
@@ -56,10 +56,11 @@ fn from_build_dir() -> PathBuf {
 /// necessary.
 fn program(file: &str, package: &[&str]) -> PathBuf {
     let test = std::env::current_exe().expect("cannot find the test executable");
-    // The test executable is at TARGET/debug/deps/TEST.
+    // A test is at TARGET/PROFILE/deps/TEST, and the benchmarks are at TARGET/PROFILE/hadal-bench.
     let profile_dir = test
         .ancestors()
-        .nth(2)
+        .skip(1)
+        .find(|dir| !dir.ends_with("deps"))
         .expect("the test runs from a target directory");
     let program = profile_dir.join(file);
     if !program.exists() {

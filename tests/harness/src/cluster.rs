@@ -31,6 +31,31 @@ pub(crate) fn with_settings(program: &Path) -> Command {
     command
 }
 
+/// A build of Hadal.
+#[derive(Clone, Debug)]
+struct Program {
+    path: PathBuf,
+    /// Whether `hadal dev` takes `--no-home`. 0.3.0 creates no home directory, and rejects it.
+    has_no_home: bool,
+    /// Whether `hadal dev start` takes `--no-wait`. 0.3.0 never waits, and rejects it.
+    has_no_wait: bool,
+}
+
+impl Program {
+    fn probe(path: &Path) -> Self {
+        let help = |words: &[&str]| {
+            run(clean_command(path).args(words).arg("--help"))
+                .ok()
+                .stdout
+        };
+        Self {
+            path: path.into(),
+            has_no_home: help(&["dev"]).contains("--no-home"),
+            has_no_wait: help(&["dev", "start"]).contains("--no-wait"),
+        }
+    }
+}
+
 /// A development cluster in a temporary directory, with one NameNode, three JournalNodes and some
 /// DataNodes. Dropping it stops the cluster and removes the directory.
 #[derive(Debug)]
@@ -39,9 +64,11 @@ pub struct TestCluster {
     // released.
     _reaper: Reaper,
     dir: TempDir,
+    /// See [`TestCluster::attach`].
+    external_root: Option<PathBuf>,
     ports: Ports,
     /// See [`TestCluster::install`].
-    program: Mutex<PathBuf>,
+    program: Mutex<Program>,
     environment: Vec<(String, String)>,
     /// Additional options for `hadal dev`.
     options: &'static [&'static str],
@@ -133,20 +160,49 @@ impl TestCluster {
         options: &'static [&'static str],
     ) -> Self {
         let dir = tempfile::tempdir().expect("cannot create a temporary directory");
+        let environment = SETTINGS.iter().chain(variables);
+        let environment = environment
+            .map(|&(name, value)| (name.into(), value.into()))
+            .collect();
+        let mut cluster = Self::unstarted_in(dir, Ports::take(), namenodes, datanodes, environment);
+        (cluster.nameservices, cluster.options) = (nameservices, options);
+        cluster
+    }
+
+    /// Like [`TestCluster::unstarted`], but in the given place, and without the long timeouts that
+    /// tests need: nodes and commands see no `HADAL_` variables other than those in `environment`.
+    pub fn unstarted_in(
+        dir: TempDir,
+        ports: Ports,
+        namenodes: u16,
+        datanodes: u16,
+        environment: Vec<(String, String)>,
+    ) -> Self {
         Self {
             _reaper: Reaper::over(dir.path()),
-            options,
-            nameservices,
-            namenodes,
             dir,
-            ports: Ports::take(),
-            program: Mutex::new(hadal().into()),
-            environment: variables
-                .iter()
-                .map(|&(name, value)| (name.into(), value.into()))
-                .collect(),
+            external_root: None,
+            ports,
+            program: Mutex::new(Program::probe(hadal())),
+            environment,
+            options: &[],
+            nameservices: 1,
+            namenodes,
             datanodes,
         }
+    }
+
+    /// Uses the running cluster at the absolute path `root` instead of starting one. That cluster
+    /// keeps running after this value is dropped.
+    pub fn attach(&mut self, root: PathBuf) {
+        self.external_root = Some(root);
+    }
+
+    fn program(&self) -> Program {
+        self.program
+            .lock()
+            .expect("the lock is not poisoned")
+            .clone()
     }
 
     /// Uses `program` instead of the binary under test for all later commands, and for the nodes
@@ -156,7 +212,7 @@ impl TestCluster {
     ///
     /// Panics if another thread panicked while preparing a command.
     pub fn install(&self, program: &Path) {
-        *self.program.lock().expect("the lock is not poisoned") = program.into();
+        *self.program.lock().expect("the lock is not poisoned") = Program::probe(program);
     }
 
     /// Runs `hadal dev --detach`, which starts any nodes that are not running.
@@ -170,8 +226,8 @@ impl TestCluster {
             .args(["--namenodes", &self.namenodes.to_string()])
             .args(["--datanodes", &self.datanodes.to_string()])
             .args(self.options);
-        // Tests expect an empty root. 0.3.0 creates no home directory, and rejects the option.
-        if command.get_program() == hadal() {
+        // Tests expect an empty root.
+        if self.program().has_no_home {
             command.arg("--no-home");
         }
         run(&mut command)
@@ -212,12 +268,14 @@ impl TestCluster {
     /// Panics if the node cannot be started.
     #[track_caller]
     pub fn start_node(&self, id: &str) {
+        self.try_start_node(id).ok();
+    }
+
+    /// Runs `hadal dev start`, without waiting for the node to respond.
+    pub fn try_start_node(&self, id: &str) -> Output {
         let mut args = vec!["start", id];
-        // 0.3.0 never waits, and rejects the option.
-        if self.command().get_program() == hadal() {
-            args.push("--no-wait");
-        }
-        self.dev(&args).ok();
+        args.extend(self.program().has_no_wait.then_some("--no-wait"));
+        self.dev(&args)
     }
 
     /// Restarts a killed DataNode and waits until it has re-registered. [`TestCluster::await_live`]
@@ -327,7 +385,7 @@ impl TestCluster {
     /// Panics if the directory cannot be created.
     #[must_use]
     pub fn command(&self) -> Command {
-        let mut command = with_settings(&self.program.lock().expect("the lock is not poisoned"));
+        let mut command = clean_command(&self.program().path);
         std::fs::create_dir_all(self.local("")).expect("cannot create the local directory");
         command
             .current_dir(self.local(""))
@@ -338,7 +396,8 @@ impl TestCluster {
 
     /// The cluster's directory.
     pub fn root(&self) -> PathBuf {
-        self.dir.path().join("cluster")
+        let own = || self.dir.path().join("cluster");
+        self.external_root.clone().unwrap_or_else(own)
     }
 
     /// A node's data directory.
@@ -418,7 +477,7 @@ impl Drop for TestCluster {
             // Let the reaper kill the nodes. A graceful shutdown could hang and hide the original
             // failure.
             self.print_logs();
-        } else {
+        } else if self.external_root.is_none() {
             self.dev(&["down"]);
         }
     }

@@ -1,6 +1,6 @@
 //! A harness for tests with real processes. It runs a development cluster in a temporary directory,
 //! drives it through the `hadal` command as a user would, and kills and restarts its nodes. The
-//! tests are in `tests/`.
+//! tests are in `tests/`, and the benchmarks run their clusters with it too.
 
 mod binary;
 mod client;

@@ -37,7 +37,8 @@ impl Ports {
         found.unwrap_or_else(|| panic!("all {} port ranges are in use", bases.len()))
     }
 
-    fn try_take(base: u16) -> Option<Self> {
+    /// Reserves the range that starts at `base`. Returns `None` if it is in use or does not fit.
+    pub fn try_take(base: u16) -> Option<Self> {
         let path = std::env::temp_dir().join(format!("hadal-harness-ports-{base}"));
         let lock = File::create(path).ok()?;
         lock.try_lock().ok()?;
@@ -45,7 +46,7 @@ impl Ports {
             UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
                 && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
         };
-        (base..base + RANGE)
+        (base..base.checked_add(RANGE)?)
             .all(is_free)
             .then_some(Self { base, _lock: lock })
     }
@@ -86,6 +87,15 @@ fn bases((low, high): (u16, u16)) -> Vec<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn range_with_a_bound_port_is_not_reserved() {
+        let ports = Ports::take();
+        let base = ports.base();
+        let _bound = UdpSocket::bind((Ipv4Addr::LOCALHOST, base + 3)).unwrap();
+        drop(ports);
+        assert!(Ports::try_take(base).is_none());
+    }
 
     #[test]
     fn ephemeral_ports_are_avoided() {
