@@ -18,7 +18,7 @@ pub use results::{Results, Table};
 
 use crate::cpu::{ThreadTimes, process_seconds};
 use crate::hosted::HostedCluster;
-use crate::hosts::{Hosts, Process};
+use crate::hosts::{Host, Hosts, Process};
 use crate::settings::Settings;
 use anyhow::{Context, Result};
 use java::{Java, Program};
@@ -38,6 +38,7 @@ struct System {
     dir: PathBuf,
     /// The client configuration directory.
     conf: PathBuf,
+    /// The JournalNodes, then the NameNode, then the DataNodes.
     servers: Vec<Process>,
 }
 
@@ -48,6 +49,10 @@ impl System {
             conf: cluster.write_hadoop_conf()?,
             servers: cluster.servers,
         })
+    }
+
+    fn namenode_pid(&self) -> i32 {
+        self.servers[Host::SERVERS.len()].pid()
     }
 
     fn pids(&self) -> Vec<i32> {
@@ -107,13 +112,20 @@ fn run_setup(
         System::of_hadal(cluster, &hadal_dir)?,
         apache::start(&hosts, java, &dir.join("hdfs"), &hdfs_settings)?,
     ];
-    for section in &setup.sections {
+    let warm_up = setup.warm_up();
+    let unmeasured = warm_up.iter().map(|section| (section, 0));
+    let measured = setup
+        .sections
+        .iter()
+        .map(|section| (section, settings.runs));
+    for (section, rounds) in unmeasured.chain(measured) {
         let start = |system| java.start(section.program, &hosts, section.host, system);
         let programs = [start(&systems[0])?, start(&systems[1])?];
-        keep(Table {
-            title: section.title(setup),
-            rows: run_section(section, &systems, programs, settings.runs)?,
-        })?;
+        let rows = run_section(section, &systems, programs, rounds)?;
+        if rounds > 0 {
+            let title = section.title(setup);
+            keep(Table { title, rows })?;
+        }
     }
     if setup.has_reports {
         keep(block_reports::run(settings, java, &hosts, &systems[1])?)?;

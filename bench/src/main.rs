@@ -85,7 +85,11 @@ enum BenchCommand {
     /// Measure how costs scale, and write tables, charts and the cost model to `--out`.
     Curves,
     /// Compare results with the performance goals, and write a report to `--out`.
-    Goals,
+    Goals {
+        /// Rewrite the report from the saved results instead of measuring.
+        #[arg(long)]
+        redraw: bool,
+    },
     /// Compare Hadal with Apache HDFS using the same Java programs, and write a report to `--out`.
     /// Requires root, iproute2, a JDK and Maven.
     Hdfs {
@@ -514,7 +518,11 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::Backends => run_backends(&arguments.options, &command),
         BenchCommand::One(benchmark) => run_benchmarks(&[*benchmark], &arguments.options, command),
         BenchCommand::All => run_benchmarks(&ALL, &arguments.options, command),
-        BenchCommand::Goals => run_goals(&arguments.options, command),
+        BenchCommand::Goals { redraw: true } => {
+            let out = &arguments.options.out;
+            goals::save(&Document::load(&out.join("goals.json"))?, out).map(|()| ExitCode::SUCCESS)
+        }
+        BenchCommand::Goals { redraw: false } => run_goals(&arguments.options, command),
         BenchCommand::Hdfs {
             redraw: false,
             privacy,

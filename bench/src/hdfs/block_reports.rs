@@ -31,7 +31,7 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
         LargeNamespace::install(&cluster, info, REPORTS.bytes as usize, REPORTS.threads)?;
     let mut row = Comparison::for_workload(&REPORTS);
     for round in 0..WARM_UP_ROUNDS + settings.runs {
-        let hdfs_run = measure(&hdfs.pids(), &hdfs.dir, || program.run(&REPORTS))?;
+        let hdfs_run = measure(&[hdfs.namenode_pid()], &hdfs.dir, || program.run(&REPORTS))?;
         // Register again in each round, because these DataNodes send no heartbeats while HDFS is
         // being measured.
         let clients = runtime.block_on(namespace.register(&cluster))?;
@@ -48,7 +48,7 @@ pub(super) fn run(settings: &Settings, java: &Java, hosts: &Hosts, hdfs: &System
         }
     }
     let title = format!(
-        "Full block reports of {} unchanged replicas, MTU 1500 (Hadal runs on loopback with datagrams of that size)",
+        "Full block reports of {} unchanged replicas, CPU time of the NameNode only, MTU 1500 (Hadal runs on loopback with datagrams of that size)",
         REPORTS.bytes
     );
     Ok(Table {

@@ -121,6 +121,19 @@ pub(super) struct Setup {
     pub(super) has_reports: bool,
 }
 
+impl Setup {
+    /// Returns the section to run unmeasured before the others, unless the first one is the same.
+    /// A few small workloads alone leave HDFS's JVMs cold, which can triple their CPU time.
+    pub(super) fn warm_up(&self) -> Option<Section> {
+        let is_complete = |first: &Section| first.workloads.len() == CALL_WORKLOADS.len();
+        (!self.sections.first().is_some_and(is_complete)).then(|| Section {
+            program: &CALLS,
+            host: Host::CLIENT,
+            workloads: CALL_WORKLOADS.into(),
+        })
+    }
+}
+
 /// The workloads that one program runs on one host.
 pub(super) struct Section {
     pub(super) program: &'static Source,
@@ -262,6 +275,7 @@ mod tests {
             .map(|it| it.name)
             .collect();
         assert_eq!(names, ["mkdirs", "list-1000"]);
+        assert!(setup.warm_up().is_some());
         assert!(setups(&["lsit".into()], None, false).is_err());
         assert!(setups(&["stat".into()], Some(9000), false).is_err());
     }
