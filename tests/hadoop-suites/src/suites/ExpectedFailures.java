@@ -14,7 +14,8 @@ final class ExpectedFailures {
   enum Kind {
     ABSENT("absent"),
     NOT_APPLICABLE("not applicable"),
-    DELIBERATE("deliberate");
+    DELIBERATE("deliberate"),
+    DEFECT("defect");
 
     final String label;
 

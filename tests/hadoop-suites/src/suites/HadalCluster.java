@@ -20,12 +20,14 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 
-/** Hadal processes on this host: one JournalNode, one NameNode, and DataNodes dn1, dn2 and so on. */
+/** Hadal processes on this host: one JournalNode, NameNodes nn1, nn2 and so on, and DataNodes dn1, dn2 and so on. */
 public final class HadalCluster {
   /** Bypasses {@code System.err}, which some tests capture and expect to stay empty. */
   private static final PrintStream LOG = new PrintStream(new FileOutputStream(FileDescriptor.err), true);
-  public static final String NAMENODE = "nn1";
+  public static final int MAX_NAMENODES = 4;
   public static final int MAX_DATANODES = 16;
   private static final String JOURNALNODE = "jn1";
   /** Separates a node's processes in its log. */
@@ -48,26 +50,34 @@ public final class HadalCluster {
   private final Map<String, String> racks = new ConcurrentHashMap<>();
   private final Map<String, List<String>> storageTypes = new ConcurrentHashMap<>();
   private final Map<String, Process> processes = new ConcurrentHashMap<>();
+  private final List<String> nameNodes;
   private Map<String, String> settings;
 
-  /** Formats a cluster and starts its JournalNode and NameNode. See {@link #configure}. */
-  public HadalCluster(Map<String, String> settings) throws IOException {
+  /** Formats a cluster and starts its JournalNode and NameNodes. See {@link #configure}. */
+  public HadalCluster(int nameNodeCount, Map<String, String> settings) throws IOException {
+    nameNodes = ids("nn", nameNodeCount);
     this.settings = settings;
     ALL.add(this);
     Files.createDirectories(dir);
     writeGroupFile();
     admitOnly(List.of());
     start(JOURNALNODE);
-    Commands.run(BINARY, "namenode", "-format", "-nonInteractive", "--id", NAMENODE, "--config", writeConfig(NAMENODE));
-    start(NAMENODE);
+    for (String node : nameNodes) {
+      String option = node.equals(nameNodes.get(0)) ? "-format" : "-bootstrapStandby";
+      Commands.run(BINARY, "namenode", option, "-nonInteractive", "--id", node, "--config", writeConfig(node));
+      start(node);
+    }
+  }
+
+  private static List<String> ids(String prefix, int count) {
+    return IntStream.rangeClosed(1, count).mapToObj(number -> prefix + number).toList();
   }
 
   static void issueCertificates(Path binary, Path dir) throws IOException {
     Commands.run(binary, "tls", "init-ca", dir, "--cluster", "suites");
-    List<String> nodes = new ArrayList<>(List.of(JOURNALNODE, NAMENODE));
-    for (int i = 1; i <= MAX_DATANODES; i++) {
-      nodes.add("dn" + i);
-    }
+    List<String> nodes = new ArrayList<>(List.of(JOURNALNODE));
+    nodes.addAll(ids("nn", MAX_NAMENODES));
+    nodes.addAll(ids("dn", MAX_DATANODES));
     for (String node : nodes) {
       Commands.run(binary, "tls", "issue", dir, "--role", role(node), "--name", node, "--san", "127.0.0.1");
     }
@@ -112,7 +122,7 @@ public final class HadalCluster {
   }
 
   private static String role(String node) {
-    return node.equals(JOURNALNODE) ? "journalnode" : node.equals(NAMENODE) ? "namenode" : "datanode";
+    return node.equals(JOURNALNODE) ? "journalnode" : node.startsWith("nn") ? "namenode" : "datanode";
   }
 
   /** Sets the configuration for nodes started after this call, as TOML values keyed by {@code section.key}. */
@@ -132,6 +142,10 @@ public final class HadalCluster {
   /** Gives a DataNode one volume for each of {@code types}. */
   public void setStorageTypes(String node, List<String> types) {
     storageTypes.put(node, types);
+  }
+
+  public List<String> nameNodes() {
+    return nameNodes;
   }
 
   public int port(String node) {
@@ -182,7 +196,7 @@ public final class HadalCluster {
     }
   }
 
-  /** Stops all nodes, then restarts the JournalNode and the NameNode with their existing data. */
+  /** Stops all nodes, then restarts the JournalNode and the NameNodes with their existing data. */
   public void restart(boolean keepPorts) throws IOException {
     processes.keySet().stream().filter(node -> !node.equals(JOURNALNODE)).sorted().forEach(this::stop);
     stop(JOURNALNODE);
@@ -190,7 +204,9 @@ public final class HadalCluster {
       releasePorts();
     }
     start(JOURNALNODE);
-    start(NAMENODE);
+    for (String node : nameNodes) {
+      start(node);
+    }
   }
 
   /** Kills all nodes and deletes their data. The logs remain. */
@@ -211,8 +227,15 @@ public final class HadalCluster {
   Commands.Output runTool(String tool, String[] args) throws IOException {
     ProcessBuilder command = new ProcessBuilder("timeout", "30", BINARY, tool);
     command.command().addAll(List.of(args));
-    command.environment().put("HADAL_CONFIG", writeConfig(NAMENODE).toString());
+    command.environment().put("HADAL_CONFIG", writeConfig(nameNodes.get(0)).toString());
     return Commands.capture(command);
+  }
+
+  /** Runs {@code hadal fsck} against the newest cluster, and returns its exit status. */
+  public static int fsck(String[] args, PrintStream out) throws IOException {
+    Commands.Output output = latest().runTool("fsck", args);
+    out.print(output.text());
+    return output.status();
   }
 
   /** Returns whether a file or a snapshot owns the block. */
@@ -239,8 +262,14 @@ public final class HadalCluster {
 
   private Path writeConfig(String node) throws IOException {
     Map<String, String> config = new TreeMap<>(settings);
-    config.put("cluster.namenodes", member(NAMENODE));
-    config.put("cluster.journalnodes", member(JOURNALNODE));
+    config.put("cluster.namenodes", members(nameNodes));
+    config.put("cluster.journalnodes", members(List.of(JOURNALNODE)));
+    if (nameNodes.size() > 1) {
+      // The tests assign the roles, and do not expect a NameNode on a busy host to lose its lease.
+      config.put("ha.automatic", "false");
+      config.putIfAbsent("ha.lease_ttl", Settings.duration(2000));
+      config.putIfAbsent("ha.renew_interval", Settings.duration(200));
+    }
     config.put("cluster.groups", Settings.quote(SCRATCH.resolve("groups")));
     config.put("tls.dir", Settings.quote(System.getProperty("suites.tls")));
     config.put("tls.name", Settings.quote(System.getProperty("user.name")));
@@ -270,8 +299,9 @@ public final class HadalCluster {
     return volumes;
   }
 
-  private String member(String node) {
-    return "[{ id = \"%s\", address = \"127.0.0.1:%d\", http = \"127.0.0.1:%d\" }]"
-        .formatted(node, port(node), httpPort(node));
+  private String members(List<String> nodes) {
+    return nodes.stream()
+        .map(node -> "{ id = '%s', address = '127.0.0.1:%d', http = '127.0.0.1:%d' }".formatted(node, port(node), httpPort(node)))
+        .collect(Collectors.joining(", ", "[", "]"));
   }
 }

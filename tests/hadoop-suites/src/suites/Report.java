@@ -14,7 +14,7 @@ import suites.ExpectedFailures.Entry;
 final class Report {
   private static final String UNEXPECTED = "unexpected";
   private static final List<String> COLUMNS =
-      List.of("passed", "absent", "not applicable", "deliberate", "no cluster", "aborted", UNEXPECTED);
+      List.of("passed", "absent", "not applicable", "deliberate", "defect", "no cluster", "aborted", UNEXPECTED);
 
   private final Map<String, Entry> expected;
   private final Map<String, Map<String, Integer>> counts = new TreeMap<>();

@@ -88,6 +88,7 @@ public final class Runner {
       List<String> words = List.of(line.split(" +"));
       classes.put(words.get(0), words.subList(1, words.size()));
     }
+    DroppedClasses.check(SOURCE, classes.keySet());
     List<String> selectors = new ArrayList<>();
     while (!args.isEmpty()) {
       String arg = args.pop();

@@ -79,6 +79,7 @@ public final class Settings {
     map("dfs.namenode.safemode.min.datanodes", "namenode.safe_mode_min_datanodes", conf::getTrimmed);
     map("dfs.namenode.safemode.threshold-pct", "namenode.safe_mode_threshold",
         key -> Double.toString(conf.getDouble(key, 0)));
+    map("dfs.ha.nn.not-become-active-in-safemode", "ha.not_become_active_in_safe_mode", conf::getTrimmed);
     map("dfs.hosts", "namenode.hosts", this::string);
     map("dfs.hosts.exclude", "namenode.hosts_exclude", this::string);
     map("dfs.ls.limit", "namenode.listing_limit", conf::getTrimmed);

@@ -1,7 +1,5 @@
 package org.apache.hadoop.hdfs;
 
-import static suites.HadalCluster.NAMENODE;
-
 import java.io.File;
 import java.io.IOException;
 import java.io.InterruptedIOException;
@@ -21,12 +19,18 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import javax.net.SocketFactory;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.QuotaUsage;
 import org.apache.hadoop.fs.StorageType;
+import org.apache.hadoop.ha.HAServiceProtocol.HAServiceState;
+import org.apache.hadoop.ha.HAServiceProtocol.RequestSource;
+import org.apache.hadoop.ha.HAServiceProtocol.StateChangeRequestInfo;
+import org.apache.hadoop.hdfs.MiniDFSNNTopology.NNConf;
+import org.apache.hadoop.hdfs.MiniDFSNNTopology.NSConf;
 import org.apache.hadoop.hdfs.client.impl.LeaseRenewer;
 import org.apache.hadoop.hdfs.protocol.ClientDatanodeProtocol;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
@@ -40,12 +44,9 @@ import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.FSNamesystem;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
 import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
-import org.apache.hadoop.ipc.ProtobufRpcEngine2;
 import org.apache.hadoop.ipc.RPC;
 import org.apache.hadoop.net.StaticMapping;
 import org.apache.hadoop.security.UserGroupInformation;
-import org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolClientSideTranslatorPB;
-import org.apache.hadoop.security.protocolPB.RefreshUserMappingsProtocolPB;
 import suites.HadalCluster;
 import suites.Hints;
 import suites.Hints.ServerInternals;
@@ -58,10 +59,14 @@ import suites.TestUsers;
  *
  * <p>To save time, {@link #shutdown} leaves the processes running. If the next test asks for the same
  * settings, and no node was stopped or added, that test reuses them with an empty namespace.
+ *
+ * <p>As in Hadoop, the NameNodes of an HA cluster start as standbys, and only the test changes their roles.
+ * HA clusters are not reused.
  */
 public class MiniDFSCluster implements AutoCloseable {
   public static class Builder {
     private final Configuration conf;
+    private NSConf nameservice = MiniDFSNNTopology.simpleSingleNN(0, 0).getNameservices().get(0);
     private int numDataNodes = 1;
     private boolean format = true;
     private boolean waitSafeMode = true;
@@ -120,8 +125,19 @@ public class MiniDFSCluster implements AutoCloseable {
     }
 
     public Builder nnTopology(MiniDFSNNTopology topology) {
-      if (topology.countNameNodes() > 1) {
-        throw new ServerInternals("several NameNodes");
+      if (topology.getNameservices().size() > 1) {
+        throw new ServerInternals("several nameservices");
+      }
+      if (topology.countNameNodes() > HadalCluster.MAX_NAMENODES) {
+        throw new ServerInternals("more than " + HadalCluster.MAX_NAMENODES + " NameNodes");
+      }
+      nameservice = topology.getNameservices().get(0);
+      return this;
+    }
+
+    public Builder simulatedCapacities(long[] capacities) {
+      if (capacities != null) {
+        throw new ServerInternals("simulated capacities");
       }
       return this;
     }
@@ -141,6 +157,14 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
+  public static class NameNodeInfo {
+    public final NameNode nameNode;
+
+    NameNodeInfo(NameNode nameNode) {
+      this.nameNode = nameNode;
+    }
+  }
+
   public class DataNodeProperties {
     private final String node;
     /** Some tests read this field. */
@@ -148,7 +172,7 @@ public class MiniDFSCluster implements AutoCloseable {
 
     DataNodeProperties(String node) {
       this.node = node;
-      datanode = stubs.dataNode(node);
+      datanode = stubs(0).dataNode(node);
     }
 
     public DataNode getDatanode() {
@@ -160,28 +184,24 @@ public class MiniDFSCluster implements AutoCloseable {
   private static final int MAX_OPEN = 4;
   private static final long STARTUP_SECONDS = 60;
   private static final List<MiniDFSCluster> OPEN = new CopyOnWriteArrayList<>();
-  /** The configuration for the stand-in's own calls, which must not depend on the test's client settings. */
-  private static final Configuration ADMIN_CONF = new HdfsConfiguration();
+  private static final StateChangeRequestInfo FORCED = new StateChangeRequestInfo(RequestSource.REQUEST_BY_USER_FORCED);
+  private static final AtomicInteger INSTANCES = new AtomicInteger();
   /** The cluster that was shut down last. Its processes are still running. */
   private static MiniDFSCluster previous;
 
   static {
-    ADMIN_CONF.setInt("ipc.client.connect.max.retries", 0);
-    RPC.setProtocolEngine(ADMIN_CONF, RefreshUserMappingsProtocolPB.class, ProtobufRpcEngine2.class);
     TestUsers.onChange(() -> OPEN.forEach(MiniDFSCluster::refreshGroups));
   }
 
   final HadalCluster hadal;
-  final ClientProtocol admin;
+  private final int instanceId = INSTANCES.getAndIncrement();
+  private final List<RemoteNameNode> nameNodes = new ArrayList<>();
   /** As in HDFS, the user who starts the NameNode is the superuser. */
   private final UserGroupInformation superuser =
       UserGroupInformation.createRemoteUser(UserGroupInformation.getCurrentUser().getShortUserName());
-  private final ServerStubs stubs = new ServerStubs(this);
   private final Configuration conf;
   /** Everything that the test requested, used to decide whether the next test can reuse this cluster. */
   private final List<Object> request;
-  private final int port;
-  private final int httpPort;
   /** Some tests read this field. */
   final List<DataNodeProperties> dataNodes = new ArrayList<>();
   private final Set<FileSystem> fileSystems = ConcurrentHashMap.newKeySet();
@@ -198,20 +218,19 @@ public class MiniDFSCluster implements AutoCloseable {
       // The client looks up its own rack with this mapping.
       conf.set("net.topology.node.switch.mapping.impl", StaticMapping.class.getName());
     }
-    Map<String, String> settings = settings();
-    request = List.of(settings, builder.numDataNodes, Arrays.toString(builder.racks),
+    Map<String, String> settings = settings(conf);
+    request = List.of(settings, builder.nameservice.getNNs().size(), builder.numDataNodes, Arrays.toString(builder.racks),
         Arrays.deepToString(builder.storageTypes));
     if (OPEN.size() >= MAX_OPEN) {
       // Shut down the second-oldest cluster, because the whole test class may share the oldest.
       OPEN.get(1).shutdown();
     }
     hadal = obtainCluster(builder, settings);
-    port = hadal.port(NAMENODE);
-    httpPort = hadal.httpPort(NAMENODE);
-    conf.set("fs.defaultFS", getURI().toString());
-    conf.set("dfs.namenode.rpc-address", "localhost:" + port);
-    conf.set("dfs.namenode.http-address", "localhost:" + httpPort);
-    admin = connect(superuser);
+    if (hadal.nameNodes().size() == 1) {
+      addNameNode(conf);
+    } else {
+      addHaNameNodes(builder.nameservice);
+    }
     OPEN.add(this);
     Hints.setOpenClusters(OPEN.size());
     for (int i = 0; builder.storageTypes != null && i < builder.numDataNodes; i++) {
@@ -221,13 +240,41 @@ public class MiniDFSCluster implements AutoCloseable {
     addDataNodes(builder.numDataNodes, builder.racks);
     waitClusterUp();
     if (builder.keepPorts) {
-      dropStaleConnection();
+      nameNodes.forEach(RemoteNameNode::dropStaleConnection);
     }
     TestUsers.forgetUnknown();
     refreshGroups();
   }
 
-  private Map<String, String> settings() throws IOException {
+  private void addNameNode(Configuration nodeConf) throws IOException {
+    var nameNode = new RemoteNameNode(hadal, hadal.nameNodes().get(nameNodes.size()), nodeConf, superuser);
+    nodeConf.set("fs.defaultFS", nameNode.uri().toString());
+    nodeConf.set("dfs.namenode.rpc-address", "localhost:" + nameNode.port);
+    nodeConf.set("dfs.namenode.http-address", "localhost:" + nameNode.httpPort);
+    nameNodes.add(nameNode);
+  }
+
+  /** Describes the nameservice in the test's configuration, and gives each NameNode a copy of that. */
+  private void addHaNameNodes(NSConf nameservice) throws IOException {
+    reusable = false;
+    List<String> ids = nameservice.getNNs().stream().map(NNConf::getNnId).toList();
+    conf.set("dfs.nameservices", nameservice.getId());
+    conf.set("dfs.ha.namenodes." + nameservice.getId(), String.join(",", ids));
+    for (int i = 0; i < ids.size(); i++) {
+      String suffix = nameservice.getId() + "." + ids.get(i);
+      String node = hadal.nameNodes().get(i);
+      conf.set("dfs.namenode.rpc-address." + suffix, "localhost:" + hadal.port(node));
+      conf.set("dfs.namenode.http-address." + suffix, "localhost:" + hadal.httpPort(node));
+    }
+    for (String id : ids) {
+      Configuration nodeConf = new Configuration(conf);
+      nodeConf.set("dfs.nameservice.id", nameservice.getId());
+      nodeConf.set("dfs.ha.namenode.id", id);
+      addNameNode(nodeConf);
+    }
+  }
+
+  private Map<String, String> settings(Configuration conf) throws IOException {
     return Settings.translate(conf, superuser.getUserName());
   }
 
@@ -235,23 +282,24 @@ public class MiniDFSCluster implements AutoCloseable {
     MiniDFSCluster old = previous;
     previous = null;
     if (old == null) {
-      return new HadalCluster(settings);
+      return new HadalCluster(builder.nameservice.getNNs().size(), settings);
     }
     boolean reuse = builder.format && old.reusable && old.request.equals(request) && old.clearNamespace();
-    RPC.stopProxy(old.admin);
+    old.nameNodes.forEach(RemoteNameNode::disconnect);
     if (!builder.format) {
       reusable = false;
       old.hadal.configure(settings);
       old.hadal.restart(builder.keepPorts);
     } else if (!reuse) {
       old.hadal.destroy();
-      return new HadalCluster(settings);
+      return new HadalCluster(builder.nameservice.getNNs().size(), settings);
     }
     return old.hadal;
   }
 
   /** Deletes all files. Returns whether the namespace now looks newly formatted. */
   private boolean clearNamespace() {
+    ClientProtocol admin = nameNodes.get(0).admin;
     try {
       admin.setSafeMode(SafeModeAction.SAFEMODE_LEAVE, false);
       for (HdfsFileStatus entry : admin.getListing("/", HdfsFileStatus.EMPTY_NAME, false).getPartialListing()) {
@@ -264,7 +312,7 @@ public class MiniDFSCluster implements AutoCloseable {
           && !root.isSnapshotEnabled()
           && root.getStoragePolicy() == 0
           && admin.getErasureCodingPolicy("/") == null
-          && hasDefaultEcPolicies()
+          && hasDefaultEcPolicies(admin)
           && admin.listXAttrs("/").isEmpty()
           && quota.getQuota() == Long.MAX_VALUE
           && quota.getSpaceQuota() < 0
@@ -278,24 +326,16 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  private boolean hasDefaultEcPolicies() throws IOException {
+  private static boolean hasDefaultEcPolicies(ClientProtocol admin) throws IOException {
     return Arrays.stream(admin.getErasureCodingPolicies()).allMatch(info -> info.getPolicy().isSystemPolicy()
         && info.isEnabled() == (info.getPolicy().getId() == SystemErasureCodingPolicies.RS_6_3_POLICY_ID));
-  }
-
-  ClientProtocol connect(UserGroupInformation user) throws IOException {
-    return NameNodeProxiesClient.createNonHAProxyWithClientProtocol(nameNodeAddress(), ADMIN_CONF, user, false, null);
   }
 
   private void refreshGroups() {
     try {
       HadalCluster.writeGroupFile();
-      if (hadal.isRunning(NAMENODE)) {
-        RefreshUserMappingsProtocolPB proxy = RPC.getProxy(RefreshUserMappingsProtocolPB.class, 1,
-            nameNodeAddress(), superuser, ADMIN_CONF, SocketFactory.getDefault());
-        try (var nameNode = new RefreshUserMappingsProtocolClientSideTranslatorPB(proxy)) {
-          nameNode.refreshUserToGroupsMappings();
-        }
+      for (RemoteNameNode nameNode : runningNameNodes()) {
+        nameNode.refreshGroups();
       }
     } catch (IOException e) {
       throw new UncheckedIOException("cannot refresh the NameNode's groups", e);
@@ -304,11 +344,11 @@ public class MiniDFSCluster implements AutoCloseable {
 
   // Waiting
 
-  /** Polls until {@code condition} holds, or until the NameNode is no longer running. */
+  /** Polls until {@code condition} holds, or until no NameNode is running. */
   private void await(String what, Callable<Boolean> condition) throws IOException {
     long deadline = System.nanoTime() + TimeUnit.SECONDS.toNanos(STARTUP_SECONDS);
     Exception lastError = null;
-    while (System.nanoTime() < deadline && hadal.isRunning(NAMENODE)) {
+    while (System.nanoTime() < deadline && !runningNameNodes().isEmpty()) {
       try {
         if (condition.call()) {
           return;
@@ -330,14 +370,35 @@ public class MiniDFSCluster implements AutoCloseable {
     }
   }
 
-  private void awaitNameNode() throws IOException {
-    await("the NameNode to become active", () -> admin.getFileInfo("/") != null);
+  private void awaitNameNode(RemoteNameNode nameNode) throws IOException {
+    await(nameNode.id + " to start", () -> nameNodes.size() == 1
+        ? nameNode.admin.getFileInfo("/") != null
+        : nameNode.state() != HAServiceState.INITIALIZING);
+  }
+
+  /** Waits until a standby or observer has applied every edit that the active NameNode has written. */
+  void awaitEdits(RemoteNameNode follower) throws IOException {
+    long written = active().lastTxId();
+    await(follower.id + " to apply edit " + written, () -> follower.lastTxId() >= written);
+  }
+
+  /** Returns null if no NameNode is active. */
+  private RemoteNameNode active() throws IOException {
+    for (RemoteNameNode nameNode : nameNodes) {
+      if (nameNode.state() == HAServiceState.ACTIVE) {
+        return nameNode;
+      }
+    }
+    return null;
   }
 
   public void waitActive() throws IOException {
-    if (!hadal.isRunning(NAMENODE)) {
-      return;
+    for (RemoteNameNode nameNode : runningNameNodes()) {
+      awaitDataNodes(nameNode.admin);
     }
+  }
+
+  private void awaitDataNodes(ClientProtocol admin) throws IOException {
     await("the DataNodes to register", () -> {
       List<Integer> live = Arrays.stream(admin.getDatanodeReport(DatanodeReportType.LIVE))
           .filter(report -> report.getCapacity() > 0)
@@ -354,10 +415,21 @@ public class MiniDFSCluster implements AutoCloseable {
   }
 
   public void waitClusterUp() throws IOException {
-    awaitNameNode();
-    waitActive();
-    if (waitSafeMode && !dataNodes.isEmpty()) {
-      await("safe mode to end", () -> !isInSafeMode());
+    for (RemoteNameNode nameNode : nameNodes) {
+      awaitNameNode(nameNode);
+    }
+    for (int i = 0; i < nameNodes.size(); i++) {
+      waitNameNodeUp(i);
+    }
+  }
+
+  public void waitNameNodeUp(int index) throws IOException {
+    RemoteNameNode nameNode = nameNodes.get(index);
+    awaitNameNode(nameNode);
+    awaitDataNodes(nameNode.admin);
+    // Unlike in HDFS, standbys stay in safe mode until some NameNode is active.
+    if (waitSafeMode && !dataNodes.isEmpty() && (nameNodes.size() == 1 || active() != null)) {
+      await("safe mode to end", () -> !nameNode.isInSafeMode());
     }
   }
 
@@ -370,38 +442,43 @@ public class MiniDFSCluster implements AutoCloseable {
   public void triggerBlockReports() throws IOException { triggerHeartbeats(); }
   public void triggerDeletionReports() throws IOException { triggerHeartbeats(); }
 
-  // Accessors. There is only one NameNode, so its index is ignored.
+  // Accessors
 
-  InetSocketAddress nameNodeAddress() { return new InetSocketAddress("localhost", port); }
-  int httpPort() { return httpPort; }
-  boolean isInSafeMode() throws IOException { return admin.setSafeMode(SafeModeAction.SAFEMODE_GET, false); }
+  List<RemoteNameNode> runningNameNodes() { return nameNodes.stream().filter(RemoteNameNode::isRunning).toList(); }
+  private ServerStubs stubs(int nameNode) { return new ServerStubs(this, nameNodes.get(nameNode)); }
 
-  public boolean isClusterUp() { return hadal.isRunning(NAMENODE); }
-  public boolean isNameNodeUp(int nameNode) { return isClusterUp(); }
+  public int getInstanceId() { return instanceId; }
+  public boolean isClusterUp() { return nameNodes.stream().allMatch(RemoteNameNode::isRunning); }
+  public boolean isNameNodeUp(int nameNode) { return nameNodes.get(nameNode).isRunning(); }
   public boolean isDataNodeUp() { return dataNodes.stream().anyMatch(dataNode -> hadal.isRunning(dataNode.node)); }
-  public URI getURI() { return URI.create("hdfs://localhost:" + port); }
-  public URI getURI(int nameNode) { return getURI(); }
-  public String getHttpUri(int nameNode) { return "http://localhost:" + httpPort; }
-  public int getNameNodePort() { return port; }
-  public int getNameNodePort(int nameNode) { return port; }
-  public int getNumNameNodes() { return 1; }
-  public Configuration getConfiguration(int nameNode) { return conf; }
+  public URI getURI() { return getURI(0); }
+  public URI getURI(int nameNode) { return nameNodes.get(nameNode).uri(); }
+  public String getHttpUri(int nameNode) { return nameNodes.get(nameNode).httpUri(); }
+  public int getNameNodePort() { return getNameNodePort(0); }
+  public int getNameNodePort(int nameNode) { return nameNodes.get(nameNode).port; }
+  public int getNumNameNodes() { return nameNodes.size(); }
+  public Configuration getConfiguration(int nameNode) { return nameNodes.get(nameNode).conf; }
   public static String getBaseDirectory() { return System.getProperty("test.build.data") + "/dfs/"; }
   public String getDataDirectory() { return getBaseDirectory() + "data"; }
-  public NamenodeProtocols getNameNodeRpc() { return stubs.rpcServer(); }
-  public NamenodeProtocols getNameNodeRpc(int nameNode) { return getNameNodeRpc(); }
-  public NameNode getNameNode() { return stubs.nameNode(); }
-  public NameNode getNameNode(int nameNode) { return getNameNode(); }
-  public FSNamesystem getNamesystem() { return stubs.namesystem(); }
-  public FSNamesystem getNamesystem(int nameNode) { return getNamesystem(); }
-  public DistributedFileSystem getFileSystem(int nameNode) throws IOException { return getFileSystem(); }
+  public NamenodeProtocols getNameNodeRpc() { return getNameNodeRpc(0); }
+  public NamenodeProtocols getNameNodeRpc(int nameNode) { return stubs(nameNode).rpcServer(); }
+  public NameNode getNameNode() { return getNameNode(0); }
+  public NameNode getNameNode(int nameNode) { return stubs(nameNode).nameNode(); }
+  public FSNamesystem getNamesystem() { return getNamesystem(0); }
+  public FSNamesystem getNamesystem(int nameNode) { return stubs(nameNode).namesystem(); }
+  public NameNodeInfo[] getNameNodeInfos(int nameservice) { return getNameNodeInfos(); }
+  public DistributedFileSystem getFileSystem() throws IOException { return getFileSystem(0); }
 
-  public DistributedFileSystem getFileSystem() throws IOException {
-    return (DistributedFileSystem) closeAtShutdown(FileSystem.get(getURI(), conf));
+  public NameNodeInfo[] getNameNodeInfos() {
+    return IntStream.range(0, nameNodes.size()).mapToObj(i -> new NameNodeInfo(getNameNode(i))).toArray(NameNodeInfo[]::new);
+  }
+
+  public DistributedFileSystem getFileSystem(int nameNode) throws IOException {
+    return (DistributedFileSystem) closeAtShutdown(FileSystem.get(getURI(nameNode), getConfiguration(nameNode)));
   }
 
   public FileSystem getNewFileSystemInstance(int nameNode) throws IOException {
-    return closeAtShutdown(FileSystem.newInstance(getURI(), conf));
+    return closeAtShutdown(FileSystem.newInstance(getURI(nameNode), getConfiguration(nameNode)));
   }
 
   private FileSystem closeAtShutdown(FileSystem fs) {
@@ -481,7 +558,7 @@ public class MiniDFSCluster implements AutoCloseable {
   public DataNodeProperties stopDataNodeForUpgrade(int index) throws IOException {
     DataNodeProperties dataNode = dataNodes.get(index);
     ClientDatanodeProtocol proxy = DFSUtilClient.createClientDatanodeProtocolProxy(
-        new InetSocketAddress("localhost", dataNode.getDatanode().getIpcPort()), superuser, ADMIN_CONF,
+        new InetSocketAddress("localhost", dataNode.getDatanode().getIpcPort()), superuser, RemoteNameNode.ADMIN_CONF,
         SocketFactory.getDefault());
     try {
       proxy.shutdownDatanode(true);
@@ -497,6 +574,7 @@ public class MiniDFSCluster implements AutoCloseable {
    * briefly.
    */
   public void setDataNodeDead(DatanodeID dead) throws IOException {
+    ClientProtocol admin = nameNodes.get(0).admin;
     reusable = false;
     hadal.admitOnly(IntStream.rangeClosed(1, HadalCluster.MAX_DATANODES)
         .filter(number -> number > dataNodesCreated || hadal.port("dn" + number) != dead.getXferPort())
@@ -526,7 +604,7 @@ public class MiniDFSCluster implements AutoCloseable {
     }
     hadal.start(dataNode.node);
     dataNodes.add(dataNode);
-    if (hadal.isRunning(NAMENODE)) {
+    if (!runningNameNodes().isEmpty()) {
       await(dataNode.node + " to listen", () -> {
         new Socket("127.0.0.1", hadal.port(dataNode.node)).close();
         return true;
@@ -551,58 +629,60 @@ public class MiniDFSCluster implements AutoCloseable {
   public boolean restartDataNode(String address) throws IOException { return restartDataNode(stopDataNode(address)); }
   public boolean restartDataNodes(boolean keepPort) throws IOException { return restartDataNodes(); }
 
-  // The NameNode
+  // NameNodes
 
-  public void transitionToActive(int nameNode) {
-    if (nameNode > 0) {
-      throw new ServerInternals("several NameNodes");
+  public void transitionToActive(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToActive(FORCED); }
+  public void transitionToStandby(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToStandby(FORCED); }
+  public void transitionToObserver(int nameNode) throws IOException { getNameNodeRpc(nameNode).transitionToObserver(FORCED); }
+
+  /** As in Hadoop, this assumes that the NameNodes after the first two are the observers. */
+  public void rollEditLogAndTail(int active) throws IOException {
+    nameNodes.get(active).admin.rollEdits();
+    for (RemoteNameNode observer : nameNodes.subList(2, nameNodes.size())) {
+      awaitEdits(observer);
     }
   }
 
-  public void shutdownNameNode(int nameNode) { stopNode(NAMENODE); }
-  public void shutdownNameNodes() { stopNode(NAMENODE); }
-  public void restartNameNodes() throws IOException { restartNameNode(true); }
-  public void restartNameNode(int nameNode) throws IOException { restartNameNode(true); }
+  /** Ignored. Tests shorten this timeout only to save time. */
+  public void setBlockRecoveryTimeout(long millis) {}
+
+  public void shutdownNameNode(int nameNode) { stopNode(nameNodes.get(nameNode).id); }
+  public void shutdownNameNodes() { hadal.nameNodes().forEach(this::stopNode); }
+  public void restartNameNode(int nameNode) throws IOException { restartNameNode(nameNode, true); }
   public void restartNameNode(String... args) throws IOException { restartNameNode(0, true, args); }
-  public void restartNameNode(boolean waitActive) throws IOException { restartNameNode(settings(), waitActive); }
+  public void restartNameNode(boolean waitActive) throws IOException { restartNameNode(0, waitActive); }
+
+  public void restartNameNodes() throws IOException {
+    for (int i = 0; i < nameNodes.size(); i++) {
+      restartNameNode(i);
+    }
+  }
 
   public void restartNameNode(int nameNode, boolean waitActive, String... args) throws IOException {
     if (args.length > 0) {
       throw new ServerInternals("NameNode " + String.join(" ", args));
     }
-    restartNameNode(waitActive);
+    restartNameNode(nameNode, settings(getConfiguration(nameNode)), waitActive);
   }
 
   /** Hadal cannot change the limits at run time, so this restarts the NameNode. */
   public void setLeasePeriod(long softMillis, long hardMillis) throws IOException {
-    Map<String, String> settings = new HashMap<>(settings());
+    Map<String, String> settings = new HashMap<>(settings(conf));
     settings.put("namenode.lease_soft_limit", Settings.duration(Math.max(1, Math.min(softMillis, hardMillis))));
     settings.put("namenode.lease_hard_limit", Settings.duration(Math.max(1, hardMillis)));
-    restartNameNode(settings, !isInSafeMode());
+    restartNameNode(0, settings, !nameNodes.get(0).isInSafeMode());
   }
 
-  private void restartNameNode(Map<String, String> settings, boolean waitActive) throws IOException {
-    stopNode(NAMENODE);
+  private void restartNameNode(int index, Map<String, String> settings, boolean waitActive) throws IOException {
+    RemoteNameNode nameNode = nameNodes.get(index);
+    stopNode(nameNode.id);
     hadal.configure(settings);
-    hadal.start(NAMENODE);
-    awaitNameNode();
+    hadal.start(nameNode.id);
+    awaitNameNode(nameNode);
     if (waitActive) {
-      waitClusterUp();
+      waitNameNodeUp(index);
     }
-    dropStaleConnection();
-  }
-
-  /**
-   * After a NameNode restart, the next call on the test's old connection fails. This method makes that
-   * call, so that the test never sees the failure. Hadoop's MiniDFSCluster has the same effect, because
-   * it uses the test's connection to wait for the NameNode.
-   */
-  private void dropStaleConnection() {
-    try (DFSClient client = new DFSClient(nameNodeAddress(), conf)) {
-      client.exists("/");
-    } catch (IOException expected) {
-      // The next call reconnects.
-    }
+    nameNode.dropStaleConnection();
   }
 
   // Shutdown
@@ -613,7 +693,7 @@ public class MiniDFSCluster implements AutoCloseable {
     }
     Hints.setOpenClusters(OPEN.size());
     if (previous != null) {
-      RPC.stopProxy(previous.admin);
+      previous.nameNodes.forEach(RemoteNameNode::disconnect);
       previous.hadal.destroy();
     }
     previous = this;
@@ -621,7 +701,7 @@ public class MiniDFSCluster implements AutoCloseable {
       reusable = false;
       return;
     }
-    evictCachedClients();
+    nameNodes.forEach(nameNode -> evictCachedClients(nameNode.port, nameNode.httpPort));
     for (FileSystem fs : fileSystems) {
       try {
         // If nodes are down, closing the open files could take minutes of retries.
@@ -639,7 +719,7 @@ public class MiniDFSCluster implements AutoCloseable {
    * Evicts this cluster's clients from Hadoop's caches. In Hadoop, each cluster gets a new port, so
    * tests do not expect to get a cached client from an earlier cluster.
    */
-  private void evictCachedClients() {
+  private void evictCachedClients(int port, int httpPort) {
     Object renewers = readField(LeaseRenewer.class.getName() + "$Factory", null, "INSTANCE");
     synchronized (renewers) {
       ((Map<?, ?>) readField(renewers.getClass().getName(), renewers, "renewers")).keySet()

@@ -4,12 +4,11 @@ import static net.bytebuddy.matcher.ElementMatchers.isDeclaredBy;
 import static net.bytebuddy.matcher.ElementMatchers.not;
 
 import java.io.IOException;
-import java.io.InputStream;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.net.InetSocketAddress;
-import java.net.URL;
 import java.util.Arrays;
 import java.util.EnumSet;
 import java.util.HashMap;
@@ -23,6 +22,8 @@ import net.bytebuddy.dynamic.loading.ClassLoadingStrategy;
 import net.bytebuddy.dynamic.scaffold.subclass.ConstructorStrategy;
 import net.bytebuddy.implementation.InvocationHandlerAdapter;
 import org.apache.hadoop.crypto.CryptoProtocolVersion;
+import org.apache.hadoop.ha.HAServiceProtocol;
+import org.apache.hadoop.ha.HAServiceProtocol.HAServiceState;
 import org.apache.hadoop.hdfs.protocol.Block;
 import org.apache.hadoop.hdfs.protocol.ClientProtocol;
 import org.apache.hadoop.hdfs.protocol.DatanodeInfo;
@@ -35,10 +36,13 @@ import org.apache.hadoop.hdfs.server.blockmanagement.BlockManager;
 import org.apache.hadoop.hdfs.server.blockmanagement.BlockStoragePolicySuite;
 import org.apache.hadoop.hdfs.server.datanode.DataNode;
 import org.apache.hadoop.hdfs.server.namenode.FSDirectory;
+import org.apache.hadoop.hdfs.server.namenode.FSEditLog;
+import org.apache.hadoop.hdfs.server.namenode.FSImage;
 import org.apache.hadoop.hdfs.server.namenode.FSNamesystem;
 import org.apache.hadoop.hdfs.server.namenode.INodeFile;
 import org.apache.hadoop.hdfs.server.namenode.LeaseManager;
 import org.apache.hadoop.hdfs.server.namenode.NameNode;
+import org.apache.hadoop.hdfs.server.namenode.ha.EditLogTailer;
 import org.apache.hadoop.hdfs.server.namenode.snapshot.SnapshotManager;
 import org.apache.hadoop.hdfs.server.protocol.NamenodeProtocols;
 import org.apache.hadoop.ipc.Client;
@@ -46,8 +50,6 @@ import org.apache.hadoop.ipc.RPC;
 import org.apache.hadoop.ipc.RemoteException;
 import org.apache.hadoop.ipc.Server;
 import org.apache.hadoop.security.UserGroupInformation;
-import org.codehaus.jettison.json.JSONException;
-import org.codehaus.jettison.json.JSONObject;
 import org.objenesis.ObjenesisHelper;
 import suites.Hints.ServerInternals;
 
@@ -61,17 +63,26 @@ final class ServerStubs {
   private static final String POSIX_ACLS = DFSConfigKeys.DFS_NAMENODE_POSIX_ACL_INHERITANCE_ENABLED_KEY;
 
   private final MiniDFSCluster cluster;
+  private final RemoteNameNode nameNode;
 
-  ServerStubs(MiniDFSCluster cluster) {
+  ServerStubs(MiniDFSCluster cluster, RemoteNameNode nameNode) {
     this.cluster = cluster;
+    this.nameNode = nameNode;
   }
 
-  /** In Hadoop these are direct calls. Here, the methods that are part of ClientProtocol use RPC. */
+  /** In Hadoop these are direct calls. Here, the methods of ClientProtocol and HAServiceProtocol use RPC. */
   NamenodeProtocols rpcServer() {
     Class<?>[] interfaces = {NamenodeProtocols.class};
     return (NamenodeProtocols) Proxy.newProxyInstance(getClass().getClassLoader(), interfaces, (self, method, args) -> {
       if (method.getDeclaringClass() == Object.class) {
         return method.invoke(this, args);
+      }
+      if (method.getDeclaringClass() == HAServiceProtocol.class) {
+        return callOnce(nameNode.connectHa(), method, args);
+      }
+      if (method.getName().equals("rollEditLog")) {
+        nameNode.admin.rollEdits();
+        return null;
       }
       if (method.getDeclaringClass() != ClientProtocol.class) {
         throw new ServerInternals("NamenodeProtocols." + method.getName());
@@ -87,19 +98,23 @@ final class ServerStubs {
       if (method.getName().equals("deleteSnapshot") && args[1] == null) {
         args[1] = "";
       }
-      ClientProtocol remote = cluster.connect(UserGroupInformation.getCurrentUser());
+      ClientProtocol remote = nameNode.connect(UserGroupInformation.getCurrentUser());
       // Tests of the retry cache simulate a retry by setting the server's current call ID.
       if (Server.getCallId() >= 0) {
         Client.setCallIdAndRetryCountUnprotected(SIMULATED_CALL_IDS + Server.getCallId(), 1, null);
       }
-      try {
-        return method.invoke(remote, args);
-      } catch (InvocationTargetException e) {
-        throw e.getCause() instanceof RemoteException error ? unwrap(error) : e.getCause();
-      } finally {
-        RPC.stopProxy(remote);
-      }
+      return callOnce(remote, method, args);
     });
+  }
+
+  private static Object callOnce(Object proxy, Method method, Object[] args) throws Throwable {
+    try {
+      return method.invoke(proxy, args);
+    } catch (InvocationTargetException e) {
+      throw e.getCause() instanceof RemoteException error ? unwrap(error) : e.getCause();
+    } finally {
+      RPC.stopProxy(proxy);
+    }
   }
 
   /** A direct call throws the server's own exception, even if it is not an IOException. */
@@ -117,13 +132,21 @@ final class ServerStubs {
     return new Stub()
         .on("getRpcServer", args -> rpcServer())
         .on("getNamesystem", args -> namesystem())
-        .on("getNameNodeAddress getServiceRpcAddress", args -> cluster.nameNodeAddress())
+        .on("getNameNodeAddress getServiceRpcAddress", args -> nameNode.address())
         .on("getHostAndPort getNameNodeAddressHostPortString getClientNamenodeAddress",
-            args -> cluster.getURI().getAuthority())
-        .on("getHttpAddress", args -> new InetSocketAddress("localhost", cluster.httpPort()))
-        .on("getConf", args -> cluster.getConfiguration(0))
-        .on("isInSafeMode", args -> cluster.isInSafeMode())
-        .on("isActiveState", args -> cluster.isClusterUp())
+            args -> nameNode.uri().getAuthority())
+        .on("getHttpAddress", args -> new InetSocketAddress("localhost", nameNode.httpPort))
+        .on("getConf", args -> nameNode.conf)
+        .on("isInSafeMode", args -> nameNode.isInSafeMode())
+        .on("getServiceState", args -> nameNode.state())
+        .on("getState", args -> nameNode.state().toString())
+        .on("isActiveState", args -> nameNode.state() == HAServiceState.ACTIVE)
+        .on("isStandbyState", args -> nameNode.state() == HAServiceState.STANDBY)
+        .on("isObserverState", args -> nameNode.state() == HAServiceState.OBSERVER)
+        .on("stop", args -> {
+          cluster.stopNode(nameNode.id);
+          return null;
+        })
         .of(NameNode.class);
   }
 
@@ -131,22 +154,25 @@ final class ServerStubs {
     // Tests wait for HDFS's queue of deleted blocks to drain. Hadal has no such queue.
     Stub blockManager = new Stub()
         .on("getMarkedDeleteQueue", args -> new ConcurrentLinkedQueue<>())
+        // Tests call these to run periodic work early. Hadal does that work on its own schedule.
+        .on("updateState", args -> null)
+        .on("computeInvalidateWork computeBlockReconstructionWork", args -> 0)
         .on("getStoragePolicySuite", args -> BlockStoragePolicySuite.createDefaultSuite());
     Stub directory = new Stub()
-        .on("getINode getINode4Write", args -> new InodeStubs(cluster.admin).at((String) args[0]))
-        .on("isPosixAclInheritanceEnabled", args -> cluster.getConfiguration(0).getBoolean(POSIX_ACLS, true))
+        .on("getINode getINode4Write", args -> new InodeStubs(nameNode.admin).at((String) args[0]))
+        .on("isPosixAclInheritanceEnabled", args -> nameNode.conf.getBoolean(POSIX_ACLS, true))
         .on("setPosixAclInheritanceEnabled", args -> {
-          cluster.getConfiguration(0).setBoolean(POSIX_ACLS, (Boolean) args[0]);
+          nameNode.conf.setBoolean(POSIX_ACLS, (Boolean) args[0]);
           cluster.restartNameNode(true);
           return null;
         })
         // TestQuota fails here just before it would clear this quota, which would break its other tests.
         .on("getYieldCount", args -> {
-          cluster.admin.setQuota("/", HdfsConstants.QUOTA_DONT_SET, HdfsConstants.QUOTA_RESET, null);
+          nameNode.admin.setQuota("/", HdfsConstants.QUOTA_DONT_SET, HdfsConstants.QUOTA_RESET, null);
           throw new ServerInternals("FSDirectory.getYieldCount");
         })
-        .on("getInodeMapSize", args -> bean("FSNamesystem").getInt("FilesTotal"))
-        .on("getRoot", args -> new InodeStubs(cluster.admin).at("/"))
+        .on("getInodeMapSize", args -> nameNode.bean("FSNamesystem").getInt("FilesTotal"))
+        .on("getRoot", args -> new InodeStubs(nameNode.admin).at("/"))
         .on("getBlockStoragePolicySuite", args -> BlockStoragePolicySuite.createDefaultSuite());
     // Only tests can allow nested snapshots in HDFS. Some do so without nesting any.
     Stub snapshotManager = new Stub()
@@ -159,18 +185,29 @@ final class ServerStubs {
       }
       throw new ServerInternals("LeaseManager.getLease");
     });
+    Stub editLog = new Stub().on("getLastWrittenTxId", args -> nameNode.lastTxId());
+    Stub image = new Stub()
+        .on("getEditLog", args -> editLog.of(FSEditLog.class))
+        .on("getLastAppliedTxId getLastAppliedOrWrittenTxId", args -> nameNode.lastTxId());
+    Stub tailer = new Stub().on("doTailEdits", args -> {
+      cluster.awaitEdits(nameNode);
+      return 0L;
+    });
     return new Stub()
+        .on("getFSImage", args -> image.of(FSImage.class))
+        .on("getEditLogTailer", args -> tailer.of(EditLogTailer.class))
+        .on("isInStandbyState", args -> nameNode.state() != HAServiceState.ACTIVE)
         .on("getFSDirectory", args -> directory.of(FSDirectory.class))
         .on("getSnapshotManager", args -> snapshotManager.of(SnapshotManager.class))
         .on("getSnapshottableDirListing", args -> rpcServer().getSnapshottableDirListing())
         .on("getNumFilesUnderConstruction",
-            args -> (long) cluster.admin.listOpenFiles(0, EnumSet.of(OpenFilesType.ALL_OPEN_FILES), "/").size())
+            args -> (long) nameNode.admin.listOpenFiles(0, EnumSet.of(OpenFilesType.ALL_OPEN_FILES), "/").size())
         .on("getLeaseManager", args -> leaseManager.of(LeaseManager.class))
         .on("getAclStatus", args -> rpcServer().getAclStatus((String) args[0]))
         .on("getStoredBlock",
             args -> cluster.hadal.hasBlock(((Block) args[0]).getBlockName()) ? new Stub().of(BlockInfo.class) : null)
         .on("getBlockManager", args -> blockManager.of(BlockManager.class))
-        .on("isInSafeMode", args -> cluster.isInSafeMode())
+        .on("isInSafeMode", args -> nameNode.isInSafeMode())
         .on("enterSafeMode", args -> {
           if ((Boolean) args[0]) {
             throw new ServerInternals("FSNamesystem.enterSafeMode(resourcesLow)");
@@ -181,15 +218,23 @@ final class ServerStubs {
         .on("saveNamespace", args -> rpcServer().saveNamespace((Long) args[0], (Long) args[1]))
         .on("getBlockLocations",
             args -> rpcServer().getBlockLocations((String) args[1], (Long) args[2], (Long) args[3]))
-        .on("getBlockPoolId", args -> bean("NameNodeInfo").getString("BlockPoolId"))
-        .on("getBlocksTotal", args -> bean("FSNamesystem").getLong("BlocksTotal"))
-        .on("getFilesTotal", args -> bean("FSNamesystem").getLong("FilesTotal"))
+        .on("getBlockPoolId", args -> nameNode.bean("NameNodeInfo").getString("BlockPoolId"))
+        .on("getBlocksTotal", gauge("BlocksTotal"))
+        .on("getFilesTotal", gauge("FilesTotal"))
+        .on("getLastWrittenTransactionId", gauge("LastWrittenTransactionId"))
+        .on("getPendingReplicationBlocks", gauge("PendingReplicationBlocks"))
+        .on("getCorruptReplicaBlocks", gauge("CorruptBlocks"))
+        .on("getMissingBlocksCount", gauge("MissingBlocks"))
         .of(FSNamesystem.class);
+  }
+
+  private Answer gauge(String name) {
+    return args -> nameNode.bean("FSNamesystem").getLong(name);
   }
 
   /** Tests only count these, so the type of the elements does not matter. */
   private List<?> snapshottableDirs() throws IOException {
-    Object[] directories = cluster.admin.getSnapshottableDirListing();
+    Object[] directories = nameNode.admin.getSnapshottableDirListing();
     return directories == null ? List.of() : List.of(directories);
   }
 
@@ -218,17 +263,10 @@ final class ServerStubs {
   }
 
   private DatanodeInfo report(int port) throws IOException {
-    return Arrays.stream(cluster.admin.getDatanodeReport(DatanodeReportType.ALL))
+    return Arrays.stream(cluster.runningNameNodes().get(0).admin.getDatanodeReport(DatanodeReportType.ALL))
         .filter(datanode -> datanode.getXferPort() == port)
         .findFirst()
         .orElseThrow();
-  }
-
-  private JSONObject bean(String name) throws IOException, JSONException {
-    URL url = new URL(cluster.getHttpUri(0) + "/jmx?qry=Hadoop:service=NameNode,name=" + name);
-    try (InputStream body = url.openStream()) {
-      return new JSONObject(new String(body.readAllBytes())).getJSONArray("beans").getJSONObject(0);
-    }
   }
 
   interface Answer {
