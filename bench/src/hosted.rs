@@ -72,7 +72,7 @@ impl<'a> HostedCluster<'a> {
             servers: Vec::new(),
         };
         // `binary` may be too old to have this command.
-        let mut prepare = Command::new(harness::hadal());
+        let mut prepare = Command::new(harness::built_hadal());
         prepare.args(SETTINGS.iter().flat_map(|setting| ["-D", setting]));
         prepare.args(["dev", "--dir"]).arg(dir).arg("prepare");
         // As with HDFS, a second NameNode is configured but never started.

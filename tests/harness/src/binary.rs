@@ -14,7 +14,7 @@ pub fn hadal() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| match std::env::var_os("HADAL_BIN") {
         Some(path) => std::path::absolute(path).expect("HADAL_BIN is a valid path"),
-        None => from_build_dir(),
+        None => built_hadal(),
     })
 }
 
@@ -48,7 +48,8 @@ pub fn example(package: &str, name: &str) -> PathBuf {
     )
 }
 
-fn from_build_dir() -> PathBuf {
+/// Like [`hadal`], but ignores `HADAL_BIN`.
+pub fn built_hadal() -> PathBuf {
     program("hadal", &["-p", "hadal"])
 }
 

@@ -19,7 +19,7 @@ mod settings;
 mod turn;
 mod writer;
 
-pub use binary::{example, hadal, without_settings};
+pub use binary::{built_hadal, example, hadal, without_settings};
 pub use client::{TestClient, refusal};
 pub use cluster::TestCluster;
 pub use daemon::daemon;
