@@ -11,7 +11,7 @@ pub(crate) enum EcOperation {
     Get,
     Set,
     Unset,
-    SetState(PolicyState),
+    SetEnabled(bool),
     ListPolicies,
     ListCodecs,
 }
@@ -34,9 +34,9 @@ impl PathRequest<'_> {
                 dfs.set_ec_policy(path, None).await?;
                 return empty_response();
             }
-            EcOperation::SetState(state) => {
+            EcOperation::SetEnabled(enabled) => {
                 let name = self.parameters.required("ecpolicy")?;
-                dfs.core().set_ec_policy_state(name, state).await?;
+                dfs.admin().set_ec_policy_enabled(name, enabled).await?;
                 return empty_response();
             }
             EcOperation::ListPolicies => {

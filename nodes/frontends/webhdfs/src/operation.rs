@@ -5,7 +5,6 @@ use crate::erasure::EcOperation;
 use crate::snapshot::SnapshotOperation;
 use axum::http::Method;
 use hadal_http::exception::{RemoteException, UNSUPPORTED};
-use hadal_proto::erasure::PolicyState;
 
 /// The operations that Hadal supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,8 +131,8 @@ impl Operation {
             ("GET", "GETECPOLICY") => Self::Ec(EcOperation::Get),
             ("PUT", "SETECPOLICY") => Self::Ec(EcOperation::Set),
             ("POST", "UNSETECPOLICY") => Self::Ec(EcOperation::Unset),
-            ("PUT", "ENABLEECPOLICY") => Self::Ec(EcOperation::SetState(PolicyState::Enabled)),
-            ("PUT", "DISABLEECPOLICY") => Self::Ec(EcOperation::SetState(PolicyState::Disabled)),
+            ("PUT", "ENABLEECPOLICY") => Self::Ec(EcOperation::SetEnabled(true)),
+            ("PUT", "DISABLEECPOLICY") => Self::Ec(EcOperation::SetEnabled(false)),
             ("GET", "GETECPOLICIES") => Self::Ec(EcOperation::ListPolicies),
             ("GET", "GETECCODECS") => Self::Ec(EcOperation::ListCodecs),
             ("GET", "GETDELEGATIONTOKEN") => Self::Token(TokenOperation::Get),

@@ -37,33 +37,40 @@ pub(crate) enum SnapshotOperation {
 
 impl PathRequest<'_> {
     pub(crate) async fn snapshot(&self, operation: SnapshotOperation) -> Reply {
-        let path = self.path.to_owned();
-        let request = match operation {
-            SnapshotOperation::Allow => Request::AllowSnapshot { path },
-            SnapshotOperation::Disallow => Request::DisallowSnapshot { path },
-            SnapshotOperation::Create => Request::CreateSnapshot {
-                path,
-                name: self.text_or_empty(NAME),
-            },
-            SnapshotOperation::Rename => Request::RenameSnapshot {
-                path,
-                from: self.parameters.required(OLD_NAME)?.into(),
-                to: self.parameters.required(NAME)?.into(),
-            },
-            SnapshotOperation::Delete => Request::DeleteSnapshot {
-                path,
-                name: self.parameters.required(NAME)?.into(),
-            },
-            SnapshotOperation::ListDirectories => Request::ListSnapshottableDirectories,
-            SnapshotOperation::List => Request::ListSnapshots { path },
+        let (dfs, path, parameters) = (self.dfs, self.path, &self.parameters);
+        match operation {
+            SnapshotOperation::Allow => dfs.admin().allow_snapshots(path).await?,
+            SnapshotOperation::Disallow => dfs.admin().disallow_snapshots(path).await?,
+            SnapshotOperation::Create => {
+                let created = dfs.create_snapshot(path, parameters.text(NAME)).await?;
+                return json::reply(&json::path(&created));
+            }
+            SnapshotOperation::Rename => {
+                let (from, to) = (parameters.required(OLD_NAME)?, parameters.required(NAME)?);
+                dfs.rename_snapshot(path, from, to).await?;
+            }
+            SnapshotOperation::Delete => {
+                let name = parameters.required(NAME)?;
+                dfs.remove_snapshot(path, name).await?;
+            }
+            SnapshotOperation::ListDirectories => {
+                return self.report(Request::ListSnapshottableDirectories).await;
+            }
+            SnapshotOperation::List => {
+                let path = path.into();
+                return self.report(Request::ListSnapshots { path }).await;
+            }
             SnapshotOperation::Diff => return self.diff_report().await,
             SnapshotOperation::DiffListing => {
-                self.diff_request(self.text_or_empty("snapshotdiffstartpath"))
+                let start_after = self.text_or_empty("snapshotdiffstartpath");
+                return self.report(self.diff_request(start_after)).await;
             }
-        };
+        }
+        empty_response()
+    }
+
+    async fn report(&self, request: Request) -> Reply {
         let value = match self.dfs.core().call(request).await? {
-            Response::Done => return empty_response(),
-            Response::SnapshotCreated { path } => json::path(&path),
             Response::SnapshottableDirectories { directories } => directory_list(directories),
             Response::Snapshots { snapshots } => snapshot_list(self.path, snapshots),
             Response::SnapshotDiff { page } => diff_listing(&page.into()),

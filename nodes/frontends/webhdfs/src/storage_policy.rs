@@ -11,7 +11,7 @@ use serde_json::json;
 impl PathRequest<'_> {
     pub(crate) async fn storage_policy(&self, operation: PolicyOperation) -> Reply {
         let path = self.path.to_owned();
-        let request = match operation {
+        match operation {
             PolicyOperation::GetAll => {
                 let all =
                     json!({"BlockStoragePolicy": StoragePolicy::ALL.map(json::storage_policy)});
@@ -25,13 +25,14 @@ impl PathRequest<'_> {
                 let policy = self.parameters.text("storagepolicy").ok_or_else(|| {
                     RemoteException::new(ILLEGAL_ARGUMENT, "Storage policy name is empty.")
                 })?;
-                let policy = policy.to_owned();
-                Request::SetStoragePolicy { path, policy }
+                self.dfs.set_storage_policy(&path, Some(policy)).await?;
             }
-            PolicyOperation::Unset => Request::UnsetStoragePolicy { path },
-            PolicyOperation::Satisfy => Request::SatisfyStoragePolicy { path },
-        };
-        self.dfs.core().call(request).await?;
+            PolicyOperation::Unset => self.dfs.set_storage_policy(&path, None).await?,
+            PolicyOperation::Satisfy => {
+                let request = Request::SatisfyStoragePolicy { path };
+                self.dfs.core().call(request).await?;
+            }
+        }
         empty_response()
     }
 }
