@@ -181,10 +181,12 @@ impl<R: Runtime> DistributedFileSystem<R> {
     /// Closes all connections, so that the nodes do not have to wait for their idle timeout.
     ///
     /// Files that are open for writing stay open until their lease expires. The client remains
-    /// usable, and reconnects on the next call.
+    /// usable, and reconnects on the next call. Does nothing if the connections are another client's.
     pub fn disconnect(&self) {
-        self.shared.namenodes.disconnect();
-        self.shared.peers.disconnect();
+        if self.shared.parent.is_none() {
+            self.shared.namenodes.disconnect();
+            self.shared.peers.disconnect();
+        }
     }
 
     /// Returns the ID under which this client holds its leases.

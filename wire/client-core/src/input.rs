@@ -19,8 +19,8 @@ use hadal_datastream::{ReplicaChoice, SuspectReplicas};
 use hadal_env::Runtime;
 use hadal_proto::client::{BadReplica, LocatedBlock, LocatedBlocks, ReplicaTarget, Request};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, InodeId, Planted};
-use locations::{LocationCache, block_at};
+use hadal_types::{Block, BlockId, DatanodeUuid, InodeId, Planted};
+use locations::{FailedReplicas, LocationCache, block_at};
 use source::{ReadFailure, Source, Verified};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -47,6 +47,9 @@ pub struct DfsInputStream<R: Runtime> {
     /// fetched on demand.
     located: Arc<LocatedBlocks>,
     cache: LocationCache,
+    failed: FailedReplicas,
+    /// What had failed in other streams before this one began. Those nodes are tried last.
+    avoided: Vec<(BlockId, DatanodeUuid)>,
     /// The offset at which the stream ends.
     length: u64,
     position: u64,
@@ -84,7 +87,7 @@ impl<R: Runtime> DfsInputStream<R> {
     }
 
     /// Returns an independent stream over a range of this one, without calling the NameNode. The
-    /// streams share the block locations that any of them fetches.
+    /// streams share the block locations that any of them fetches, and the replicas that fail.
     #[must_use]
     pub fn range(&self, range: Range<u64>) -> Self {
         let located = self.cache.find(range.start);
@@ -93,6 +96,8 @@ impl<R: Runtime> DfsInputStream<R> {
             position: range.start,
             length: range.end.min(self.length),
             cache: self.cache.clone(),
+            failed: self.failed.clone(),
+            avoided: self.failed.list(),
             ..Self::new(self.dfs.clone(), &self.path, located)
         }
     }
@@ -136,6 +141,8 @@ impl<R: Runtime> DfsInputStream<R> {
             chunk: None,
             local: LocalReads::default(),
             cache: LocationCache::default(),
+            failed: FailedReplicas::default(),
+            avoided: Vec::new(),
         }
     }
 
@@ -298,8 +305,11 @@ impl<R: Runtime> DfsInputStream<R> {
             // Boxed, so that it does not enlarge the future for replicated files.
             return Box::pin(self.fill_striped()).await;
         }
-        let block = self.block_at_position().await?;
-        if self.source.is_none() {
+        let mut block = self.block_at_position().await?;
+        let last_failure = |node| self.avoided.iter().rposition(|(_, it)| *it == node);
+        block.locations.sort_by_key(|it| last_failure(it.datanode));
+        // A short-circuit read ignores that order, and could pick the failed replica again.
+        if self.source.is_none() && self.avoided.iter().all(|(id, _)| *id != block.block.id) {
             let (shared, pool) = (&self.dfs.shared, &self.located.pool);
             let wanted = self.position..self.length;
             let read = self.local.read(shared, pool, &block, wanted).await;
@@ -348,8 +358,12 @@ impl<R: Runtime> DfsInputStream<R> {
         if let Some(block) = block_at(&self.located, self.position) {
             return Ok(block.clone());
         }
-        self.locate().await?;
         let position = self.position;
+        match self.cache.find(position) {
+            // An older response must not bring back what has been truncated since.
+            Some(located) if position < self.located.file_length => self.located = located,
+            _ => self.locate().await?,
+        }
         block_at(&self.located, position).cloned().ok_or_else(|| {
             ClientError::Fault(Fault::new(
                 FaultClass::NotFound,
@@ -459,6 +473,7 @@ impl<R: Runtime> DfsInputStream<R> {
             return self.locate().await;
         }
         self.choice.handle_failure(node.datanode);
+        self.failed.insert(block.block.id, node.datanode);
         let bad = BadReplica {
             block: block.block,
             datanode: node.datanode,

@@ -127,7 +127,12 @@ impl LocalReads {
         match read.unwrap_or_else(|| Err("timed out waiting for data".into())) {
             Ok(bytes) => {
                 self.bytes += bytes.len() as u64;
-                Some((bytes, replica.bytes_per_checksum()))
+                let chunk = replica.bytes_per_checksum();
+                if at + bytes.len() as u64 >= block.block.length {
+                    // Return the memory for read-ahead, because the stream may stay open.
+                    self.open = None;
+                }
+                Some((bytes, chunk))
             }
             Err(error) => {
                 tracing::debug!("short-circuit read of {} failed: {error}", block.block);

@@ -48,6 +48,13 @@ impl<R: Runtime> Peers<R> {
         }
     }
 
+    /// Drops the connections that have not been requested since the previous call.
+    pub(crate) fn evict_unused(&self) {
+        for lane in &self.lanes {
+            lane.evict_unused();
+        }
+    }
+
     /// Returns the lane with the fewest block streams. Ties go to the first one, so a client that
     /// transfers one block at a time opens no extra sockets or connections.
     pub(crate) fn lane(&self) -> Lane<R> {

@@ -283,10 +283,12 @@ impl<R: Runtime> Pipeline<R> {
         }
         match goal {
             Goal::WindowOpen => {
-                let bytes = self.dfs.shared.options.write_window_bytes;
-                if self.window.is_none() {
-                    self.window = self.dfs.shared.budget.try_reserve(bytes);
-                }
+                // Reserve only what is in flight, so that slow writers leave room for others.
+                let shared = &self.dfs.shared;
+                self.window = None;
+                let bytes = state.in_flight().min(shared.options.write_window_bytes);
+                let bytes = bytes.min(shared.budget.available());
+                self.window = shared.budget.try_reserve(bytes);
                 let window = if self.window.is_some() { bytes } else { 0 };
                 stream
                     .wait_for_acks(state, |_, block| block.in_flight() <= window)

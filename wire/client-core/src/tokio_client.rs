@@ -13,12 +13,13 @@ use crate::dfs::DistributedFileSystem;
 use crate::error::ClientError;
 use crate::login;
 use crate::options::ClientOptions;
+use crate::peers::Peers;
 use crate::tokio_runtime::TokioRuntime;
 use futures_util::future::{BoxFuture, join_all};
 use hadal_config::{Config, dev_dir};
 use hadal_proto::client::ProxiedUser;
 use hadal_quic::{Identity, QuicNet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
@@ -28,6 +29,8 @@ const CLOSE_WAIT: Duration = Duration::from_millis(20);
 const SESSIONS_MAX: usize = 128;
 /// A session that has been idle this long is not reused, because it caches the server's defaults.
 const SESSION_IDLE_MAX: Duration = Duration::from_secs(60);
+/// An unused connection to a DataNode is kept for one to two of these periods.
+const EVICTION_PERIOD: Duration = Duration::from_secs(60);
 
 type Operation<'a, T> = BoxFuture<'a, Result<T, ClientError>>;
 
@@ -92,6 +95,7 @@ pub fn connect_on(
     let sockets = TokioRuntime::for_sockets(&options, identity, &tokio, quinn)?;
     let (fs, background) = DistributedFileSystem::start(&sockets, options, None);
     tokio.spawn(background.run());
+    tokio.spawn(evict_unused(Arc::downgrade(&fs.shared.peers)));
     let endpoint = Arc::new(Endpoint {
         owner: fs.clone(),
         name: identity.principal().name.clone(),
@@ -100,6 +104,15 @@ pub fn connect_on(
         sessions: Mutex::default(),
     });
     Ok(Dfs { fs, endpoint })
+}
+
+/// Drops unused connections, which keepalives would otherwise hold open forever.
+async fn evict_unused(peers: Weak<Peers<TokioRuntime>>) {
+    loop {
+        tokio::time::sleep(EVICTION_PERIOD).await;
+        let Some(peers) = peers.upgrade() else { return };
+        peers.evict_unused();
+    }
 }
 
 impl Dfs {

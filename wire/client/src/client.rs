@@ -92,6 +92,7 @@ impl Client {
 
     /// Closes the connections of this client and its clones, so that the nodes do not have to time
     /// them out after the program exits. This closes no files, and a later call reconnects.
+    /// A client from [`as_user`](Self::as_user) only borrows its connections, and leaves them open.
     pub async fn close(&self) {
         self.dfs.close().await;
     }

@@ -32,6 +32,8 @@ pub struct FileWriter {
     pending_position: u64,
     /// Whether the operation in progress is a flush.
     is_flushing: bool,
+    /// The position of the last successful flush.
+    flushed: Option<u64>,
 }
 
 impl FileWriter {
@@ -45,6 +47,7 @@ impl FileWriter {
             writer: Polled::new(writer),
             pending_position: 0,
             is_flushing: false,
+            flushed: None,
         }
     }
 
@@ -110,7 +113,9 @@ impl FileWriter {
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
         let result = ready!(self.writer.poll_idle(cx));
         self.pending_position = self.writer.idle().position();
-        self.is_flushing = false;
+        if std::mem::take(&mut self.is_flushing) && result.is_ok() {
+            self.flushed = Some(self.pending_position);
+        }
         Poll::Ready(result)
     }
 }
@@ -136,10 +141,11 @@ impl AsyncWrite for FileWriter {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_flushing {
             ready!(self.poll_idle(cx))?;
+            let is_flushed = self.flushed == Some(self.position());
             let writer = self.writer.idle();
             // Generic code such as `tokio::io::copy` flushes routinely, so this must not fail for a
             // striped file.
-            if !writer.is_closed() && writer.ec_policy().is_none() {
+            if !is_flushed && !writer.is_closed() && writer.ec_policy().is_none() {
                 self.is_flushing = true;
                 self.writer.begin(async |mut it| (it.hflush().await, it));
             }

@@ -25,7 +25,9 @@
 //!   files. The NameNode enforces [`PutMode::Create`] and "if not exists", so delta-rs can use them
 //!   to commit. If the process dies partway through, the temporary file is left behind.
 //! * A read makes one NameNode call to check that the object is unchanged, however many ranges it
-//!   has. The file then stays open for a minute.
+//!   has. The file then stays open for a minute. A change of its mode, owner or group applies at
+//!   once. Revoking access through its ACL entries, a user's groups or an external authorizer can
+//!   take that minute.
 //! * A rename is a single call. A copy streams the data through this client.
 //! * Directories are created as needed and remain after their last object is deleted. Listings skip
 //!   empty directories.
@@ -42,13 +44,13 @@ mod upload;
 
 use crate::error::{is_missing, store_error};
 use crate::listing::object_meta;
-use crate::open_files::OpenFiles;
+use crate::open_files::{Key, OpenFiles};
 use crate::staged::{Staged, Target};
 use crate::upload::Upload;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use hadal_client::{Client, File, Metadata};
+use hadal_client::{Client, DirOptions, File, Metadata, Permissions};
 use object_store::path::Path;
 use object_store::{
     Attributes, CopyMode, CopyOptions, Error, GetOptions, GetRange, GetResult, GetResultPayload,
@@ -137,7 +139,8 @@ impl HadalStore {
     /// Returns the open file that `status` describes, or `None` if another writer has replaced the
     /// object in the meantime.
     async fn open(&self, meta: &ObjectMeta, status: &Metadata) -> Result<Option<File>> {
-        if let Some(file) = self.open_files.get(meta) {
+        let key = Key::new(meta, status);
+        if let Some(file) = self.open_files.get(&key) {
             return Ok(Some(file));
         }
         // Pin the path, so that the data matches the status we just fetched.
@@ -146,7 +149,7 @@ impl HadalStore {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(|error| store_error(&meta.location, error))?,
         };
-        self.open_files.insert(meta.clone(), file.clone());
+        self.open_files.insert(key, file.clone());
         Ok(Some(file))
     }
 
@@ -327,7 +330,10 @@ impl ObjectStore for HadalStore {
                 let directory = target
                     .rsplit_once('/')
                     .map_or("", |(directory, _)| directory);
-                let created = self.client.create_dir_all(directory).await;
+                let options = DirOptions::new()
+                    .permissions(Permissions::from_mode(0o755))
+                    .recursive(true);
+                let created = self.client.create_dir_with(directory, &options).await;
                 created.map_err(|error| store_error(to, error))?;
                 mode.rename(&self.client, &source, &target).await
             }

@@ -2,7 +2,7 @@
 
 use crate::listing::entity_tag;
 use bytes::Bytes;
-use hadal_client::{Client, CreateOptions, FileWriter, Result};
+use hadal_client::{Client, CreateOptions, FileWriter, Permissions, Result};
 use object_store::PutResult;
 use tokio::runtime::Handle;
 use uuid::Uuid;
@@ -52,7 +52,9 @@ impl Staged {
             .rsplit_once('/')
             .map_or("", |(directory, _)| directory);
         let name = format!("{directory}/{PREFIX}{}{SUFFIX}", Uuid::new_v4().simple());
-        let options = CreateOptions::new().preallocate(true);
+        let options = CreateOptions::new()
+            .permissions(Permissions::from_mode(0o644))
+            .preallocate(true);
         let output = client.create_with(&name, &options).await?;
         Ok(Self {
             client: client.clone(),

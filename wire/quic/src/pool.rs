@@ -30,6 +30,8 @@ pub struct ConnectionPool<R: Runtime, A = ()> {
 struct Peer<C, A> {
     conn: Option<C>,
     last_response: Tick,
+    /// Whether the connection was requested since the last [`ConnectionPool::evict_unused`].
+    is_used: bool,
     attachment: A,
     /// A lock held by the caller that is dialing. If that caller is canceled, the next waiting
     /// caller dials instead.
@@ -104,14 +106,17 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         f(peers.entry(address.clone()).or_insert_with(|| Peer {
             conn: None,
             last_response: self.runtime.now(),
+            is_used: true,
             attachment: A::default(),
             dialing: Arc::default(),
         }))
     }
 
     fn cached(&self, address: &Address, expect: &Expect) -> Option<ConnOf<R>> {
-        let peers = self.peers();
-        let open = peers.get(address)?.open();
+        let mut peers = self.peers();
+        let peer = peers.get_mut(address)?;
+        peer.is_used = true;
+        let open = peer.open();
         open.filter(|conn| expect.is_met_by(conn.peer())).cloned()
     }
 
@@ -226,6 +231,12 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
         if let Some(peer) = self.peers().get_mut(address) {
             peer.conn = None;
         }
+    }
+
+    /// Evicts the connections that nobody has requested since the previous call. Each one closes
+    /// once its streams have ended.
+    pub fn evict_unused(&self) {
+        self.peers().retain(|_, it| std::mem::take(&mut it.is_used));
     }
 
     /// Records that the node at `address` has responded.

@@ -146,7 +146,10 @@ fn one_task_can_use_more_files_than_fit_in_the_budget() {
         let builder = builder.memory_budget(BUDGET).sockets(3);
         let client = builder.set("client.write_window", "2MiB").build().await?;
         let (data, names) = (content(3 << 20), ["/a", "/b", "/c", "/striped/d"]);
-        client.write("/alone", &data).await?;
+        let mut alone = client.create("/alone").await?;
+        alone.write_bytes(content(1_500_000).into()).await?;
+        assert!(client.stats().reserved_memory < 2 << 20, "not a window");
+        alone.close().await?;
         assert_eq!(client.stats().sockets, 1);
         let policy = "XOR-2-1-1024k";
         client.admin().set_ec_policy_enabled(policy, true).await?;
@@ -157,7 +160,6 @@ fn one_task_can_use_more_files_than_fit_in_the_budget() {
         for writer in &mut writers {
             writer.write_bytes(data.clone().into()).await?;
         }
-        assert_eq!(client.stats().reserved_memory, BUDGET);
         assert_eq!(client.stats().sockets, 3);
         for writer in &mut writers {
             writer.close().await?;
@@ -167,7 +169,7 @@ fn one_task_can_use_more_files_than_fit_in_the_budget() {
             file.read_u8().await?;
         }
         assert!(client.stats().reserved_memory > 0);
-        while let Some(mut file) = files.pop() {
+        for file in files.iter_mut().rev() {
             let mut rest = Vec::new();
             file.read_to_end(&mut rest).await?;
             assert!(rest == data[1..]);

@@ -1,11 +1,14 @@
 //! The block locations that the streams of one open file share.
 
 use hadal_proto::client::{LocatedBlock, LocatedBlocks};
+use hadal_types::{BlockId, DatanodeUuid};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The number of responses to keep. Each covers up to `locations_span` bytes of the file.
 const RESPONSES_MAX: usize = 32;
+/// The number of failed replicas to remember.
+const FAILURES_MAX: usize = 64;
 
 /// The NameNode's recent responses, newest first, so that fresh locations and tokens hide stale
 /// ones. Clones share them.
@@ -23,6 +26,28 @@ impl LocationCache {
         let responses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let found = responses.iter().find(|it| block_at(it, position).is_some());
         found.cloned()
+    }
+}
+
+/// The replicas that recently failed, oldest first. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct FailedReplicas(Arc<Mutex<Vec<(BlockId, DatanodeUuid)>>>);
+
+impl FailedReplicas {
+    pub(super) fn insert(&self, block: BlockId, node: DatanodeUuid) {
+        let mut failed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        failed.retain(|it| *it != (block, node));
+        if failed.len() == FAILURES_MAX {
+            failed.remove(0);
+        }
+        failed.push((block, node));
+    }
+
+    pub(super) fn list(&self) -> Vec<(BlockId, DatanodeUuid)> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }
 
