@@ -7,7 +7,7 @@
 //! * [`append`]: streams that carry ordered, checksummed frames in one direction and
 //!   acknowledgments in the other.
 //! * [`read`]: a single request, followed by a stream of frames in response.
-//! * [`incoming`]: accepts streams from a peer after checking their prelude and the peer's role.
+//! * [`accept`]: accepts streams from a peer after checking their prelude and the peer's role.
 //! * [`ConnectionPool`] and [`CachedStream`]: reuse connections and call streams, respectively.
 //!
 //! These modules implement the real network:
