@@ -15,6 +15,21 @@ struct CommandOutput {
     err: String,
 }
 
+impl CommandOutput {
+    #[track_caller]
+    fn fails(&self, code: i32, parts: &[&str]) {
+        assert_eq!(self.code, code, "{}", self.err);
+        assert_contains(&self.err, parts);
+    }
+}
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} not found in: {text}");
+    }
+}
+
 impl Shell {
     fn new() -> Self {
         Self {
@@ -26,13 +41,14 @@ impl Shell {
         self.dir.path().join(name).to_str().unwrap().to_owned()
     }
 
-    fn run(&self, args: &[&str]) -> CommandOutput {
-        self.run_as(assert_cmd::cargo::cargo_bin!("hadal"), args)
+    /// Splits `line` into arguments at each space, so a trailing space is an empty argument.
+    fn run(&self, line: &str) -> CommandOutput {
+        self.run_as(assert_cmd::cargo::cargo_bin!("hadal"), line)
     }
 
-    fn run_as(&self, program: &Path, args: &[&str]) -> CommandOutput {
+    fn run_as(&self, program: &Path, line: &str) -> CommandOutput {
         let output = Command::new(program)
-            .args(args)
+            .args(line.split(' ').filter(|_| !line.is_empty()))
             .current_dir(self.dir.path())
             .env_clear()
             .env("HOME", self.dir.path())
@@ -49,13 +65,9 @@ impl Shell {
         }
     }
 
-    /// Runs `hadal dfs` with the local disk as the default file system. `line` is split into
-    /// arguments at spaces.
+    /// Runs `hadal dfs` with the local disk as the default file system.
     fn local(&self, line: &str) -> CommandOutput {
-        let args = ["dfs", "-fs", "file:///"]
-            .into_iter()
-            .chain(line.split(' '));
-        self.run(&args.collect::<Vec<_>>())
+        self.run(&format!("dfs -fs file:/// {line}"))
     }
 
     /// Writes `hadal-dev/client.toml`, which the command picks up automatically.
@@ -69,58 +81,52 @@ impl Shell {
 fn usage_errors_exit_with_255_and_match_fsshell() {
     let shell = Shell::new();
     for (args, first) in [
-        (&["dfs", "-bogus"][..], "-bogus: Unknown command"),
-        (&["dfs", "bogus", "/"], "bogus: Unknown command"),
-        (&["fs", "-ls", "-z"], "-ls: Illegal option -z"),
+        ("dfs -bogus", "-bogus: Unknown command"),
+        ("dfs bogus /", "bogus: Unknown command"),
+        ("fs -ls -z", "-ls: Illegal option -z"),
         (
-            &["dfs", "-mkdir"],
+            "dfs -mkdir",
             "-mkdir: Not enough arguments: expected 1 but got 0",
         ),
         (
-            &["dfs", "-cp", "/a"],
+            "dfs -cp /a",
             "-cp: Not enough arguments: expected 2 but got 1",
         ),
         (
-            &["dfs", "-test", "-e", "/a", "/b"],
+            "dfs -test -e /a /b",
             "-test: Too many arguments: expected 1 but got 2",
         ),
         (
-            &["dfs", "-chmod", "u+q", "/a"],
+            "dfs -chmod u+q /a",
             "-chmod: chmod : mode 'u+q' does not match the expected pattern.",
         ),
+        ("dfs -truncate -1 /a", "-truncate: Illegal option -1"),
         (
-            &["dfs", "-truncate", "-1", "/a"],
-            "-truncate: Illegal option -1",
-        ),
-        (
-            &["dfs", "-truncate", "-w", "1k", "/a"],
+            "dfs -truncate -w 1k /a",
             "truncate: Illegal length, a non-negative integer expected",
         ),
         (
-            &["dfs", "-setrep", "three", "/a"],
+            "dfs -setrep three /a",
             "setrep: Illegal replication, a positive integer expected",
         ),
         (
-            &["dfs", "-chown", ":", "/a"],
+            "dfs -chown : /a",
             "-chown: ':' does not specify owner or group.",
         ),
+        ("dfs -copyToLocal -z /a", "-copyToLocal: Illegal option -z"),
         (
-            &["dfs", "-copyToLocal", "-z", "/a"],
-            "-copyToLocal: Illegal option -z",
-        ),
-        (
-            &["dfs", "-mkdir", ""],
+            "dfs -mkdir ",
             "-mkdir: Can not create a Path from an empty string",
         ),
         (
-            &["dfs", "-ls", "file://host/a"],
+            "dfs -ls file://host/a",
             "-ls: Wrong FS: file://host/a, expected: file:///",
         ),
-        (&["dfs", "mkdir", "/a"], "mkdir: Unknown command"),
-        (&["dfs"], "Usage: hadal dfs [generic options]"),
-        (&["dfsadmin", "-bogus"], "bogus: Unknown command"),
-        (&["haadmin", "-bogus"], "bogus: Unknown command"),
-        (&["namenode", "-bogus"], "namenode: Illegal option --bogus"),
+        ("dfs mkdir /a", "mkdir: Unknown command"),
+        ("dfs", "Usage: hadal dfs [generic options]"),
+        ("dfsadmin -bogus", "bogus: Unknown command"),
+        ("haadmin -bogus", "bogus: Unknown command"),
+        ("namenode -bogus", "namenode: Illegal option --bogus"),
     ] {
         let result = shell.run(args);
         assert_eq!(result.code, 255, "{args:?}");
@@ -128,24 +134,24 @@ fn usage_errors_exit_with_255_and_match_fsshell() {
         assert_eq!(result.out, "", "{args:?}");
     }
     for args in [
-        &["bogus"][..],
-        &["fsck"],
-        &["dfsadmin", "-safemode", "maybe"],
-        &["dfsadmin", "-metasave"],
-        &["dfsadmin", "-getDatanodeInfo"],
-        &["dfs", "-moveToLocal", "/a"],
-        &["haadmin", "-ns"],
-        &["haadmin", "-ns", "lake"],
-        &["haadmin", "-getServiceState"],
-        &["debug", "jn-stats"],
-        &["tls", "issue", "--role", "king", "--name", "a", "dir"],
-        &[],
+        "bogus",
+        "fsck",
+        "dfsadmin -safemode maybe",
+        "dfsadmin -metasave",
+        "dfsadmin -getDatanodeInfo",
+        "dfs -moveToLocal /a",
+        "haadmin -ns",
+        "haadmin -ns lake",
+        "haadmin -getServiceState",
+        "debug jn-stats",
+        "tls issue --role king --name a dir",
+        "",
     ] {
         let result = shell.run(args);
         assert_eq!(result.code, 255, "{args:?}: {}", result.err);
         assert_eq!(result.out, "", "{args:?}");
     }
-    let usage = shell.run(&["dfs", "-mkdir"]);
+    let usage = shell.run("dfs -mkdir");
     assert!(
         usage
             .err
@@ -203,7 +209,7 @@ fn commands_work_on_local_files_without_a_cluster() {
     }
     let cwd = shell.dir.path().canonicalize().unwrap();
     let cwd = cwd.to_str().unwrap();
-    let listed = shell.run(&["dfs", "-ls", "-C", &format!("file:{cwd}/d/o*")]);
+    let listed = shell.run(&format!("dfs -ls -C file:{cwd}/d/o*"));
     assert_eq!(listed.out, format!("file://{cwd}/d/one\n"));
     assert!(shell.local("-df").out.contains("\nfile:///  "));
 
@@ -301,29 +307,24 @@ fn recursive_commands_stay_inside_a_local_tree() {
 fn unsupported_features_are_reported_by_name() {
     let shell = Shell::new();
     for (args, name) in [
-        (&["dfs", "-ls", "-e", "file:///"][..], "Erasure Coding"),
-        (&["dfsadmin", "-help", "upgrade"], "dfsadmin -upgrade"),
-        (&["dfsadmin", "-upgrade", "query"], "dfsadmin -upgrade"),
-        (&["dfsadmin", "-refresh", "h:1", "key"], "dfsadmin -refresh"),
+        ("dfs -ls -e file:///", "Erasure Coding"),
+        ("dfsadmin -help upgrade", "dfsadmin -upgrade"),
+        ("dfsadmin -upgrade query", "dfsadmin -upgrade"),
+        ("dfsadmin -refresh h:1 key", "dfsadmin -refresh"),
         (
-            &["dfsadmin", "-triggerBlockReport", "-namenode", "h:1", "dn1"],
+            "dfsadmin -triggerBlockReport -namenode h:1 dn1",
             "dfsadmin -triggerBlockReport -namenode",
         ),
-        (&["debug", "verifyEC", "-file", "/f"], "debug verifyEC"),
-        (&["fsck", "/", "-upgradedomains"], "fsck -upgradedomains"),
-        (&["namenode", "-rollback"], "namenode -rollback"),
-        (&["balancer", "-asService"], "balancer -asService"),
-        (&["oiv", "-i", "f", "-p", "Web"], "oiv -p Web"),
-        (&["crypto", "-listZones"], "crypto is not supported"),
-        (&["cacheadmin"], "cacheadmin is not supported"),
+        ("debug verifyEC -file /f", "debug verifyEC"),
+        ("fsck / -upgradedomains", "fsck -upgradedomains"),
+        ("namenode -rollback", "namenode -rollback"),
+        ("balancer -asService", "balancer -asService"),
+        ("oiv -i f -p Web", "oiv -p Web"),
+        ("crypto -listZones", "crypto is not supported"),
+        ("cacheadmin", "cacheadmin is not supported"),
     ] {
         let result = shell.run(args);
-        assert_eq!(result.code, 1, "{args:?}: {}", result.err);
-        assert!(
-            result.err.contains("UnsupportedOperation") && result.err.contains(name),
-            "{args:?}: {}",
-            result.err
-        );
+        result.fails(1, &["UnsupportedOperation", name]);
     }
 }
 
@@ -333,26 +334,18 @@ fn replica_files_can_be_inspected_without_a_cluster() {
     let shell = Shell::new();
     std::fs::write(shell.path("text"), "no replica").unwrap();
     for (args, code, expected) in [
-        (&["debug", "verifyMeta"][..], 1, "You must specify a file"),
+        ("debug verifyMeta", 1, "You must specify a file"),
+        ("debug verifyMeta -meta text", 1, "the header is corrupt"),
+        ("debug verifyMeta -block absent", 1, "cannot verify absent"),
+        ("debug computeMeta", 2, "with -block"),
         (
-            &["debug", "verifyMeta", "-meta", "text"],
-            1,
-            "the header is corrupt",
-        ),
-        (
-            &["debug", "verifyMeta", "-block", "absent"],
-            1,
-            "cannot verify absent",
-        ),
-        (&["debug", "computeMeta"], 2, "with -block"),
-        (
-            &["debug", "computeMeta", "-block", "absent"],
+            "debug computeMeta -block absent",
             3,
             "Block file <absent> does not exist",
         ),
-        (&["debug", "computeMeta", "-block", "text"], 4, "with -out"),
+        ("debug computeMeta -block text", 4, "with -out"),
         (
-            &["debug", "computeMeta", "-block", "text", "-out", "text"],
+            "debug computeMeta -block text -out text",
             5,
             "already exists",
         ),
@@ -368,33 +361,30 @@ fn replica_files_can_be_inspected_without_a_cluster() {
 fn help_goes_to_standard_output() {
     let shell = Shell::new();
     for (args, part) in [
-        (&["--help"][..], "hadal dfs -ls /"),
-        (&["dfs", "-help"], "-ls [-C] [-d]"),
+        ("--help", "hadal dfs -ls /"),
+        ("dfs -help", "-ls [-C] [-d]"),
         (
-            &["dfs", "-help", "mkdir"],
+            "dfs -help mkdir",
             "-mkdir [-p] <path> ... :\n  Create directories",
         ),
         (
-            &["dfs", "-usage", "-mkdir"],
+            "dfs -usage -mkdir",
             "Usage: hadal dfs [generic options] -mkdir [-p] <path> ...",
         ),
-        (&["dfsadmin", "-help"], "safemode"),
-        (&["dfsadmin", "-help", "metasave"], "-metasave <filename>:"),
-        (
-            &["dfsadmin", "-help", "listOpenFiles"],
-            "--blockingDecommission",
-        ),
-        (&["dfs", "-usage", "copyFromLocal"], "-copyFromLocal [-f]"),
-        (&["completions", "bash"], " -mkdir "),
-        (&["version"], "Hadal "),
-        (&["man"], ".TH hadal 1"),
+        ("dfsadmin -help", "safemode"),
+        ("dfsadmin -help metasave", "-metasave <filename>:"),
+        ("dfsadmin -help listOpenFiles", "--blockingDecommission"),
+        ("dfs -usage copyFromLocal", "-copyFromLocal [-f]"),
+        ("completions bash", " -mkdir "),
+        ("version", "Hadal "),
+        ("man", ".TH hadal 1"),
     ] {
         let result = shell.run(args);
         assert_eq!(result.code, 0, "{args:?}: {}", result.err);
         assert!(result.out.contains(part), "{args:?}: {}", result.out);
         assert_eq!(result.err, "", "{args:?}");
     }
-    assert_eq!(shell.run(&["dfs", "-help", "bogus"]).code, 255);
+    assert_eq!(shell.run("dfs -help bogus").code, 255);
 }
 
 /// As with Hadoop's HAAdmin, `-help COMMAND` succeeds, while `-help` alone is a usage error. An
@@ -403,19 +393,19 @@ fn help_goes_to_standard_output() {
 #[test]
 fn haadmin_help_requires_a_command() {
     let shell = Shell::new();
-    let result = shell.run(&["haadmin", "-help"]);
+    let result = shell.run("haadmin -help");
     assert_eq!((result.code, &*result.out), (255, ""));
-    assert!(result.err.contains("failover"), "{}", result.err);
-    let result = shell.run(&["haadmin", "-help", "failover"]);
+    assert_contains(&result.err, &["failover"]);
+    let result = shell.run("haadmin -help failover");
     assert_eq!((result.code, &*result.err), (0, ""));
-    assert!(result.out.contains("--forcefence"), "{}", result.out);
-    let result = shell.run(&["haadmin", "-help", "transitionToActive"]);
+    assert_contains(&result.out, &["--forcefence"]);
+    let result = shell.run("haadmin -help transitionToActive");
     assert_eq!(result.code, 0, "{}", result.err);
     // `-failover` takes exactly two arguments.
     for args in [
-        &["haadmin", "-failover", "nn1"][..],
-        &["haadmin", "-failover", "nn1", "nn2", "nn3"],
-        &["haadmin", "-failover", "-bogus", "nn1", "nn2"],
+        "haadmin -failover nn1",
+        "haadmin -failover nn1 nn2 nn3",
+        "haadmin -failover -bogus nn1 nn2",
     ] {
         assert_eq!(shell.run(args).code, 255, "{args:?}");
     }
@@ -426,7 +416,7 @@ fn binary_can_be_invoked_as_hdfs() {
     let shell = Shell::new();
     let link = shell.dir.path().join("hdfs");
     std::os::unix::fs::symlink(assert_cmd::cargo::cargo_bin!("hadal"), &link).unwrap();
-    let result = shell.run_as(&link, &["dfs", "-usage", "ls"]);
+    let result = shell.run_as(&link, "dfs -usage ls");
     assert_eq!(result.code, 0);
     assert!(result.out.contains("-ls [-C]"));
 }
@@ -435,7 +425,7 @@ fn binary_can_be_invoked_as_hdfs() {
 fn manual_pages_are_written_for_every_command() {
     let shell = Shell::new();
     std::fs::create_dir(shell.path("man")).unwrap();
-    assert_eq!(shell.run(&["man", "--dir", "man"]).code, 0);
+    assert_eq!(shell.run("man --dir man").code, 0);
     for page in ["hadal.1", "hadal-dfs-put.1", "hadal-dfsadmin.1"] {
         assert!(Path::new(&shell.path("man")).join(page).exists(), "{page}");
     }
@@ -444,14 +434,8 @@ fn manual_pages_are_written_for_every_command() {
 #[test]
 fn missing_configuration_error_lists_search_paths() {
     let shell = Shell::new();
-    let result = shell.run(&["dfs", "-ls", "/"]);
-    assert_eq!(result.code, 1);
-    assert!(
-        result.err.contains("no NameNode is configured")
-            && result.err.contains("hadal-dev/client.toml"),
-        "{}",
-        result.err
-    );
+    let result = shell.run("dfs -ls /");
+    result.fails(1, &["no NameNode is configured", "hadal-dev/client.toml"]);
 }
 
 #[test]
@@ -460,32 +444,19 @@ fn missing_certificate_error_names_the_file() {
     shell.configure(
         "[cluster]\nnamenodes = [{ id = \"nn1\", address = \"127.0.0.1:9\" }]\n[tls]\ndir = \"keys\"\nname = \"me\"\n",
     );
-    let result = shell.run(&["dfs", "-ls", "/"]);
-    assert_eq!(result.code, 1);
-    assert!(
-        result.err.contains("tls.name = me") && result.err.contains("keys/"),
-        "{}",
-        result.err
-    );
+    let result = shell.run("dfs -ls /");
+    result.fails(1, &["tls.name = me", "keys/"]);
 }
 
 #[test]
 fn unknown_key_error_suggests_closest_match() {
     let shell = Shell::new();
     shell.configure("[client]\nreplicaton = 2\n");
-    let result = shell.run(&["getconf", "-confKey", "client.replication"]);
-    assert_eq!(result.code, 1);
-    assert!(
-        result
-            .err
-            .contains("unknown key `client.replicaton' in hadal-dev/client.toml; did you mean `client.replication'?"),
-        "{}",
-        result.err
-    );
-    let result = shell.run(&["getconf", "--config", "nowhere.toml"]);
-    assert_eq!(result.code, 1);
-    assert!(result.err.contains("nowhere.toml"), "{}", result.err);
-    let result = shell.run(&["-D", "client.umsk=1", "dfs", "-ls", "/"]);
+    let result = shell.run("getconf -confKey client.replication");
+    result.fails(1, &["unknown key `client.replicaton' in hadal-dev/client.toml; did you mean `client.replication'?"]);
+    let result = shell.run("getconf --config nowhere.toml");
+    result.fails(1, &["nowhere.toml"]);
+    let result = shell.run("-D client.umsk=1 dfs -ls /");
     assert_eq!(result.code, 1);
 }
 
@@ -501,11 +472,8 @@ fn journalnode_address_that_cannot_be_dialed_is_rejected() {
              [[cluster.journalnodes]]\nid = \"jn1\"\naddress = \"{address}\"\n"
         );
         std::fs::write(shell.path("nn.toml"), config).unwrap();
-        let result = shell.run(&["namenode", "--config", "nn.toml", "--id", "nn1"]);
-        assert_eq!(result.code, 1);
-        for text in [setting, address] {
-            assert!(result.err.contains(text), "{text}: {}", result.err);
-        }
+        let result = shell.run("namenode --config nn.toml --id nn1");
+        result.fails(1, &[setting, address]);
     }
 }
 
@@ -515,38 +483,19 @@ fn getconf_prints_values_and_their_sources() {
     shell.configure(
         "[client]\nreplication = 2\n[cluster]\nnamenodes = [{ id = \"nn1\", address = \"127.0.0.1:8020\" }]\n",
     );
-    let result = shell.run(&["getconf", "-confKey", "client.replication"]);
+    let result = shell.run("getconf -confKey client.replication");
     assert_eq!((result.code, result.out.as_str()), (0, "2\n"));
     assert!(result.err.contains("hadal-dev/client.toml"));
-    let result = shell.run(&["getconf", "--quiet", "-confKey", "dfs.blocksize"]);
+    let result = shell.run("getconf --quiet -confKey dfs.blocksize");
     assert_eq!((result.out.as_str(), result.err.as_str()), ("128MiB\n", ""));
-    let result = shell.run(&[
-        "-D",
-        "client.replication=5",
-        "getconf",
-        "--json",
-        "-confKey",
-        "client.replication",
-    ]);
-    assert!(
-        result.out.contains("\"value\": \"5\"") && result.out.contains("command line"),
-        "{}",
-        result.out
-    );
-    assert_eq!(
-        shell.run(&["getconf", "-namenodes"]).out,
-        "127.0.0.1:8020\n"
-    );
-    let all = shell.run(&["getconf"]).out;
+    let result = shell.run("-D client.replication=5 getconf --json -confKey client.replication");
+    assert_contains(&result.out, &["\"value\": \"5\"", "command line"]);
+    assert_eq!(shell.run("getconf -namenodes").out, "127.0.0.1:8020\n");
+    let all = shell.run("getconf").out;
     assert!(all.contains("client.replication = 2  # hadal-dev/client.toml\n"));
     assert!(all.contains("datanode.heartbeat_interval = 3s  # default\n"));
-    let result = shell.run(&["getconf", "-confKey", "client.replicaton"]);
-    assert_eq!(result.code, 1);
-    assert!(
-        result.err.contains("is missing") && result.err.contains("client.replication"),
-        "{}",
-        result.err
-    );
+    let result = shell.run("getconf -confKey client.replicaton");
+    result.fails(1, &["is missing", "client.replication"]);
 }
 
 /// A URI for a different cluster is rejected based on the name alone, without contacting any node.
@@ -557,49 +506,33 @@ fn only_the_configured_file_system_is_accepted() {
         "[cluster]\nnameservice = \"lake\"\nnamenodes = [{ id = \"nn1\", address = \"127.0.0.1:8020\" }]\n",
     );
     for key in ["fs.defaultFS", "fs.default.name"] {
-        let result = shell.run(&["getconf", "--quiet", "-confKey", key]);
+        let result = shell.run(&format!("getconf --quiet -confKey {key}"));
         assert_eq!((result.code, &*result.out), (0, "hdfs://lake\n"), "{key}");
     }
-    let other = "hdfs://sea.invalid:8020";
     let expected = "is not the configured cluster (hdfs://lake";
     for args in [
-        &["dfs", "-fs", other, "-rm", "-r", "/"][..],
-        &[
-            "dfs",
-            "-D",
-            "fs.defaultFS=hdfs://sea.invalid:8020",
-            "-ls",
-            "/",
-        ],
-        &["dfsadmin", "-fs", other, "-safemode", "enter"],
-        &["fsck", "-fs", other, "/"],
-        &["balancer", "-fs", other],
+        "dfs -fs hdfs://sea.invalid:8020 -rm -r /",
+        "dfs -D fs.defaultFS=hdfs://sea.invalid:8020 -ls /",
+        "dfsadmin -fs hdfs://sea.invalid:8020 -safemode enter",
+        "fsck -fs hdfs://sea.invalid:8020 /",
+        "balancer -fs hdfs://sea.invalid:8020",
     ] {
         let result = shell.run(args);
-        assert_eq!(result.code, 1, "{args:?}");
-        assert!(result.err.contains(expected), "{args:?}: {}", result.err);
+        result.fails(1, &[expected]);
     }
-    let result = shell.run(&["haadmin", "-ns", "sea", "-getAllServiceState"]);
-    assert_eq!(result.code, 255);
-    assert!(result.err.contains(expected), "{}", result.err);
+    let result = shell.run("haadmin -ns sea -getAllServiceState");
+    result.fails(255, &[expected]);
 }
 
 #[test]
 fn certificates_are_created_but_never_overwritten() {
     use std::os::unix::fs::PermissionsExt;
     let shell = Shell::new();
-    let without_ca = shell.run(&["tls", "issue", "--role", "client", "--name", "me", "keys"]);
-    assert_eq!(without_ca.code, 1);
-    assert!(
-        without_ca.err.contains("hadal tls init-ca"),
-        "{}",
-        without_ca.err
-    );
-    assert_eq!(shell.run(&["tls", "init-ca", "keys"]).code, 0);
-    let issue = [
-        "tls", "issue", "--role", "datanode", "--name", "dn1", "keys", "--days", "30",
-    ];
-    let result = shell.run(&issue);
+    let without_ca = shell.run("tls issue --role client --name me keys");
+    without_ca.fails(1, &["hadal tls init-ca"]);
+    assert_eq!(shell.run("tls init-ca keys").code, 0);
+    let issue = "tls issue --role datanode --name dn1 keys --days 30";
+    let result = shell.run(issue);
     assert_eq!(result.code, 0, "{}", result.err);
     assert_eq!(result.out, "keys/dn1.pem\nkeys/dn1-key.pem\n");
     for key in ["keys/ca-key.pem", "keys/dn1-key.pem"] {
@@ -610,64 +543,57 @@ fn certificates_are_created_but_never_overwritten() {
         assert_eq!(mode & 0o777, 0o600, "{key}");
     }
     let before = std::fs::read(shell.path("keys/dn1.pem")).unwrap();
-    for args in [&issue[..], &["tls", "init-ca", "keys"]] {
+    for args in [issue, "tls init-ca keys"] {
         let result = shell.run(args);
-        assert_eq!(result.code, 1);
-        assert!(result.err.contains("exists"), "{}", result.err);
+        result.fails(1, &["exists"]);
     }
     assert_eq!(std::fs::read(shell.path("keys/dn1.pem")).unwrap(), before);
-    let custom_output = shell.run(&[
-        "tls", "issue", "--role", "admin", "--name", "me", "keys", "--out", "mine",
-    ]);
+    let custom_output = shell.run("tls issue --role admin --name me keys --out mine");
     assert_eq!(custom_output.out, "mine/me.pem\nmine/me-key.pem\n");
 }
 
 #[test]
 fn revoked_certificates_are_renewed_only_when_named() {
     let shell = Shell::new();
-    let run = |args: &[&str]| {
+    let run = |args: &str| {
         let result = shell.run(args);
         assert_eq!(result.code, 0, "{args:?}: {}", result.err);
         result.out
     };
-    run(&["tls", "init-ca", "ca"]);
-    for name in ["dn1", "dn2"] {
-        run(&[
-            "tls", "issue", "--role", "datanode", "--name", name, "ca", "--out", "host",
-        ]);
-    }
-    let revoked = run(&["tls", "revoke", "ca", "host/dn2.pem"]);
+    run("tls init-ca ca");
+    run("tls issue --role datanode --name dn1 ca --out host");
+    run("tls issue --role datanode --name dn2 ca --out host");
+    let revoked = run("tls revoke ca host/dn2.pem");
     assert!(revoked.starts_with("ca/crl.pem"), "{revoked}");
-    let renew = ["tls", "renew", "ca", "--out", "host"];
-    assert_eq!(run(&renew), "host/dn1.pem: datanode/dn1\n");
-    let renewed_by_name = run(&[&renew[..], &["--name", "dn2"]].concat());
+    let renew = "tls renew ca --out host";
+    assert_eq!(run(renew), "host/dn1.pem: datanode/dn1\n");
+    let renewed_by_name = run(&format!("{renew} --name dn2"));
     assert_eq!(renewed_by_name, "host/dn2.pem: datanode/dn2\n");
-    assert_eq!(run(&renew).lines().count(), 2);
+    assert_eq!(run(renew).lines().count(), 2);
 }
 
 #[test]
 fn mistyped_commands_get_suggestions() {
     for (args, hint) in [
-        (&["dsf"][..], "Did you mean dfs?"),
-        (&["dfs", "-lss"], "Did you mean -ls"),
-        (&["dfsadmin", "-reprot"], "Did you mean -report?"),
+        ("dsf", "Did you mean dfs?"),
+        ("dfs -lss", "Did you mean -ls"),
+        ("dfsadmin -reprot", "Did you mean -report?"),
     ] {
         let result = Shell::new().run(args);
-        assert_eq!(result.code, 255);
-        assert!(result.err.contains(hint), "{}", result.err);
+        result.fails(255, &[hint]);
     }
 }
 
 #[test]
 fn mistyped_ec_commands_get_suggestions() {
-    let err = Shell::new().run(&["ec", "-setPolcy"]).err;
-    assert!(err.contains("Did you mean -setPolicy?"), "{err}");
+    let err = Shell::new().run("ec -setPolcy").err;
+    assert_contains(&err, &["Did you mean -setPolicy?"]);
 }
 
 #[test]
 fn dev_restart_rejects_options_that_it_would_ignore() {
-    let err = Shell::new().run(&["dev", "--fresh", "restart"]).err;
-    assert!(err.contains("after `hadal dev up`"), "{err}");
+    let err = Shell::new().run("dev --fresh restart").err;
+    assert_contains(&err, &["after `hadal dev up`"]);
 }
 
 #[test]
@@ -681,13 +607,8 @@ fn clients_recognize_a_stopped_dev_cluster_in_any_directory() {
     shell.configure(&format!(
         "tls.dir = '{dir}/tls'\ncluster.namenodes = [{{ id = 'nn1', address = '127.0.0.1:1', http = '127.0.0.1:2' }}]"
     ));
-    for args in [
-        ["dfs", "-ls"],
-        ["fsck", "/"],
-        ["dfsadmin", "-report"],
-        ["ec", "-listPolicies"],
-    ] {
-        let err = shell.run(&args).err;
+    for args in ["dfs -ls", "fsck /", "dfsadmin -report", "ec -listPolicies"] {
+        let err = shell.run(args).err;
         assert!(err.contains(&format!("dev --detach --dir {dir}`")), "{err}");
     }
 }
@@ -695,8 +616,8 @@ fn clients_recognize_a_stopped_dev_cluster_in_any_directory() {
 #[test]
 fn help_groups_commands_and_options() {
     let shell = Shell::new();
-    assert!(shell.run(&["--help"]).out.contains("Daemons:\n  namenode"));
-    let help = shell.run(&["fsck", "--help"]).out;
+    assert!(shell.run("--help").out.contains("Daemons:\n  namenode"));
+    let help = shell.run("fsck --help").out;
     let (own, global) = help.split_once("Global options:").unwrap();
     assert!(own.contains("--files") && global.contains("--config"));
 }
@@ -721,7 +642,7 @@ fn import_check_uses_the_permissions_of_the_service() {
             chown(shell.path(path), Some(65_534), None).unwrap();
         }
     }
-    let check = || shell.run(&["--config", "hadal.toml", "import", "check"]);
+    let check = || shell.run("--config hadal.toml import check");
     for (path, mode) in [("own", 0o500), ("dn", 0o500), (version, 0o400), (subdir, 0)] {
         chmod(path, mode);
         let result = check();
@@ -758,9 +679,9 @@ fn import_check_uses_the_permissions_of_the_service() {
 #[test]
 fn doctor_reports_problems_and_suggests_fixes() {
     let shell = Shell::new();
-    let fresh = shell.run(&["doctor"]).out;
-    assert!(fresh.contains("skipped  certificates"), "{fresh}");
-    let result = shell.run(&["doctor", "--json", "--dir", "nowhere", "-Dtls.dir=nowhere"]);
+    let fresh = shell.run("doctor").out;
+    assert_contains(&fresh, &["skipped  certificates"]);
+    let result = shell.run("doctor --json --dir nowhere -Dtls.dir=nowhere");
     assert_eq!(result.code, 1);
     let found: serde_json::Value = serde_json::from_str(&result.out).unwrap();
     assert_eq!(found["healthy"], false);

@@ -2,7 +2,7 @@
 
 use crate::TestCluster;
 use crate::cluster::RETRY_WINDOW;
-use hadal_client_core::{ClientError, ClientOptions, Dfs, Identity};
+use hadal_client_core::{ClientError, ClientOptions, CreateOptions, Dfs, Identity};
 use hadal_config::Config;
 use hadal_env::Expect;
 use hadal_proto::admin::{Request, Response};
@@ -203,6 +203,13 @@ impl TestClient {
         });
         self.block_on(futures_util::future::join_all(queries))
     }
+}
+
+/// Creates, writes and closes a file.
+pub async fn write_file(dfs: &Dfs, path: &str, options: &CreateOptions, content: &[u8]) {
+    let mut file = dfs.create(path, options).await.expect("create the file");
+    file.write_all(content).await.expect("write the file");
+    file.close().await.expect("close the file");
 }
 
 /// Returns an error's class as text, which is convenient for asserting on several errors at once.

@@ -2,7 +2,7 @@
 
 use crate::binary::{clean_command, hadal};
 use crate::output::{Output, run};
-use crate::{Ports, Reaper, WAIT_LIMIT, eventually, processes};
+use crate::{Ports, Reaper, eventually, eventually_within, processes};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -289,7 +289,7 @@ impl TestCluster {
     pub fn start_datanode(&self, id: &str) {
         let before = self.log(id).len();
         self.start_node(id);
-        eventually("the DataNode has registered", WAIT_LIMIT, || {
+        eventually("the DataNode has registered", || {
             let log = self.log(id);
             let is_registered = log[before..].contains("registered with NameNode");
             is_registered.then_some(()).ok_or(log)
@@ -350,7 +350,7 @@ impl TestCluster {
     /// Waits until `fsck` reports that everything under `path` is fully replicated and its output
     /// contains every string in `extra`.
     pub fn await_fsck(&self, path: &str, extra: &[&str], limit: Duration) -> Output {
-        eventually("fsck reports full replication", limit, || {
+        eventually_within("fsck reports full replication", limit, || {
             let output = self.run(&["fsck", path]);
             let healthy_markers = [
                 "Under-replicated blocks:\t0 ",
@@ -369,7 +369,7 @@ impl TestCluster {
     /// Waits until the active NameNode reports exactly `count` live DataNodes.
     #[track_caller]
     pub fn await_live(&self, count: usize, limit: Duration) {
-        eventually("the expected number of DataNodes are live", limit, || {
+        eventually_within("the expected number of DataNodes are live", limit, || {
             let live = self.debug(&["nn-stats"])?["live_datanodes"].clone();
             (live == count)
                 .then_some(())

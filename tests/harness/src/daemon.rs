@@ -1,7 +1,7 @@
 //! Runs individual daemons and checks how they fail.
 
 use crate::cluster::with_settings;
-use crate::{Output, run};
+use crate::{Output, assert_contains, run};
 use std::path::Path;
 
 /// Runs a daemon until it exits.
@@ -23,12 +23,13 @@ impl Output {
     #[track_caller]
     pub fn fails(&self, code: i32, texts: &[&str]) {
         assert_eq!(self.code, code, "{}{}", self.stdout, self.stderr);
-        for text in texts {
-            assert!(
-                self.stderr.contains(text),
-                "{text:?} not found in: {}",
-                self.stderr
-            );
-        }
+        assert_contains(&self.stderr, texts);
+    }
+
+    /// Like [`Self::fails`], for any exit code but 0.
+    #[track_caller]
+    pub fn refused(&self, texts: &[&str]) {
+        assert_ne!(self.code, 0, "{}{}", self.stdout, self.stderr);
+        assert_contains(&self.stderr, texts);
     }
 }

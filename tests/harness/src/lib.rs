@@ -16,11 +16,12 @@ mod reaper;
 mod replicas;
 mod roles;
 mod settings;
+mod steps;
 mod turn;
 mod writer;
 
 pub use binary::{built_hadal, example, hadal, without_settings};
-pub use client::{TestClient, refusal};
+pub use client::{TestClient, refusal, write_file};
 pub use cluster::TestCluster;
 pub use daemon::daemon;
 pub use disk::{ReadOnly, SmallDisk, may_mount};
@@ -32,6 +33,7 @@ pub use ports::Ports;
 pub use reaper::{Reaper, processes};
 pub use replicas::Replica;
 pub use roles::Roles;
+pub use steps::{assert_contains, await_success, await_text, find_files};
 pub use test_support::Rng;
 pub use turn::{Turn, take_turn};
 pub use writer::Writer;
@@ -49,7 +51,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// # Panics
 ///
 /// Panics with the most recent error if `probe` does not succeed within `limit`.
-pub fn eventually<T>(
+pub fn eventually_within<T>(
     description: &str,
     limit: Duration,
     mut probe: impl FnMut() -> Result<T, String>,
@@ -67,6 +69,11 @@ pub fn eventually<T>(
             Err(_) => std::thread::sleep(POLL),
         }
     }
+}
+
+/// Calls `probe` until it succeeds, and panics with its last error after [`WAIT_LIMIT`].
+pub fn eventually<T>(description: &str, probe: impl FnMut() -> Result<T, String>) -> T {
+    eventually_within(description, WAIT_LIMIT, probe)
 }
 
 /// Reports that the current test cannot run on this machine.

@@ -1,7 +1,7 @@
 //! Background load: clients that continuously write and read, and a record of their acknowledged
 //! changes.
 
-use crate::{TestClient, WAIT_LIMIT};
+use crate::TestClient;
 use hadal_client_core::{ClientError, CreateOptions, Dfs};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -95,7 +95,7 @@ impl<'a> Load<'a> {
     }
 
     fn eventually<T>(&self, description: &str, probe: impl Fn(&Observations) -> Option<T>) -> T {
-        crate::eventually(description, WAIT_LIMIT, || {
+        crate::eventually(description, || {
             let observations = lock(&self.observations);
             let errors = || format!("errors: {:?}", observations.errors.iter().take(3));
             probe(&observations).ok_or_else(errors)

@@ -33,6 +33,12 @@ impl Output {
         self
     }
 
+    /// Parses standard output as JSON, and panics if it is something else.
+    #[track_caller]
+    pub fn json(&self) -> serde_json::Value {
+        serde_json::from_str(&self.stdout).expect("the output is JSON")
+    }
+
     /// Returns the first line of standard error.
     pub fn error(&self) -> &str {
         self.stderr.lines().next().unwrap_or_default()

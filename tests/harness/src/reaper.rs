@@ -91,7 +91,7 @@ mod tests {
         command.arg("-f").arg(file).stdin(Stdio::null());
         let child = command.stdout(Stdio::null()).spawn();
         // `spawn` can return before `exec` has set the command line that the reaper looks for.
-        crate::eventually("tail has started", crate::WAIT_LIMIT, || {
+        crate::eventually("tail has started", || {
             processes(dir).pop().ok_or_else(|| format!("{child:?}"))
         });
         child.expect("cannot run tail")
@@ -128,7 +128,7 @@ mod tests {
             Some(6),
             "the subprocess should have aborted"
         );
-        crate::eventually("tail has exited", Duration::from_secs(20), || {
+        crate::eventually_within("tail has exited", Duration::from_secs(20), || {
             let remaining = processes(dir.path());
             remaining
                 .is_empty()

@@ -1,6 +1,6 @@
 //! Queries NameNode roles and sends signals to a cluster's processes.
 
-use crate::{TestClient, TestCluster, WAIT_LIMIT, eventually};
+use crate::{TestClient, TestCluster, eventually};
 use hadal_client_core::Dfs;
 use hadal_types::HaState;
 use nix::sys::signal::{Signal, kill};
@@ -32,7 +32,7 @@ impl<'a> Roles<'a> {
 
     /// Waits until a NameNode that is not listed in `excluded` is active, and returns its ID.
     pub fn active_except(&self, excluded: &[&str]) -> String {
-        eventually("a NameNode is active", WAIT_LIMIT, || {
+        eventually("a NameNode is active", || {
             let states = self.states();
             let is_new =
                 |id: &str, state| state == Some(HaState::Active) && !excluded.contains(&id);
@@ -46,32 +46,28 @@ impl<'a> Roles<'a> {
     /// Waits until one NameNode is active and all the others are standbys that have applied every
     /// committed edit. Returns the active NameNode and the standbys.
     pub fn settled(&self) -> (String, Vec<String>) {
-        eventually(
-            "one NameNode is active and the rest are standbys",
-            WAIT_LIMIT,
-            || {
-                let states = self.states();
-                let ids_in_state = |expected: HaState| -> Vec<String> {
-                    let found = states.iter().filter(|(_, state)| *state == Some(expected));
-                    found.map(|(id, _)| id.clone()).collect()
-                };
-                let (active, standby) = (
-                    ids_in_state(HaState::Active),
-                    ids_in_state(HaState::Standby),
-                );
-                match &active[..] {
-                    [one] if standby.len() + 1 == states.len() => Ok((one.clone(), standby)),
-                    _ => Err(format!("{states:?}")),
-                }
-            },
-        )
+        eventually("one NameNode is active and the rest are standbys", || {
+            let states = self.states();
+            let ids_in_state = |expected: HaState| -> Vec<String> {
+                let found = states.iter().filter(|(_, state)| *state == Some(expected));
+                found.map(|(id, _)| id.clone()).collect()
+            };
+            let (active, standby) = (
+                ids_in_state(HaState::Active),
+                ids_in_state(HaState::Standby),
+            );
+            match &active[..] {
+                [one] if standby.len() + 1 == states.len() => Ok((one.clone(), standby)),
+                _ => Err(format!("{states:?}")),
+            }
+        })
     }
 
     /// Performs a graceful failover with `haadmin -failover`, passing `options` before the command.
     /// Retries while the command is rejected because the target NameNode is lagging or is still
     /// waiting for DataNode reports.
     pub fn fail_over(&self, options: &[&str], from: &str, to: &str) {
-        eventually("the failover succeeds", WAIT_LIMIT, || {
+        eventually("the failover succeeds", || {
             let command = ["haadmin", "-failover", from, to];
             let output = self.cluster.run(&[options, &command].concat());
             // A command that timed out may still have taken effect.
@@ -84,7 +80,7 @@ impl<'a> Roles<'a> {
     /// Waits until all of these NameNodes have the same tree at the same txid. There must be no
     /// concurrent writes.
     pub fn await_equal_digests(&self, ids: &[&str]) {
-        eventually("the digests match", WAIT_LIMIT, || {
+        eventually("the digests match", || {
             let digest = |id: &&str| self.cluster.debug(&["namespace-digest", "--id", id]);
             let digests: Result<Vec<_>, _> = ids.iter().map(digest).collect();
             let digests = digests?;
@@ -126,7 +122,7 @@ impl TestCluster {
     /// Waits until a node has logged `text`, and returns the last line that contains it. Logs are
     /// written by a separate thread, so an event can be visible before its line is.
     pub fn await_log(&self, id: &str, text: &str) -> String {
-        eventually(&format!("{id} logs {text:?}"), WAIT_LIMIT, || {
+        eventually(&format!("{id} logs {text:?}"), || {
             let log = self.log(id);
             let line = log.lines().rfind(|line| line.contains(text));
             let line = line.map(str::to_owned);

@@ -1,7 +1,7 @@
 //! Tests host names and wildcard addresses with the system's resolver and real sockets.
 
 use crate::console::expect;
-use harness::{TestClient, TestCluster, WAIT_LIMIT, take_turn};
+use harness::{TestClient, TestCluster, WAIT_LIMIT, assert_contains, take_turn};
 
 /// Every address is a host name, except that `dn1` uses the wildcard address, which is the default
 /// in HDFS.
@@ -30,12 +30,12 @@ fn cluster_serves_with_host_names_and_a_wildcard() {
     cluster.await_healthy("/file", WAIT_LIMIT);
     for host in ["localhost", "127.0.0.1"] {
         let uri = format!("hdfs://{host}:{namenode}/file");
-        assert_eq!(cluster.dfs(&["-cat", &uri]).ok().stdout, "text");
+        assert_eq!(cluster.cat(&uri), "text");
     }
 
-    let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
+    let report = cluster.hadal("dfsadmin -report").ok().stdout;
     let expected = format!("Name: 127.0.0.1:{data} (dn1)");
-    assert!(report.contains(&expected), "{report}");
+    assert_contains(&report, &[&expected]);
     let by_name = format!("localhost:{data}");
     cluster
         .run(&["dfsadmin", "-getDatanodeInfo", &by_name])

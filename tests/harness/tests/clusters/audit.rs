@@ -1,7 +1,7 @@
 //! Tests the audit log of a real NameNode.
 
 use crate::console::http_request;
-use harness::{TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestClient, TestCluster, eventually, take_turn};
 
 #[test]
 fn audit_log_records_user_operation_address_and_outcome() {
@@ -41,7 +41,7 @@ fn audit_log_records_user_operation_address_and_outcome() {
         line(true, superuser, simple, listed, "webhdfs"),
     ];
     let path = cluster.root().join("logs/nn1-audit.log");
-    eventually("the lines are in the audit log", WAIT_LIMIT, || {
+    eventually("the lines are in the audit log", || {
         let log = std::fs::read_to_string(&path).map_err(|error| error.to_string())?;
         match expected.iter().find(|line| !log.contains(*line)) {
             Some(line) => Err(format!("{line:?} not found in\n{log}")),

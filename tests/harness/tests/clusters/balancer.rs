@@ -2,7 +2,8 @@
 
 use hadal_client_core::CreateOptions;
 use harness::{
-    Pattern, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn, without_settings,
+    Pattern, TestClient, TestCluster, WAIT_LIMIT, assert_contains, await_success, eventually,
+    take_turn, without_settings, write_file,
 };
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -14,18 +15,15 @@ const BYTES: usize = 1 << 20;
 
 /// Returns a DataNode's entry in `dfsadmin -report`.
 fn report_entry(cluster: &TestCluster, id: &str) -> Value {
-    let report = cluster.run(&["dfsadmin", "-report", "--json"]).ok().stdout;
-    let report: Value = serde_json::from_str(&report).expect("JSON");
-    let nodes = report["datanodes"]
-        .as_array()
-        .expect("the report lists the DataNodes");
+    let report = cluster.hadal("dfsadmin -report --json").ok().json();
+    let nodes = report["datanodes"].as_array().unwrap();
     let node = nodes.iter().find(|node| node["name"] == id);
     node.expect("the DataNode is in the report").clone()
 }
 
 /// Waits until a DataNode has registered on this rack.
 fn await_rack(cluster: &TestCluster, id: &str, rack: &str) {
-    eventually("the DataNode is on the expected rack", WAIT_LIMIT, || {
+    eventually("the DataNode is on the expected rack", || {
         let report_entry = report_entry(cluster, id);
         let is_on_rack = report_entry["rack"] == rack;
         is_on_rack
@@ -39,12 +37,7 @@ fn used(cluster: &TestCluster, id: &str) -> u64 {
     let report_entry = report_entry(cluster, id);
     let storages = report_entry["storages"].as_array();
     let used = storages.expect("the DataNode lists its storages").iter();
-    used.map(|storage| {
-        storage["used"]
-            .as_u64()
-            .expect("the used space is a number")
-    })
-    .sum()
+    used.map(|storage| storage["used"].as_u64().unwrap()).sum()
 }
 
 /// Two DataNodes on different racks each hold a replica of every block. A third DataNode joins the
@@ -75,14 +68,8 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
     };
     for seed in 0..FILES {
         let path = format!("/balance/f{seed}");
-        client.block_on(async {
-            let mut file = dfs.create(&path, &options).await.expect("create the file");
-            let bytes = Pattern(seed).bytes(0, BYTES);
-            file.write_bytes(bytes.into())
-                .await
-                .expect("write the file");
-            file.close().await.expect("close the file");
-        });
+        let content = Pattern(seed).bytes(0, BYTES);
+        client.block_on(write_file(&dfs, &path, &options, &content));
     }
     cluster.configure("dn3", &settings("\"/b\""));
     cluster.start_node("dn3");
@@ -91,15 +78,11 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
     cluster.await_healthy("/", WAIT_LIMIT);
     // The balancer relies on usage statistics from heartbeats.
     let await_usage = |id: &str| {
-        eventually(
-            "the NameNode has up-to-date usage statistics",
-            WAIT_LIMIT,
-            || {
-                let used = used(&cluster, id);
-                let all = FILES * BYTES as u64;
-                (used >= all).then_some(used).ok_or(format!("{id}: {used}"))
-            },
-        )
+        eventually("the NameNode has up-to-date usage statistics", || {
+            let used = used(&cluster, id);
+            let all = FILES * BYTES as u64;
+            (used >= all).then_some(used).ok_or(format!("{id}: {used}"))
+        })
     };
     let before = await_usage("dn1");
     await_usage("dn2");
@@ -122,7 +105,7 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
 
     let result = balancer(&["-threshold", "15", "--json"]);
     assert_eq!(result.code, 0, "{result:?}");
-    let output: Value = serde_json::from_str(&result.stdout).expect("JSON");
+    let output = result.json();
     assert_eq!(output["result"], "balanced", "{output}");
     assert!(output["moves"].as_u64() >= Some(4), "{output}");
     assert!(output["bytes_moved"].as_u64() >= Some(4 << 20), "{output}");
@@ -150,13 +133,8 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
         moved += u64::from(nodes.contains("dn3"));
         client.block_on(async {
             let mut file = dfs.open(&path).await.expect("open the file");
-            while let Some(bytes) = file.read_chunk().await.expect("read the file") {
-                let at = file.position() - bytes.len() as u64;
-                Pattern(seed)
-                    .check(at, &bytes)
-                    .expect("the content is intact");
-            }
-            assert_eq!(file.position(), BYTES as u64);
+            let bytes = file.read_to_end().await.expect("read the file");
+            assert!(bytes == Pattern(seed).bytes(0, BYTES), "{path} differs");
         });
     }
     assert!(moved >= 4, "only {moved} blocks were moved to dn3");
@@ -166,25 +144,16 @@ fn balancing_onto_a_new_datanode_preserves_replicas_and_racks() {
         "nothing should be moved off rack /a"
     );
 
-    let set = cluster
-        .run(&["dfsadmin", "-setBalancerBandwidth", "5m"])
-        .ok();
+    let set = cluster.hadal("dfsadmin -setBalancerBandwidth 5m").ok();
     assert_eq!(set.stdout, "Balancer bandwidth is set to 5242880\n");
     for id in cluster.datanode_ids() {
-        eventually(
-            "the DataNode has the new bandwidth limit",
-            WAIT_LIMIT,
-            || {
-                let output = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
-                if output.stdout == "Balancer bandwidth is 5242880 bytes per second.\n" {
-                    Ok(())
-                } else {
-                    Err(format!("{output:?}"))
-                }
-            },
-        );
+        eventually("the DataNode has the new bandwidth limit", || {
+            let output = cluster.run(&["dfsadmin", "-getBalancerBandwidth", &id]);
+            let is_done = output.stdout == "Balancer bandwidth is 5242880 bytes per second.\n";
+            is_done.then_some(()).ok_or(format!("{output:?}"))
+        });
     }
-    let zero = cluster.run(&["dfsadmin", "-setBalancerBandwidth", "0"]);
+    let zero = cluster.hadal("dfsadmin -setBalancerBandwidth 0");
     assert!(
         zero.code == 255 && zero.stderr.contains("must be at least 1"),
         "{zero:?}"
@@ -205,16 +174,13 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     cluster.await_live(1, WAIT_LIMIT);
     for number in 0..5 {
         cluster.write_local("block", Pattern(number).bytes(0, 16 * MIB));
-        eventually("the put succeeds", WAIT_LIMIT, || {
-            let put = cluster.dfs(&["-put", "-f", "block", &format!("/{number}")]);
-            (put.code == 0).then_some(()).ok_or(put.stderr)
-        });
+        cluster.await_put("block", &format!("/{number}"));
     }
     cluster.grow(3);
     for id in ["dn2", "dn3"] {
         cluster.reconfigure(id, &[("volume_capacity", "\"256MiB\"")]);
     }
-    eventually("the new capacities are reported", WAIT_LIMIT, || {
+    eventually("the new capacities are reported", || {
         let ids = ["dn1", "dn2", "dn3"];
         let capacities =
             ids.map(|id| report_entry(&cluster, id)["storages"][0]["capacity"].as_u64());
@@ -223,37 +189,21 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
     });
     let balance = |min_block_size: &str| {
         let min_block_size = format!("balancer.min_block_size={min_block_size}");
-        let args = [
-            "balancer",
-            "-D",
-            &min_block_size,
-            "-threshold",
-            "1",
-            "--json",
-        ];
-        let result = cluster.run(&args);
+        let result = cluster.hadal(&format!("balancer -D {min_block_size} -threshold 1 --json"));
         assert_eq!(result.code, 254, "{result:?}");
-        let output: Value = serde_json::from_str(&result.stdout).expect("JSON");
-        let moves = output["moves"]
-            .as_u64()
-            .expect("the output has a move count");
-        (
-            moves,
-            output["reason"]
-                .as_str()
-                .expect("the output has a reason")
-                .to_owned(),
-        )
+        let output = result.json();
+        let reason = output["reason"].as_str().unwrap().to_owned();
+        (output["moves"].as_u64().unwrap(), reason)
     };
     let (moves, reason) = balance("17m");
     assert_eq!(moves, 0);
-    assert!(reason.contains("balancer.min_block_size"), "{reason}");
+    assert_contains(&reason, &["balancer.min_block_size"]);
 
     let (moves, _) = balance("1m");
     assert!((2..=4).contains(&moves), "{moves} of 5 blocks were moved");
     let (second_run, reason) = balance("1m");
     assert_eq!(second_run, 0, "the second run moved blocks");
-    assert!(reason.contains("too large"), "{reason}");
+    assert_contains(&reason, &["too large"]);
 
     // With an empty DataNode and very little bandwidth, the balancer would run for minutes.
     cluster.grow(4);
@@ -265,15 +215,12 @@ fn large_blocks_do_not_oscillate_and_terminated_balancer_releases_its_lock() {
         .args(["balancer", "-threshold", "1"])
         .spawn()
         .expect("the balancer starts");
-    eventually("the balancer holds the lock", WAIT_LIMIT, || {
-        let lock_check = cluster.dfs(&["-test", "-e", "/system/balancer.id"]);
-        (lock_check.code == 0)
-            .then_some(())
-            .ok_or(lock_check.stderr)
+    await_success("the balancer holds the lock", || {
+        cluster.dfs(&["-test", "-e", "/system/balancer.id"])
     });
     let pid = i32::try_from(slow.id()).expect("the process ID fits in an i32");
     kill(Pid::from_raw(pid), Signal::SIGTERM).expect("the balancer is running");
     let exit_status = slow.wait().expect("the balancer exits");
     assert_eq!(exit_status.code(), Some(250));
-    cluster.run(&["balancer", "-threshold", "100"]).ok();
+    cluster.hadal("balancer -threshold 100").ok();
 }

@@ -1,9 +1,11 @@
 //! Tests for background maintenance: replacing corrupt or missing replicas that no client has read,
 //! and taking DataNodes out of service.
 
-use harness::{TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{
+    Replica, TestClient, TestCluster, WAIT_LIMIT, assert_contains, await_text, take_turn,
+};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 
 /// Settings that make the scanners run every second.
 const FAST_SCAN_SETTINGS: [(&str, &str); 4] = [
@@ -12,44 +14,6 @@ const FAST_SCAN_SETTINGS: [(&str, &str); 4] = [
     ("scan_cursor_interval", "\"1s\""),
     ("directory_scan_interval", "\"1s\""),
 ];
-
-/// Waits until `dfsadmin -report` contains these texts.
-fn await_report(cluster: &TestCluster, texts: &[&str]) {
-    eventually("the report contains the expected text", WAIT_LIMIT, || {
-        let report = cluster.run(&["dfsadmin", "-report"]);
-        if report.code == 0 && texts.iter().all(|text| report.stdout.contains(text)) {
-            Ok(())
-        } else {
-            Err(format!(
-                "{texts:?} not found in {}{}",
-                report.stdout, report.stderr
-            ))
-        }
-    });
-}
-
-/// Returns the file and starting offset of each replica on a DataNode.
-fn replicas(cluster: &TestCluster, id: &str) -> Vec<(PathBuf, u64)> {
-    let response = cluster
-        .debug(&["dn-replicas", "--id", id])
-        .expect("the DataNode lists its replicas");
-    let list = response["replicas"]
-        .as_array()
-        .or_else(|| response.as_array());
-    let list = list.expect("the response is a list of replicas");
-    let parse_replica = |replica: &serde_json::Value| {
-        let file = replica["file"]
-            .as_str()
-            .expect("the replica has a file path");
-        (
-            PathBuf::from(file),
-            replica["file_offset"]
-                .as_u64()
-                .expect("the replica has a file offset"),
-        )
-    };
-    list.iter().map(parse_replica).collect()
-}
 
 /// Stores files with replication 2 on three DataNodes, then corrupts one replica and deletes the
 /// file of another. The scanners detect both problems, and the blocks are re-replicated.
@@ -74,42 +38,23 @@ fn scanners_replace_corrupt_and_missing_replicas() {
     for path in ["/small", "/large"] {
         cluster.await_equal_replicas(&client, &client.dfs(), path, 2, WAIT_LIMIT);
     }
-    let all: Vec<(PathBuf, u64)> = cluster
-        .datanode_ids()
-        .iter()
-        .flat_map(|id| replicas(&cluster, id))
-        .collect();
-    let is_large = |(path, _): &&(PathBuf, u64)| path.to_string_lossy().contains("/blk_");
-    let (corrupt_path, offset) = all
-        .iter()
-        .find(|replica| !is_large(replica))
-        .expect("a replica is stored in a slot");
-    let (removed_path, _) = all
-        .iter()
-        .find(is_large)
-        .expect("a replica is stored in its own file");
-    let file = std::fs::File::options()
-        .write(true)
-        .open(corrupt_path)
-        .expect("open the replica's file");
-    file.write_all_at(&[0; 512], offset + 1024)
+    let ids = cluster.datanode_ids();
+    let all = ids.iter().flat_map(|id| cluster.replicas(id).unwrap());
+    let has_own_file = |replica: &Replica| replica.file.to_string_lossy().contains("/blk_");
+    let (large, small): (Vec<_>, Vec<_>) = all.partition(has_own_file);
+    let file = File::options().write(true).open(&small[0].file).unwrap();
+    file.write_all_at(&[0; 512], small[0].offset + 1024)
         .expect("corrupt the replica");
-    std::fs::remove_file(removed_path).expect("remove the replica's file");
-    eventually("the scanners report both replicas", WAIT_LIMIT, || {
-        let logged = |needle: &str| {
-            let ids = cluster.datanode_ids();
-            ids.iter().any(|id| cluster.log(id).contains(needle))
-        };
-        let missing = logged("the file for ") && logged("is missing");
-        if logged("failed checksum verification") && missing {
-            Ok(())
-        } else {
-            Err("the scanners have not reported both replicas yet".into())
-        }
-    });
+    std::fs::remove_file(&large[0].file).expect("remove the replica's file");
+    let reports = [
+        "failed checksum verification",
+        "the file for ",
+        "is missing",
+    ];
+    await_text(&reports, || ids.iter().map(|id| cluster.log(id)).collect());
     cluster.await_healthy("/", WAIT_LIMIT);
     for file in ["small", "large"] {
-        let content = cluster.dfs(&["-cat", &format!("/{file}")]).ok().stdout;
+        let content = cluster.cat(&format!("/{file}"));
         assert_eq!(
             content.as_bytes(),
             std::fs::read(cluster.local(file)).unwrap()
@@ -136,42 +81,28 @@ fn maintenance_copies_nothing_and_a_stuck_decommission_names_the_file() {
     cluster.write_local("three", "three copies\n");
     cluster.dfs(&["-put", "three", "/care/three"]).ok();
     cluster.await_healthy("/", WAIT_LIMIT);
-    let refresh = || {
-        cluster.run(&["dfsadmin", "-refreshNodes"]).ok();
-    };
+    let refresh = || cluster.hadal("dfsadmin -refreshNodes").ok();
     cluster.write_local("maintenance", "dn1\n");
     refresh();
-    await_report(
-        &cluster,
-        &["In maintenance datanodes (1)", "In Maintenance"],
-    );
+    cluster.await_report(&["In maintenance datanodes (1)", "In Maintenance"]);
     cluster.kill_node("dn1");
-    await_report(
-        &cluster,
-        &["Dead datanodes (1)", "State: dead in maintenance"],
-    );
-    let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
-    assert!(report.contains("Under replicated blocks: 0"), "{report}");
+    cluster.await_report(&["Dead datanodes (1)", "State: dead in maintenance"]);
+    let report = cluster.hadal("dfsadmin -report").ok().stdout;
+    assert_contains(&report, &["Under replicated blocks: 0"]);
     cluster.dfs(&["-cat", "/care/three"]).ok();
     cluster.start_node("dn1");
     cluster.write_local("maintenance", "");
     refresh();
-    await_report(
-        &cluster,
-        &["Live datanodes (3)", "Under replicated blocks: 0"],
-    );
+    cluster.await_report(&["Live datanodes (3)", "Under replicated blocks: 0"]);
     // Two DataNodes cannot hold three replicas.
     cluster.write_local("exclude", "dn2\n");
     refresh();
     let blocker_line = "Held up by: /care/three (blk_";
-    await_report(
-        &cluster,
-        &[
-            "Decommission in progress",
-            blocker_line,
-            ": 2 of 3 replicas on remaining DataNodes)",
-        ],
-    );
+    cluster.await_report(&[
+        "Decommission in progress",
+        blocker_line,
+        ": 2 of 3 replicas on remaining DataNodes)",
+    ]);
     cluster.dfs(&["-setrep", "2", "/care/three"]).ok();
-    await_report(&cluster, &["Decommission Status : Decommissioned"]);
+    cluster.await_report(&["Decommission Status : Decommissioned"]);
 }

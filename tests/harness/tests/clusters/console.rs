@@ -1,6 +1,6 @@
 //! Tests the web UI, metrics and health checks of real nodes.
 
-use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, eventually, take_turn};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,16 +12,12 @@ pub(crate) fn http_request(
     head: &str,
     body: &str,
 ) -> Result<(u16, String), String> {
-    let status = cluster.dev(&["status", "--json"]).ok().stdout;
-    let status: Value = serde_json::from_str(&status).expect("JSON");
-    let mut nodes = status["processes"]
-        .as_array()
-        .expect("the status lists the processes")
-        .iter();
+    let status = cluster.dev(&["status", "--json"]).ok().json();
+    let mut nodes = status["processes"].as_array().unwrap().iter();
     let node = nodes
         .find(|node| node["id"] == id)
         .expect("the node is listed");
-    let address = node["http"].as_str().expect("the node has an HTTP address");
+    let address = node["http"].as_str().unwrap();
     let exchange = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
         let length = body.len();
@@ -52,7 +48,7 @@ pub(crate) fn expect(
     status: u16,
     text: &str,
 ) -> String {
-    eventually(&format!("{path} on {id}"), WAIT_LIMIT, || {
+    eventually(&format!("{path} on {id}"), || {
         let (code, body) = http_request(cluster, id, &format!("GET {path}"), "")?;
         let is_expected = code == status && body.contains(text);
         is_expected
@@ -91,10 +87,7 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     let (status, body) = http_request(&cluster, standby, head, "from a browser")
         .expect("the standby responds over HTTP");
     assert_eq!(status, 201, "{body}");
-    assert_eq!(
-        cluster.dfs(&["-cat", "/note"]).ok().stdout,
-        "from a browser"
-    );
+    assert_eq!(cluster.cat("/note"), "from a browser");
 
     let calls = "hadal_namenode_call_duration_seconds_count{call=\"Create\"}";
     expect(&cluster, &active, "/metrics", 200, calls);
@@ -108,23 +101,19 @@ fn web_ui_metrics_and_health_checks_follow_a_failover() {
     expect(&cluster, "dn1", "/metrics", 200, streams);
 
     // The web UI learns of the active NameNode by polling.
-    eventually("the standby has seen the active", WAIT_LIMIT, || {
+    eventually("the standby has seen the active", || {
         last_change(&cluster, standby, &active)
     });
     cluster.kill_node(&active);
     expect(&cluster, standby, "/isActive", 200, "");
-    let failover = eventually(
-        "the failover and its phases are reported",
-        WAIT_LIMIT,
-        || {
-            let change = last_change(&cluster, standby, standby)?;
-            if change["phases"]["claimMs"].is_u64() {
-                Ok(change)
-            } else {
-                Err(change.to_string())
-            }
-        },
-    );
+    let failover = eventually("the failover and its phases are reported", || {
+        let change = last_change(&cluster, standby, standby)?;
+        if change["phases"]["claimMs"].is_u64() {
+            Ok(change)
+        } else {
+            Err(change.to_string())
+        }
+    });
     assert_eq!(failover["before"], active.as_str());
 }
 

@@ -8,11 +8,9 @@ use std::path::PathBuf;
 /// Only that replica is searched, because deleted replicas may have left the same bytes in other
 /// files.
 fn find(cluster: &TestCluster, id: &str, block: u64, pattern: &[u8]) -> Option<(PathBuf, usize)> {
-    let response = cluster.debug(&["dn-replicas", "--id", id]).ok()?;
-    let replicas = response["replicas"].as_array()?;
-    let replica = replicas.iter().find(|replica| replica["block"] == block)?;
-    let path = PathBuf::from(replica["file"].as_str()?);
-    let start = usize::try_from(replica["file_offset"].as_u64()?).ok()?;
+    let mut replicas = cluster.replicas(id).ok()?.into_iter();
+    let replica = replicas.find(|replica| replica.block == block)?;
+    let (path, start) = (replica.file, replica.offset as usize);
     let bytes = std::fs::read(&path).ok()?;
     let at = (start..bytes.len().checked_sub(pattern.len() - 1)?)
         .find(|&at| bytes[at] == pattern[0] && bytes[at..].starts_with(pattern))?;
@@ -43,9 +41,7 @@ fn blocks_survive_datanode_crashes() {
     cluster.await_live(3, WAIT_LIMIT);
     cluster.await_fsck("/", &["Average block replication:\t3.0"], WAIT_LIMIT);
     assert_intact("after replication");
-    for id in ["dn1", "dn3", "dn4"] {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&["dn1", "dn3", "dn4"]);
     for id in cluster.datanode_ids() {
         cluster.start_datanode(&id);
     }
@@ -110,7 +106,7 @@ pub(crate) fn assert_reads_repair_corruption(read: impl Fn(&TestCluster, &str) -
             !before[..*corrupted].iter().any(is_intact),
             "{name}: {intact:?}"
         );
-        eventually("there are three good replicas again", WAIT_LIMIT, || {
+        eventually("there are three good replicas again", || {
             let bytes = read(&cluster, &path);
             assert!(bytes == *content, "read incorrect data from {path}");
             let good = holders().len();
@@ -121,7 +117,7 @@ pub(crate) fn assert_reads_repair_corruption(read: impl Fn(&TestCluster, &str) -
         });
     }
     cluster.await_fsck("/", &["Average block replication:\t3.0"], WAIT_LIMIT);
-    eventually("the corrupt replicas are deleted", WAIT_LIMIT, || {
+    eventually("the corrupt replicas are deleted", || {
         let stats = cluster.debug(&["nn-stats"])?;
         let is_zero = |key: &str| stats[key] == 0;
         let done = is_zero("corrupt") && is_zero("missing") && is_zero("pending_deletion");

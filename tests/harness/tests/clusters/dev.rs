@@ -2,17 +2,16 @@
 //! configuration.
 
 use harness::{
-    Output, Ports, Reaper, TestCluster, WAIT_LIMIT, eventually, processes, run, take_turn,
+    Output, Ports, Reaper, TestCluster, assert_contains, eventually, processes, run, take_turn,
     without_settings,
 };
 use std::path::Path;
 
 /// Runs `hadal` in `dir`, ignoring any settings in the environment.
-fn hadal_in(dir: &Path, args: &[&str]) -> Output {
-    run(without_settings()
-        .args(args)
-        .current_dir(dir)
-        .env("HOME", dir))
+fn hadal_in(dir: &Path, line: &str) -> Output {
+    let mut command = without_settings();
+    command.current_dir(dir).env("HOME", dir);
+    run(command.args(line.split(' ')))
 }
 
 #[test]
@@ -21,35 +20,15 @@ fn commands_find_the_cluster_in_the_current_directory() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().canonicalize().unwrap();
     let ports = Ports::take();
-    let rejected = hadal_in(&dir, &["dev", "kill", "dn1"]);
-    assert_eq!(rejected.code, 1);
-    assert!(
-        rejected.stderr.contains("no development cluster in"),
-        "{}",
-        rejected.stderr
-    );
+    let rejected = hadal_in(&dir, "dev kill dn1");
+    rejected.fails(1, &["no development cluster in"]);
     let _reaper = Reaper::over(&dir);
     let base = ports.base().to_string();
-    hadal_in(
-        &dir,
-        &[
-            "dev",
-            "up",
-            "--dir",
-            "hadal-dev",
-            "--detach",
-            "--namenodes",
-            "1",
-            "--datanodes",
-            "2",
-            "--port-base",
-            &base,
-        ],
-    )
-    .ok();
+    let up = "dev up --dir hadal-dev --detach --namenodes 1 --datanodes 2";
+    hadal_in(&dir, &format!("{up} --port-base {base}")).ok();
     std::fs::write(dir.join("hello"), "hello\n").unwrap();
-    hadal_in(&dir, &["dfs", "-put", "hello", "/hello"]).ok();
-    hadal_in(&dir, &["dfs", "-get", "/hello", "back"]).ok();
+    hadal_in(&dir, "dfs -put hello /hello").ok();
+    hadal_in(&dir, "dfs -get /hello back").ok();
     assert_eq!(
         std::fs::read_to_string(dir.join("back")).unwrap(),
         "hello\n"
@@ -57,39 +36,34 @@ fn commands_find_the_cluster_in_the_current_directory() {
     let sub = dir.join("sub");
     std::fs::create_dir(&sub).unwrap();
     // Without a destination, the file goes to the home directory.
-    hadal_in(&sub, &["dfs", "-put", "../hello"]).ok();
-    hadal_in(&sub, &["dev", "restart", "dn1"]).ok();
-    let log = hadal_in(&sub, &["dev", "logs", "dn1"]).ok().stdout;
+    hadal_in(&sub, "dfs -put ../hello").ok();
+    hadal_in(&sub, "dev restart dn1").ok();
+    let log = hadal_in(&sub, "dev logs dn1").ok().stdout;
     assert_eq!(log.matches("dn1 is listening").count(), 2, "{log}");
     hadal_in(
         &dir,
-        &["dev", "--detach", "--dir", "second", "--port-base", &base],
+        &format!("dev --detach --dir second --port-base {base}"),
     )
     .fails(1, &["in use", "--port-base"]);
     assert!(!dir.join("second").exists());
     for id in ["nn1", "jn1", "jn2", "jn3", "dn1", "dn2"] {
-        hadal_in(&dir, &["dev", "kill", id]).ok();
-        hadal_in(&dir, &["dev", "start", id]).ok();
-        eventually("the file can be read", WAIT_LIMIT, || {
-            let output = hadal_in(&dir, &["dfs", "-cat", "/hello"]);
+        hadal_in(&dir, &format!("dev kill {id}")).ok();
+        hadal_in(&dir, &format!("dev start {id}")).ok();
+        eventually("the file can be read", || {
+            let output = hadal_in(&dir, "dfs -cat /hello");
             (output.stdout == "hello\n")
                 .then_some(())
                 .ok_or(output.stderr)
         });
     }
-    let status = hadal_in(&dir, &["--json", "dev", "status"]).ok().stdout;
-    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    let status = hadal_in(&dir, "--json dev status").ok().json();
     assert_eq!(status["processes"].as_array().unwrap().len(), 6, "{status}");
     assert_eq!(processes(&dir).len(), 6);
-    hadal_in(&dir, &["dev", "down"]).ok();
+    hadal_in(&dir, "dev down").ok();
     assert_eq!(processes(&dir), [""; 0]);
     // When the cluster is down, a client reports the problem and exits.
-    let output = hadal_in(
-        &dir,
-        &["-D", "client.retry_window=2s", "dfs", "-ls", "/hello"],
-    );
-    assert_eq!(output.code, 1);
-    assert!(output.stderr.contains("is stopped"), "{}", output.stderr);
+    let output = hadal_in(&dir, "-D client.retry_window=2s dfs -ls /hello");
+    output.fails(1, &["is stopped"]);
 }
 
 /// The cluster directory records the set of nodes, and manual edits to the files in `conf` survive
@@ -116,8 +90,8 @@ fn restarted_cluster_keeps_its_nodes_and_configuration() {
     );
     cluster.dev(&["--detach"]).ok();
     assert_eq!(cluster.processes().len(), 2 + 3 + 4);
-    let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
-    assert!(report.contains("Rack: /by-hand"), "{report}");
+    let report = cluster.hadal("dfsadmin -report").ok().stdout;
+    assert_contains(&report, &["Rack: /by-hand"]);
 }
 
 #[test]
@@ -138,7 +112,7 @@ fn failed_startup_names_the_node_and_leaves_the_others_running() {
     cluster
         .dev(&["start", "dn2"])
         .fails(1, &["dn2 exited", "datanode.shards = 999"]);
-    eventually("the other nodes are serving", WAIT_LIMIT, || {
+    eventually("the other nodes are serving", || {
         let listed = cluster.dfs(&["-ls", "-C", "/"]);
         (listed.stdout == "/kept\n")
             .then_some(())
@@ -151,7 +125,7 @@ fn fresh_flag_only_deletes_cluster_directories() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("thesis"), "").unwrap();
     let dir_arg = dir.path().to_str().unwrap();
-    let rejected = hadal_in(dir.path(), &["dev", "--fresh", "--dir", dir_arg]);
+    let rejected = hadal_in(dir.path(), &format!("dev --fresh --dir {dir_arg}"));
     rejected.fails(1, &[dir_arg, "is not a development cluster"]);
     assert!(dir.path().join("thesis").exists());
 }

@@ -2,11 +2,11 @@
 //! version, or are not writable. The error must name the directory, and the directory must be left
 //! unchanged.
 
-use harness::{ReadOnly, TestCluster, WAIT_LIMIT, daemon, eventually, take_turn};
+use harness::{ReadOnly, TestCluster, assert_contains, daemon, eventually, take_turn};
 use std::path::Path;
 use std::process::Command;
 
-const NODES: [(&str, &str); 3] = [
+pub(crate) const NODES: [(&str, &str); 3] = [
     ("namenode", "nn1"),
     ("journalnode", "jn1"),
     ("datanode", "dn1"),
@@ -27,10 +27,9 @@ fn start_and_expect_rejection(cluster: &TestCluster, id: &str, words: &[&str]) {
     cluster.start_node(id);
     eventually(
         "both the DataNode and the NameNode report the mismatch",
-        WAIT_LIMIT,
         || {
             let log = cluster.log(id);
-            let report = cluster.run(&["dfsadmin", "-report"]).stdout;
+            let report = cluster.hadal("dfsadmin -report").stdout;
             let has_words = |line: &str| words.iter().all(|word| line.contains(word));
             let is_reported = log.lines().any(has_words) && report.contains("mismatch");
             is_reported.then_some(()).ok_or(log + &report)
@@ -95,12 +94,7 @@ fn datanode_rejects_directory_from_another_cluster_or_version() {
     for (_, id) in NODES {
         cluster.start_node(id);
     }
-    eventually("the file is readable again", WAIT_LIMIT, || {
-        let output = cluster.dfs(&["-cat", "/hello"]);
-        (output.stdout == "hello\n")
-            .then_some(())
-            .ok_or(output.stderr)
-    });
+    cluster.await_content("/hello", "hello\n");
 }
 
 /// Modifies both slots of a small durable record and updates their checksums. See
@@ -149,7 +143,7 @@ fn directory_from_a_newer_version_is_rejected() {
         std::fs::write(&path, before).unwrap();
         cluster.start_node(id);
     }
-    assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
+    assert_eq!(cluster.ls("/"), "/kept\n");
 }
 
 /// Replaces a directory with a copy of another one, and restores the original on drop.
@@ -213,50 +207,29 @@ fn directory_from_another_cluster_is_rejected() {
         start_and_expect_rejection(&cluster, "dn1", &words);
     }
     cluster.start_node("dn1");
-    for id in ["jn1", "jn2"] {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&["jn1", "jn2"]);
     {
         let _first = SwappedDir::with(&jn1, &other.data("jn1"));
-        for id in ["jn1", "jn2"] {
-            cluster.start_node(id);
-        }
+        cluster.start_nodes(&["jn1", "jn2"]);
         let dir = jn1.display().to_string();
-        for (id, text) in [
-            ("nn1", "JournalNode jn1 holds namespace"),
-            (
-                "jn1",
-                &format!("{dir} belongs to a different cluster than JournalNode"),
-            ),
-        ] {
-            eventually("the mismatch is logged", WAIT_LIMIT, || {
-                let log = cluster.log(id);
-                log.contains(text).then_some(()).ok_or(log)
-            });
-        }
+        cluster.await_log("nn1", "JournalNode jn1 holds namespace");
+        let mismatch = format!("{dir} belongs to a different cluster than JournalNode");
+        cluster.await_log("jn1", &mismatch);
         cluster.dfs(&["-mkdir", "/with-two"]).ok();
         cluster.kill_node("jn1");
     }
     cluster.start_node("jn1");
     cluster.dfs(&["-mkdir", "/with-three"]).ok();
-    for id in ["nn1", "jn1", "jn2"] {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&["nn1", "jn1", "jn2"]);
     {
         let _first = SwappedDir::with(&jn1, &other.data("jn1"));
         let _second = SwappedDir::with(&jn2, &other.data("jn2"));
-        for id in ["jn1", "jn2"] {
-            cluster.start_node(id);
-        }
+        cluster.start_nodes(&["jn1", "jn2"]);
         daemon("namenode", "nn1", &config).fails(76, &["JournalNode jn1", "JournalNode jn2"]);
-        for id in ["jn1", "jn2"] {
-            cluster.kill_node(id);
-        }
+        cluster.kill_nodes(&["jn1", "jn2"]);
     }
-    for id in ["jn1", "jn2", "nn1"] {
-        cluster.start_node(id);
-    }
-    let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    cluster.start_nodes(&["jn1", "jn2", "nn1"]);
+    let names = cluster.ls("/");
     assert_eq!(names, "/kept\n/with-three\n/with-two\n");
 }
 
@@ -279,15 +252,14 @@ fn read_only_directory_is_named_in_the_error() {
         daemon(role, id, &config).fails(1, &[&dir_text, "Read-only file system"]);
         let doctor = cluster.run(&["doctor", "--dir", &dir_text]);
         assert_eq!(doctor.code, 1, "{}", doctor.stdout);
-        for text in [
+        let parts = [
             &*dir_text,
             "Read-only file system",
             "be writable by this user",
-        ] {
-            assert!(doctor.stdout.contains(text), "{text}: {}", doctor.stdout);
-        }
+        ];
+        assert_contains(&doctor.stdout, &parts);
         drop(read_only);
         cluster.start_node(id);
     }
-    assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
+    assert_eq!(cluster.ls("/"), "/kept\n");
 }

@@ -1,7 +1,7 @@
 //! Tests two nameservices that share the same DataNodes.
 
 use crate::console::http_request;
-use harness::{Output, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestCluster, WAIT_LIMIT, assert_contains, eventually, take_turn};
 
 /// The URI of the second nameservice.
 const POND: &str = "hdfs://hadal-dev-2";
@@ -16,32 +16,10 @@ fn decommission_status(cluster: &TestCluster, fs: &str, datanode: &str) -> Resul
     status.ok_or_else(|| format!("{datanode} not found in {}{}", report.stdout, report.stderr))
 }
 
-/// Returns the IDs of all blocks that a DataNode stores for one nameservice.
-fn blocks(cluster: &TestCluster, fs: &str, datanode: &str) -> Vec<u64> {
-    let args = ["--fs", fs, "debug", "dn-replicas", "--id", datanode];
-    let text = cluster.run(&args).ok().stdout;
-    let text: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    let replicas = text["replicas"]
-        .as_array()
-        .expect("the response has a list of replicas")
-        .iter();
-    let mut ids: Vec<u64> = replicas
-        .map(|replica| {
-            replica["block"]
-                .as_u64()
-                .expect("the replica has a block ID")
-        })
-        .collect();
-    ids.sort_unstable();
-    ids
-}
-
-fn await_content(description: &str, content: &str, read: impl Fn() -> Output) {
-    eventually(description, WAIT_LIMIT, || {
-        let found = read();
-        let text = || found.stdout.clone() + &found.stderr;
-        (found.stdout == content).then_some(()).ok_or_else(text)
-    });
+/// Returns how many replicas a DataNode stores for one nameservice.
+fn replica_count(cluster: &TestCluster, fs: &str, datanode: &str) -> usize {
+    let output = cluster.run(&["--fs", fs, "debug", "dn-replicas", "--id", datanode]);
+    output.ok().json()["replicas"].as_array().unwrap().len()
 }
 
 /// Two nameservices can have files with the same names. (Block IDs start at random, so equal IDs
@@ -59,15 +37,14 @@ fn nameservices_share_datanodes_and_nothing_else() {
     let to_pond = format!("{POND}/water");
     cluster.dfs(&["-put", "pond", &to_pond]).ok();
     for fs in [lake, POND] {
-        eventually("every DataNode has the block", WAIT_LIMIT, || {
-            let count = |id: &String| blocks(&cluster, fs, id).len();
+        eventually("every DataNode has the block", || {
+            let count = |id: &String| replica_count(&cluster, fs, id);
             let counts: Vec<usize> = cluster.datanode_ids().iter().map(count).collect();
             let text = format!("{counts:?}");
             (counts == [1, 1, 1]).then_some(()).ok_or(text)
         });
     }
-    let pond = || cluster.dfs(&["-cat", &to_pond]);
-    assert_eq!(pond().ok().stdout, "water of the pond\n");
+    assert_eq!(cluster.cat(&to_pond), "water of the pond\n");
     // In WebHDFS, the NameNode's redirect tells the DataNode which nameservice to use.
     for (nameservice, content) in [("hadal-dev", "lake"), ("hadal-dev-2", "pond")] {
         let path = "GET /webhdfs/v1/water?op=OPEN&user.name=ann&namenoderpcaddress=";
@@ -76,51 +53,30 @@ fn nameservices_share_datanodes_and_nothing_else() {
         let (_, page) = http_request(&cluster, "dn1", "GET /api/datanode", "")
             .expect("the DataNode responds over HTTP");
         let expected = format!("\"nameservice\":\"{nameservice}\"");
-        assert!(page.contains(&expected), "{page}");
+        assert_contains(&page, &[&expected]);
     }
 
     let (in_pond, back) = (format!("{POND}/from-the-lake"), "/back");
     cluster.dfs(&["-cp", "/water", &in_pond]).ok();
     cluster.dfs(&["-cp", &in_pond, back]).ok();
-    assert_eq!(
-        cluster.dfs(&["-cat", back]).ok().stdout,
-        "water of the lake\n"
-    );
+    assert_eq!(cluster.cat(back), "water of the lake\n");
 
-    for id in ["nn3", "nn4"] {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&["nn3", "nn4"]);
     cluster.kill_node("dn1");
     cluster.start_node("dn1");
     cluster.await_live(3, WAIT_LIMIT);
-    for id in ["dn2", "dn3"] {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&["dn2", "dn3"]);
     // Only the restarted DataNode is still running.
-    await_content(
-        "the first nameservice is readable",
-        "water of the lake\n",
-        || cluster.dfs(&["-cat", "/water"]),
-    );
-    for id in ["dn2", "dn3", "nn3", "nn4"] {
-        cluster.start_node(id);
-    }
-    await_content(
-        "the second nameservice is readable again",
-        "water of the pond\n",
-        pond,
-    );
-    eventually(
-        "the second nameservice is healthy again",
-        WAIT_LIMIT,
-        || {
-            let checked = cluster.run(&["fsck", &format!("{POND}/")]);
-            let is_healthy = checked.code == 0 && checked.stdout.contains("is HEALTHY");
-            is_healthy
-                .then_some(())
-                .ok_or_else(|| checked.stdout + &checked.stderr)
-        },
-    );
+    cluster.await_content("/water", "water of the lake\n");
+    cluster.start_nodes(&["dn2", "dn3", "nn3", "nn4"]);
+    cluster.await_content(&to_pond, "water of the pond\n");
+    eventually("the second nameservice is healthy again", || {
+        let checked = cluster.run(&["fsck", &format!("{POND}/")]);
+        let is_healthy = checked.code == 0 && checked.stdout.contains("is HEALTHY");
+        is_healthy
+            .then_some(())
+            .ok_or_else(|| checked.stdout + &checked.stderr)
+    });
 
     // A plain path always refers to the default nameservice, even if the command also mentions
     // another one.
@@ -134,15 +90,11 @@ fn nameservices_share_datanodes_and_nothing_else() {
     for id in ["nn3", "nn4"] {
         cluster.reconfigure(id, &[("hosts_exclude", &format!("{exclude:?}"))]);
     }
-    eventually(
-        "the second nameservice is decommissioning dn3",
-        WAIT_LIMIT,
-        || {
-            let status = decommission_status(&cluster, POND, "dn3")?;
-            let is_decommissioning = status.starts_with("Decommission");
-            is_decommissioning.then_some(()).ok_or(status)
-        },
-    );
+    eventually("the second nameservice is decommissioning dn3", || {
+        let status = decommission_status(&cluster, POND, "dn3")?;
+        let is_decommissioning = status.starts_with("Decommission");
+        is_decommissioning.then_some(()).ok_or(status)
+    });
     let in_the_lake = decommission_status(&cluster, lake, "dn3");
     assert_eq!(in_the_lake.as_deref(), Ok("Normal"));
     cluster.await_healthy("/", WAIT_LIMIT);

@@ -1,7 +1,7 @@
 //! Tests how nodes handle a full disk, by putting their directories on small in-memory file
 //! systems. Mounting these requires root, so for other users the tests are skipped.
 
-use harness::{Rng, SmallDisk, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, SmallDisk, TestClient, TestCluster, await_success, take_turn};
 use std::collections::HashSet;
 
 /// Enough edits to overflow the space that the journal has already preallocated.
@@ -49,29 +49,17 @@ fn full_datanode_rejects_blocks_until_space_is_freed() {
     cluster.kill_node("dn1");
     let disk = SmallDisk::replacing(&cluster.data("dn1"), 256);
     cluster.start_node("dn1");
-    eventually("a put succeeds", WAIT_LIMIT, || {
-        let output = cluster.dfs(&["-put", "-f", "kept", "/kept"]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
-    });
+    cluster.await_put("kept", "/kept");
     let filler = disk.fill();
-    let output = cluster.run(&[
-        "-D",
-        "client.retry_window=5s",
-        "dfs",
-        "-put",
-        "more",
-        "/more",
-    ]);
+    let output = cluster.hadal("-D client.retry_window=5s dfs -put more /more");
     assert_eq!((output.code, &*output.stdout), (1, ""));
     assert!(output.stderr.starts_with("put: "), "{}", output.stderr);
     assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == existing);
     std::fs::remove_file(filler).unwrap();
-    eventually("a put succeeds after space is freed", WAIT_LIMIT, || {
+    await_success("a put succeeds after space is freed", || {
         // Restart the DataNode in case it exited.
         cluster.start_node("dn1");
-        let put = ["dfs", "-put", "-f", "more", "/more"];
-        let output = cluster.run(&[&["-D", "client.retry_window=5s"], &put[..]].concat());
-        (output.code == 0).then_some(()).ok_or(output.stderr)
+        cluster.hadal("-D client.retry_window=5s dfs -put -f more /more")
     });
     assert!(cluster.dfs(&["-cat", "/kept"]).ok().bytes == existing);
     assert!(cluster.dfs(&["-cat", "/more"]).ok().bytes == additional);
@@ -110,21 +98,19 @@ fn full_journalnodes_reject_edits_and_lose_nothing() {
         }
         acknowledged.push(path);
     }
-    let rejected = cluster.run(&["-D", "client.retry_window=5s", "dfs", "-mkdir", "/refused"]);
+    let rejected = cluster.hadal("-D client.retry_window=5s dfs -mkdir /refused");
     rejected.fails(1, &["mkdir: ", "no majority of JournalNodes"]);
     for filler in fillers {
         std::fs::remove_file(filler).unwrap();
     }
-    eventually("writes resume after space is freed", WAIT_LIMIT, || {
+    await_success("writes resume after space is freed", || {
         // Restart any nodes that exited.
         for id in cluster.ids() {
             cluster.start_node(&id);
         }
-        let mkdir = ["dfs", "-mkdir", "-p", "/after"];
-        let output = cluster.run(&[&["-D", "client.retry_window=5s"], &mkdir[..]].concat());
-        (output.code == 0).then_some(()).ok_or(output.stderr)
+        cluster.hadal("-D client.retry_window=5s dfs -mkdir -p /after")
     });
-    let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let names = cluster.ls("/");
     let names: HashSet<&str> = names.lines().collect();
     for name in &acknowledged {
         assert!(names.contains(&**name), "{name} was lost");
@@ -149,14 +135,14 @@ fn full_namenode_keeps_serving_and_saves_once_space_is_freed() {
     cluster.dfs(&["-mkdir", "/while"]).ok();
     let filler = disk.fill();
     let safe_mode = |action| cluster.run(&["dfsadmin", "-safemode", action]).ok();
-    let save = || cluster.run(&["dfsadmin", "-saveNamespace"]);
+    let save = || cluster.hadal("dfsadmin -saveNamespace");
     safe_mode("enter");
     let rejected = save();
     rejected.fails(255, &["cannot write", "No space left on device"]);
     safe_mode("leave");
     cluster.dfs(&["-mkdir", "/full"]).ok();
     let expected = "/before\n/full\n/while\n";
-    let assert_listing = || assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, expected);
+    let assert_listing = || assert_eq!(cluster.ls("/"), expected);
     assert_listing();
     cluster.kill_node("nn1");
     cluster.start_node("nn1");

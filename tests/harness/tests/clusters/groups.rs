@@ -1,7 +1,7 @@
 //! Tests that an unresponsive directory service only delays the users whose groups are being looked
 //! up, and that a failed lookup is an error.
 
-use harness::{TestClient, TestCluster, WAIT_LIMIT, eventually, run, take_turn};
+use harness::{TestClient, TestCluster, eventually, run, take_turn};
 use std::process::Command;
 
 /// A fake directory service that has no users. A lookup for bob creates the file `ASKED` and then
@@ -62,7 +62,7 @@ fn others_are_served_while_bob_waits(shards: &str) {
     let bob = TestClient::for_user(&cluster, "bob");
     let bob_dfs = bob.dfs();
     let waiting = bob.runtime().spawn(async move { bob_dfs.list("/").await });
-    eventually("the lookup for bob has started", WAIT_LIMIT, || {
+    eventually("the lookup for bob has started", || {
         lookup_started
             .exists()
             .then_some(())
@@ -73,12 +73,7 @@ fn others_are_served_while_bob_waits(shards: &str) {
     let retrying = carol
         .runtime()
         .spawn(async move { carol_dfs.list("/").await });
-    eventually("the failed lookup is logged", WAIT_LIMIT, || {
-        let log = cluster.log("nn1");
-        log.contains("cannot look up the groups of carol")
-            .then_some(())
-            .ok_or(log)
-    });
+    cluster.await_log("nn1", "cannot look up the groups of carol");
     let admin = TestClient::new(&cluster);
     let dfs = admin.dfs();
     for number in 0..100 {

@@ -96,10 +96,8 @@ fn manual_failover_causes_no_errors_and_no_fencing() {
 fn promised_epoch(cluster: &TestCluster) -> u64 {
     let mut epochs = ["jn1", "jn2", "jn3"].map(|id| {
         let request = || cluster.debug(&["jn-stats", "--id", id]);
-        let stats = eventually("the JournalNode reports its state", WAIT_LIMIT, request);
-        stats["promised_epoch"]
-            .as_u64()
-            .expect("the statistics include the promised epoch")
+        let stats = eventually("the JournalNode reports its state", request);
+        stats["promised_epoch"].as_u64().unwrap()
     });
     epochs.sort_unstable();
     epochs[1]
@@ -172,7 +170,7 @@ fn namenode_deposed_while_paused_serves_nothing() {
         }
     }
     assert!(rejections > 0, "{old} did not reject any calls");
-    eventually("the old NameNode is a standby", WAIT_LIMIT, || {
+    eventually("the old NameNode is a standby", || {
         let states = roles.states();
         let standby = states.contains(&(old.clone(), Some(HaState::Standby)));
         standby.then_some(()).ok_or_else(|| format!("{states:?}"))
@@ -182,7 +180,7 @@ fn namenode_deposed_while_paused_serves_nothing() {
     print_timings(&format!("pause of {old}"), changes, longest, first);
     assert_eq!(roles.settled(), (new, vec![old]));
     roles.await_equal_digests(&["nn1", "nn2"]);
-    let all = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let all = cluster.ls("/");
     assert!(!all.contains("of-the-old"), "{all}");
     // Every DataNode must follow the new active NameNode's commands, so all blocks become fully
     // replicated.

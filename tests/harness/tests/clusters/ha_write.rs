@@ -1,7 +1,7 @@
 //! Tests that a long write survives node failures.
 
 use hadal_client_core::{CreateOptions, Dfs};
-use harness::{Rng, Roles, TestClient, TestCluster, take_turn};
+use harness::{Rng, Roles, TestClient, TestCluster, assert_contains, take_turn};
 use nix::sys::signal::Signal;
 
 const MIB: usize = 1 << 20;
@@ -69,10 +69,9 @@ fn write_through_failure(with_datanode: bool) {
     client.block_on(write(&dfs, "/long", &random, kill_nodes));
     client.block_on(read(&dfs, "/long", &random));
     // The new active NameNode must not report any corrupt or missing blocks.
-    let report = cluster.run(&["fsck", "/long"]).stdout;
-    for text in ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"] {
-        assert!(report.contains(text), "`{text}' not found in {report}");
-    }
+    let report = cluster.hadal("fsck /long").stdout;
+    let parts = ["Corrupt blocks:\t\t0", "Missing blocks:\t\t0", "is HEALTHY"];
+    assert_contains(&report, &parts);
     let stats = cluster
         .debug(&["nn-stats"])
         .expect("the NameNode reports its statistics");

@@ -158,7 +158,7 @@ fn failover_is_transparent_to_a_java_writer() {
     assert!(java.wait().expect("java exits").success());
     assert_eq!(written, FILES);
     let numbers: String = (0..FILES).map(|number| format!("{number}\n")).collect();
-    assert_eq!(cluster.dfs(&["-cat", "/all"]).ok().stdout, numbers);
+    assert_eq!(cluster.cat("/all"), numbers);
     let dfs = admin.dfs();
     for number in 0..FILES {
         let path = format!("/many/{number}");
@@ -204,8 +204,5 @@ fn java_writer_survives_paused_datanodes() {
     flush("after");
     drop(input);
     assert!(java.wait().expect("java exits").success());
-    assert_eq!(
-        cluster.dfs(&["-cat", "/lines"]).ok().stdout,
-        "before\nafter\n"
-    );
+    assert_eq!(cluster.cat("/lines"), "before\nafter\n");
 }

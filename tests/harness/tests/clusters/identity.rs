@@ -3,16 +3,11 @@
 
 use hadal_quic::{ClusterCa, Validity};
 use hadal_types::Role;
-use harness::{Output, TestCluster, WAIT_LIMIT, daemon, eventually, take_turn};
+use harness::{TestCluster, daemon, take_turn};
 use nix::sys::signal::Signal;
 use std::time::{Duration, SystemTime};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-
-#[track_caller]
-fn assert_rejected(output: &Output, texts: &[&str]) {
-    output.fails(1, texts);
-}
 
 /// Returns the command name, node ID and role for each kind of node.
 fn roles() -> [(&'static str, &'static str, Role); 3] {
@@ -62,13 +57,13 @@ fn expired_or_foreign_certificate_fails_at_startup() {
             std::fs::write(&file, cluster.config(id).replace(&*from, &to)).unwrap();
             let pem = dir.join(format!("{id}.pem")).display().to_string();
             let output = daemon(role, id, &file);
-            assert_rejected(&output, &texts);
-            assert_rejected(&output, &[&pem]);
+            output.fails(1, &texts);
+            output.fails(1, &[&pem]);
         }
         ca.issue_to(&dir, Role::Admin, user, &[], validity).unwrap();
         cluster.write_local("client.toml", client.replace(&*from, &to));
-        let output = cluster.run(&["--config", "client.toml", "dfs", "-mkdir", "/x"]);
-        assert_rejected(&output, &texts);
+        let output = cluster.hadal("--config client.toml dfs -mkdir /x");
+        output.fails(1, &texts);
     }
     assert_eq!(cluster.dfs(&["-ls", "/"]).ok().stdout, "");
 }
@@ -124,17 +119,11 @@ fn datanode_joins_after_its_certificates_are_fixed() {
     cluster.kill_node("dn1");
     std::fs::write(cluster.config_file("dn1"), config).unwrap();
     cluster.start_node("dn1");
-    eventually("the DataNode logs the problem", WAIT_LIMIT, || {
-        let log = cluster.log("dn1");
-        log.contains("foreign CA").then_some(()).ok_or(log)
-    });
+    cluster.await_log("dn1", "foreign CA");
     for file in ["ca.pem", "dn1.pem", "dn1-key.pem"] {
         std::fs::copy(tls.join(file), foreign.join(file)).unwrap();
     }
     cluster.signal("dn1", Signal::SIGHUP);
     cluster.write_local("file", "text");
-    eventually("the DataNode accepts a write", WAIT_LIMIT, || {
-        let output = cluster.dfs(&["-put", "-f", "file", "/file"]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
-    });
+    cluster.await_put("file", "/file");
 }

@@ -5,7 +5,7 @@ mod mistakes;
 mod operator;
 
 use data_encoding::HEXLOWER;
-use harness::{Output, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestClient, TestCluster, assert_contains, eventually, take_turn};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -33,16 +33,6 @@ fn hashes(cluster: &TestCluster, expression: &str) -> String {
     cluster.script(&script).ok().stdout
 }
 
-#[track_caller]
-fn assert_refused(output: &Output, reason: &str) {
-    assert!(
-        output.code != 0 && output.stderr.contains(reason),
-        "{}{}",
-        output.stdout,
-        output.stderr
-    );
-}
-
 fn assert_matches_manifest(cluster: &TestCluster, sample: &str) {
     let client = TestClient::new(cluster);
     let dfs = client.dfs();
@@ -53,7 +43,7 @@ fn assert_matches_manifest(cluster: &TestCluster, sample: &str) {
         let status = client.block_on(dfs.try_file_status(path)).expect(path);
         assert_eq!(status.is_none(), entry["type"] == "symlink", "{path}");
         if entry["open"] == true && !path.contains("/.snapshot/") {
-            eventually("the open file is recovered", WAIT_LIMIT, || {
+            eventually("the open file is recovered", || {
                 match client.block_on(dfs.list_open_files(path)) {
                     Ok(open) if open.is_empty() => Ok(()),
                     other => Err(format!("{other:?}")),
@@ -92,18 +82,18 @@ fn samples_match_their_manifests_and_roll_back_unchanged() {
         assert_matches_manifest(&cluster, sample);
         cluster.script("echo new | hadal dfs -put - /added").ok();
         cluster.dfs(&["-chmod", "711", "/"]).ok();
-        let unconfirmed = cluster.run(&["import", "rollback"]);
-        assert_refused(&unconfirmed, "--yes");
+        let unconfirmed = cluster.hadal("import rollback");
+        unconfirmed.refused(&["--yes"]);
         assert!(unconfirmed.stdout.contains("would be lost: /added"));
         assert!(unconfirmed.stdout.contains("permissions would revert: /\n"));
-        let listing = cluster.run(&["import", "rollback", "--yes"]).ok().stdout;
-        assert!(listing.contains("will be lost: /added"), "{listing}");
+        let listing = cluster.hadal("import rollback --yes").ok().stdout;
+        assert_contains(&listing, &["will be lost: /added"]);
         assert!(
             !listing.contains("would") && !listing.contains("WARNING"),
             "{listing}"
         );
         assert_eq!(hashes(&cluster, ""), original, "{sample}");
-        assert_refused(&cluster.dev(&["--detach"]), "rolled back");
+        cluster.dev(&["--detach"]).refused(&["rolled back"]);
     }
 }
 
@@ -136,7 +126,9 @@ fn viewers_recognize_the_files_of_hdfs() {
     let cluster = unpack("a", 1);
     for (viewer, files) in [("oiv", "fsimage_*[0-9][0-9]"), ("oev", "edits_0*")] {
         let script = format!("set -- hdfs/nn/current/{files}; hadal {viewer} -i $1");
-        assert_refused(&cluster.script(&script), &format!("use `hdfs {viewer}`"));
+        cluster
+            .script(&script)
+            .refused(&[&format!("use `hdfs {viewer}`")]);
     }
 }
 
@@ -154,7 +146,9 @@ fn refused_imports_change_nothing() {
         let cluster = unpack(sample, 1);
         cluster.script(damage).ok();
         let original = hashes(&cluster, "");
-        assert_refused(&cluster.dev(&["--detach", "--import-hdfs", "hdfs"]), reason);
+        cluster
+            .dev(&["--detach", "--import-hdfs", "hdfs"])
+            .refused(&[reason]);
         assert_eq!(hashes(&cluster, ""), original, "{sample}");
     }
 }
@@ -218,7 +212,7 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     cluster
         .script("hadal import datanode --config ../cluster/conf/dn1.toml")
         .ok();
-    cluster.run(&["import", "rollback", "--yes"]).ok();
+    cluster.hadal("import rollback --yes").ok();
     assert_eq!(hashes(&cluster, ""), original);
 
     // This time, each attempt continues from the previous one.
@@ -229,10 +223,10 @@ fn killing_the_import_at_any_step_leaves_hdfs_intact() {
     // A second cluster must not take the directories, or remove the first one's fence.
     let second = "hadal dev --dir second --fresh --detach --import-hdfs hdfs --drop-unsupported";
     for _ in 0..2 {
-        assert_refused(&cluster.script(second), "another Hadal cluster");
+        cluster.script(second).refused(&["another Hadal cluster"]);
     }
     let unfence = format!("hadal {ROLLBACK} --config second/client.toml");
-    assert_refused(&cluster.script(&unfence), "is in use");
+    cluster.script(&unfence).refused(&["is in use"]);
 
     cluster.dfs(&["-mkdir", "/kept"]).ok();
     cluster.dev(&["down"]).ok();
@@ -283,7 +277,7 @@ fn runbook_imports_rolls_back_and_finalizes() {
     let original = hashes(&cluster, "");
     // This leaves certificates and a configuration for each host.
     cluster.up().ok();
-    cluster.run(&["import", "rollback", "--yes"]).ok();
+    cluster.hadal("import rollback --yes").ok();
     let hdfs = cluster.local("hdfs").display().to_string();
     let properties = [
         ("fs.defaultFS", "hdfs://localhost:8020".to_owned()),
@@ -302,18 +296,17 @@ fn runbook_imports_rolls_back_and_finalizes() {
     follow(&cluster, rollback);
     assert_eq!(hashes(&cluster, ""), original);
     let start = || cluster.script(&format!("ID=dn1{HOST}hadal datanode --id dn1"));
-    assert_refused(&start(), "rolled back");
+    start().refused(&["rolled back"]);
     std::fs::remove_dir_all(cluster.data("dn1")).unwrap();
-    assert_refused(&start(), "still belongs to HDFS");
+    start().refused(&["still belongs to HDFS"]);
 
     follow(&cluster, import);
     follow(&cluster, finalize);
-    assert_refused(
-        &cluster.run(&["import", "rollback", "--offline", "--yes"]),
-        "finalized",
-    );
+    cluster
+        .hadal("import rollback --offline --yes")
+        .refused(&["finalized"]);
     assert_matches_manifest(&cluster, "legacy");
     // This cluster has only HDFS's directories to go by.
     let second = cluster.script("hadal dev --dir second --detach --import-hdfs hdfs");
-    assert_refused(&second, "shows a finalized import");
+    second.refused(&["shows a finalized import"]);
 }

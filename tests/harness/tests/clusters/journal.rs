@@ -1,6 +1,6 @@
 //! Tests the JournalNode quorum with one and with two of the three nodes down.
 
-use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestCluster, await_success, await_text, eventually, take_turn};
 
 /// Everything works with one JournalNode down. With two down, no edits are acknowledged and the
 /// health check names the problem. Writes resume once a majority is back. Querying the state of an
@@ -10,25 +10,25 @@ fn writes_require_a_majority_of_journalnodes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/before"]).ok();
-    let unknown = cluster.run(&["haadmin", "-getServiceState", "nn9"]);
+    let unknown = cluster.hadal("haadmin -getServiceState nn9");
     unknown.fails(255, &["no NameNode `nn9'", "configured IDs: nn1"]);
     assert_eq!(unknown.stdout, "");
-    let healthy = cluster.run(&["haadmin", "-checkHealth", "nn1"]).ok();
+    let healthy = cluster.hadal("haadmin -checkHealth nn1").ok();
     assert_eq!((&*healthy.stdout, &*healthy.stderr), ("", ""));
     cluster.kill_node("jn1");
     for name in ["/one", "/one/a", "/one/b"] {
         cluster.dfs(&["-mkdir", name]).ok();
     }
     cluster.kill_node("jn3");
-    let rejected = cluster.run(&["-D", "client.retry_window=3s", "dfs", "-mkdir", "/two"]);
+    let rejected = cluster.hadal("-D client.retry_window=3s dfs -mkdir /two");
     assert_eq!((rejected.code, &*rejected.stdout), (1, ""));
     assert!(
         rejected.stderr.starts_with("mkdir: "),
         "{}",
         rejected.stderr
     );
-    eventually("the health check fails", WAIT_LIMIT, || {
-        let output = cluster.run(&["haadmin", "-checkHealth", "nn1"]);
+    eventually("the health check fails", || {
+        let output = cluster.hadal("haadmin -checkHealth nn1");
         let texts = ["Health check failed: ", "jn1", "jn3"];
         let all = texts.iter().all(|text| output.stderr.contains(text));
         match (output.code, all) {
@@ -37,9 +37,8 @@ fn writes_require_a_majority_of_journalnodes() {
         }
     });
     cluster.start_node("jn1");
-    eventually("mkdir succeeds with two JournalNodes", WAIT_LIMIT, || {
-        let output = cluster.dfs(&["-mkdir", "-p", "/three"]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
+    await_success("mkdir succeeds with two JournalNodes", || {
+        cluster.dfs(&["-mkdir", "-p", "/three"])
     });
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     let acknowledged = ["/before", "/one", "/one/a", "/one/b", "/three"];
@@ -63,20 +62,15 @@ fn journaled_edits_survive_restarts_and_lag_is_reported() {
     let restart = || {
         cluster.dev(&["stop", "nn1"]).ok();
         cluster.start_node("nn1");
-        eventually("the NameNode leaves safe mode", WAIT_LIMIT, || {
-            let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
-            (output.stdout.contains("OFF"))
-                .then_some(())
-                .ok_or(output.stdout + &output.stderr)
-        });
+        await_text(&["OFF"], || cluster.hadal("dfsadmin -safemode get").stdout);
     };
     cluster.dfs(&["-mkdir", "/one"]).ok();
     restart();
     cluster.dfs(&["-mkdir", "/two"]).ok();
     restart();
-    assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/one\n/two\n");
+    assert_eq!(cluster.ls("/"), "/one\n/two\n");
     let await_jn3_lag = |is_expected: &dyn Fn(&serde_json::Value) -> bool| {
-        eventually("jn3 has the expected lag", WAIT_LIMIT, || {
+        eventually("jn3 has the expected lag", || {
             let stats = cluster.debug(&["nn-stats"])?;
             let lags = stats["journal_lag"]
                 .as_array()
@@ -95,6 +89,6 @@ fn journaled_edits_survive_restarts_and_lag_is_reported() {
     await_jn3_lag(&|behind| *behind == 1);
     restart();
     await_jn3_lag(&serde_json::Value::is_null);
-    let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let names = cluster.ls("/");
     assert_eq!(names, "/one\n/three\n/two\n");
 }

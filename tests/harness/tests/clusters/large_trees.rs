@@ -2,7 +2,7 @@
 //! to others.
 
 use hadal_client_core::{ClientError, Dfs, FaultClass};
-use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, eventually, take_turn};
 
 /// The number of nested directories that each call creates, and the number of calls.
 const CHAIN: usize = 500;
@@ -12,10 +12,8 @@ const CHAINS: usize = 2_000;
 const SUMMARIES: usize = 32;
 
 fn epoch(cluster: &TestCluster) -> u64 {
-    let stats = eventually("statistics", WAIT_LIMIT, || cluster.debug(&["nn-stats"]));
-    stats["epoch"]
-        .as_u64()
-        .expect("the statistics include the epoch")
+    let stats = eventually("statistics", || cluster.debug(&["nn-stats"]));
+    stats["epoch"].as_u64().unwrap()
 }
 
 /// An unprivileged user creates a million directories, another user counts them many times

@@ -1,7 +1,7 @@
 //! Tests recovery when all metadata is lost except for one JournalNode or a backup. Each test
 //! follows the procedure in the handbook (`troubleshooting.md`).
 
-use harness::{TestCluster, WAIT_LIMIT, eventually, run, take_turn};
+use harness::{TestCluster, await_success, eventually, run, take_turn};
 
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
 
@@ -18,7 +18,7 @@ fn start_with_one_journalnode(cluster: &TestCluster, id: &str) {
 /// Waits until a JournalNode has all edits. A write only needs two of the three JournalNodes, so
 /// the third may be lagging.
 fn await_all_edits_at(cluster: &TestCluster, id: &str) {
-    eventually("the JournalNode has all edits", WAIT_LIMIT, || {
+    eventually("the JournalNode has all edits", || {
         let stats = cluster.debug(&["nn-stats"])?;
         let lags = stats["journal_lag"]
             .as_array()
@@ -40,39 +40,24 @@ fn wipe(cluster: &TestCluster, ids: &[&str]) {
 /// Starts the JournalNodes with empty directories and initializes a journal that continues from
 /// `nn1`'s latest image.
 fn begin_new_journal(cluster: &TestCluster) {
-    for id in JOURNALNODES {
-        cluster.start_node(id);
-    }
-    let mut command = cluster.command();
-    command.args(["namenode", "-initializeSharedEdits", "--id", "nn1"]);
-    run(command.arg("--config").arg(cluster.config_file("nn1"))).ok();
+    cluster.start_nodes(&JOURNALNODES);
+    cluster.namenode("nn1", &["-initializeSharedEdits"]).ok();
     cluster.start_node("nn1");
 }
 
 /// Saves an image, retrying because a NameNode that is starting up rejects the command until it has
 /// read the whole journal.
 fn save(cluster: &TestCluster) {
-    eventually("an image is saved", WAIT_LIMIT, || {
-        cluster.run(&["dfsadmin", "-safemode", "enter"]);
-        let saved = cluster.run(&["dfsadmin", "-saveNamespace"]);
-        (saved.code == 0).then_some(()).ok_or(saved.stderr)
+    await_success("an image is saved", || {
+        cluster.hadal("dfsadmin -safemode enter");
+        cluster.hadal("dfsadmin -saveNamespace")
     });
 }
 
 fn put(cluster: &TestCluster, path: &str) {
-    eventually("a file is written", WAIT_LIMIT, || {
+    await_success("a file is written", || {
         let quick = ["-D", "client.retry_window=5s", "dfs", "-put", "-f"];
-        let output = cluster.run(&[&quick[..], &["content", path]].concat());
-        (output.code == 0).then_some(()).ok_or(output.stderr)
-    });
-}
-
-fn await_content(cluster: &TestCluster, path: &str) {
-    eventually("a file is read", WAIT_LIMIT, || {
-        let read = cluster.dfs(&["-cat", path]);
-        (read.stdout == "content\n")
-            .then_some(())
-            .ok_or(read.stderr)
+        cluster.run(&[&quick[..], &["content", path]].concat())
     });
 }
 
@@ -92,7 +77,7 @@ fn namespace_is_recovered_from_one_surviving_journalnode() {
     cluster.kill_node("nn1");
     wipe(&cluster, &["jn3"]);
     begin_new_journal(&cluster);
-    await_content(&cluster, "/kept");
+    cluster.await_content("/kept", "content\n");
     put(&cluster, "/new");
     // Any two of the three JournalNodes are sufficient again.
     for id in JOURNALNODES {
@@ -109,8 +94,8 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     cluster.write_local("content", "content\n");
     put(&cluster, "/kept");
     save(&cluster);
-    cluster.run(&["dfsadmin", "-fetchImage", "backup"]).ok();
-    cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
+    cluster.hadal("dfsadmin -fetchImage backup").ok();
+    cluster.hadal("dfsadmin -safemode leave").ok();
     let (namenode_dir, version) = (cluster.data("nn1"), cluster.local("VERSION"));
     std::fs::copy(namenode_dir.join("VERSION"), &version).expect("VERSION is backed up");
     put(&cluster, "/newer");
@@ -121,7 +106,7 @@ fn namespace_is_restored_from_an_image_and_version_file() {
     std::fs::rename(cluster.local("backup"), namenode_dir.join("images"))
         .expect("the image is restored");
     begin_new_journal(&cluster);
-    await_content(&cluster, "/kept");
+    cluster.await_content("/kept", "content\n");
     put(&cluster, "/new");
     assert_ne!(cluster.dfs(&["-ls", "/newer"]).code, 0);
 }
@@ -134,13 +119,8 @@ fn advice_after_a_lost_disk_loses_nothing() {
     let cluster = TestCluster::start_with(2, 1);
     cluster.write_local("content", "content\n");
     put(&cluster, "/kept");
-    let namenode = |id: &str, args: &[&str]| {
-        let mut command = cluster.command();
-        command.args(["namenode", "--id", id]).args(args);
-        run(command.arg("--config").arg(cluster.config_file(id)))
-    };
     let assert_advises = |id, args: &[&str], advice| {
-        let output = namenode(id, args);
+        let output = cluster.namenode(id, args);
         let is_safe = output.stderr.contains(advice) && !output.stderr.contains("force");
         assert!(output.code != 0 && is_safe, "{args:?}: {output:?}");
     };
@@ -153,8 +133,8 @@ fn advice_after_a_lost_disk_loses_nothing() {
         assert_advises("nn2", &[option], "start the NameNode");
     }
     cluster.start_node("nn2");
-    await_content(&cluster, "/kept");
-    namenode("nn1", &["-bootstrapStandby"]).ok();
+    cluster.await_content("/kept", "content\n");
+    cluster.namenode("nn1", &["-bootstrapStandby"]).ok();
     cluster.start_node("nn1");
     await_all_edits_at(&cluster, "jn1");
 
@@ -163,7 +143,7 @@ fn advice_after_a_lost_disk_loses_nothing() {
     cluster.kill_node("nn2");
     std::fs::remove_file(cluster.data("nn2").join("VERSION")).expect("the file exists");
     assert_advises("nn2", &["-format"], "restore that file");
-    namenode("nn2", &["-bootstrapStandby"]).ok();
+    cluster.namenode("nn2", &["-bootstrapStandby"]).ok();
     let kept = cluster.data("nn2").join("before_bootstrap_fsimage_*");
     cluster.script(&format!("ls {}", kept.display())).ok();
 }

@@ -50,10 +50,7 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     cluster.start_node("dn1");
     for file in ["/1", "/2", "/3", "/4"] {
         cluster.write_local("file", file);
-        eventually("the put succeeds", WAIT_LIMIT, || {
-            let put = cluster.dfs(&["-put", "-f", "file", file]);
-            (put.code == 0).then_some(()).ok_or(put.stderr)
-        });
+        cluster.await_put("file", file);
     }
     cluster.kill_node("dn1");
     let assert_reported_missing = |dirs: &[&Path]| {
@@ -88,7 +85,7 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     accept(&cluster.local("")).fails(1, &["is not listed in datanode.dirs"]);
     accept(&second).ok();
     cluster.start_node("dn1");
-    eventually("the new disk has a volume", WAIT_LIMIT, || {
+    eventually("the new disk has a volume", || {
         let has_volume = second.join("current/VERSION").exists();
         has_volume.then_some(()).ok_or_else(|| cluster.log("dn1"))
     });

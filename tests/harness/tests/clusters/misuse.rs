@@ -2,7 +2,9 @@
 //! fail with an explanation and exit code 1, and change nothing.
 
 use hadal_client_core::AppendOptions;
-use harness::{TestClient, TestCluster, WAIT_LIMIT, Writer, eventually, take_turn};
+use harness::{
+    TestClient, TestCluster, WAIT_LIMIT, Writer, assert_contains, eventually, take_turn,
+};
 
 const WRITER: &str = env!("CARGO_BIN_EXE_harness-writer");
 
@@ -37,18 +39,13 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
         (cluster.dfs(&["-setrep", "513", "/f"]), "512"),
         (cluster.dfs(&["-setrep", "0", "/f"]), ">= 1"),
     ];
-    for (number, (output, word)) in cases.iter().enumerate() {
-        assert_ne!(output.code, 0, "misuse {number}");
-        assert!(
-            output.stderr.contains(word),
-            "the error for misuse {number} does not mention `{word}': {}",
-            output.stderr
-        );
+    for (output, word) in cases {
+        output.refused(&[word]);
         assert!(!output.stderr.contains("panicked"), "{}", output.stderr);
     }
     // A closed file needs no recovery, so the first attempt succeeds.
     assert_eq!(recover("/f").ok().stdout, "recoverLease SUCCEEDED on /f\n");
-    assert_eq!(cluster.dfs(&["-cat", "/f"]).ok().stdout, "12345");
+    assert_eq!(cluster.cat("/f"), "12345");
     // The open file's writer was not affected.
     writer.write(1_000, "hsync");
     assert_eq!(writer.command("close"), Ok(2_000));
@@ -56,7 +53,7 @@ fn invalid_appends_truncates_and_lease_recoveries_fail_with_clear_errors() {
     let mut writer = Writer::append(WRITER, &cluster, "/open", 1).expect("the file is closed");
     let flushed = writer.write(1_000, "hflush");
     cluster
-        .run(&["debug", "recoverLease", "-path", "/open", "-retries", "100"])
+        .hadal("debug recoverLease -path /open -retries 100")
         .ok();
     let late = writer
         .command("write 1000")
@@ -114,19 +111,13 @@ fn stuck_decommission_lists_the_blocking_files() {
         "no DataNode is being decommissioned yet"
     );
     std::fs::write(&exclude, "dn2\n").expect("the exclude file is written");
-    cluster.run(&["dfsadmin", "-refreshNodes"]).ok();
-    let status = |expected: &str| {
-        eventually(expected, WAIT_LIMIT, || {
-            let output_text = cluster.run(&["dfsadmin", "-report"]).stdout;
-            let line = format!("Decommission Status : {expected}");
-            output_text.contains(&line).then_some(()).ok_or(output_text)
-        });
-    };
+    cluster.hadal("dfsadmin -refreshNodes").ok();
+    let status = |it: &str| cluster.await_report(&[&format!("Decommission Status : {it}")]);
     status("Decommission in progress");
     // One of the two replicas of `/two` may have been on dn2. If so, `/two` is also listed until
     // that replica has been copied to another DataNode.
-    eventually("fsck lists only /three", WAIT_LIMIT, || {
-        let output_text = cluster.run(&["fsck", "/"]).stdout;
+    eventually("fsck lists only /three", || {
+        let output_text = cluster.hadal("fsck /").stdout;
         let held = output_text
             .lines()
             .any(|line| line.starts_with("/three:") && line.contains("nder"));
@@ -134,14 +125,14 @@ fn stuck_decommission_lists_the_blocking_files() {
             .then_some(())
             .ok_or(output_text)
     });
-    eventually("only /held is listed", WAIT_LIMIT, || {
+    eventually("only /held is listed", || {
         let listed = blocking(&[]);
         (listed == ["/held"]).then_some(()).ok_or(listed.join(" "))
     });
     assert_eq!(blocking(&["-path", "/held"]), ["/held"]);
     assert!(blocking(&["-path", "/writing"]).is_empty());
-    let all = cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
-    assert!(all.contains("/held") && all.contains("/writing"), "{all}");
+    let all = cluster.hadal("dfsadmin -listOpenFiles").ok().stdout;
+    assert_contains(&all, &["/held", "/writing"]);
     client.block_on(held.close()).expect("close the file");
     assert_eq!(writer.command("close"), Ok(1_000));
     for path in ["/held", "/writing"] {
@@ -149,5 +140,5 @@ fn stuck_decommission_lists_the_blocking_files() {
     }
     cluster.dfs(&["-setrep", "2", "/three"]).ok();
     status("Decommissioned");
-    assert!(cluster.dfs(&["-cat", "/three"]).ok().stdout == "12345");
+    assert!(cluster.cat("/three") == "12345");
 }

@@ -1,6 +1,6 @@
 //! Repeatedly kills the NameNode with SIGKILL while clients are writing.
 
-use harness::{Rng, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestCluster, assert_contains, await_success, eventually, take_turn};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,6 +10,15 @@ const KILLS: u32 = 50;
 /// Maximum number of acknowledged operations between kills. Each file takes three or four
 /// operations.
 const MAX_OPERATIONS_BETWEEN_KILLS: u64 = 12;
+
+/// Sets a flag on drop, so that other threads stop even if a check fails.
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
 
 /// A record of the acknowledged operations.
 #[derive(Default)]
@@ -107,13 +116,6 @@ fn acknowledged_operations_survive_sigkill() {
     for home in ["/a", "/b"] {
         cluster.dfs(&["-mkdir", home]).ok();
     }
-    // The writers must stop even if a check fails.
-    struct StopOnDrop<'a>(&'a AtomicBool);
-    impl Drop for StopOnDrop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     let failed: u32 = std::thread::scope(|scope| {
         let writers = ["/a", "/b"].map(|home| {
             let (cluster, acknowledged, stop) = (&cluster, &acknowledged, &stop);
@@ -123,7 +125,7 @@ fn acknowledged_operations_survive_sigkill() {
         for _ in 0..kills {
             let done = || acknowledged.operations.load(Ordering::Relaxed);
             let target = done() + 1 + random.below(MAX_OPERATIONS_BETWEEN_KILLS);
-            eventually("more operations are acknowledged", WAIT_LIMIT, || {
+            eventually("more operations are acknowledged", || {
                 let now = done();
                 (now >= target)
                     .then_some(())
@@ -150,16 +152,12 @@ fn acknowledged_operations_survive_sigkill() {
     cat.extend(files.iter().map(|(path, _)| path.as_str()));
     let expected: String = files.iter().map(|(_, content)| content.as_str()).collect();
     // The DataNodes may not have registered with the restarted NameNode yet.
-    eventually(
-        "every acknowledged file has its content",
-        WAIT_LIMIT,
-        || {
-            let output = cluster.dfs(&cat);
-            (output.stdout == expected)
-                .then_some(())
-                .ok_or(output.stderr)
-        },
-    );
+    eventually("every acknowledged file has its content", || {
+        let output = cluster.dfs(&cat);
+        (output.stdout == expected)
+            .then_some(())
+            .ok_or(output.stderr)
+    });
     println!(
         "{kills} kills, {} paths known, {} files",
         known.len(),
@@ -175,25 +173,18 @@ fn write_error_names_the_missing_journalnodes() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();
-    for id in ["jn1", "jn2"] {
-        cluster.kill_node(id);
-    }
-    let refused = cluster.run(&["-D", "client.retry_window=15s", "dfs", "-mkdir", "/lost"]);
+    cluster.kill_nodes(&["jn1", "jn2"]);
+    let refused = cluster.hadal("-D client.retry_window=15s dfs -mkdir /lost");
     assert_eq!((refused.code, &*refused.stdout), (1, ""));
-    for text in ["mkdir: ", "jn1", "jn2"] {
-        assert!(refused.stderr.contains(text), "{}", refused.stderr);
-    }
+    assert_contains(&refused.stderr, &["mkdir: ", "jn1", "jn2"]);
     // A cluster's only NameNode can still serve reads, because no other NameNode can have taken
     // over.
-    assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
-    for id in ["jn1", "jn2"] {
-        cluster.start_node(id);
-    }
-    eventually("writes resume automatically", WAIT_LIMIT, || {
-        let output = cluster.dfs(&["-mkdir", "-p", "/after"]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
+    assert_eq!(cluster.ls("/"), "/kept\n");
+    cluster.start_nodes(&["jn1", "jn2"]);
+    await_success("writes resume automatically", || {
+        cluster.dfs(&["-mkdir", "-p", "/after"])
     });
-    let names = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let names = cluster.ls("/");
     for name in ["/kept", "/after"] {
         assert!(names.lines().any(|line| line == name), "{name}: {names}");
     }

@@ -3,7 +3,7 @@
 use futures_util::{StreamExt, TryStreamExt, future::join_all};
 use hadal_client_core::CreateOptions;
 use hadal_object_store::HadalStore;
-use harness::{TestClient, TestCluster, take_turn};
+use harness::{TestClient, TestCluster, take_turn, write_file};
 use object_store::path::Path;
 use object_store::{
     Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, PutPayload, integration,
@@ -99,9 +99,7 @@ fn range_reads_can_span_blocks() {
             block_size: Some(1 << 20),
             ..CreateOptions::default()
         };
-        let mut file = client.dfs().create("/content", &options).await.unwrap();
-        file.write_all(&content).await.unwrap();
-        file.close().await.unwrap();
+        write_file(&client.dfs(), "/content", &options, &content).await;
         let dfs = client.dfs();
         let store = HadalStore::new(dfs.clone().into(), "/");
         let path = Path::from("content");

@@ -3,21 +3,11 @@
 
 use hadal_client_core::{ClientError, CreateOptions, Dfs, FaultClass, ReadFrom};
 use hadal_types::HaState;
-use harness::{Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, eventually, find_files, take_turn, write_file};
 use nix::sys::signal::Signal;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const WINDOW_MS: u64 = 2_000;
-
-async fn write_file(dfs: &Dfs, path: &str, content: &[u8]) {
-    let mut out = dfs
-        .create(path, &CreateOptions::default())
-        .await
-        .expect("create the file");
-    out.write_all(content).await.expect("write the file");
-    out.close().await.expect("close the file");
-}
 
 async fn content(dfs: &Dfs, path: &str) -> Result<Vec<u8>, ClientError> {
     dfs.open(path).await?.read_to_end().await
@@ -27,7 +17,7 @@ async fn content(dfs: &Dfs, path: &str) -> Result<Vec<u8>, ClientError> {
 /// be slow to respond or may not know about the DataNode yet, but it must never report that the
 /// file does not exist.
 fn await_content(client: &TestClient, dfs: &Dfs, path: &str) -> Vec<u8> {
-    eventually("the file is read", WAIT_LIMIT, || {
+    eventually("the file is read", || {
         client.block_on(content(dfs, path)).map_err(|error| {
             if error.is_not_found() {
                 panic!("{path} is not visible: {error}")
@@ -43,7 +33,7 @@ fn await_rejection<T>(
     class: FaultClass,
     mut call: impl FnMut() -> Result<T, ClientError>,
 ) -> ClientError {
-    eventually("the call is rejected", WAIT_LIMIT, || match call() {
+    eventually("the call is rejected", || match call() {
         Ok(_) => panic!("the call succeeded, but should have been rejected with {class:?}"),
         Err(error) if error.class() == Some(class) => Ok(error),
         Err(error) => Err(error.to_string()),
@@ -79,8 +69,8 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     let rejected = cluster.run(&["haadmin", "-failover", &active, observer]);
     assert_ne!(rejected.code, 0, "failover to an observer must fail");
 
-    let writer = client.dfs();
-    client.block_on(write_file(&writer, "/seen", b"before"));
+    let (writer, options) = (client.dfs(), CreateOptions::default());
+    client.block_on(write_file(&writer, "/seen", &options, b"before"));
     let reader = client.dfs_with(
         |_| true,
         |options| {
@@ -91,8 +81,8 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     // The first read makes the observer catch up (msync), so it sees what the other client just
     // wrote.
     assert_eq!(await_content(&client, &reader, "/seen"), b"before");
-    client.block_on(write_file(&writer, "/synced", b"after"));
-    eventually("the active NameNode responds", WAIT_LIMIT, || {
+    client.block_on(write_file(&writer, "/synced", &options, b"after"));
+    eventually("the active NameNode responds", || {
         client.block_on(reader.msync()).map_err(|it| it.to_string())
     });
 
@@ -100,7 +90,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
     roles.await_equal_digests(&[&active, observer]);
     cluster.signal(&active, Signal::SIGKILL);
     cluster.signal(other, Signal::SIGKILL);
-    eventually("only the observer responds", WAIT_LIMIT, || {
+    eventually("only the observer responds", || {
         let states = roles.states();
         let up: Vec<_> = states.iter().filter_map(|(_, state)| *state).collect();
         match up[..] {
@@ -127,7 +117,7 @@ fn observer_serves_reads_and_stays_out_of_elections() {
         .run(&["haadmin", "-transitionToStandby", observer])
         .ok();
     assert_eq!(roles.active_except(&[&active, other]), *observer);
-    client.block_on(write_file(&writer, "/later", b"on"));
+    client.block_on(write_file(&writer, "/later", &options, b"on"));
     cluster.start_node(&active);
     cluster.start_node(other);
     roles.settled();
@@ -143,35 +133,11 @@ fn check_fetch_image(cluster: &TestCluster, roles: &Roles<'_>) {
     // There has been no checkpoint yet.
     let first = "hadal dfs -mkdir /early && hadal dfsadmin -fetchImage first && hadal oiv -p Delimited -i first/*";
     assert!(cluster.script(first).ok().stdout.contains("/early"));
-    cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
-    cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
-    cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
-    let fetch_result = cluster
-        .run(&["--json", "dfsadmin", "-fetchImage", "fetched"])
-        .ok();
-    let fetch_result: serde_json::Value = serde_json::from_str(&fetch_result.stdout).expect("JSON");
-    let name = fetch_result["image"]
-        .as_str()
-        .expect("the output has the image's path");
+    cluster.save_namespace();
+    let output = cluster.hadal("--json dfsadmin -fetchImage fetched").ok();
+    let name = &output.json()["image"].as_str().unwrap().to_owned();
     let fetched = std::fs::read(cluster.local(name)).expect("the fetched image is readable");
     let name = name.rsplit('/').next().expect("the path has a file name");
-    let original =
-        find_file(&cluster.data(&active), name).expect("the NameNode has the same image");
-    assert_eq!(
-        fetched,
-        std::fs::read(original).expect("the NameNode's image is readable")
-    );
-}
-
-fn find_file(dir: &Path, name: &str) -> Option<PathBuf> {
-    let entries = std::fs::read_dir(dir)
-        .expect("the directory is readable")
-        .flatten();
-    entries.map(|entry| entry.path()).find_map(|path| {
-        if path.is_dir() {
-            find_file(&path, name)
-        } else {
-            path.ends_with(name).then_some(path)
-        }
-    })
+    let originals = find_files(&cluster.data(&active), name);
+    assert_eq!(fetched, std::fs::read(&originals[0]).unwrap());
 }

@@ -1,7 +1,7 @@
 //! Tests operator commands against a single cluster, including salvaging a file whose middle block
 //! is corrupt.
 
-use harness::{Rng, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestCluster, assert_contains, eventually, take_turn};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -28,28 +28,21 @@ fn corrupt_file_is_detected_and_salvaged() {
         "the local file should have been moved"
     );
 
-    let slow = cluster.run(&["dfsadmin", "-report", "-slownodes"]).ok();
-    assert!(
-        slow.stdout.contains("Slow datanodes (0):"),
-        "{}",
-        slow.stdout
-    );
-    let report = cluster.run(&["--json", "dfsadmin", "-report"]).ok().stdout;
-    let report: serde_json::Value = serde_json::from_str(&report).expect("JSON");
-    let address = report["datanodes"][0]["address"]
-        .as_str()
-        .expect("the DataNode's address is a string");
+    let slow = cluster.hadal("dfsadmin -report -slownodes").ok();
+    assert_contains(&slow.stdout, &["Slow datanodes (0):"]);
+    let report = cluster.hadal("--json dfsadmin -report").ok().json();
+    let address = report["datanodes"][0]["address"].as_str().unwrap();
     let info = cluster.run(&["dfsadmin", "-getDatanodeInfo", address]).ok();
     assert!(info.stdout.starts_with("Uptime: "), "{}", info.stdout);
-    let volumes = cluster.run(&["dfsadmin", "-getVolumeReport", "dn1"]).ok();
+    let volumes = cluster.hadal("dfsadmin -getVolumeReport dn1").ok();
     let first = volumes.stdout.lines().next();
     assert_eq!(first, Some("Active Volumes : 1"));
-    let racks = cluster.run(&["dfsadmin", "-printTopology"]).ok().stdout;
+    let racks = cluster.hadal("dfsadmin -printTopology").ok().stdout;
     let expected = format!("Rack: /default-rack\n   {address} (dn1) In Service\n");
     assert_eq!(racks.trim_end(), expected.trim_end());
 
     // Passing a NameNode's address restricts the command to that NameNode.
-    let namenodes = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
+    let namenodes = cluster.hadal("getconf -namenodes").ok().stdout;
     let namenode_uri = format!(
         "hdfs://{}",
         namenodes
@@ -59,31 +52,16 @@ fn corrupt_file_is_detected_and_salvaged() {
     );
     let safe_mode = |action| cluster.run(&["dfsadmin", "-fs", &namenode_uri, "-safemode", action]);
     assert_eq!(safe_mode("ENTER").ok().stdout, "Safe mode is ON\n");
-    let both = cluster.run(&["dfsadmin", "-safemode", "get"]).ok().stdout;
-    assert!(
-        both.contains("is ON in nn1") && both.contains("is OFF in nn2"),
-        "{both}"
-    );
+    let both = cluster.hadal("dfsadmin -safemode get").ok().stdout;
+    assert_contains(&both, &["is ON in nn1", "is OFF in nn2"]);
     safe_mode("leave").ok();
 
-    let replicas = cluster
-        .debug(&["dn-replicas", "--id", "dn1"])
-        .expect("JSON");
-    let mut replicas = replicas["replicas"]
-        .as_array()
-        .expect("the response has a list of replicas")
-        .clone();
-    replicas.sort_by_key(|replica| replica["block"].as_u64());
+    let replicas = cluster.replicas("dn1").unwrap();
     assert_eq!(replicas.len(), 3);
     let middle = &replicas[1];
-    let path = middle["file"]
-        .as_str()
-        .expect("the replica has a file path");
+    let path = middle.file.to_str().unwrap();
     cluster.run(&["debug", "verifyMeta", "-block", path]).ok();
-    let at = middle["file_offset"]
-        .as_u64()
-        .expect("the replica has a file offset")
-        + 500_000;
+    let at = middle.offset + 500_000;
     let file = File::options().read(true).write(true).open(path);
     let (file, mut byte) = (file.expect("open the replica's file"), [0]);
     file.read_exact_at(&mut byte, at).expect("read a byte");
@@ -97,34 +75,29 @@ fn corrupt_file_is_detected_and_salvaged() {
         0,
         "the read should detect the corruption"
     );
-    eventually(
-        "the NameNode knows about the corruption",
-        WAIT_LIMIT,
-        || {
-            let (code, text) = try_run(&cluster, &["fsck", "/"]);
-            (code == 1).then_some(()).ok_or(text)
-        },
-    );
-    let block = format!("blk_{}", middle["block"]);
+    eventually("the NameNode knows about the corruption", || {
+        let (code, text) = try_run(&cluster, &["fsck", "/"]);
+        (code == 1).then_some(()).ok_or(text)
+    });
+    let block = format!("blk_{}", middle.block);
     let (code, text) = try_run(&cluster, &["fsck", "-blockId", &block]);
     assert!(
         code == 1 && text.contains("Block belongs to: /f\n"),
         "{text}"
     );
 
-    let saved = cluster.run(&["dfsadmin", "-metasave", "meta.txt"]).ok();
+    let saved = cluster.hadal("dfsadmin -metasave meta.txt").ok();
     let created = "Created metasave file meta.txt in the log directory of namenode nn";
     assert!(saved.stdout.contains(created), "{}", saved.stdout);
-    assert!(saved.stdout.contains("Skip Standby"), "{}", saved.stdout);
+    assert_contains(&saved.stdout, &["Skip Standby"]);
     let text = std::fs::read_to_string(cluster.root().join("logs/meta.txt"));
     let text = text.expect("the active NameNode wrote the file");
-    for part in [
+    let parts = [
         "Live Datanodes: 1\n",
         "Metasave: Blocks currently missing: 1\n/f: blk_",
         "Metasave: Number of datanodes: 1\n",
-    ] {
-        assert!(text.contains(part), "{part}\nnot found in\n{text}");
-    }
+    ];
+    assert_contains(&text, &parts);
 
     let (code, text) = try_run(&cluster, &["fsck", "/", "-move", "-delete"]);
     assert_eq!(code, 1, "{text}");
@@ -137,7 +110,7 @@ fn corrupt_file_is_detected_and_salvaged() {
     let end = std::fs::read(cluster.local("end")).expect("the file was moved");
     assert!(end == content[2 * MIB..]);
     assert_eq!(cluster.dfs(&["-test", "-e", "/lost+found/f/1"]).code, 1);
-    cluster.run(&["fsck", "/"]).ok();
+    cluster.hadal("fsck /").ok();
 
     // Move a whole tree, including its directories, into the cluster and back.
     std::fs::create_dir_all(cluster.local("tree/deep")).expect("create the local tree");

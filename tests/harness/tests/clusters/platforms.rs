@@ -144,12 +144,12 @@ fn nodes_fall_back_to_threads_and_explain_how_to_enable_io_uring() {
             run(&mut required).fails(1, &[advice, "disk.backend"]);
 
             cluster.up().ok();
-            let doctor = cluster.run(&["doctor"]).ok().stdout;
+            let doctor = cluster.hadal("doctor").ok().stdout;
             assert!(
                 doctor.contains("uses threads") && doctor.contains(advice),
                 "{doctor}"
             );
-            cluster.run(&["dfsadmin", "-fetchImage", "backup"]).ok();
+            cluster.hadal("dfsadmin -fetchImage backup").ok();
             cluster
                 .script("hadal oiv -p Delimited -i backup/* && rm -r backup")
                 .ok();
@@ -170,6 +170,6 @@ fn nodes_fall_back_to_threads_and_explain_how_to_enable_io_uring() {
             );
         }
         cluster.dfs(&["-cp", "-f", "/first", "/copy"]).ok();
-        assert_eq!(cluster.dfs(&["-cat", "/copy"]).ok().stdout, "first\n");
+        assert_eq!(cluster.cat("/copy"), "first\n");
     }
 }

@@ -28,15 +28,14 @@ fn clients_respect_quotas_and_snapshots() {
 
 /// Runs `hadal` and returns its output, with each run of whitespace replaced by one space.
 fn hadal(cluster: &TestCluster, line: &str) -> String {
-    let args: Vec<&str> = line.split(' ').collect();
-    let output = cluster.run(&args).ok().stdout;
+    let output = cluster.hadal(line).ok().stdout;
     output.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn quota_commands_match_hdfs(cluster: &TestCluster) {
     let run = |line: &str| hadal(cluster, line);
     run("dfs -mkdir /q1 /q2");
-    let partly = cluster.run(&["dfsadmin", "-setQuota", "2", "/none", "/q*"]);
+    let partly = cluster.hadal("dfsadmin -setQuota 2 /none /q*");
     partly.fails(255, &["setQuota: Directory does not exist: /none"]);
     run("dfsadmin -setSpaceQuota 1k /q1");
     let put = cluster.dfs(&["-put", "one", "/q1"]);
@@ -57,7 +56,7 @@ fn snapshot_commands_match_hdfs(cluster: &TestCluster) {
     assert_eq!(created, "Created snapshot /s/.snapshot/x");
     assert!(run("lsSnapshottableDir").ends_with(" 1 65536 /s"));
     assert!(run("lsSnapshot /s").ends_with(" 0 ACTIVE /s/.snapshot/x"));
-    cluster.run(&["lsSnapshot"]).fails(1, &["Usage"]);
+    cluster.hadal("lsSnapshot").fails(1, &["Usage"]);
 
     // The live file has the same inode ID, and must survive this.
     let moved = cluster.dfs(&["-moveToLocal", "/s/.snapshot/x/a", "moved"]);

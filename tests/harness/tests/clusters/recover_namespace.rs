@@ -1,34 +1,10 @@
 //! Tests `namenode -recover`. If the same segment is missing from every JournalNode, the command
 //! reads the journal up to the gap and starts a new journal from there.
 
-use harness::{Output, TestCluster, WAIT_LIMIT, eventually, hadal, run, take_turn};
+use harness::{TestCluster, assert_contains, eventually, find_files, take_turn};
 use std::ffi::OsString;
-use std::path::PathBuf;
-use std::process::Command;
 
 const JOURNALNODES: [&str; 3] = ["jn1", "jn2", "jn3"];
-
-/// Recursively finds the files under `dir` whose names begin with `start`.
-pub(crate) fn find(dir: &PathBuf, start: &str, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir)
-        .expect("the directory is readable")
-        .flatten()
-    {
-        let path = entry.path();
-        if path.is_dir() {
-            find(&path, start, found);
-        } else if entry.file_name().to_string_lossy().starts_with(start) {
-            found.push(path);
-        }
-    }
-}
-
-fn recover(cluster: &TestCluster, extra_args: &[&str]) -> Output {
-    let mut command = Command::new(hadal());
-    command.args(["namenode", "-recover"]).args(extra_args);
-    command.args(["--id", "nn1", "--config"]);
-    run(command.arg(cluster.config_file("nn1")))
-}
 
 /// If the journal has no gap, the command changes nothing. If there is a gap, the command reports
 /// the lost range and drops edits only when forced. Afterward, the namespace is writable and
@@ -40,94 +16,56 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
     for at in 0..5 {
         cluster.dfs(&["-mkdir", &format!("/kept-{at}")]).ok();
     }
-    cluster.run(&["dfsadmin", "-rollEdits"]).ok();
+    cluster.hadal("dfsadmin -rollEdits").ok();
     cluster.dfs(&["-mkdir", "/lost-1", "/lost-2"]).ok();
-    cluster.run(&["dfsadmin", "-rollEdits"]).ok();
+    cluster.hadal("dfsadmin -rollEdits").ok();
     cluster.dfs(&["-mkdir", "/behind"]).ok();
-    let in_use = recover(&cluster, &["-force"]);
-    assert_ne!(in_use.code, 0);
-    assert!(in_use.stderr.contains("in use"), "{}", in_use.stderr);
+    let in_use = cluster.namenode("nn1", &["-recover", "-force"]);
+    in_use.refused(&["in use"]);
     cluster.kill_node("nn1");
-    let intact = recover(&cluster, &["-force"]).ok();
-    assert!(
-        intact.stdout.contains("nothing was changed"),
-        "{}",
-        intact.stdout
-    );
+    let intact = cluster.namenode("nn1", &["-recover", "-force"]).ok();
+    assert_contains(&intact.stdout, &["nothing was changed"]);
     cluster.start_node("nn1");
-    let all = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let all = cluster.ls("/");
     assert_eq!(all.lines().count(), 8, "{all}");
     cluster.kill_node("nn1");
 
     // A minority of the JournalNodes may have been lagging when the NameNode died.
     let finalized_segments = |id: &str| {
-        let mut segments = Vec::new();
-        find(&cluster.data(id), "edits_0", &mut segments);
+        let segments = find_files(&cluster.data(id), "edits_0");
         let names = segments.iter().map(|path| path.file_name().map(Into::into));
         let mut names: Vec<Option<OsString>> = names.collect();
         names.sort();
         names
     };
-    eventually(
-        "all JournalNodes have the same segments",
-        WAIT_LIMIT,
-        || {
-            let all = JOURNALNODES.map(finalized_segments);
-            let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
-            equal.then_some(()).ok_or_else(|| format!("{all:?}"))
-        },
-    );
+    eventually("all JournalNodes have the same segments", || {
+        let all = JOURNALNODES.map(finalized_segments);
+        let equal = all.iter().all(|it| *it == all[0] && it.len() >= 3);
+        equal.then_some(()).ok_or_else(|| format!("{all:?}"))
+    });
     // Remove the middle segment, which holds two edits, from every JournalNode.
     for id in JOURNALNODES {
         cluster.kill_node(id);
-        let mut segments = Vec::new();
-        find(&cluster.data(id), "edits_0", &mut segments);
-        segments.sort();
+        let segments = find_files(&cluster.data(id), "edits_0");
         assert!(segments.len() >= 3, "{segments:?}");
         std::fs::remove_file(&segments[1]).expect("the segment is removed");
     }
-    for id in JOURNALNODES {
-        cluster.start_node(id);
-    }
+    cluster.start_nodes(&JOURNALNODES);
     check_edits_viewer(&cluster);
-    let declined = recover(&cluster, &["-nonInteractive"]);
-    assert_eq!(declined.code, 1, "{}{}", declined.stdout, declined.stderr);
-    for text in [
-        "gap in the edit log",
-        "jn1",
-        "jn2",
-        "jn3",
-        "would drop edits",
-        "-force",
-    ] {
-        assert!(
-            declined.stderr.contains(text),
-            "{text}: {}",
-            declined.stderr
-        );
-    }
-    let recovered = recover(&cluster, &["-force"]).ok();
-    assert!(
-        recovered.stdout.contains("were dropped"),
-        "{}",
-        recovered.stdout
-    );
+    let declined = cluster.namenode("nn1", &["-recover", "-nonInteractive"]);
+    declined.fails(1, &["gap in the edit log", "would drop edits", "-force"]);
+    assert_contains(&declined.stderr, &JOURNALNODES);
+    let recovered = cluster.namenode("nn1", &["-recover", "-force"]).ok();
+    assert_contains(&recovered.stdout, &["were dropped"]);
     cluster.start_node("nn1");
     let kept = "/kept-0\n/kept-1\n/kept-2\n/kept-3\n/kept-4\n";
-    assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, kept);
+    assert_eq!(cluster.ls("/"), kept);
     cluster.dfs(&["-mkdir", "/new"]).ok();
     cluster.kill_node("nn1");
     cluster.start_node("nn1");
-    assert_eq!(
-        cluster.dfs(&["-ls", "-C", "/"]).ok().stdout,
-        format!("{kept}/new\n")
-    );
-    let while_running = recover(&cluster, &[]);
-    assert!(
-        while_running.stderr.contains("in use"),
-        "{}",
-        while_running.stderr
-    );
+    assert_eq!(cluster.ls("/"), format!("{kept}/new\n"));
+    let while_running = cluster.namenode("nn1", &["-recover"]);
+    assert_contains(&while_running.stderr, &["in use"]);
     check_image_viewer(&cluster);
 }
 
@@ -136,50 +74,43 @@ fn journal_gap_is_reported_and_dropped_only_when_forced() {
 fn check_image_viewer(cluster: &TestCluster) {
     cluster.write_local("f", "thirteen byte");
     cluster.dfs(&["-put", "f", "/kept-0/f"]).ok();
-    cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
-    cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
-    cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
-    let mut images = Vec::new();
-    find(&cluster.data("nn1"), "fsimage_", &mut images);
-    images.sort();
+    cluster.save_namespace();
+    let images = find_files(&cluster.data("nn1"), "fsimage_");
     let image =
         std::fs::read(images.last().expect("an image was saved")).expect("the image is readable");
     cluster.write_local("image", &image);
-    let xml = cluster.run(&["oiv", "-i", "image"]).ok().stdout;
-    for text in [
+    let xml = cluster.hadal("oiv -i image").ok().stdout;
+    let parts = [
         "<fsimage>",
         "<name>kept-4</name>",
         "<name>new</name>",
         "<numBytes>13</numBytes>",
         "</fsimage>\n",
-    ] {
-        assert!(xml.contains(text), "{text}: {xml}");
-    }
+    ];
+    assert_contains(&xml, &parts);
     let written = ["oiv", "-i", "image", "-o", "table", "-p", "Delimited"];
     assert_eq!(cluster.run(&written).ok().stdout, "");
     let table = std::fs::read_to_string(cluster.local("table")).expect("the table was written");
     let file = table.lines().find(|line| line.starts_with("/kept-0/f\t"));
     let file = file.expect("the table has a line for the file");
-    assert!(file.contains("\t1\t13\t"), "{file}");
-    let counts = cluster.run(&["oiv", "-i", "image", "-p", "FileDistribution"]);
+    assert_contains(file, &["\t1\t13\t"]);
+    let counts = cluster.hadal("oiv -i image -p FileDistribution");
     let counts = counts.ok().stdout;
-    assert!(counts.contains("totalFiles = 1\n"), "{counts}");
+    assert_contains(&counts, &["totalFiles = 1\n"]);
     let mut corrupt = image;
     let middle = corrupt.len() / 2;
     corrupt[middle] ^= 1;
     cluster.write_local("rotten-image", corrupt);
-    let rejected = cluster.run(&["oiv", "-i", "rotten-image"]);
+    let rejected = cluster.hadal("oiv -i rotten-image");
     rejected.fails(1, &["rotten-image", "is unreadable: invalid"]);
     assert_eq!(rejected.stdout, "");
-    let rejected = cluster.run(&["oiv", "-i", "table"]);
+    let rejected = cluster.hadal("oiv -i table");
     rejected.fails(1, &["table", "invalid header"]);
 }
 
 /// Checks that `oev` displays every edit in a segment and reports where the first corruption is.
 fn check_edits_viewer(cluster: &TestCluster) {
-    let mut segments = Vec::new();
-    find(&cluster.data("jn1"), "edits_0", &mut segments);
-    segments.sort();
+    let segments = find_files(&cluster.data("jn1"), "edits_0");
     let file = segments[0].display().to_string();
     let xml = cluster.run(&["oev", "-i", &file]).ok().stdout;
     assert!(
@@ -202,13 +133,13 @@ fn check_edits_viewer(cluster: &TestCluster) {
     assert_eq!(counts.stdout, "");
     let counts =
         std::fs::read_to_string(cluster.local("counts")).expect("the counts file was written");
-    assert!(counts.contains("OP_MKDIR"), "{counts}");
+    assert_contains(&counts, &["OP_MKDIR"]);
     // Corrupt the payload of the first record.
     let mut bytes = std::fs::read(&segments[0]).expect("the segment is readable");
     bytes[4096 + 24] ^= 1;
     cluster.write_local("rotten", bytes);
-    let corrupt = cluster.run(&["oev", "-i", "rotten"]);
+    let corrupt = cluster.hadal("oev -i rotten");
     corrupt.fails(1, &["rotten", "txid 0", "checksum"]);
-    let other = cluster.run(&["oev", "-i", "counts"]);
+    let other = cluster.hadal("oev -i counts");
     other.fails(1, &["counts", "not an edit log segment"]);
 }

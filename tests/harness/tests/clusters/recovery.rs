@@ -1,6 +1,7 @@
 //! Tests that writes survive DataNode failures, that files survive writer crashes, and that readers
 //! can follow growing files.
 
+use crate::namenode::StopOnDrop;
 use hadal_client_core::{CreateOptions, Dfs};
 use harness::{Pattern, Roles, TestClient, TestCluster, WAIT_LIMIT, Writer, take_turn};
 use nix::sys::signal::Signal;
@@ -279,12 +280,6 @@ fn tailing_reader_sees_flushed_bytes_and_they_never_disappear() {
             max_length
         });
         // The reader must stop even if a check fails.
-        struct StopOnDrop<'a>(&'a AtomicBool);
-        impl Drop for StopOnDrop<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, Ordering::Relaxed);
-            }
-        }
         let stop_guard = StopOnDrop(&stop);
         let mut seen = 0;
         for round in 0..60_usize {

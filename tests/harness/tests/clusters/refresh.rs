@@ -1,7 +1,7 @@
 //! Tests that NameNodes pick up changes to files referenced by their configuration without a
 //! restart.
 
-use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestCluster, await_success, take_turn};
 
 #[test]
 fn groups_and_hosts_files_are_reloaded_when_they_change() {
@@ -34,9 +34,7 @@ fn groups_and_hosts_files_are_reloaded_when_they_change() {
     list("bob").fails(1, &["Permission denied"]);
 
     cluster.write_local("groups", "staff: ada, bob\n");
-    let refreshed = cluster
-        .run(&["dfsadmin", "-refreshUserToGroupsMappings"])
-        .ok();
+    let refreshed = cluster.hadal("dfsadmin -refreshUserToGroupsMappings").ok();
     assert!(
         refreshed
             .stdout
@@ -50,22 +48,13 @@ fn groups_and_hosts_files_are_reloaded_when_they_change() {
     cluster.write_local("invalid", "staff ada\n");
     std::fs::rename(cluster.local("invalid"), &groups).unwrap();
     cluster
-        .run(&["dfsadmin", "-refreshUserToGroupsMappings"])
+        .hadal("dfsadmin -refreshUserToGroupsMappings")
         .fails(255, &["nn1", "cluster.groups", "line 1"]);
     list("bob").ok();
 
     // Changes are also picked up without a refresh command.
     cluster.write_local("groups", "staff: ada, bob, eve\n");
-    eventually("eve is in the group", WAIT_LIMIT, || {
-        let listed = list("eve");
-        (listed.code == 0).then_some(()).ok_or(listed.stderr)
-    });
+    await_success("eve is in the group", || list("eve"));
     cluster.write_local("exclude", "dn2\n");
-    eventually("dn2 is decommissioned", WAIT_LIMIT, || {
-        let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
-        report
-            .contains("Decommission Status : Decommission")
-            .then_some(())
-            .ok_or(report)
-    });
+    cluster.await_report(&["Decommission Status : Decommission"]);
 }

@@ -4,11 +4,11 @@
 use Software::{Current, Next, Previous};
 use hadal_types::FormatVersion;
 use harness::{
-    CALLERS, Load, Output, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, daemon,
-    eventually, hadal, run, take_turn,
+    CALLERS, Load, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, assert_contains,
+    await_text, daemon, eventually, find_files, hadal, run, take_turn,
 };
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 /// Every permutation of three nodes. The handbook lets the operator upgrade the JournalNodes and
@@ -62,11 +62,11 @@ impl Software {
 /// Finalizes the upgrade, which must leave the namespace in the format of `software`.
 fn finalize(cluster: &TestCluster, software: Software) {
     let output = cluster
-        .run(&["dfsadmin", "-rollingUpgrade", "finalize"])
+        .hadal("dfsadmin -rollingUpgrade finalize")
         .ok()
         .stdout;
-    assert!(output.contains("Rolling upgrade is finalized."), "{output}");
-    eventually("the namespace has the expected format", WAIT_LIMIT, || {
+    assert_contains(&output, &["Rolling upgrade is finalized."]);
+    eventually("the namespace has the expected format", || {
         let found = &cluster.debug(&["nn-stats"])?["format_version"];
         (*found == software.format())
             .then_some(())
@@ -78,11 +78,7 @@ fn finalize(cluster: &TestCluster, software: Software) {
 fn prepare(cluster: &TestCluster) {
     let order = |action| cluster.run(&["dfsadmin", "-rollingUpgrade", action]);
     order("prepare").ok();
-    eventually("the rollback image exists", WAIT_LIMIT, || {
-        let output = order("query");
-        let is_ready = output.stdout.contains("Proceed with rolling upgrade");
-        is_ready.then_some(()).ok_or(output.stdout + &output.stderr)
-    });
+    await_text(&["Proceed with rolling upgrade"], || order("query").stdout);
 }
 
 /// Restarts a node with `software`, and waits until it is back in service.
@@ -126,15 +122,11 @@ fn restart(cluster: &TestCluster, roles: &Roles<'_>, id: &str, software: Softwar
         roles.settled();
     }
     if is_datanode {
-        eventually(
-            "the DataNode has re-registered with both NameNodes",
-            WAIT_LIMIT,
-            || {
-                let log = cluster.log(id);
-                let count = log[before..].matches("registered with NameNode").count();
-                (count >= 2).then_some(()).ok_or(log[before..].to_owned())
-            },
-        );
+        eventually("the DataNode has re-registered with both NameNodes", || {
+            let log = cluster.log(id);
+            let count = log[before..].matches("registered with NameNode").count();
+            (count >= 2).then_some(()).ok_or(log[before..].to_owned())
+        });
     }
 }
 
@@ -262,15 +254,13 @@ fn previous_release_is_upgraded_and_downgraded_under_load() {
         );
         load.end(Instant::now());
         use_features(&round.to_string());
-        for args in ["-safemode enter", "-saveNamespace", "-safemode leave"] {
-            cluster.script(&format!("hadal dfsadmin {args}")).ok();
-        }
+        cluster.save_namespace();
         if round == 0 {
             // A JournalNode that gets a new disk during the upgrade can be downgraded too.
             cluster.kill_node("jn1");
             std::fs::remove_dir_all(cluster.data("jn1")).expect("the directory is removed");
             cluster.start_node("jn1");
-            eventually("jn1 votes again", WAIT_LIMIT, || {
+            eventually("jn1 votes again", || {
                 let stats = cluster.debug(&["jn-stats", "--id", "jn1"])?;
                 let votes = stats["learner"] == false && stats["promised_epoch"] != 0;
                 votes.then_some(()).ok_or(stats.to_string())
@@ -286,21 +276,6 @@ fn previous_release_is_upgraded_and_downgraded_under_load() {
     // Clients are usually upgraded last.
     cluster.install(&Previous.program());
     use_features("old-client");
-}
-
-/// Returns whether any file under `dir` has a name that begins with `start`.
-fn has_file(dir: &Path, start: &str) -> bool {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.into_iter().any(|entry| {
-        let name = entry.file_name();
-        name.to_string_lossy().starts_with(start) || has_file(&entry.path(), start)
-    })
-}
-
-fn namenode(cluster: &TestCluster, id: &str, args: &[&str]) -> Output {
-    let mut command = cluster.command();
-    command.args(["namenode", "--id", id]).args(args);
-    run(command.arg("--config").arg(cluster.config_file(id)))
 }
 
 /// Tests a rollback under difficult conditions. One NameNode is re-bootstrapped during the upgrade,
@@ -343,79 +318,57 @@ fn roll_back_to(old: Software) {
     cluster.dfs(&["-truncate", "-w", "1000", "/cut"]).ok();
     cluster.dfs(&["-appendToFile", "small", "/longer"]).ok();
     cluster.dfs(&["-put", "small", "/new"]).ok();
-    let longer = cluster.dfs(&["-cat", "/longer"]).ok().stdout;
+    let longer = cluster.cat("/longer");
     assert_eq!(longer, format!("{large}{small}"));
     let datanodes = ["dn1", "dn2", "dn3"];
-    eventually(
-        "the DataNodes have deleted the replicas",
-        WAIT_LIMIT,
-        || {
-            let has_trash = |id: &&str| has_file(&cluster.data(id), "trash_");
-            let all = datanodes.iter().all(has_trash);
-            all.then_some(()).ok_or_else(|| "not yet".into())
-        },
-    );
+    eventually("the DataNodes have deleted the replicas", || {
+        let has_trash = |id: &&str| !find_files(&cluster.data(id), "trash_").is_empty();
+        let all = datanodes.iter().all(has_trash);
+        all.then_some(()).ok_or_else(|| "not yet".into())
+    });
 
-    let join = |id| namenode(&cluster, id, &["-bootstrapStandby", "-force"]).ok();
+    let join = |id| cluster.namenode(id, &["-bootstrapStandby", "-force"]).ok();
     cluster.kill_node("nn2");
     eventually(
         "the re-bootstrapped NameNode has the rollback image",
-        WAIT_LIMIT,
         || {
             join("nn2");
-            let has_image = has_file(&cluster.data("nn2"), "fsimage_rollback_");
+            let has_image = !find_files(&cluster.data("nn2"), "fsimage_rollback_").is_empty();
             has_image.then_some(()).ok_or_else(|| "not yet".into())
         },
     );
-    for id in ["nn1", "jn3", "dn1", "dn2", "dn3"] {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&["nn1", "jn3", "dn1", "dn2", "dn3"]);
     cluster.install(&old.program());
     for id in ["jn1", "jn2"] {
         cluster.kill_node(id);
         cluster.start_node(id);
     }
-    namenode(&cluster, "nn2", &["-rollingUpgrade", "rollback"]).ok();
+    cluster
+        .namenode("nn2", &["-rollingUpgrade", "rollback"])
+        .ok();
     let outdated = daemon("namenode", "nn1", &cluster.config_file("nn1"));
     outdated.fails(76, &["hadal namenode -bootstrapStandby -force"]);
-    let second_rollback = namenode(&cluster, "nn1", &["-rollingUpgrade", "rollback"]);
-    assert_ne!(second_rollback.code, 0, "{}", second_rollback.stdout);
-    assert!(
-        second_rollback.stderr.contains("already rolled back"),
-        "{second_rollback:?}"
-    );
+    let second_rollback = cluster.namenode("nn1", &["-rollingUpgrade", "rollback"]);
+    second_rollback.refused(&["already rolled back"]);
     cluster.start_node("nn2");
     join("nn1");
-    for id in ["nn1", "jn3", "dn1", "dn2", "dn3"] {
-        cluster.start_node(id);
-    }
-    let await_file = |file, content: &str| {
-        eventually("the file has its original content", WAIT_LIMIT, || {
-            let read = cluster.dfs(&["-cat", file]);
-            let is_restored = read.code == 0 && read.stdout == content;
-            is_restored.then_some(()).ok_or(read.stderr)
-        });
-    };
+    cluster.start_nodes(&["nn1", "jn3", "dn1", "dn2", "dn3"]);
     for file in files {
-        await_file(file, content(file));
+        cluster.await_content(file, content(file));
     }
     cluster.dfs(&["-put", "small", "/after"]).ok();
 
     let stats = |id| cluster.debug(&["jn-stats", "--id", id]);
-    eventually("jn3 has the new journal and votes", WAIT_LIMIT, || {
+    eventually("jn3 has the new journal and votes", || {
         let (rejoined, other) = (stats("jn3")?, stats("jn2")?);
         let votes =
             rejoined["learner"] == false && rejoined["promised_epoch"] == other["promised_epoch"];
         votes.then_some(()).ok_or_else(|| rejoined.to_string())
     });
     // With jn1 down, the next active NameNode can only reach a quorum through jn3.
-    for id in ["jn1", "nn1", "nn2"] {
-        cluster.kill_node(id);
-    }
-    for id in ["nn1", "nn2"] {
-        cluster.start_node(id);
-    }
-    await_file("/after", &small);
+    cluster.kill_nodes(&["jn1", "nn1", "nn2"]);
+    cluster.start_nodes(&["nn1", "nn2"]);
+    cluster.await_content("/after", &small);
     assert_ne!(cluster.dfs(&["-ls", "/new"]).code, 0);
     cluster.await_healthy("/", WAIT_LIMIT);
 }

@@ -3,8 +3,7 @@
 use hadal_env::{Conn, Expect, Net};
 use hadal_types::Role;
 use harness::{
-    FrozenThread, Load, Rng, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES,
-    eventually, take_turn,
+    FrozenThread, Load, Rng, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, take_turn,
 };
 use nix::sys::signal::{Signal, kill};
 use std::time::Instant;
@@ -133,11 +132,7 @@ fn stuck_shard_is_logged_and_triggers_a_failover() {
     // Freezes a thread and waits until the log reports its shard as stuck.
     let freeze = |id: &str, thread: &str, shard: &str| {
         let frozen = FrozenThread::new(cluster.pid(id), thread)?;
-        eventually("the log reports the stuck shard", WAIT_LIMIT, || {
-            let log = cluster.log(id);
-            let is_named = log.contains(&format!("shard {shard} is stuck"));
-            is_named.then_some(()).ok_or(log)
-        });
+        cluster.await_log(id, &format!("shard {shard} is stuck"));
         Some(frozen)
     };
     let (active, _) = roles.settled();

@@ -2,8 +2,8 @@
 //! `haadmin`, which activates a NameNode only after the other one has stepped down or been fenced.
 
 use crate::sick_nodes::check_failover_needs_a_ready_standby;
-use harness::{Output, Ports, WAIT_LIMIT, eventually, run, take_turn, without_settings};
-use std::path::{Path, PathBuf};
+use harness::{Output, Ports, eventually, find_files, run, take_turn, without_settings};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
@@ -89,8 +89,13 @@ name = "{USER}"
         run(self.command("client").args(args))
     }
 
-    fn namenode(&self, id: &str, args: &[&str]) -> Output {
-        run(self.command(id).args(["namenode", "--id", id]).args(args))
+    fn hadal(&self, line: &str) -> Output {
+        run(self.command("client").args(line.split(' ')))
+    }
+
+    fn namenode(&self, id: &str, options: &str) -> Output {
+        let line = format!("namenode --id {id} {options}");
+        run(self.command(id).args(line.split(' ')))
     }
 
     fn start(&mut self, id: &'static str) {
@@ -126,26 +131,20 @@ name = "{USER}"
     }
 
     fn await_state(&self, id: &str, state: &str) {
-        eventually(&format!("{id} is {state}"), WAIT_LIMIT, || {
+        eventually(&format!("{id} is {state}"), || {
             let output = self.run(&["haadmin", "-getServiceState", id]);
-            if output.stdout.trim() == state {
-                Ok(())
-            } else {
-                Err(output.stdout + &output.stderr)
-            }
+            let is_done = output.stdout.trim() == state;
+            is_done.then_some(()).ok_or(output.stdout + &output.stderr)
         });
     }
 
     /// Waits until both NameNodes have the same tree, without rolling the edit log.
     fn await_equal(&self) {
         let digest = |id: &str| self.run(&["debug", "namespace-digest", "--id", id]).stdout;
-        eventually("the standby has caught up", WAIT_LIMIT, || {
+        eventually("the standby has caught up", || {
             let (one, two) = (digest("nn1"), digest("nn2"));
-            if one == two && !one.is_empty() {
-                Ok(())
-            } else {
-                Err(one + &two)
-            }
+            let is_done = one == two && !one.is_empty();
+            is_done.then_some(()).ok_or(one + &two)
         });
     }
 
@@ -172,25 +171,6 @@ impl Drop for Cluster {
     }
 }
 
-fn assert_rejected(output: &Output, text: &str) {
-    assert_ne!(output.code, 0, "{}", output.stdout);
-    assert!(output.stderr.contains(text), "{}", output.stderr);
-}
-
-fn edits(dir: &Path) -> Vec<String> {
-    let entries =
-        std::fs::read_dir(dir.join("filer/edits/edits")).expect("the edits directory is readable");
-    entries
-        .map(|entry| {
-            entry
-                .expect("the directory entry is readable")
-                .file_name()
-                .to_string_lossy()
-                .into_owned()
-        })
-        .collect()
-}
-
 /// When two NameNodes share a directory, only one may write to it, and failing over from a hung
 /// NameNode requires successful fencing.
 #[test]
@@ -199,63 +179,54 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     let mut cluster = Cluster::new();
     // If the fencing command is missing or automatic failover is enabled, the NameNode refuses to
     // start and creates nothing.
-    let no_fencing = cluster.namenode("nn1", &["-D", "fence.command=", "-format"]);
-    assert_rejected(&no_fencing, "fence.command");
-    let automatic = cluster.namenode("nn1", &["-D", "ha.automatic=true", "-format"]);
-    assert_rejected(&automatic, "ha.automatic");
+    let no_fencing = cluster.namenode("nn1", "-D fence.command= -format");
+    no_fencing.refused(&["fence.command"]);
+    let automatic = cluster.namenode("nn1", "-D ha.automatic=true -format");
+    automatic.refused(&["ha.automatic"]);
     assert!(!cluster.path("filer").exists());
 
-    cluster
-        .namenode("nn1", &["-format", "-nonInteractive"])
-        .ok();
+    cluster.namenode("nn1", "-format -nonInteractive").ok();
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
     cluster
-        .namenode("nn2", &["-bootstrapStandby", "-nonInteractive"])
+        .namenode("nn2", "-bootstrapStandby -nonInteractive")
         .ok();
     cluster.start("nn2");
     cluster.await_state("nn2", "standby");
 
-    cluster.run(&["haadmin", "-transitionToActive", "nn1"]).ok();
+    cluster.hadal("haadmin -transitionToActive nn1").ok();
     cluster.await_state("nn1", "active");
-    cluster
-        .run(&["dfs", "-mkdir", "-p", "/one/a", "/one/b", "/one/c"])
-        .ok();
+    cluster.hadal("dfs -mkdir -p /one/a /one/b /one/c").ok();
     cluster.await_equal();
-    let names = edits(cluster.dir.path());
-    assert!(
-        names
-            .iter()
-            .any(|name| name.starts_with("edits_inprogress")),
-        "{names:?}"
-    );
+    let edits = cluster.path("filer/edits/edits");
+    assert!(!find_files(&edits, "edits_inprogress").is_empty());
 
     check_failover_needs_a_ready_standby(|args| cluster.run(args), "nn1", "nn2");
 
     // A NameNode that steps down gracefully is not fenced.
-    cluster.run(&["haadmin", "-failover", "nn1", "nn2"]).ok();
+    cluster.hadal("haadmin -failover nn1 nn2").ok();
     cluster.await_state("nn2", "active");
     cluster.await_state("nn1", "standby");
     assert!(
         !cluster.fenced(),
         "nn1 was fenced even though it stepped down"
     );
-    cluster.run(&["dfs", "-mkdir", "/two"]).ok();
+    cluster.hadal("dfs -mkdir /two").ok();
     cluster.await_equal();
 
     // The active NameNode is hung and could resume writing at any moment, so it must not be
     // replaced without fencing.
     cluster.signal("nn2", nix::sys::signal::Signal::SIGSTOP);
     let rejected = cluster.failover("exit 1", "nn2", "nn1");
-    assert_rejected(&rejected, "could not be fenced");
+    rejected.refused(&["could not be fenced"]);
     cluster.await_state("nn1", "standby");
-    let rejected = cluster.run(&["haadmin", "-transitionToActive", "nn1"]);
-    assert_rejected(&rejected, "-failover nn2 nn1");
+    let rejected = cluster.hadal("haadmin -transitionToActive nn1");
+    rejected.refused(&["-failover nn2 nn1"]);
     cluster.await_state("nn1", "standby");
     // This fencing command succeeds without doing anything, so the hung NameNode still holds the
     // directory lock.
     let rejected = cluster.failover("true", "nn2", "nn1");
-    assert_rejected(&rejected, "locked by another NameNode");
+    rejected.refused(&["locked by another NameNode"]);
     cluster.await_state("nn1", "standby");
 
     let kill = format!(
@@ -266,9 +237,9 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     cluster.failover(&kill, "nn2", "nn1").ok();
     assert!(cluster.fenced());
     cluster.await_state("nn1", "active");
-    let listed = cluster.run(&["dfs", "-ls", "-C", "/"]).ok().stdout;
+    let listed = cluster.hadal("dfs -ls -C /").ok().stdout;
     assert_eq!(listed, "/one\n/two\n");
-    cluster.run(&["dfs", "-mkdir", "/three"]).ok();
+    cluster.hadal("dfs -mkdir /three").ok();
 
     // Both NameNodes come back as standbys, because a restart never activates a NameNode.
     cluster.start("nn2");
@@ -277,8 +248,8 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
     cluster.signal("nn1", nix::sys::signal::Signal::SIGKILL);
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
-    cluster.run(&["haadmin", "-transitionToActive", "nn1"]).ok();
-    cluster.run(&["dfs", "-test", "-d", "/three"]).ok();
+    cluster.hadal("haadmin -transitionToActive nn1").ok();
+    cluster.hadal("dfs -test -d /three").ok();
     cluster.await_equal();
     check_move_to_another_directory(&mut cluster);
 }
@@ -286,16 +257,16 @@ fn two_namenodes_share_a_directory_and_never_both_write() {
 /// Checks that `-initializeSharedEdits` continues the journal in a new directory, starting after
 /// the latest image.
 fn check_move_to_another_directory(cluster: &mut Cluster) {
-    cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
-    cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
-    let rejected = cluster.namenode("nn1", &["-initializeSharedEdits"]);
-    assert_rejected(&rejected, "in use");
+    cluster.hadal("dfsadmin -safemode enter").ok();
+    cluster.hadal("dfsadmin -saveNamespace").ok();
+    let rejected = cluster.namenode("nn1", "-initializeSharedEdits");
+    rejected.refused(&["in use"]);
     for (_, mut child) in cluster.running.drain(..) {
         child.kill().expect("the NameNode is running");
         child.wait().expect("the NameNode exits");
     }
-    let rejected = cluster.namenode("nn1", &["-initializeSharedEdits"]);
-    assert_rejected(&rejected, "holds edits");
+    let rejected = cluster.namenode("nn1", "-initializeSharedEdits");
+    rejected.refused(&["holds edits"]);
     for id in ["nn1", "nn2", "client"] {
         let moved = cluster
             .configuration(id)
@@ -306,23 +277,23 @@ fn check_move_to_another_directory(cluster: &mut Cluster) {
     // has run.
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
-    let rejected = cluster.run(&["haadmin", "-transitionToActive", "--forceactive", "nn1"]);
-    assert_rejected(&rejected, "not formatted");
+    let rejected = cluster.hadal("haadmin -transitionToActive --forceactive nn1");
+    rejected.refused(&["not formatted"]);
     cluster.signal("nn1", nix::sys::signal::Signal::SIGKILL);
     let (_, mut child) = cluster.running.pop().expect("nn1 was started");
     child.wait().expect("the NameNode exits");
-    cluster.namenode("nn1", &["-initializeSharedEdits"]).ok();
+    cluster.namenode("nn1", "-initializeSharedEdits").ok();
     cluster.start("nn1");
     cluster.await_state("nn1", "standby");
     cluster
-        .run(&["haadmin", "-transitionToActive", "--forceactive", "nn1"])
+        .hadal("haadmin -transitionToActive --forceactive nn1")
         .ok();
-    cluster.run(&["dfs", "-mkdir", "/four"]).ok();
+    cluster.hadal("dfs -mkdir /four").ok();
     cluster
-        .namenode("nn2", &["-bootstrapStandby", "-force", "-nonInteractive"])
+        .namenode("nn2", "-bootstrapStandby -force -nonInteractive")
         .ok();
     cluster.start("nn2");
     cluster.await_equal();
-    let listed = cluster.run(&["dfs", "-ls", "-C", "/"]).ok().stdout;
+    let listed = cluster.hadal("dfs -ls -C /").ok().stdout;
     assert_eq!(listed, "/four\n/one\n/three\n/two\n");
 }

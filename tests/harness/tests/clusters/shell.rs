@@ -1,7 +1,7 @@
 //! Tests that `hadal dfs` matches the messages and exit codes of Hadoop's FsShell on a real
 //! cluster.
 
-use harness::{Output, Rng, TestCluster, hadal, run, take_turn};
+use harness::{Output, Rng, TestCluster, assert_contains, hadal, run, take_turn};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
@@ -114,7 +114,7 @@ fn basic_file_commands_work() {
     assert_ne!(checksum("/a/f"), checksum("/a/b/hello"));
     // Existing files are only overwritten with `-f`.
     cluster.dfs(&["-put", "-f", "hello", "/a/same"]).ok();
-    assert_eq!(cluster.dfs(&["-cat", "/a/same"]).ok().stdout, "hello\n");
+    assert_eq!(cluster.cat("/a/same"), "hello\n");
     assert_eq!(
         cluster.dfs(&["-rm", "-skipTrash", "-r", "/a"]).ok().stdout,
         "Deleted /a\n"
@@ -135,115 +135,82 @@ fn error_messages_match_fsshell() {
     cluster.dfs(&["-put", "hello", "/a/g"]).ok();
     cluster.dfs(&["-mkdir", "-p", "/taken/hello"]).ok();
     std::fs::create_dir_all(cluster.local("tree/below")).unwrap();
-    let default = cluster.run(&["getconf", "--quiet", "-confKey", "fs.defaultFS"]);
+    let default = cluster.hadal("getconf --quiet -confKey fs.defaultFS");
     let default = default.ok().stdout;
-    for (args, error) in [
+    let dfs = |line: &str| cluster.hadal(&format!("dfs {line}"));
+    for (line, error) in [
+        ("-ls /none", "ls: `/none': No such file or directory"),
+        ("-cat /none", "cat: `/none': No such file or directory"),
+        ("-cat /a", "cat: `/a': Is a directory"),
+        ("-get /none x", "get: `/none': No such file or directory"),
+        ("-get /a/f hello", "get: `hello': File exists"),
+        ("-put none /a/h", "put: `none': No such file or directory"),
+        ("-put hello /a/f", "put: `/a/f': File exists"),
+        ("-put -f hello /taken", "put: `/taken/hello': File exists"),
+        ("-put tree /a/f", "put: `/a/f': File exists"),
         (
-            &["-ls", "/none"][..],
-            "ls: `/none': No such file or directory",
-        ),
-        (
-            &["-cat", "/none"],
-            "cat: `/none': No such file or directory",
-        ),
-        (&["-cat", "/a"], "cat: `/a': Is a directory"),
-        (
-            &["-get", "/none", "x"],
-            "get: `/none': No such file or directory",
-        ),
-        (&["-get", "/a/f", "hello"], "get: `hello': File exists"),
-        (
-            &["-put", "none", "/a/h"],
-            "put: `none': No such file or directory",
-        ),
-        (&["-put", "hello", "/a/f"], "put: `/a/f': File exists"),
-        (
-            &["-put", "-f", "hello", "/taken"],
-            "put: `/taken/hello': File exists",
-        ),
-        (&["-put", "tree", "/a/f"], "put: `/a/f': File exists"),
-        (
-            &["-put", "hello", "/no/h"],
+            "-put hello /no/h",
             "put: `/no/h': No such file or directory: `DEFAULT/no/h'",
         ),
-        (&["-mkdir", "/a"], "mkdir: `/a': File exists"),
+        ("-mkdir /a", "mkdir: `/a': File exists"),
         (
-            &["-mkdir", "/no/x"],
+            "-mkdir /no/x",
             "mkdir: `DEFAULT/no': No such file or directory",
         ),
+        ("-mv /none /a/z", "mv: `/none': No such file or directory"),
+        ("-mv /a/f /a/g", "mv: `/a/g': File exists"),
+        ("-mv /a/f /a", "mv: `/a/f': File exists"),
         (
-            &["-mv", "/none", "/a/z"],
-            "mv: `/none': No such file or directory",
-        ),
-        (&["-mv", "/a/f", "/a/g"], "mv: `/a/g': File exists"),
-        (&["-mv", "/a/f", "/a"], "mv: `/a/f': File exists"),
-        (
-            &["-mv", "/none", "/no/x"],
+            "-mv /none /no/x",
             "mv: `/no/x': No such file or directory: `DEFAULT/no/x'",
         ),
         (
-            &["-touchz", "/no/x"],
+            "-touchz /no/x",
             "touchz: `/no/x': No such file or directory: `DEFAULT/no/x'",
         ),
-        (
-            &["-tail", "/a/f*"],
-            "tail: `/a/f*': No such file or directory",
-        ),
-        (&["-rm", "/a"], "rm: `/a': Is a directory"),
-        (&["-rm", "/none"], "rm: `/none': No such file or directory"),
-        (&["-rmdir", "/a"], "rmdir: `/a': Directory is not empty"),
-        (
-            &["-stat", "/none"],
-            "stat: `/none': No such file or directory",
-        ),
-        (&["-checksum", "/a"], "checksum: `/a': Is a directory"),
-        (&["-touchz", "/a"], "touchz: `/a': Is a directory"),
-        (
-            &["-touchz", "/a/f"],
-            "touchz: `/a/f': Not a zero-length file",
-        ),
+        ("-tail /a/f*", "tail: `/a/f*': No such file or directory"),
+        ("-rm /a", "rm: `/a': Is a directory"),
+        ("-rm /none", "rm: `/none': No such file or directory"),
+        ("-rmdir /a", "rmdir: `/a': Directory is not empty"),
+        ("-stat /none", "stat: `/none': No such file or directory"),
+        ("-checksum /a", "checksum: `/a': Is a directory"),
+        ("-touchz /a", "touchz: `/a': Is a directory"),
+        ("-touchz /a/f", "touchz: `/a/f': Not a zero-length file"),
     ] {
-        fails(
-            &cluster.dfs(args),
-            1,
-            &error.replace("DEFAULT", default.trim_end()),
-        );
+        fails(&dfs(line), 1, &error.replace("DEFAULT", default.trim_end()));
     }
-    for (args, error) in [
-        (&["-bogus"][..], "-bogus: Unknown command"),
+    for (line, error) in [
+        ("-bogus", "-bogus: Unknown command"),
         (
-            &["-truncate", "7", "/a/f"],
+            "-truncate 7 /a/f",
             "-truncate: Cannot truncate to a larger file size. Current size: 6, truncate size: 7.",
         ),
-        (&["-ls", "-Q", "/"], "-ls: Illegal option -Q"),
+        ("-ls -Q /", "-ls: Illegal option -Q"),
+        ("-mv /a", "-mv: Not enough arguments: expected 2 but got 1"),
         (
-            &["-mv", "/a"],
-            "-mv: Not enough arguments: expected 2 but got 1",
-        ),
-        (
-            &["-chmod", "999", "/a/f"],
+            "-chmod 999 /a/f",
             "-chmod: chmod : mode '999' does not match the expected pattern.",
         ),
     ] {
-        fails(&cluster.dfs(args), 255, error);
+        fails(&dfs(line), 255, error);
     }
-    assert_eq!(cluster.run(&["bogus"]).code, 255);
+    assert_eq!(cluster.hadal("bogus").code, 255);
     // A directory cannot be moved into itself, and a file cannot have children.
-    for args in [
-        &["-mv", "/a", "/a/b"][..],
-        &["-mkdir", "/a/f/x"],
-        &["-put", "hello", "/a/f/x"],
-        &["-rm", "-skipTrash", "-r", "/"],
+    for line in [
+        "-mv /a /a/b",
+        "-mkdir /a/f/x",
+        "-put hello /a/f/x",
+        "-rm -skipTrash -r /",
     ] {
-        let output = cluster.dfs(args);
-        assert_eq!(output.code, 1, "{args:?}");
-        assert!(!output.stderr.is_empty(), "{args:?}");
+        let output = dfs(line);
+        assert_eq!(output.code, 1, "{line}");
+        assert!(!output.stderr.is_empty(), "{line}");
     }
-    let rejected = cluster.run(&["dfsadmin", "-saveNamespace"]);
+    let rejected = cluster.hadal("dfsadmin -saveNamespace");
     let error = "saveNamespace: Safe mode should be turned ON in order to create namespace image.";
     fails(&rejected, 255, error);
-    cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
-    let report = cluster.run(&["dfsadmin", "-report"]).ok().stdout;
+    cluster.hadal("dfsadmin -safemode enter").ok();
+    let report = cluster.hadal("dfsadmin -report").ok().stdout;
     assert!(report.starts_with("Safe mode is ON\n"), "{report}");
     let rejected = cluster.dfs(&["-chmod", "777", "/a/f"]);
     rejected.fails(
@@ -256,7 +223,7 @@ fn error_messages_match_fsshell() {
     // None of the failed commands may have changed anything.
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     assert_eq!(names, "/a\n/a/b\n/a/f\n/a/g\n/taken\n/taken/hello\n");
-    assert_eq!(cluster.dfs(&["-cat", "/a/f"]).ok().stdout, "hello\n");
+    assert_eq!(cluster.cat("/a/f"), "hello\n");
 }
 
 /// A name can be up to 255 bytes (not characters) of any UTF-8. A path can have up to 8000
@@ -282,10 +249,7 @@ fn valid_names_are_accepted_and_invalid_ones_are_reported() {
             error.starts_with("mkdir: ") && error.contains(&name[1..]),
             "{error}"
         );
-        assert!(
-            error.contains("The maximum path component name limit"),
-            "{error}"
-        );
+        assert_contains(error, &["The maximum path component name limit"]);
     }
     // Paths that are too long or too deep as a whole.
     let long = format!("/{}", "x".repeat(199)).repeat(41);
@@ -319,7 +283,7 @@ fn valid_names_are_accepted_and_invalid_ones_are_reported() {
     }
     let output = cluster.dfs(&["-put", "tree", "/d"]);
     output.fails(1, &["put: `tree/bad\u{fffd}': the name is not valid UTF-8"]);
-    assert_eq!(cluster.dfs(&["-cat", "/d/tree/good"]).ok().stdout, "x");
+    assert_eq!(cluster.cat("/d/tree/good"), "x");
     cluster.dfs(&["-rm", "-skipTrash", "-r", "/d"]).ok();
     let names = cluster.dfs(&["-ls", "-C", "-R", "/"]).ok().stdout;
     assert_eq!(names, format!("{longest}\n{longest}/f\n"));

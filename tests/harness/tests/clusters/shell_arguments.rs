@@ -1,7 +1,7 @@
 //! Tests that `hadal dfs` and related commands act on the cluster, paths and local files that the
 //! user intended.
 
-use harness::{Output, TestCluster, run, take_turn};
+use harness::{TestCluster, assert_contains, run, take_turn};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::process::Command;
 
@@ -24,14 +24,6 @@ fn arguments_are_interpreted_as_in_hdfs() {
     setrep_does_not_wait_for_impossible_replication(&cluster);
     concat_explains_its_failure(&cluster);
     rm_safely_prompts_before_deleting_many_files(&cluster);
-}
-
-#[track_caller]
-fn assert_fails_with(output: &Output, words: &[&str]) {
-    assert_ne!(output.code, 0, "{}", output.stdout);
-    for word in words {
-        assert!(output.stderr.contains(word), "{word}: {}", output.stderr);
-    }
 }
 
 fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
@@ -60,23 +52,22 @@ fn uris_for_another_cluster_are_rejected(cluster: &TestCluster) {
         &["fsck", &foreign_path],
         &["fsck", "-fs", other, "/"],
     ] {
-        assert_fails_with(
-            &cluster.run(args),
-            &[other, "is not the configured cluster"],
-        );
+        cluster
+            .run(args)
+            .refused(&[other, "is not the configured cluster"]);
     }
-    assert_eq!(cluster.dfs(&["-cat", "/precious"]).ok().stdout, "one\n");
+    assert_eq!(cluster.cat("/precious"), "one\n");
 }
 
 fn uris_for_this_cluster_resolve_to_paths(cluster: &TestCluster) {
-    let default = cluster.run(&["getconf", "--quiet", "-confKey", "fs.defaultFS"]);
+    let default = cluster.hadal("getconf --quiet -confKey fs.defaultFS");
     let default = default.ok().stdout.trim_end().to_owned();
-    let namenode = cluster.run(&["getconf", "-namenodes"]).ok().stdout;
+    let namenode = cluster.hadal("getconf -namenodes").ok().stdout;
     let namenode = format!("hdfs://{}", namenode.trim_end());
     let by_name = namenode.replace("127.0.0.1", "localhost");
     for uri in [&default, &namenode, &by_name] {
         let path = format!("{uri}/precious");
-        assert_eq!(cluster.dfs(&["-cat", &path]).ok().stdout, "one\n", "{uri}");
+        assert_eq!(cluster.cat(&path), "one\n", "{uri}");
         let listed = cluster.dfs(&["-fs", uri, "-ls", "-C", &format!("{uri}/prec*")]);
         assert_eq!(listed.ok().stdout.lines().count(), 1);
         cluster.run(&["fsck", &path]).ok();
@@ -104,7 +95,7 @@ fn file_uris_mix_with_cluster_paths(cluster: &TestCluster) {
         assert_eq!(cluster.dfs(args).ok().stdout, text, "{args:?}");
     }
     let moved = cluster.dfs(&["-mv", &uri("merged"), "/mixed"]);
-    assert_fails_with(&moved, &["Does not match target filesystem"]);
+    moved.refused(&["Does not match target filesystem"]);
 }
 
 fn hadoop_settings_are_accepted(cluster: &TestCluster) {
@@ -120,9 +111,8 @@ fn hadoop_settings_are_accepted(cluster: &TestCluster) {
     ]);
     let text = put.ok().stderr;
     assert_eq!(text.lines().count(), 1, "{text}");
-    for key in ["mapreduce.job.queuename", "dfs.client.socket-timeout"] {
-        assert!(text.contains(key), "{text}");
-    }
+    let parts = ["mapreduce.job.queuename", "dfs.client.socket-timeout"];
+    assert_contains(&text, &parts);
     let replication = cluster.dfs(&["-stat", "%r", "/settings"]).ok().stdout;
     assert_eq!(replication, "1\n");
     for (setting, word) in [
@@ -130,9 +120,9 @@ fn hadoop_settings_are_accepted(cluster: &TestCluster) {
         ("client.replicaton=1", "did you mean `client.replication'"),
     ] {
         let put = cluster.dfs(&["-D", setting, "-put", "one", "/never"]);
-        assert_fails_with(&put, &[word]);
+        put.refused(&[word]);
     }
-    assert_fails_with(&cluster.dfs(&["-cat", "/never"]), &["No such file"]);
+    cluster.dfs(&["-cat", "/never"]).refused(&["No such file"]);
 }
 
 /// `/w/a\*b` must match only the file `a*b`.
@@ -178,7 +168,7 @@ fn escaped_globs_match_one_file_in_every_command(cluster: &TestCluster) {
     }
     cluster.dfs(&["-touchz", "/w/ayb"]).ok();
     let ambiguous = cluster.dfs(&["-appendToFile", "one", "/w/a?b"]);
-    assert_fails_with(&ambiguous, &["`/w/a?b': Too many matches"]);
+    ambiguous.refused(&["`/w/a?b': Too many matches"]);
 }
 
 fn reserved_names_cannot_be_created(cluster: &TestCluster) {
@@ -189,11 +179,13 @@ fn reserved_names_cannot_be_created(cluster: &TestCluster) {
         &["-put", "one", "/w/.snapshot"],
         &["-mv", "/w/axb", "/w/.snapshot"],
     ] {
-        assert_fails_with(&cluster.dfs(args), &["is a reserved name"]);
+        cluster.dfs(args).refused(&["is a reserved name"]);
     }
-    assert_fails_with(&cluster.dfs(&["-mkdir", "/.reserved"]), &["File exists"]);
+    cluster
+        .dfs(&["-mkdir", "/.reserved"])
+        .refused(&["File exists"]);
     let put = cluster.dfs(&["-put", "one", "/.reserved"]);
-    assert_fails_with(&put, &["Invalid path name /.reserved/one"]);
+    put.refused(&["Invalid path name /.reserved/one"]);
     assert_eq!(cluster.dfs(&["-test", "-e", "/w/.snapshot"]).code, 1);
     cluster.dfs(&["-mkdir", "/w/.reserved"]).ok();
 }
@@ -224,7 +216,7 @@ fn downloads_write_through_links_pipes_and_devices(cluster: &TestCluster) {
     let null = std::fs::metadata("/dev/null").expect("/dev/null exists");
     assert!(!null.is_file());
     let refused_without_force = cluster.dfs(&["-get", "/precious", "file"]);
-    assert_fails_with(&refused_without_force, &["`file': File exists"]);
+    refused_without_force.refused(&["`file': File exists"]);
 }
 
 fn pipes_can_be_uploaded(cluster: &TestCluster) {
@@ -242,7 +234,7 @@ fn pipes_can_be_uploaded(cluster: &TestCluster) {
     // A pipe inside a directory tree is skipped, because it might never get a writer.
     std::fs::create_dir(cluster.local("tree")).expect("create the directory");
     run(Command::new("mkfifo").arg(cluster.local("tree/pipe"))).ok();
-    assert_fails_with(&cluster.dfs(&["-put", "tree", "/"]), &["tree/pipe"]);
+    cluster.dfs(&["-put", "tree", "/"]).refused(&["tree/pipe"]);
 }
 
 fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
@@ -294,20 +286,19 @@ fn each_preserve_flag_keeps_only_its_attribute(cluster: &TestCluster) {
 
 fn setrep_does_not_wait_for_impossible_replication(cluster: &TestCluster) {
     let set = cluster.dfs(&["-setrep", "-w", "5", "/precious"]);
-    assert_fails_with(&set, &["5 replicas", "the cluster has only 3"]);
+    set.refused(&["5 replicas", "the cluster has only 3"]);
     let set = cluster.dfs(&["-setrep", "-w", "2", "/precious"]).ok();
     assert!(set.stdout.ends_with("done\n"), "{}", set.stdout);
     // `-w` does not wait if the change was rejected.
-    assert_fails_with(
-        &cluster.dfs(&["-setrep", "-w", "513", "/precious"]),
-        &["512"],
-    );
+    cluster
+        .dfs(&["-setrep", "-w", "513", "/precious"])
+        .refused(&["512"]);
 }
 
 fn concat_explains_its_failure(cluster: &TestCluster) {
     cluster.dfs(&["-touchz", "/void"]).ok();
     let joined = cluster.dfs(&["-concat", "/precious", "/void"]);
-    assert_fails_with(&joined, &["source file /void is invalid or empty"]);
+    joined.refused(&["source file /void is invalid or empty"]);
 }
 
 fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {
@@ -318,7 +309,7 @@ fn rm_safely_prompts_before_deleting_many_files(cluster: &TestCluster) {
     cluster.dfs(&["-put", "many", "/many"]).ok();
     // If the prompt gets no input, the answer is no.
     let prompted = cluster.dfs(&["-rm", "-skipTrash", "-r", "-safely", "/many"]);
-    assert!(prompted.stderr.contains("101 files"), "{}", prompted.stderr);
+    assert_contains(&prompted.stderr, &["101 files"]);
     cluster.dfs(&["-test", "-d", "/many"]).ok();
     cluster.dfs(&["-rm", "-skipTrash", "-r", "/many"]).ok();
 }

@@ -1,7 +1,7 @@
 //! Tests `hadal dfs` commands that race on the same paths or are interrupted by signals. Files must
 //! never be mixed up, lost or left behind.
 
-use harness::{Rng, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, TestCluster, await_text, eventually, take_turn};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::{Read, Write};
@@ -67,22 +67,19 @@ impl RunningCommand {
 }
 
 fn names(cluster: &TestCluster, directory: &str) -> Vec<String> {
-    let listed = cluster.dfs(&["-ls", "-C", directory]).ok().stdout;
+    let listed = cluster.ls(directory);
     listed.lines().map(str::to_owned).collect()
 }
 
 /// Waits until `directory` contains exactly `count` correctly named temporary files for `name`.
 fn await_temporary(cluster: &TestCluster, directory: &str, name: &str, count: usize) {
-    eventually("the copies are in progress", WAIT_LIMIT, || {
+    eventually("the copies are in progress", || {
         let all = names(cluster, directory);
         let start = format!("{directory}/.{name}.");
         let is_temporary =
             |path: &&String| path.starts_with(&start) && path.ends_with("._COPYING_");
-        if all.iter().filter(is_temporary).count() == count {
-            Ok(())
-        } else {
-            Err(format!("{all:?}"))
-        }
+        let is_done = all.iter().filter(is_temporary).count() == count;
+        is_done.then_some(()).ok_or(format!("{all:?}"))
     });
 }
 
@@ -191,7 +188,7 @@ fn maximum_length_names_round_trip(cluster: &TestCluster) {
         );
         cluster.dfs(&["-mv", &path, "/long/short"]).ok();
         cluster.dfs(&["-cp", "/long/short", &path]).ok();
-        assert_eq!(cluster.dfs(&["-cat", &path]).ok().stdout, "long");
+        assert_eq!(cluster.cat(&path), "long");
         cluster
             .dfs(&["-rm", "-skipTrash", &path, "/long/short"])
             .ok();
@@ -252,11 +249,8 @@ fn interrupted_put_removes_its_temporary_file(cluster: &TestCluster) {
     cluster.dfs(&["-touchz", "/signal/log"]).ok();
     let mut append = RunningCommand::start(cluster, &["-appendToFile", "-", "/signal/log"]);
     append.write(&[7; 2 << 20]);
-    let open = || cluster.run(&["dfsadmin", "-listOpenFiles"]).ok().stdout;
-    eventually("the file is open for appending", WAIT_LIMIT, || {
-        let text = open();
-        text.contains("/signal/log").then_some(()).ok_or(text)
-    });
+    let open = || cluster.hadal("dfsadmin -listOpenFiles").ok().stdout;
+    await_text(&["/signal/log"], open);
     append.signal(Signal::SIGTERM);
     assert_eq!(
         append.0.wait().expect("the command exits").code(),
@@ -268,24 +262,14 @@ fn interrupted_put_removes_its_temporary_file(cluster: &TestCluster) {
 fn interrupted_get_removes_its_temporary_file(cluster: &TestCluster) {
     let signal_datanodes = |signal| {
         for id in cluster.datanode_ids() {
-            let file = cluster.root().join("run").join(format!("{id}.pid"));
-            let pid = std::fs::read_to_string(file).expect("the pid file is readable");
-            kill(
-                Pid::from_raw(
-                    pid.trim()
-                        .parse()
-                        .expect("the pid file contains a process ID"),
-                ),
-                signal,
-            )
-            .expect("the DataNode is running");
+            cluster.signal(&id, signal);
         }
     };
     for subcommand in ["-get", "-getmerge"] {
         // Pause the DataNodes so that the command cannot complete before the signal arrives.
         signal_datanodes(Signal::SIGSTOP);
         let get = RunningCommand::start(cluster, &[subcommand, "/copies/a", "stopped"]);
-        eventually("the download is in progress", WAIT_LIMIT, || {
+        eventually("the download is in progress", || {
             let hidden = hidden(cluster);
             match &hidden[..] {
                 [one] if one.starts_with(".stopped.") && one.ends_with("._COPYING_") => Ok(()),

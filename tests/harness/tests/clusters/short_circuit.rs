@@ -11,7 +11,7 @@ use hadal_hadoop::transfer::{
     BaseHeaderProto, BlockOpResponseProto, DataChecksum, Operation, Status, put_operation,
     take_message,
 };
-use harness::{Rng, TestClient, TestCluster, eventually, take_turn};
+use harness::{Rng, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
 use prost::Message;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use std::fs::File;
@@ -19,9 +19,7 @@ use std::io::{IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
-use std::time::Duration;
 
-const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// The value that a client writes to a slot before it requests a replica.
 const VALID: [u8; 8] = (1_u64 << 63).to_ne_bytes();
 
@@ -193,7 +191,7 @@ fn replica_changes_invalidate_the_slot_and_never_expose_another_block() {
             let [data, checksums] = socket.open(&block, Some((segment, slot))).unwrap();
             assert_eq!(content_of(&slots)[at as usize..][..8], VALID);
             cluster.dfs(&[change, &[&format!("/{name}")]].concat()).ok();
-            eventually("the slot is invalidated", WAIT_LIMIT, || {
+            eventually("the slot is invalidated", || {
                 let is_invalid = content_of(&slots)[at as usize..][..8] == [0; 8];
                 is_invalid.then_some(()).ok_or(format!("{change:?}"))
             });
@@ -220,7 +218,7 @@ fn reader_without_shared_memory_never_sees_stale_data() {
     let [data, checksums] = socket.open(&block, None).unwrap();
     let [closed_data, closed_checksums] = socket.open(&block, None).unwrap();
     drop(closed_checksums);
-    eventually("the closed replica's memory is freed", WAIT_LIMIT, || {
+    eventually("the closed replica's memory is freed", || {
         let length = closed_data.metadata().unwrap().len();
         (length == 0).then_some(()).ok_or(format!("{length} bytes"))
     });

@@ -3,7 +3,7 @@
 //! no privileges.
 
 use crate::console::expect;
-use harness::{Output, Roles, TestClient, TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{Output, Roles, TestClient, TestCluster, assert_contains, take_turn};
 use nix::sys::stat::Mode;
 use std::io::Write;
 use std::path::Path;
@@ -95,10 +95,7 @@ fn nodes_keep_serving_when_nothing_reads_their_logs() {
     // This gives the other nodes something to log.
     cluster.kill_node("jn3");
     cluster.write_local("file", "content");
-    eventually("a file can be written", WAIT_LIMIT, || {
-        let output = cluster.dfs(&["-put", "-f", "file", "/file"]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
-    });
+    cluster.await_put("file", "/file");
     for id in ["jn1", "dn1", "nn1"] {
         expect(&cluster, id, "/healthz", 200, "the log is blocked");
         expect(&cluster, id, "/metrics", 200, "hadal_log_blocked 1");
@@ -123,14 +120,8 @@ fn hung_hosts_file_fails_only_the_refresh() {
     );
     let cluster = TestCluster::start_with_environment(1, &[setting]);
     hang(&exclude);
-    let refreshed = cluster.run(&["dfsadmin", "-refreshNodes"]);
-    assert!(
-        refreshed
-            .stderr
-            .contains("reading the hosts files timed out"),
-        "{}",
-        refreshed.stderr
-    );
+    let refreshed = cluster.hadal("dfsadmin -refreshNodes");
+    assert_contains(&refreshed.stderr, &["reading the hosts files timed out"]);
     cluster.dfs(&["-mkdir", "/served"]).ok();
     cluster.kill_node("nn1");
 }

@@ -1,7 +1,7 @@
 //! Tests restoring the metadata from an old backup. The cluster must not delete any data. It
 //! reports the problem and lets the operator decide how to proceed.
 
-use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestCluster, assert_contains, await_text, take_turn};
 use std::path::Path;
 use std::process::Command;
 
@@ -17,9 +17,7 @@ fn copy(from: &Path, to: &Path) {
 fn back_up(cluster: &TestCluster, name: &str) {
     let backup = cluster.local(name);
     std::fs::create_dir_all(&backup).unwrap();
-    for id in METADATA {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&METADATA);
     for id in METADATA {
         copy(&cluster.data(id), &backup.join(id));
     }
@@ -31,9 +29,7 @@ fn restore(cluster: &TestCluster, name: &str) {
         std::fs::remove_dir_all(cluster.data(id)).unwrap();
         copy(&cluster.local(name).join(id), &cluster.data(id));
     }
-    for id in METADATA {
-        cluster.start_node(id);
-    }
+    cluster.start_nodes(&METADATA);
 }
 
 fn put(cluster: &TestCluster, path: &str) {
@@ -42,76 +38,39 @@ fn put(cluster: &TestCluster, path: &str) {
     cluster.dfs(&["-put", name, path]).ok();
 }
 
-/// Waits until a file has its original content.
-fn await_content(cluster: &TestCluster, path: &str) {
-    eventually("the file is readable", WAIT_LIMIT, || {
-        let read = cluster.dfs(&["-cat", path]);
-        if read.stdout == format!("{}\n", path.trim_start_matches('/')) {
-            Ok(())
-        } else {
-            Err(read.stderr)
-        }
-    });
-}
-
-/// Waits until a NameNode detects that its metadata is stale, and returns the output of
-/// `-safemode get`.
-fn await_stale_metadata_warning(cluster: &TestCluster) -> String {
-    eventually(
-        "the NameNodes detect the stale metadata",
-        WAIT_LIMIT,
-        || {
-            let output = cluster.run(&["dfsadmin", "-safemode", "get"]);
-            let all = format!("{}{}", output.stdout, output.stderr);
-            if all.contains("The metadata is stale") {
-                Ok(all)
-            } else {
-                Err(all)
-            }
-        },
-    )
-}
-
 #[test]
 fn restoring_an_old_backup_deletes_nothing_and_can_be_undone() {
     let _turn = take_turn();
     let cluster = TestCluster::start_with(2, 2);
     put(&cluster, "/old");
     back_up(&cluster, "yesterday");
-    for id in METADATA {
-        cluster.start_node(id);
-    }
+    cluster.start_nodes(&METADATA);
     put(&cluster, "/new");
     back_up(&cluster, "today");
     restore(&cluster, "yesterday");
-    let output = await_stale_metadata_warning(&cluster);
-    assert!(
-        output.contains("hadal dfsadmin -safemode forceExit"),
-        "{output}"
-    );
-    await_content(&cluster, "/old");
+    let output = await_text(&["The metadata is stale"], || {
+        let output = cluster.hadal("dfsadmin -safemode get");
+        output.stdout + &output.stderr
+    });
+    assert_contains(&output, &["hadal dfsadmin -safemode forceExit"]);
+    cluster.await_content("/old", "old\n");
     let rejected = cluster.dfs(&["-mkdir", "/x"]);
-    assert!(
-        rejected.stderr.contains("metadata is stale"),
-        "{rejected:?}"
-    );
-    let checked = cluster.run(&["fsck", "/"]);
-    assert!(checked.stderr.contains("metadata is stale"), "{checked:?}");
+    assert_contains(&rejected.stderr, &["metadata is stale"]);
+    let checked = cluster.hadal("fsck /");
+    assert_contains(&checked.stderr, &["metadata is stale"]);
     assert_eq!(checked.code, 1, "{checked:?}");
-    let leave_output = cluster.run(&["dfsadmin", "-safemode", "leave"]);
+    let leave_output = cluster.hadal("dfsadmin -safemode leave");
     assert_eq!(leave_output.code, 1, "{leave_output:?}");
 
     // The operator believes that no newer metadata exists.
-    cluster.run(&["dfsadmin", "-safemode", "forceExit"]).ok();
+    cluster.hadal("dfsadmin -safemode forceExit").ok();
     put(&cluster, "/newest");
-    await_content(&cluster, "/newest");
+    cluster.await_content("/newest", "newest\n");
     assert_ne!(cluster.dfs(&["-ls", "/new"]).code, 0);
 
     // The newer metadata turns up after all.
-    for id in METADATA {
-        cluster.kill_node(id);
-    }
+    cluster.kill_nodes(&METADATA);
     restore(&cluster, "today");
-    await_content(&cluster, "/new");
-    await_content(&cluster, "/old");
+    cluster.await_content("/new", "new\n");
+    cluster.await_content("/old", "old\n");
 }

@@ -1,13 +1,8 @@
 //! Tests for node startup and shutdown, and for the errors that daemons and clients report at
 //! startup.
 
-use harness::{Output, TestCluster, WAIT_LIMIT, daemon, eventually, hadal, run, take_turn};
-use std::process::Command;
-
-#[track_caller]
-fn assert_rejected(output: &Output, texts: &[&str]) {
-    output.fails(1, texts);
-}
+use crate::directories::NODES;
+use harness::{TestCluster, daemon, take_turn};
 
 /// Returns a node's configuration with its TCP listeners disabled.
 fn without_tcp(config: &str) -> String {
@@ -35,75 +30,40 @@ fn daemons_reject_resources_in_use_and_invalid_configuration() {
         cluster.ports().base() + u16::try_from(offset.unwrap()).unwrap()
     };
     let spare = cluster.ports().spare();
-    for (role, id) in [
-        ("namenode", "nn1"),
-        ("journalnode", "jn1"),
-        ("datanode", "dn1"),
-    ] {
+    let start_with = |role, id, config: &str| {
+        cluster.write_local("changed.toml", config);
+        daemon(role, id, &cluster.local("changed.toml"))
+    };
+    for (role, id) in NODES {
         let config = cluster.config(id);
         // Try the same port as the running node.
         let address = format!("127.0.0.1:{}", port_of(id));
-        cluster.write_local("same.toml", &config);
-        assert_rejected(
-            &daemon(role, id, &cluster.local("same.toml")),
-            &[
-                "cannot listen on",
-                &address,
-                "is another process using the port?",
-            ],
-        );
+        let hint = "is another process using the port?";
+        start_with(role, id, &config).fails(1, &["cannot listen on", &address, hint]);
         // Try a different port with the same directory.
         let moved = without_tcp(&config).replace(&address, &format!("127.0.0.1:{spare}"));
-        cluster.write_local("second.toml", moved);
-        assert_rejected(
-            &daemon(role, id, &cluster.local("second.toml")),
-            &[
-                &cluster.data(id).display().to_string(),
-                "is in use by another process",
-            ],
-        );
+        let dir = cluster.data(id).display().to_string();
+        start_with(role, id, &moved).fails(1, &[&dir, "is in use by another process"]);
     }
     let config = cluster.config("nn1");
-    cluster.write_local(
-        "key.toml",
-        config.replace("stale_interval", "stale_intervall"),
-    );
-    assert_rejected(
-        &daemon("namenode", "nn1", &cluster.local("key.toml")),
-        &[
-            "unknown key `namenode.stale_intervall'",
-            "did you mean `namenode.stale_interval'?",
-        ],
-    );
-    cluster.write_local("size.toml", config.replace("\"128MiB\"", "\"12Q\""));
-    assert_rejected(
-        &daemon("namenode", "nn1", &cluster.local("size.toml")),
-        &["bad value for `namenode.block_size'", "\"12Q\""],
-    );
-    let missing = cluster.local("missing.toml");
-    assert_rejected(
-        &daemon("namenode", "nn1", &missing),
-        &[
-            "cannot read configuration",
-            "missing.toml",
-            "No such file or directory",
-        ],
-    );
+    let replacing = |from, to| start_with("namenode", "nn1", &config.replace(from, to));
+    let misspelled = replacing("stale_interval", "stale_intervall");
+    misspelled.fails(1, &["unknown key `namenode.stale_intervall'"]);
+    misspelled.fails(1, &["did you mean `namenode.stale_interval'?"]);
+    let invalid = replacing("\"128MiB\"", "\"12Q\"");
+    invalid.fails(1, &["bad value for `namenode.block_size'", "\"12Q\""]);
+    let missing = daemon("namenode", "nn1", &cluster.local("missing.toml"));
+    let cause = "No such file or directory";
+    missing.fails(1, &["cannot read configuration", "missing.toml", cause]);
     // Try an unformatted directory.
     let (data, empty) = (cluster.data("nn1"), cluster.local("empty"));
     let address = format!("127.0.0.1:{}", port_of("nn1"));
     let config = without_tcp(&config)
         .replace(&*data.to_string_lossy(), &empty.to_string_lossy())
         .replace(&address, &format!("127.0.0.1:{spare}"));
-    cluster.write_local("empty.toml", config);
-    assert_rejected(
-        &daemon("namenode", "nn1", &cluster.local("empty.toml")),
-        &[
-            &empty.display().to_string(),
-            "is not formatted",
-            "hadal namenode -format",
-        ],
-    );
+    let dir = empty.display().to_string();
+    let unformatted = start_with("namenode", "nn1", &config);
+    unformatted.fails(1, &[&dir, "is not formatted", "hadal namenode -format"]);
     // The running cluster must be unaffected.
     cluster.dfs(&["-mkdir", "/still"]).ok();
 }
@@ -113,25 +73,13 @@ fn format_fails_on_a_running_or_formatted_namenode() {
     let _turn = take_turn();
     let cluster = TestCluster::start(1);
     cluster.dfs(&["-mkdir", "/kept"]).ok();
-    let config = cluster.config_file("nn1");
-    let format = || {
-        let mut command = Command::new(hadal());
-        command.args([
-            "namenode",
-            "-format",
-            "-nonInteractive",
-            "--id",
-            "nn1",
-            "--config",
-        ]);
-        run(command.arg(&config))
-    };
+    let format = || cluster.namenode("nn1", &["-format", "-nonInteractive"]);
     let data = cluster.data("nn1").display().to_string();
-    assert_rejected(&format(), &[&data, "is in use by another process"]);
+    format().fails(1, &[&data, "is in use by another process"]);
     cluster.kill_node("nn1");
-    assert_rejected(&format(), &[&data]);
+    format().fails(1, &[&data]);
     cluster.start_node("nn1");
-    assert_eq!(cluster.dfs(&["-ls", "-C", "/"]).ok().stdout, "/kept\n");
+    assert_eq!(cluster.ls("/"), "/kept\n");
 }
 
 #[test]
@@ -148,17 +96,8 @@ fn clients_with_the_wrong_certificate_are_rejected() {
         .expect("the configuration names a superuser");
     let foreign_dir = foreign.to_str().unwrap();
     cluster.run(&["tls", "init-ca", foreign_dir]).ok();
-    cluster
-        .run(&[
-            "tls",
-            "issue",
-            "--role",
-            "admin",
-            "--name",
-            user,
-            foreign_dir,
-        ])
-        .ok();
+    let issue = format!("tls issue --role admin --name {user} foreign");
+    cluster.hadal(&issue).ok();
     let with_foreign_ca = config.replace(&*tls.to_string_lossy(), foreign_dir);
     cluster.write_local("foreign.toml", with_foreign_ca);
     // A DataNode's certificate instead of a user's.
@@ -178,7 +117,7 @@ fn clients_with_the_wrong_certificate_are_rejected() {
                 scope.spawn(move || {
                     let mut args = vec!["--config", file, "-D", "client.retry_window=8s", "dfs"];
                     args.extend(subcommand);
-                    assert_rejected(&cluster.run(&args), &texts);
+                    cluster.run(&args).fails(1, &texts);
                 });
             }
         }
@@ -194,23 +133,19 @@ fn nodes_restart_and_dev_down_stops_all_processes() {
     cluster.dfs(&["-put", "hello", "/hello"]).ok();
     for id in cluster.ids() {
         cluster.kill_node(&id);
-        assert_rejected(&cluster.dev(&["kill", &id]), &[&id, "is not running"]);
+        cluster
+            .dev(&["kill", &id])
+            .fails(1, &[&id, "is not running"]);
         cluster.start_node(&id);
-        eventually("the file can be read", WAIT_LIMIT, || {
-            let output = cluster.dfs(&["-cat", "/hello"]);
-            (output.stdout == "hello\n")
-                .then_some(())
-                .ok_or(output.stderr)
-        });
+        cluster.await_content("/hello", "hello\n");
     }
-    assert_rejected(
-        &cluster.dev(&["kill", "dn9"]),
-        &["no node `dn9'", "dn1, dn2"],
-    );
+    cluster
+        .dev(&["kill", "dn9"])
+        .fails(1, &["no node `dn9'", "dn1, dn2"]);
     assert_eq!(cluster.processes().len(), cluster.ids().len());
     cluster.dev(&["down"]).ok();
     assert_eq!(cluster.processes(), [""; 0]);
     // All data survives a full restart.
     cluster.up().ok();
-    assert_eq!(cluster.dfs(&["-cat", "/hello"]).ok().stdout, "hello\n");
+    assert_eq!(cluster.cat("/hello"), "hello\n");
 }

@@ -1,6 +1,6 @@
 //! Tests `hadal dfs -tail -f` on a log file that gets rotated.
 
-use harness::{TestCluster, WAIT_LIMIT, eventually, take_turn};
+use harness::{TestCluster, eventually, take_turn};
 use std::fs::{File, read_to_string};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -39,7 +39,7 @@ impl Tail {
     }
 
     fn await_text(file: &PathBuf, predicate: impl Fn(&str) -> bool, expected: &str) {
-        eventually(expected, WAIT_LIMIT, || {
+        eventually(expected, || {
             let text = read_to_string(file).expect("the output is readable");
             predicate(&text).then_some(()).ok_or(text)
         });

@@ -39,7 +39,7 @@ fn names_with_control_characters_are_masked_on_a_terminal_only() {
         "{output:?}"
     );
     // Names are left unchanged when the output is not a terminal.
-    let listed = cluster.dfs(&["-ls", "-C", "/"]).ok().stdout;
+    let listed = cluster.ls("/");
     assert_eq!(listed, format!("{name}\n"));
     let masked = cluster.dfs(&["-ls", "-q", "-C", "/"]).ok().stdout;
     assert_eq!(masked, "/a?]0;owned?b?c?d\n");

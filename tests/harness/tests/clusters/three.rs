@@ -3,8 +3,8 @@
 //! NameNodes. All cases share one cluster.
 
 use harness::{
-    Load, Roles, TestClient, TestCluster, WAIT_LIMIT, WARMUP_CHANGES, daemon, eventually, hadal,
-    processes, run, take_turn,
+    Load, Roles, TestClient, TestCluster, WARMUP_CHANGES, await_text, daemon, eventually,
+    find_files, hadal, processes, run, take_turn,
 };
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
@@ -28,17 +28,9 @@ const RARE_CHECKPOINTS: [(&str, &str); 2] = [
 
 /// Returns a NameNode's images, keyed by file name.
 fn images(cluster: &TestCluster, id: &str) -> BTreeMap<String, PathBuf> {
-    let entries = std::fs::read_dir(cluster.data(id).join("images"));
-    let entries = entries.into_iter().flatten().flatten();
-    let named = entries.map(|entry| {
-        (
-            entry.file_name().to_string_lossy().into_owned(),
-            entry.path(),
-        )
-    });
-    named
-        .filter(|(name, _)| name.starts_with("fsimage_"))
-        .collect()
+    let paths = find_files(&cluster.data(id).join("images"), "fsimage_");
+    let name = |path: &PathBuf| path.file_name().unwrap().display().to_string();
+    paths.into_iter().map(|path| (name(&path), path)).collect()
 }
 
 /// The checks build on each other, so they run in one test.
@@ -129,7 +121,7 @@ fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) 
     std::fs::rename(cluster.data("jn3"), cluster.local("lost")).expect("the directory is moved");
     cluster.start_node("jn3");
     let stats = |id: &str| cluster.debug(&["jn-stats", "--id", id]);
-    eventually("the wiped JournalNode votes again", WAIT_LIMIT, || {
+    eventually("the wiped JournalNode votes again", || {
         let (wiped, other) = (stats("jn3")?, stats("jn2")?);
         let votes = wiped["learner"] == false && wiped["promised_epoch"] == other["promised_epoch"];
         let known = wiped["promised_epoch"].as_u64().unwrap_or_default() > 0;
@@ -138,16 +130,12 @@ fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) 
             .ok_or_else(|| wiped.to_string())
     });
     let first = |stats: serde_json::Value| stats["segments"][0]["first"].clone();
-    eventually(
-        "the wiped JournalNode has the whole journal",
-        WAIT_LIMIT,
-        || {
-            let (wiped, other) = (first(stats("jn3")?), first(stats("jn2")?));
-            (wiped == other)
-                .then_some(())
-                .ok_or_else(|| format!("{wiped} {other}"))
-        },
-    );
+    eventually("the wiped JournalNode has the whole journal", || {
+        let (wiped, other) = (first(stats("jn3")?), first(stats("jn2")?));
+        (wiped == other)
+            .then_some(())
+            .ok_or_else(|| format!("{wiped} {other}"))
+    });
     cluster.kill_node("jn1");
     load.await_change_after(Instant::now());
     cluster.start_node("jn1");
@@ -156,30 +144,26 @@ fn wiped_journalnode_rejoins_the_quorum(cluster: &TestCluster, load: &Load<'_>) 
 /// Checks that every NameNode has images. The active NameNode does not create any, so its images
 /// must be exact copies of a standby's.
 fn images_reach_all_namenodes(cluster: &TestCluster, active: &str) {
-    eventually(
-        "the active NameNode has a standby's image",
-        WAIT_LIMIT,
-        || {
-            // The load has stopped, so generate an edit to trigger the next checkpoint.
-            cluster.dfs(&["-touchz", "/touched"]).ok();
-            let all = NAMENODES.map(|id| (id, images(cluster, id)));
-            let at_active = images(cluster, active);
-            let all_have_images = all.iter().all(|(_, images)| !images.is_empty());
-            let shared = at_active.iter().find_map(|(name, path)| {
-                let others = all.iter().filter(|(id, _)| *id != active);
-                let standby_copy = others.filter_map(|(_, images)| images.get(name)).next()?;
-                // Either file may have just been replaced by a newer image.
-                Some(std::fs::read(path).ok()? == std::fs::read(standby_copy).ok()?)
-            });
-            match (all_have_images, shared) {
-                (true, Some(equal)) => {
-                    assert!(equal, "the image differs from the standby's original");
-                    Ok(())
-                }
-                _ => Err(format!("{all:?}")),
+    eventually("the active NameNode has a standby's image", || {
+        // The load has stopped, so generate an edit to trigger the next checkpoint.
+        cluster.dfs(&["-touchz", "/touched"]).ok();
+        let all = NAMENODES.map(|id| (id, images(cluster, id)));
+        let at_active = images(cluster, active);
+        let all_have_images = all.iter().all(|(_, images)| !images.is_empty());
+        let shared = at_active.iter().find_map(|(name, path)| {
+            let others = all.iter().filter(|(id, _)| *id != active);
+            let standby_copy = others.filter_map(|(_, images)| images.get(name)).next()?;
+            // Either file may have just been replaced by a newer image.
+            Some(std::fs::read(path).ok()? == std::fs::read(standby_copy).ok()?)
+        });
+        match (all_have_images, shared) {
+            (true, Some(equal)) => {
+                assert!(equal, "the image differs from the standby's original");
+                Ok(())
             }
-        },
-    );
+            _ => Err(format!("{all:?}")),
+        }
+    });
 }
 
 /// Flips a bit in the middle of a file.
@@ -202,9 +186,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     roles.settled();
     let save = || {
         cluster.dfs(&["-touchz", "/touched"]).ok();
-        cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
-        cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
-        cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
+        cluster.save_namespace();
     };
     save();
     save();
@@ -222,7 +204,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
             std::fs::remove_dir_all(&fetched).expect("the directory is removed");
         }
         std::fs::create_dir_all(&fetched).expect("the directory is created");
-        cluster.run(&["dfsadmin", "-fetchImage", "fetched"])
+        cluster.hadal("dfsadmin -fetchImage fetched")
     };
     flip_bit(path);
     fetch().ok();
@@ -234,8 +216,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     // If no intact image is left, nothing is installed and the error explains why.
     flip_bit(&active_images[older]);
     let rejected = fetch();
-    assert_ne!(rejected.code, 0, "{}", rejected.stdout);
-    assert!(rejected.stderr.contains("image"), "{}", rejected.stderr);
+    rejected.refused(&["image"]);
     let leftovers = std::fs::read_dir(&fetched).expect("the directory is readable");
     assert_eq!(leftovers.count(), 0, "the failed fetch left files behind");
     for path in active_images.values() {
@@ -287,15 +268,9 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
     let config = without_journalnodes.collect::<Vec<_>>().join("\n");
     cluster.write_local("stranger.toml", &config);
     let file = cluster.local("stranger.toml");
-    let format = [
-        "namenode",
-        "-format",
-        "-nonInteractive",
-        "-clusterid",
-        "CID-other",
-    ];
+    let format = "namenode -format -nonInteractive -clusterid CID-other";
     run(Command::new(hadal())
-        .args(format)
+        .args(format.split(' '))
         .args(["--id", foreign_id, "--config"])
         .arg(&file))
     .ok();
@@ -308,25 +283,10 @@ fn foreign_namenode_is_rejected(cluster: &TestCluster, roles: &Roles<'_>) {
         .spawn()
         .expect("the foreign NameNode starts");
     let texts = ["CID-other", "two clusters"];
-    eventually(
-        "the active NameNode logs the foreign cluster",
-        WAIT_LIMIT,
-        || {
-            let log = cluster.log(&active);
-            let all = texts.iter().all(|text| log.contains(text));
-            all.then_some(())
-                .ok_or_else(|| log[log.len().saturating_sub(500)..].to_owned())
-        },
-    );
+    await_text(&texts, || cluster.log(&active));
     let rejected = cluster.run(&["haadmin", "-failover", &active, foreign_id]);
     rejected.fails(255, &texts);
-    eventually("the DataNode logs the mismatch", WAIT_LIMIT, || {
-        let log = cluster.log("dn1");
-        let logged = log.contains("mismatch: previously connected to");
-        logged
-            .then_some(())
-            .ok_or_else(|| log[log.len().saturating_sub(500)..].to_owned())
-    });
+    cluster.await_log("dn1", "mismatch: previously connected to");
     cluster.dfs(&["-mkdir", "/undisturbed"]).ok();
     foreign_process
         .kill()

@@ -7,7 +7,6 @@ use prost::Message;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 fn receive(mut stream: &TcpStream) -> std::io::Result<ExportTraceServiceRequest> {
     let (mut reader, mut length) = (BufReader::new(stream), 0);
@@ -74,7 +73,7 @@ fn trace_of_a_write_covers_all_node_types() {
     let cluster = TestCluster::start_with_environment(3, &exporting);
     cluster.write_local("f", "content");
     run(cluster.command().args(["dfs", "-put", "-d", "f", "/f"])).ok();
-    eventually("the trace is complete", Duration::from_secs(60), || {
+    eventually("the trace is complete", || {
         let spans = spans.lock().unwrap();
         let root = spans.iter().find(|span| span.name == "hadal dfs");
         let outline = outline(root.ok_or("the command's span is missing")?, &spans);

@@ -3,7 +3,7 @@
 
 use super::{SAMPLES, unpack};
 use hadal_client_core::{CreateOptions, Dfs};
-use harness::{Output, TestClient, TestCluster, WAIT_LIMIT, eventually, run};
+use harness::{Output, TestClient, TestCluster, eventually, eventually_within, run, write_file};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -250,7 +250,7 @@ impl Hosts {
 
     /// Waits until a DataNode has registered, has been rejected or has exited.
     pub(super) fn is_admitted(&mut self, host: &str) -> bool {
-        eventually("the DataNode has an answer", WAIT_LIMIT, || {
+        eventually("the DataNode has an answer", || {
             let has_exited = self
                 .running
                 .get_mut(host)
@@ -297,11 +297,8 @@ impl Client {
             replication: Some(replication),
             ..CreateOptions::default()
         };
-        self.runtime.block_on(async {
-            let mut file = self.dfs.create(path, &options).await.unwrap();
-            file.write_all(bytes).await.unwrap();
-            file.close().await.unwrap();
-        });
+        self.runtime
+            .block_on(write_file(&self.dfs, path, &options, bytes));
     }
 
     /// Returns the DataNodes of each of a file's blocks.
@@ -331,6 +328,6 @@ impl Client {
 
     pub(super) fn await_readable(&self, path: &str, expected: &[u8], limit: Duration) {
         let description = format!("failed read: {path} is readable");
-        eventually(&description, limit, || self.read(path, expected));
+        eventually_within(&description, limit, || self.read(path, expected));
     }
 }

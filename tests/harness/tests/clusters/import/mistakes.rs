@@ -1,8 +1,7 @@
 //! Mistakes that the random operator does not make.
 
-use super::assert_refused;
 use super::hosts::Hosts;
-use harness::{WAIT_LIMIT, eventually, take_turn};
+use harness::{WAIT_LIMIT, assert_contains, eventually, take_turn};
 
 const OFFLINE: &str = "import rollback --offline --yes";
 
@@ -39,13 +38,13 @@ fn left_out_disk_is_reported_and_can_be_added_after_finalizing() {
         "{check:?}"
     );
     hosts.environment.push(("HADOOP_CONF_DIR", "."));
-    assert_refused(&hosts.import("dn1"), "dn1b on this host");
+    hosts.import("dn1").refused(&["dn1b on this host"]);
 
     hosts.environment.clear();
     hosts.take_over(&["jn1", "nn1", "dn1"]);
     assert!(hosts.is_admitted("dn1"));
     let listing = hosts.run("dn1", "import finalize --yes").ok().stdout;
-    assert!(listing.contains("left out: /old/a"), "{listing}");
+    assert_contains(&listing, &["left out: /old/a"]);
     hosts.stop("dn1");
     hosts.disks.push("dn1b".into());
     hosts.take_over(&["dn1"]);
@@ -78,7 +77,7 @@ fn access_restrictions_are_dropped_only_on_request() {
             .script("hadal import datanode --config hadal-conf/hadal.toml")
     };
     write_site(&hosts, &[(policy, "true"), (plugin, "Ranger")]);
-    assert_refused(&import(), plugin);
+    import().refused(&[plugin]);
     write_site(&hosts, &[(policy, "true")]);
     import().ok();
 }
@@ -93,19 +92,20 @@ fn namenode_and_journal_that_missed_a_rollback_are_refused_until_they_rejoin() {
     hosts.run("nn2", "namenode -bootstrapStandby --id nn2").ok();
     hosts.stop("nn1");
     hosts.run_offline("nn1", OFFLINE).ok();
-    assert_refused(&hosts.import("nn1"), "journal on jn1");
+    hosts.import("nn1").refused(&["journal on jn1"]);
     hosts.stop("jn1");
     hosts.run_offline("jn1", OFFLINE).ok();
     hosts.take_over(&["jn1", "nn1"]);
 
-    assert_refused(&hosts.run("nn2", "namenode --id nn2"), "another import");
+    hosts
+        .run("nn2", "namenode --id nn2")
+        .refused(&["another import"]);
     for command in ["import rollback --yes", "import finalize --yes"] {
-        assert_refused(
-            &hosts.run("nn2", command),
-            "left over from an earlier import",
-        );
+        hosts
+            .run("nn2", command)
+            .refused(&["left over from an earlier import"]);
     }
-    eventually("the old namespace is set aside", WAIT_LIMIT, || {
+    eventually("the old namespace is set aside", || {
         let output = hosts.import("nn2").ok().stdout;
         output.contains("rolled-back.1").then_some(()).ok_or(output)
     });
@@ -139,5 +139,7 @@ fn offline_rollback_can_be_undone_until_hdfs_runs() {
         .cluster
         .script("touch -d '1 minute' hdfs/nn1/current")
         .ok();
-    assert_refused(&hosts.run("nn1", "import resume --yes"), "HDFS has used");
+    hosts
+        .run("nn1", "import resume --yes")
+        .refused(&["HDFS has used"]);
 }

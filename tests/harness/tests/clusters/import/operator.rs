@@ -5,7 +5,7 @@
 //! The seed determines the operator's choices, but not the timing or the placement of replicas.
 
 use super::hosts::{DATANODES, Hosts};
-use harness::{Rng, WAIT_LIMIT, eventually, take_turn};
+use harness::{Rng, WAIT_LIMIT, await_text, eventually, take_turn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -92,7 +92,7 @@ impl Operator {
         if !self.hosts.is_running(host) {
             self.hosts.start(host);
         }
-        eventually("the DataNode joins", WAIT_LIMIT, || {
+        eventually("the DataNode joins", || {
             if self.hosts.is_admitted(host) {
                 return Ok(());
             }
@@ -181,7 +181,7 @@ impl Operator {
         );
         // Make sure that there is a tombstone, unless the replicas are gone already.
         if self.hosts.originals.contains_key(&path) && self.hosts.hdfs_has(&path) && before == 0 {
-            eventually("space is held", WAIT_LIMIT, || {
+            eventually("space is held", || {
                 (held() > 0).then_some(()).ok_or_else(String::new)
             });
         }
@@ -203,7 +203,7 @@ impl Operator {
         for path in self.files.keys() {
             let must_survive =
                 self.hosts.originals.contains_key(path) && !self.destroyed.contains(path);
-            let survives = eventually("Hadal has copied the imported blocks", WAIT_LIMIT, || {
+            let survives = eventually("Hadal has copied the imported blocks", || {
                 let survives = client
                     .holders(path)?
                     .iter()
@@ -226,13 +226,8 @@ impl Operator {
         self.hosts.run("nn1", "dfs -setrep 2 /").ok();
         self.hosts.cluster.write_local("exclude", host);
         self.hosts.run("nn1", "dfsadmin -refreshNodes").ok();
-        eventually("the DataNode is decommissioned", WAIT_LIMIT, || {
-            let report = self.hosts.run("nn1", "dfsadmin -report").stdout;
-            report
-                .contains(": Decommissioned")
-                .then_some(())
-                .ok_or(report)
-        });
+        let report = || self.hosts.run("nn1", "dfsadmin -report").stdout;
+        await_text(&[": Decommissioned"], report);
         self.hosts.stop(host);
         self.datanodes.retain(|it| *it != host);
         for disk in self.hosts.disks_of(host) {
@@ -248,7 +243,7 @@ impl Operator {
         let up = self.hosts_except(&down);
         let mut output = String::new();
         // On a busy machine, the NameNode can miss the short window too.
-        eventually(command, WAIT_LIMIT, || {
+        eventually(command, || {
             let attempt = self.hosts.run_within("1s", up[0], command);
             output += &attempt.stdout;
             (attempt.code == 0).then_some(()).ok_or(attempt.stderr)

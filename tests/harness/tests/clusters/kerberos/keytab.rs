@@ -4,7 +4,7 @@ use super::logins::{present, ticket};
 use super::target::Target;
 use super::tickets::{HTTP, NAMENODE};
 use super::web;
-use harness::{WAIT_LIMIT, eventually};
+use harness::{await_text, eventually};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -33,7 +33,7 @@ pub(super) fn missing_file(target: &Target, file: &Path) {
     let moved = file.with_extension("moved");
     for (from, to, works) in [(file, &*moved, false), (&moved, file, true)] {
         std::fs::rename(from, to).unwrap();
-        eventually("the health check follows the file", WAIT_LIMIT, || {
+        eventually("the health check follows the file", || {
             // Refused logins have no bearing on it.
             present(target, b"not a ticket").unwrap_err();
             (web::is_healthy(target) == works)
@@ -51,7 +51,7 @@ fn kadmin(target: &Target, request: &str) {
 }
 
 fn wait_for_health(target: &Target, expected: bool) {
-    eventually("the health check follows the key", WAIT_LIMIT, || {
+    eventually("the health check follows the key", || {
         (web::is_healthy(target) == expected)
             .then_some(())
             .ok_or(format!("healthy should be {expected}"))
@@ -76,10 +76,8 @@ pub(super) fn inconclusive_answers(target: &Target) {
         let logged = target.cluster.log(&target.active).len();
         let keytab = std::fs::File::open(path(target)).unwrap();
         keytab.set_modified(SystemTime::now()).unwrap();
-        eventually("the NameNode asks the KDC", WAIT_LIMIT, || {
-            let text = target.cluster.log(&target.active).split_off(logged);
-            text.contains(cause).then_some(()).ok_or(text)
-        });
+        let new_lines = || target.cluster.log(&target.active).split_off(logged);
+        await_text(&[cause], new_lines);
         assert!(web::is_healthy(target), "{cause}");
         target.alice().unwrap();
     };

@@ -8,7 +8,7 @@ use super::{blocks, tokens, web};
 use hadal_auth::Protection;
 use hadal_auth::kerberos::Initiator;
 use hadal_hadoop::rpc::SaslState;
-use harness::{WAIT_LIMIT, eventually};
+use harness::{assert_contains, eventually};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -102,7 +102,7 @@ pub(super) fn forbidden_proxy_user(target: &Target) {
 
     let cause = "alice is not allowed to impersonate hdfs";
     let refusal = target.attack(cause, || act_as("hdfs")?.mkdirs(LOOT));
-    assert!(refusal.contains("AuthorizationException"), "{refusal}");
+    assert_contains(&refusal, &["AuthorizationException"]);
     let refusal = target.attack("alice", || {
         web::mkdirs(target, LOOT, "doas=hdfs", &web::AS_ALICE)
     });
@@ -193,7 +193,7 @@ fn serve_during_flood(target: &Target, port: u16, opening: &[u8]) -> Vec<TcpStre
     };
     // On a busy machine, the flood can time out before the user has even tried. Such a round proves
     // nothing, whereas a server that makes the user wait for the timeout fails every round.
-    eventually("the user is served during a flood", WAIT_LIMIT, || {
+    eventually("the user is served during a flood", || {
         let earlier = count_timeouts();
         let flood: Vec<_> = (0..FLOOD).map(|_| half_finished(port, opening)).collect();
         let block = blocks::locate(target, FILE);

@@ -3,6 +3,7 @@
 use super::connection::Outcome;
 use super::target::{LOOT, Target};
 use super::tickets::{self, FOREIGNER};
+use harness::assert_contains;
 use std::path::Path;
 
 /// Runs a command with the tickets in `cache`, without selecting a certificate.
@@ -26,7 +27,7 @@ pub(super) fn users_and_roles(target: &Target) {
 
     let haadmin = ["haadmin", "-checkHealth", "nn1"];
     let refusal = alice(&haadmin).unwrap_err();
-    assert!(refusal.contains("Forbidden"), "{refusal}");
+    assert_contains(&refusal, &["Forbidden"]);
     hadal(target, &tickets::valid(&target.cluster, "hdfs"), &haadmin).unwrap();
 }
 
@@ -40,7 +41,7 @@ pub(super) fn unusable_tickets(target: &Target) {
     let cluster = &target.cluster;
     let missing = cluster.local("missing");
     let refusal = hadal(target, &missing, &["dfs", "-ls", "/"]).unwrap_err();
-    assert!(refusal.contains("kinit"), "{refusal}");
+    assert_contains(&refusal, &["kinit"]);
 
     // A default certificate is only for users who have no ticket cache at all.
     let config = cluster
@@ -52,6 +53,6 @@ pub(super) fn unusable_tickets(target: &Target) {
     cluster.write_local("empty", "");
     for cache in [tickets::stale(cluster), cluster.local("empty")] {
         let refusal = hadal(target, &cache, &list).unwrap_err();
-        assert!(refusal.contains("kinit"), "{refusal}");
+        assert_contains(&refusal, &["kinit"]);
     }
 }

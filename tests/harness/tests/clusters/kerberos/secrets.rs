@@ -2,18 +2,18 @@
 
 use super::target::Target;
 use super::web;
-use crate::recover_namespace::find;
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 use hadal_proto::decode_versioned;
 use hadal_proto::edit::{Edit, EditOp};
 use hadal_types::FormatRange;
+use harness::find_files;
 use std::path::{Path, PathBuf};
 use store_journal::SegmentView;
 
 pub(super) fn assert_none_leaked(target: &Target) {
     let cluster = &target.cluster;
-    target.save_image();
-    cluster.run(&["dfsadmin", "-rollEdits"]).ok();
+    target.cluster.save_namespace();
+    cluster.hadal("dfsadmin -rollEdits").ok();
     // Any one JournalNode may lag behind, but not two.
     let mut segments = ["jn1", "jn2"]
         .map(|id| files(cluster.data(id), "edits_0"))
@@ -56,8 +56,8 @@ pub(super) fn assert_none_leaked(target: &Target) {
 }
 
 fn files(dir: PathBuf, prefix: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    find(&dir, prefix, &mut found);
+    let found = find_files(&dir, prefix);
+    assert!(dir.is_dir(), "{dir:?}");
     found.iter().map(|it| it.display().to_string()).collect()
 }
 

@@ -3,7 +3,7 @@
 use super::connection::Outcome;
 use super::rpc::Rpc;
 use super::tickets;
-use harness::{Roles, TestClient, TestCluster, Turn, WAIT_LIMIT, eventually, take_turn};
+use harness::{Roles, TestClient, TestCluster, Turn, eventually, take_turn};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Once};
@@ -59,7 +59,7 @@ impl Target {
     pub(super) fn find_active(&mut self) {
         let client = TestClient::new(&self.cluster);
         self.active = Roles::new(&self.cluster, &client).active_except(&[]);
-        eventually("the NameNode accepts changes", WAIT_LIMIT, || {
+        eventually("the NameNode accepts changes", || {
             self.alice()?.mkdirs("/ready")
         });
     }
@@ -90,12 +90,6 @@ impl Target {
 
     pub(super) fn keep_secret(&self, secret: &[u8]) {
         self.secrets.lock().unwrap().push(secret.to_vec());
-    }
-
-    pub(super) fn save_image(&self) {
-        self.cluster.run(&["dfsadmin", "-safemode", "enter"]).ok();
-        self.cluster.run(&["dfsadmin", "-saveNamespace"]).ok();
-        self.cluster.run(&["dfsadmin", "-safemode", "leave"]).ok();
     }
 
     /// Runs `attack` against the active NameNode while an honest user logs in. Checks that the user
@@ -130,7 +124,7 @@ impl Target {
             panic!("{id} should have refused the attack with `{cause}'");
         };
         let description = format!("{log}.log explains `{refusal}' with `{cause}'");
-        eventually(&description, WAIT_LIMIT, || {
+        eventually(&description, || {
             let text = self.cluster.log(&log).split_off(logged);
             let is_logged = text
                 .lines()

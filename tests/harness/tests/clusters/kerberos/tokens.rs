@@ -9,7 +9,7 @@ use hadal_auth::Protection;
 use hadal_hadoop::client::DelegationTokenProto;
 use hadal_hadoop::hdfs::TokenProto;
 use hadal_proto::delegation::TokenIdentifier;
-use harness::{WAIT_LIMIT, eventually};
+use harness::{assert_contains, eventually};
 use std::time::{Duration, SystemTime};
 
 const GET: &str = "getDelegationToken";
@@ -111,7 +111,7 @@ pub(super) fn cancelled(target: &Target) {
     manage(target.alice(), CANCEL, &tokens[0]).unwrap();
     // The connection ends even though it is idle.
     let refusal = thief.receive::<()>().unwrap_err();
-    assert!(refusal.contains("InvalidToken"), "{refusal}");
+    assert_contains(&refusal, &["InvalidToken"]);
     assert_eq!(thief.mkdirs(LOOT).unwrap_err(), CLOSED);
     bystander.owner(FILE).unwrap();
     assert_refused(target, &tokens[0], UNKNOWN);
@@ -121,7 +121,7 @@ pub(super) fn cancelled(target: &Target) {
 pub(super) fn expired(target: &Target) {
     let token = issue(target);
     let end = SystemTime::UNIX_EPOCH + Duration::from_millis(identifier(&token).max_ms + 1);
-    eventually("the token has expired", WAIT_LIMIT, || {
+    eventually("the token has expired", || {
         end.elapsed().map_err(|error| error.to_string())
     });
     target.attack(RENEW, || manage(target.alice(), RENEW, &token));
@@ -131,7 +131,7 @@ pub(super) fn expired(target: &Target) {
 /// Requires two NameNodes, and a key interval so short that keys are replaced during the test.
 pub(super) fn failover_and_restart(target: &mut Target) {
     let [in_image, cancelled] = [issue(target), issue(target)];
-    target.save_image();
+    target.cluster.save_namespace();
     let in_journal = issue(target);
     assert_ne!(identifier(&in_image).key, identifier(&in_journal).key);
     manage(target.alice(), CANCEL, &cancelled).unwrap();
