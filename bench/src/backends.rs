@@ -32,11 +32,11 @@ Each figure is the median over all rounds. Speed and CPU time are those of threa
 /// Fails if io_uring is unavailable, or if a benchmark fails.
 pub fn run(settings: &Settings) -> Result<String> {
     hadal_shard::probe_ring()?;
-    let is_selected = |name: &str| {
-        settings.operations.is_empty() || settings.operations.iter().any(|it| it == name)
-    };
     let mut table = HEADER.to_owned();
-    for benchmark in BENCHMARKS.into_iter().filter(|(name, _)| is_selected(name)) {
+    for benchmark in BENCHMARKS
+        .into_iter()
+        .filter(|(name, _)| settings.selects(name))
+    {
         let mut rounds = Vec::new();
         for round in 0..settings.runs {
             eprintln!("{}: round {} of {}", benchmark.0, round + 1, settings.runs);

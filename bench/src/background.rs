@@ -2,7 +2,7 @@
 //! once with the default limit on background disk time and once with no limit.
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
-use crate::load::{run_closed_loop, split_evenly};
+use crate::fill;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use crate::stats::Latencies;
@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 /// size, because a run with 3 GiB did not fit on the DataNodes.
 const TOTAL_BYTES: u64 = 2 << 30;
 const FILE_BYTES: u64 = 16 << 20;
-const CHUNK: usize = 1 << 20;
 const DATANODES: u16 = 3;
 /// The small-file load: the number of callers, the file size, and the files written per second. The
 /// load is light enough not to saturate the machine.
@@ -123,13 +122,8 @@ struct Measured {
 
 impl Measured {
     fn add(&mut self, (writes, calls): (Latencies, Latencies)) {
-        for (runs, latencies) in [(&mut self.writes, writes), (&mut self.calls, calls)] {
-            runs.push(Run {
-                value: latencies.at_us(0.99) / 1e3,
-                latencies: Some(latencies),
-                cpu: None,
-            });
-        }
+        self.writes.push(Run::p99_ms(writes));
+        self.calls.push(Run::p99_ms(calls));
     }
 }
 
@@ -141,7 +135,7 @@ async fn measure_all(
 ) -> Result<[(&'static str, Measured); 4]> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let paths: Vec<String> = (0..files).map(|file| format!("{ROOT}/f{file}")).collect();
-    fill(&dfs, paths.clone()).await?;
+    fill::blocks(&dfs, paths.clone(), 4, 1, FILE_BYTES).await?;
     let [mut quiet, mut copies, mut moves, mut scans] = <[Measured; 4]>::default();
     let time = settings.time;
     for run in 0..settings.runs {
@@ -218,29 +212,6 @@ async fn await_replication(
         backlog == [0; 4]
     });
     settled.await.map(drop)
-}
-
-async fn fill(dfs: &Dfs, paths: Vec<String>) -> Result<()> {
-    let content = Bytes::from(vec![0x5A; CHUNK]);
-    let write = move |(dfs, content): (Dfs, Bytes), path: String| async move {
-        let options = CreateOptions {
-            replication: Some(1),
-            block_size: Some(FILE_BYTES),
-            ..CreateOptions::default()
-        };
-        let mut file = dfs.create(&path, &options).await?;
-        for _ in 0..FILE_BYTES / CHUNK as u64 {
-            file.write_bytes(content.clone()).await?;
-        }
-        Ok(file.close().await?)
-    };
-    run_closed_loop(
-        split_evenly(paths, 4),
-        |_| (dfs.clone(), content.clone()),
-        write,
-    )
-    .await?;
-    Ok(())
 }
 
 /// Returns the latencies of small-file writes and mkdirs, measured for `time` or until `is_running`

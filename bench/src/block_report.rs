@@ -127,10 +127,9 @@ fn digest_rows(figure: &str, load: &str, runs: &[DigestCost]) -> Result<[Row; 2]
         latencies: Some(run.latencies.clone()),
         cpu: Some(run.cpu / run.storages as f64),
     });
-    let bytes = runs.iter().map(|run| Run {
-        value: run.traffic.bytes() as f64 / run.storages as f64,
-        ..Run::default()
-    });
+    let bytes = runs
+        .iter()
+        .map(|run| Run::new(run.traffic.bytes() as f64 / run.storages as f64));
     Ok([
         Row::new(
             figure,

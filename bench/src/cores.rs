@@ -29,38 +29,21 @@ use hadal_client_core::{CreateOptions, Dfs};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Display, Formatter};
 
-/// A shard count and the settings that select it.
-type Shards = (u16, &'static [(&'static str, &'static str)]);
+/// The settings for a number of shards. They allow all DataNodes to report concurrently.
+const fn with_shards(shards: &'static str) -> [(&'static str, &'static str); 3] {
+    [
+        ("HADAL_NAMENODE__SHARDS", shards),
+        ("HADAL_NAMENODE__REPORT_SLOTS", "32"),
+        ("HADAL_DATANODE__SHARDS", shards),
+    ]
+}
 
-/// Allows all DataNodes to report concurrently.
-const REPORT_SLOTS: (&str, &str) = ("HADAL_NAMENODE__REPORT_SLOTS", "32");
-
-const SHARDS: [Shards; 3] = [
-    (
-        1,
-        &[
-            ("HADAL_NAMENODE__SHARDS", "1"),
-            REPORT_SLOTS,
-            ("HADAL_DATANODE__SHARDS", "1"),
-        ],
-    ),
-    (
-        2,
-        &[
-            ("HADAL_NAMENODE__SHARDS", "2"),
-            REPORT_SLOTS,
-            ("HADAL_DATANODE__SHARDS", "2"),
-        ],
-    ),
-    (
-        4,
-        &[
-            ("HADAL_NAMENODE__SHARDS", "4"),
-            REPORT_SLOTS,
-            ("HADAL_DATANODE__SHARDS", "4"),
-        ],
-    ),
+const SHARDS: [(u16, &[(&str, &str)]); 3] = [
+    (1, &with_shards("1")),
+    (2, &with_shards("2")),
+    (4, &with_shards("4")),
 ];
+
 /// The number of connections, and the number of callers on each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Clients {

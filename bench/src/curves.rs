@@ -420,7 +420,6 @@ fn figures(document: &Document) -> String {
 mod tests {
     use super::*;
     use crate::environment::Environment;
-    use crate::report::DOCUMENT_VERSION;
 
     #[test]
     fn save_writes_tables_charts_and_cost_model() {
@@ -435,12 +434,8 @@ mod tests {
             image::run(&settings).unwrap(),
             restart::run(&settings).unwrap(),
         ];
-        let document = Document {
-            version: DOCUMENT_VERSION,
-            environment: Environment::read(Path::new("/")),
-            command: "curves".into(),
-            benchmarks,
-        };
+        let environment = Environment::read(Path::new("/"));
+        let document = Document::new(environment, "curves".into(), benchmarks);
         let dir = tempfile::tempdir().unwrap();
         let (out, model) = (dir.path().join("results"), dir.path().join("SCALE.md"));
         std::fs::write(&model, format!("before\n{BEGIN}\nold\n{END}\nbehind\n")).unwrap();

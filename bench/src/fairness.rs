@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, Shape, runtime};
 use crate::fake_datanode::FakeDatanode;
-use crate::load::{run_closed_loop, split_evenly};
+use crate::fill;
 use crate::namespace::wait_until_removed;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
@@ -34,8 +34,7 @@ const FILL_CALLERS: usize = 64;
 /// second. This load is light enough not to saturate the machine.
 const CALLERS: usize = 16;
 const RATE: f64 = 400.0;
-/// Disables checkpoints on the standby. Creating this many directories would trigger one, and the
-/// `standby` benchmark already measures that cost.
+/// Disables checkpoints on the standby. Creating this many directories would trigger one.
 const NO_CHECKPOINTS: (&str, &str) = ("HADAL_NAMENODE__CHECKPOINT_TXNS", "1000000000000");
 /// The interval between heartbeats.
 const HEARTBEAT: Duration = Duration::from_millis(5);
@@ -185,13 +184,8 @@ struct Measured {
 
 impl Measured {
     fn add(&mut self, (calls, heartbeats): (Latencies, Latencies)) {
-        for (runs, latencies) in [(&mut self.calls, calls), (&mut self.heartbeats, heartbeats)] {
-            runs.push(Run {
-                value: latencies.at_us(0.99) / 1e3,
-                latencies: Some(latencies),
-                cpu: None,
-            });
-        }
+        self.calls.push(Run::p99_ms(calls));
+        self.heartbeats.push(Run::p99_ms(heartbeats));
     }
 }
 
@@ -206,16 +200,7 @@ async fn fill(cluster: &Cluster, directories: usize, trees: usize) -> Result<()>
         (0..chains).map(move |at| format!("{tree}/{at}{chain}"))
     });
     let clients = cluster.clients(4, false)?;
-    run_closed_loop(
-        split_evenly(paths.collect(), FILL_CALLERS),
-        |caller| clients[caller % clients.len()].clone(),
-        |dfs, path: String| async move {
-            dfs.mkdirs(&path, 0o755, true).await?;
-            Ok(())
-        },
-    )
-    .await?;
-    Ok(())
+    fill::directories(&clients, paths.collect(), FILL_CALLERS).await
 }
 
 /// Returns the latencies of mkdirs and heartbeats, measured until `end` completes.

@@ -1,7 +1,7 @@
 //! Fake, diskless DataNodes that send realistic requests to the NameNode core.
 
 use anyhow::{Context, Result, bail, ensure};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use hadal_proto::datanode::{
     BlockReport, DigestReport, DigestRequest, DigestRound, Heartbeat, Newest, REPORT_PART_MAX,
     Registration, ReportEntries, Request, Response, StorageReport,
@@ -299,28 +299,13 @@ impl FakeDatanode {
 
     /// Counts the replicas whose key is less than `key`.
     fn count_below(&self, key: u64) -> usize {
-        let (mut low, mut high) = (0, self.replicas());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let at = middle * ReportEntries::ENTRY_LEN;
-            if mix(block_at(&self.entries[at..]).id) < key {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        low
+        let (entries, _) = self.entries.as_chunks::<{ ReportEntries::ENTRY_LEN }>();
+        entries.partition_point(|entry| mix(block_at(entry).id) < key)
     }
 }
 
 fn block_at(entry: &[u8]) -> Block {
-    let word = |at: usize| {
-        u64::from_le_bytes(
-            entry[at..at + 8]
-                .try_into()
-                .expect("the slice is eight bytes long"),
-        )
-    };
+    let word = |at: usize| (&entry[at..]).get_u64_le();
     Block {
         id: BlockId(word(0)),
         generation_stamp: GenerationStamp(word(8)),

@@ -78,12 +78,7 @@ fn measure_rows(files: usize, runs: usize) -> Result<Vec<Row>> {
     }
     let label = format!("{files} files of one block, {FILES_PER_DIR} per directory");
     let rate = ("inodes/s", Better::Higher);
-    let size = |value: f64| {
-        [Run {
-            value,
-            ..Run::default()
-        }]
-    };
+    let size = |value: f64| [Run::new(value)];
     let per_file = ("B/file", Better::Lower);
     Ok(vec![
         Row::new("save", label.clone(), rate, "1 M inodes", &saves)?,

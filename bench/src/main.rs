@@ -4,8 +4,8 @@ use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
 use hadal_bench::environment::Environment;
 use hadal_bench::hdfs::striped;
-use hadal_bench::report::{BenchmarkResult, DOCUMENT_VERSION, Document};
-use hadal_bench::settings::{Settings, normalize, parse_bytes};
+use hadal_bench::report::{BenchmarkResult, Document};
+use hadal_bench::settings::{Settings, normalize};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
     flush, goals, hdfs, image, memory, namespace, network, pipeline, quic, recovery, replicas,
@@ -13,7 +13,6 @@ use hadal_bench::{
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 /// The same allocator as in the `hadal` binary, so that in-process benchmarks are representative.
 #[global_allocator]
@@ -134,13 +133,6 @@ struct Options {
     /// Also write the result as JSON.
     #[arg(long, global = true, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`
-    /// and `import`.
-    #[arg(long, global = true, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    runs: u16,
-    /// Duration of each timed run, in seconds.
-    #[arg(long, global = true, default_value_t = 2.0)]
-    seconds: f64,
     /// Output directory for the commands that write a report. The cost model is written to
     /// `SCALE.md` in the parent of this directory.
     #[arg(
@@ -153,100 +145,17 @@ struct Options {
     /// Measure only the in-process curves, without starting a cluster.
     #[arg(long, global = true)]
     core_only: bool,
-    /// Directory for test files and clusters. This selects the device to measure.
-    #[arg(long, global = true, value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// File size, such as 2GiB (disk, pipeline).
-    #[arg(long, global = true, value_parser = size)]
-    bytes: Option<u64>,
-    /// Use the running development cluster in this directory (pipeline, namespace, small-files).
-    #[arg(long, global = true, value_name = "DIR")]
-    cluster: Option<PathBuf>,
-    /// Base port for clusters that the benchmark starts.
-    #[arg(long, global = true)]
-    port_base: Option<u16>,
-    /// Caller counts to measure, one per row (namespace, edits, small-files).
-    #[arg(long, global = true, value_delimiter = ',')]
-    threads: Vec<usize>,
-    /// Number of connections that the callers share (namespace, small-files). Defaults to one,
-    /// because callers in the same process share a file system client.
-    #[arg(long, global = true)]
-    connections: Option<usize>,
-    /// Number of operations or files per run (namespace, small-files, image), or number of existing
-    /// files (failover, snapshots, import).
-    #[arg(long, global = true)]
-    files: Option<usize>,
-    /// Calls per second of the clients whose latency is measured (fairness, snapshots).
-    #[arg(long, global = true)]
-    rate: Option<f64>,
-    /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
-    /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
-    /// For backends: benchmark names.
-    #[arg(long, global = true, value_delimiter = ',')]
-    op: Vec<String>,
-    /// Blocks per storage to measure, one value per row (block-report).
-    #[arg(long, global = true, value_delimiter = ',')]
-    blocks: Vec<usize>,
-    /// Number of reporting DataNodes (block-report, import).
-    #[arg(long, global = true)]
-    datanodes: Option<usize>,
-    /// Number of repeated reports per DataNode (block-report).
-    #[arg(long, global = true)]
-    reports: Option<usize>,
-    /// UDP payload bytes per datagram (`cluster.mtu`) for clusters that the benchmark starts.
-    /// Defaults to 1452, as on Ethernet; 0 uses the largest size that loopback allows. For hdfs,
-    /// selects the network with this MTU (1500 or 9000).
-    #[arg(long, global = true)]
-    mtu: Option<u16>,
-    /// Keep the files and directories that the namespace benchmark creates.
-    #[arg(long, global = true)]
-    keep_results: bool,
-    /// Reuse the files left by an earlier namespace run.
-    #[arg(long, global = true)]
-    use_existing: bool,
-    /// Run the namespace benchmark as an unprivileged user, so that permissions are checked.
-    #[arg(long, global = true)]
-    non_super_user: bool,
-}
-
-fn size(text: &str) -> Result<u64, String> {
-    parse_bytes(text).map_err(|error| error.to_string())
+    #[command(flatten)]
+    settings: Settings,
 }
 
 impl Arguments {
     /// A median needs three runs. Rounds against HDFS are so slow that a subset may use fewer.
     fn has_enough_runs(&self) -> bool {
         let is_comparison = matches!(self.benchmark, BenchCommand::Hdfs { .. });
-        self.options.runs >= 3
+        self.options.settings.runs >= 3
             || matches!(self.benchmark, BenchCommand::Import { .. })
-            || (is_comparison && !self.options.op.is_empty())
-    }
-}
-
-impl Options {
-    fn settings(&self) -> Result<Settings> {
-        let time = Duration::try_from_secs_f64(self.seconds)
-            .context("--seconds is not a valid duration")?;
-        Ok(Settings {
-            runs: usize::from(self.runs),
-            time,
-            bytes: self.bytes,
-            cluster: self.cluster.clone(),
-            port_base: self.port_base,
-            threads: self.threads.clone(),
-            connections: self.connections,
-            files: self.files,
-            rate: self.rate,
-            operations: self.op.clone(),
-            blocks: self.blocks.clone(),
-            datanodes: self.datanodes,
-            reports: self.reports,
-            mtu: self.mtu,
-            keep_results: self.keep_results,
-            use_existing: self.use_existing,
-            non_super_user: self.non_super_user,
-            ..Settings::new(self.dir.clone().unwrap_or_else(std::env::temp_dir))
-        })
+            || (is_comparison && !self.options.settings.operations.is_empty())
     }
 }
 
@@ -295,8 +204,9 @@ const ALL: [Benchmark; 18] = [
     Benchmark::Cores,
 ];
 
-/// Prints a description of the hardware and software.
-fn print_environment(environment: &Environment) {
+/// Prints a description of the hardware and software, and returns it.
+fn print_environment(options: &Options) -> Environment {
+    let environment = Environment::read(&options.settings.dir);
     println!("{}", environment.line());
     println!("Hadal uses {}.\n", hadal_shard::IoBackend::describe());
     if !environment.optimized {
@@ -304,6 +214,7 @@ fn print_environment(environment: &Environment) {
             "hadal-bench: results from a debug build are meaningless; use cargo run --release"
         );
     }
+    environment
 }
 
 /// Writes the result to the file requested on the command line.
@@ -319,18 +230,12 @@ fn run_benchmarks(
     options: &Options,
     command: String,
 ) -> Result<ExitCode> {
-    let settings = options.settings()?;
-    let environment = Environment::read(&settings.dir);
-    print_environment(&environment);
-    let mut document = Document {
-        version: DOCUMENT_VERSION,
-        environment,
-        command,
-        benchmarks: Vec::new(),
-    };
+    let settings = &options.settings;
+    let environment = print_environment(options);
+    let mut document = Document::new(environment, command, Vec::new());
     let mut failed = false;
     for benchmark in benchmarks {
-        match measure(*benchmark, &settings) {
+        match measure(*benchmark, settings) {
             Ok(result) => {
                 println!("{}", result.table());
                 document.benchmarks.push(result);
@@ -352,9 +257,8 @@ fn run_benchmarks(
 }
 
 fn run_hdfs(options: &Options, has_privacy: bool, command: String) -> Result<ExitCode> {
-    let mut settings = options.settings()?;
-    let environment = Environment::read(&settings.dir);
-    print_environment(&environment);
+    let mut settings = options.settings.clone();
+    let environment = print_environment(options);
     let mut results = hdfs::Results {
         command,
         has_privacy,
@@ -397,10 +301,9 @@ fn run_network(
     baseline: Option<&std::path::Path>,
     command: &str,
 ) -> Result<ExitCode> {
-    let settings = options.settings()?;
-    let environment = Environment::read(&settings.dir);
-    print_environment(&environment);
-    let benchmarks = network::run(&settings, baseline)?;
+    let settings = &options.settings;
+    let environment = print_environment(options);
+    let benchmarks = network::run(settings, baseline)?;
     let tables = print_tables(&benchmarks);
     // A partial run must not overwrite the published page.
     if settings.operations.is_empty() {
@@ -412,13 +315,13 @@ fn run_network(
 }
 
 fn run_backends(options: &Options, command: &str) -> Result<ExitCode> {
-    let settings = options.settings()?;
+    let settings = &options.settings;
     let environment = Environment::read(&settings.dir);
     let page = page(
         "Threads compared with io_uring",
         command,
         &environment,
-        &backends::run(&settings)?,
+        &backends::run(settings)?,
     );
     print!("{page}");
     // A partial run must not overwrite the published page.
@@ -430,10 +333,9 @@ fn run_backends(options: &Options, command: &str) -> Result<ExitCode> {
 }
 
 fn run_import(options: &Options, replicas: usize, command: &str) -> Result<ExitCode> {
-    let settings = options.settings()?;
-    let environment = Environment::read(&settings.dir);
-    print_environment(&environment);
-    let tables = print_tables(&[hdfs::import::run(&settings, replicas)?]);
+    let settings = &options.settings;
+    let environment = print_environment(options);
+    let tables = print_tables(&[hdfs::import::run(settings, replicas)?]);
     let title = "Switching to Hadal compared with restarting HDFS 3.5.0";
     let page = page(title, command, &environment, &tables);
     std::fs::create_dir_all(&options.out)?;
@@ -459,13 +361,13 @@ fn page(title: &str, command: &str, environment: &Environment, tables: &str) -> 
 }
 
 fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
-    let settings = options.settings()?;
+    let settings = &options.settings;
     let environment = Environment::read(&settings.dir);
     println!("{}\n", environment.line());
-    let mut benchmarks = curves::measure(curves::Part::Core, &settings)?;
+    let mut benchmarks = curves::measure(curves::Part::Core, settings)?;
     let mut code = ExitCode::SUCCESS;
     if !options.core_only {
-        match curves::measure(curves::Part::Cluster, &settings) {
+        match curves::measure(curves::Part::Cluster, settings) {
             Ok(cluster_results) => benchmarks.extend(cluster_results),
             Err(error) => {
                 eprintln!("hadal-bench: {error:#}");
@@ -473,12 +375,7 @@ fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
             }
         }
     }
-    let document = Document {
-        version: DOCUMENT_VERSION,
-        environment,
-        command,
-        benchmarks,
-    };
+    let document = Document::new(environment, command, benchmarks);
     for benchmark in &document.benchmarks {
         println!("{}", benchmark.table());
     }
@@ -488,19 +385,13 @@ fn run_curves(options: &Options, command: String) -> Result<ExitCode> {
 }
 
 fn run_goals(options: &Options, command: String) -> Result<ExitCode> {
-    let settings = options.settings()?;
+    let settings = &options.settings;
     ensure!(
         settings.mtu.is_none() && settings.cluster.is_none(),
         "goals does not support --mtu or --cluster: it starts its own clusters and chooses their datagram sizes"
     );
-    let environment = Environment::read(&settings.dir);
-    print_environment(&environment);
-    let document = Document {
-        version: DOCUMENT_VERSION,
-        environment,
-        command,
-        benchmarks: goals::measure(&settings),
-    };
+    let environment = print_environment(options);
+    let document = Document::new(environment, command, goals::measure(settings));
     println!("{}", goals::table(&document));
     goals::save(&document, &options.out)?;
     save_json(&document, options)?;
@@ -537,7 +428,11 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
         BenchCommand::Import { replicas } => run_import(&arguments.options, *replicas, &command),
         BenchCommand::Curves => run_curves(&arguments.options, command),
         BenchCommand::Footprint => {
-            let files = arguments.options.files.context("--files is missing")?;
+            let files = arguments
+                .options
+                .settings
+                .files
+                .context("--files is missing")?;
             println!("{}", serde_json::to_string(&memory::footprint(files)?)?);
             Ok(ExitCode::SUCCESS)
         }
@@ -589,7 +484,7 @@ mod tests {
             arguments.benchmark,
             BenchCommand::One(Benchmark::Namespace)
         ));
-        let settings = arguments.options.settings().unwrap();
+        let settings = arguments.options.settings;
         assert_eq!(settings.threads, [1, 64]);
         assert_eq!(settings.files, Some(1000));
         assert_eq!(settings.operations, ["create", "open"]);
@@ -605,7 +500,11 @@ mod tests {
                 .has_enough_runs()
         );
         assert_eq!(
-            parse("disk --runs 5 --bytes 64MiB").unwrap().options.bytes,
+            parse("disk --runs 5 --bytes 64MiB")
+                .unwrap()
+                .options
+                .settings
+                .bytes,
             Some(64 << 20)
         );
         assert!(parse("disk --bytes 64MB").is_err());

@@ -60,10 +60,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
             ("tree", footprint.tree),
             ("block map", footprint.map),
         ] {
-            let run = Run {
-                value,
-                ..Run::default()
-            };
+            let run = Run::new(value);
             let unit = ("B/file", Better::Lower);
             rows.push(Row::new(figure, load.clone(), unit, "", &[run])?);
         }

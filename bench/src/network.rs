@@ -29,14 +29,11 @@ const GIB: f64 = (1u64 << 30) as f64;
 pub fn run(settings: &Settings, baseline: Option<&Path>) -> Result<Vec<BenchmarkResult>> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
     let dir = std::path::absolute(dir.path())?;
-    let selects = |part: &str| {
-        settings.operations.is_empty() || settings.operations.iter().any(|it| it == part)
-    };
     let mut results = Vec::new();
-    if selects("cpu") {
+    if settings.selects("cpu") {
         results.push(cpu_time(settings, baseline, &dir)?);
     }
-    if selects("links") {
+    if settings.selects("links") {
         results.push(links::run(settings, &dir)?);
     }
     anyhow::ensure!(

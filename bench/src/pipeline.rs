@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, runtime};
 use crate::disk;
+use crate::fill::write_repeated;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, ensure};
@@ -145,15 +146,7 @@ async fn write(dfs: &Dfs, path: &str, bytes: u64) -> Result<()> {
         overwrite: true,
         ..CreateOptions::default()
     };
-    let mut file = dfs.create(path, &options).await?;
-    let mut remaining = bytes;
-    while remaining > 0 {
-        let part = remaining.min(CHUNK_BYTES);
-        file.write_bytes(chunk.slice(..usize::try_from(part)?))
-            .await?;
-        remaining -= part;
-    }
-    Ok(file.close().await?)
+    write_repeated(dfs.create(path, &options).await?, &chunk, bytes).await
 }
 
 /// Reads the file to the end. The client library verifies every checksum.

@@ -3,7 +3,7 @@
 
 use crate::cluster::{Cluster, Shape, describe, runtime};
 use crate::disk;
-use crate::load::{run_closed_loop, split_evenly};
+use crate::fill;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Context, Result, ensure};
@@ -62,36 +62,19 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
     let mut values = String::new();
     for (figure, (files, bytes)) in [("small blocks", small), ("large blocks", large)] {
         let cluster = Cluster::open_shape(settings, shape)?;
-        let recovery_runs =
-            runtime.block_on(measure_failures(&cluster, settings.runs, files, bytes))?;
+        let measured = runtime.block_on(measure_failures(&cluster, settings.runs, files, bytes))?;
         let load = format!(
             "{files} blocks of {} KiB, {REPLICATION} replicas on {DATANODES} DataNodes, one DataNode and its disk lost",
             bytes >> 10
         );
-        let row = |label: &str, unit: (&str, Better), runs: &[Run]| {
-            Row::new(
-                format!("{figure}: {label}"),
-                load.clone(),
-                unit,
-                "loss",
-                runs,
-            )
-        };
-        rows.push(row(
-            "re-replication",
-            ("s", Better::Lower),
-            &recovery_runs.seconds,
-        )?);
-        rows.push(row(
-            "copies",
-            ("blocks/s", Better::Higher),
-            &recovery_runs.blocks,
-        )?);
-        rows.push(row(
-            "bytes",
-            ("MB/s", Better::Higher),
-            &recovery_runs.bytes,
-        )?);
+        for (label, unit, runs) in [
+            ("re-replication", ("s", Better::Lower), measured.seconds),
+            ("copies", ("blocks/s", Better::Higher), measured.blocks),
+            ("bytes", ("MB/s", Better::Higher), measured.bytes),
+        ] {
+            let figure = format!("{figure}: {label}");
+            rows.push(Row::new(figure, &load, unit, "loss", &runs)?);
+        }
         values = cluster.values()?;
     }
     rows.extend(runtime.block_on(write_with_dead_datanode(settings))?);
@@ -128,13 +111,6 @@ struct RecoveryRuns {
     bytes: Vec<Run>,
 }
 
-fn figure(value: f64) -> Run {
-    Run {
-        value,
-        ..Run::default()
-    }
-}
-
 /// Fills the cluster once, and then kills one DataNode at a time and wipes its disk. Each DataNode
 /// rejoins empty before the next is killed, so the shared device never holds more than one full set
 /// of replicas.
@@ -146,13 +122,14 @@ async fn measure_failures(
 ) -> Result<RecoveryRuns> {
     let dfs = cluster.clients(1, true)?.remove(0);
     let start = Instant::now();
-    fill(&dfs, files, bytes).await?;
+    let paths = (0..files).map(|file| format!("{ROOT}/{bytes}/f{file}"));
+    fill::blocks(&dfs, paths.collect(), CALLERS, REPLICATION, bytes).await?;
     print_progress(&format!(
         "created {files} files of {} KiB in {:.1} s",
         bytes >> 10,
         start.elapsed().as_secs_f64()
     ));
-    let mut recovery_runs = RecoveryRuns::default();
+    let mut measured = RecoveryRuns::default();
     for round in 0..=runs {
         let all = u64::from(DATANODES);
         cluster
@@ -194,11 +171,11 @@ async fn measure_failures(
             bytes >> 10
         ));
         if round > 0 {
-            recovery_runs.seconds.push(figure(seconds));
-            recovery_runs.blocks.push(figure(blocks / seconds));
-            recovery_runs
+            measured.seconds.push(Run::new(seconds));
+            measured.blocks.push(Run::new(blocks / seconds));
+            measured
                 .bytes
-                .push(figure(blocks * bytes as f64 / seconds / 1e6));
+                .push(Run::new(blocks * bytes as f64 / seconds / 1e6));
         }
         wipe_task.await??;
         tokio::task::block_in_place(|| {
@@ -206,36 +183,13 @@ async fn measure_failures(
             cluster.restart_daemon(&victim)
         })?;
     }
-    Ok(recovery_runs)
+    Ok(measured)
 }
 
 /// Prints a result as soon as it is measured, because large runs take many minutes. The result for
 /// the first simulated failure is only a warm-up.
 fn print_progress(label: &str) {
     eprintln!("hadal-bench: recovery: {label}");
-}
-
-async fn fill(dfs: &Dfs, files: usize, bytes: u64) -> Result<()> {
-    let paths = (0..files).map(|file| format!("{ROOT}/{bytes}/f{file}"));
-    let content = Bytes::from(vec![0x5A; CHUNK]);
-    let context = |_| (dfs.clone(), content.clone());
-    let write = move |(dfs, content): (Dfs, Bytes), path: String| async move {
-        let options = CreateOptions {
-            replication: Some(REPLICATION),
-            block_size: Some(bytes),
-            ..CreateOptions::default()
-        };
-        let mut file = dfs.create(&path, &options).await?;
-        let mut remaining = usize::try_from(bytes)?;
-        while remaining > 0 {
-            let part = remaining.min(content.len());
-            file.write_bytes(content.slice(..part)).await?;
-            remaining -= part;
-        }
-        Ok(file.close().await?)
-    };
-    run_closed_loop(split_evenly(paths.collect(), CALLERS), context, write).await?;
-    Ok(())
 }
 
 /// Compares write throughput with and without a pipeline failure, using three replicas and
@@ -277,9 +231,9 @@ async fn write_with_dead_datanode(settings: &Settings) -> Result<Vec<Row>> {
         dfs.delete(ROOT, true).await?;
         tokio::task::block_in_place(|| cluster.restart_daemon(&victim))?;
         if round > 0 {
-            one_dead.push(figure(one_dead_rate));
-            all_healthy.push(figure(healthy_rate));
-            ratios.push(figure(one_dead_rate / healthy_rate));
+            one_dead.push(Run::new(one_dead_rate));
+            all_healthy.push(Run::new(healthy_rate));
+            ratios.push(Run::new(one_dead_rate / healthy_rate));
         }
     }
     let load = format!(

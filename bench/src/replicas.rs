@@ -67,14 +67,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
 
 fn measure(cluster: &Cluster, load: &str, count: usize, runs: usize) -> Result<Vec<Row>> {
     let row = |figure: &str, unit: &str, values: &[f64]| {
-        let runs: Vec<Run> = values
-            .iter()
-            .map(|&value| Run {
-                value,
-                latencies: None,
-                cpu: None,
-            })
-            .collect();
+        let runs: Vec<Run> = values.iter().map(|&value| Run::new(value)).collect();
         Row::new(figure, load, (unit, Better::Lower), "", &runs)
     };
     let growth = |baseline: f64| anyhow::Ok((memory(cluster)? - baseline) / count as f64);

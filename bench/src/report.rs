@@ -63,6 +63,25 @@ pub struct Run {
     pub cpu: Option<f64>,
 }
 
+impl Run {
+    /// A run that measured neither latencies nor CPU time.
+    pub(crate) fn new(value: f64) -> Self {
+        Self {
+            value,
+            ..Self::default()
+        }
+    }
+
+    /// A run whose value is its 99th percentile latency, in milliseconds.
+    pub(crate) fn p99_ms(latencies: Latencies) -> Self {
+        Self {
+            value: latencies.at_us(0.99) / 1e3,
+            latencies: Some(latencies),
+            cpu: None,
+        }
+    }
+}
+
 impl Row {
     /// Builds a row from its measured runs.
     ///
@@ -125,6 +144,21 @@ pub struct Document {
 }
 
 impl Document {
+    /// Creates a document in the current format.
+    #[must_use]
+    pub fn new(
+        environment: Environment,
+        command: String,
+        benchmarks: Vec<BenchmarkResult>,
+    ) -> Self {
+        Self {
+            version: DOCUMENT_VERSION,
+            environment,
+            command,
+            benchmarks,
+        }
+    }
+
     /// Writes the document as JSON.
     ///
     /// # Errors

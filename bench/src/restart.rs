@@ -89,13 +89,7 @@ fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>>
     let mut rows = Vec::new();
     for (report_kind, all) in ["digests", "full reports"].into_iter().zip(&restarts) {
         let runs_for = |value: fn(&Restart) -> f64| -> Vec<Run> {
-            all.iter()
-                .map(|restart| Run {
-                    value: value(restart),
-                    latencies: None,
-                    cpu: None,
-                })
-                .collect()
+            all.iter().map(|restart| Run::new(value(restart))).collect()
         };
         let mut serving = runs_for(|restart| restart.serving);
         for (run, restart) in serving.iter_mut().zip(all) {
@@ -131,17 +125,12 @@ fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>>
             },
         )?);
     }
-    let loads = restarts.iter().flatten().map(|restart| Run {
-        value: restart.load,
-        ..Run::default()
-    });
+    let loads = restarts
+        .iter()
+        .flatten()
+        .map(|restart| Run::new(restart.load));
     rows.push(row("image to started", seconds, "", loads.collect())?);
-    let size = |bytes: usize| {
-        vec![Run {
-            value: bytes as f64 / files as f64,
-            ..Run::default()
-        }]
-    };
+    let size = |bytes: usize| vec![Run::new(bytes as f64 / files as f64)];
     let per_file = ("B/file", Better::Lower);
     let all: usize = image.iter().map(|(_, chunk)| chunk.len()).sum();
     rows.push(row("image with locations", per_file, "", size(all))?);

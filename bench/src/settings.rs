@@ -1,51 +1,75 @@
 //! Benchmark settings.
 
 use anyhow::{Context, Result, bail};
+use clap::Parser;
+use clap::builder::RangedU64ValueParser;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The settings for one invocation of this program.
-#[derive(Clone, PartialEq, Debug)]
+/// The options that determine what a benchmark measures. Where an option is absent or empty, each
+/// benchmark uses its own default.
+#[derive(Parser, Clone, PartialEq, Debug)]
 pub struct Settings {
-    /// The number of measured runs per row, after one warm-up.
+    /// Number of measured runs per row, after one warm-up run. At least 3, except for `hdfs --op`
+    /// and `import`.
+    #[arg(long, global = true, default_value_t = 3, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_535))]
     pub runs: usize,
-    /// The duration of each timed run.
+    /// Duration of each timed run, in seconds.
+    #[arg(long = "seconds", global = true, value_name = "SECONDS", default_value = "2", value_parser = parse_seconds)]
     pub time: Duration,
-    /// The directory for test files and clusters, which determines the device being measured.
+    /// Directory for test files and clusters. This selects the device to measure.
+    #[arg(long, global = true, default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
-    /// The file size for `disk` and `pipeline`, or `None` for each benchmark's default.
+    /// File size, such as 2GiB (disk, pipeline).
+    #[arg(long, global = true, value_parser = parse_bytes)]
     pub bytes: Option<u64>,
-    /// A running development cluster to use instead of a new one.
+    /// Use the running development cluster in this directory (pipeline, namespace, small-files).
+    #[arg(long, global = true, value_name = "DIR")]
     pub cluster: Option<PathBuf>,
-    /// The base port for a new cluster, or `None` to search for a free range.
+    /// Base port for clusters that the benchmark starts.
+    #[arg(long, global = true)]
     pub port_base: Option<u16>,
-    /// The numbers of concurrent callers to use in `namespace`, `edits` and `small-files`. If
-    /// empty, each benchmark uses its default.
+    /// Caller counts to measure, one per row (namespace, edits, small-files).
+    #[arg(long, global = true, value_delimiter = ',')]
     pub threads: Vec<usize>,
-    /// The number of connections that the callers share in `namespace` and `small-files`, or `None`
-    /// for the default.
+    /// Number of connections that the callers share (namespace, small-files). Defaults to one,
+    /// because callers in the same process share a file system client.
+    #[arg(long, global = true)]
     pub connections: Option<usize>,
-    /// Files or operations per run, or `None` for each benchmark's default.
+    /// Number of operations or files per run (namespace, small-files, image), or number of existing
+    /// files (failover, snapshots, import).
+    #[arg(long, global = true)]
     pub files: Option<usize>,
-    /// Calls per second for `fairness` and `snapshots`, or `None` for their default.
+    /// Calls per second of the clients whose latency is measured (fairness, snapshots).
+    #[arg(long, global = true)]
     pub rate: Option<f64>,
-    /// The operations for `namespace` to run. If empty, it runs all of them.
+    /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
+    /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
+    /// For backends: benchmark names.
+    #[arg(long = "op", global = true, value_name = "OP", value_delimiter = ',')]
     pub operations: Vec<String>,
-    /// Blocks per report for `block-report`, with one row for each value. If empty, the default is
-    /// used.
+    /// Blocks per storage to measure, one value per row (block-report).
+    #[arg(long, global = true, value_delimiter = ',')]
     pub blocks: Vec<usize>,
-    /// The number of DataNodes for `block-report`, or `None` for the default.
+    /// Number of reporting DataNodes (block-report, import).
+    #[arg(long, global = true)]
     pub datanodes: Option<usize>,
-    /// Repeated reports per DataNode for `block-report`, or `None` for the default.
+    /// Number of repeated reports per DataNode (block-report).
+    #[arg(long, global = true)]
     pub reports: Option<usize>,
-    /// UDP payload bytes per datagram for a new cluster. `None` selects the Ethernet size, and 0
-    /// selects the largest size that the path allows.
+    /// UDP payload bytes per datagram (`cluster.mtu`) for clusters that the benchmark starts.
+    /// Defaults to 1452, as on Ethernet; 0 uses the largest size that loopback allows. For hdfs,
+    /// selects the network with this MTU (1500 or 9000).
+    #[arg(long, global = true)]
     pub mtu: Option<u16>,
-    /// Whether to keep the files that `namespace` creates.
+    /// Keep the files and directories that the namespace benchmark creates.
+    #[arg(long, global = true)]
     pub keep_results: bool,
-    /// Whether `open` and `fileStatus` reuse the files from an earlier run.
+    /// Reuse the files left by an earlier namespace run.
+    #[arg(long, global = true)]
     pub use_existing: bool,
-    /// Whether `namespace` runs as an unprivileged user, so that permissions are checked.
+    /// Run the namespace benchmark as an unprivileged user, so that permissions are checked.
+    #[arg(long, global = true)]
     pub non_super_user: bool,
 }
 
@@ -64,26 +88,19 @@ impl Settings {
     #[must_use]
     pub fn new(dir: PathBuf) -> Self {
         Self {
-            runs: 3,
-            time: Duration::from_secs(2),
             dir,
-            bytes: None,
-            cluster: None,
-            port_base: None,
-            threads: Vec::new(),
-            connections: None,
-            files: None,
-            rate: None,
-            operations: Vec::new(),
-            blocks: Vec::new(),
-            datanodes: None,
-            reports: None,
-            mtu: None,
-            keep_results: false,
-            use_existing: false,
-            non_super_user: false,
+            ..Self::parse_from(["hadal-bench"])
         }
     }
+
+    /// Returns whether `--op` names `operation`, or is absent.
+    pub(crate) fn selects(&self, operation: &str) -> bool {
+        self.operations.is_empty() || self.operations.iter().any(|it| it == operation)
+    }
+}
+
+fn parse_seconds(text: &str) -> Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
 /// Returns the values given for an option, or the benchmark's default if there are none.

@@ -2,8 +2,7 @@
 
 use crate::cluster::Cluster;
 use anyhow::{Context, Result, bail, ensure};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use hadal_client_core::{ClientError, CreateOptions, Dfs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -128,19 +127,11 @@ impl Observations {
         let dfs = cluster.clients(1, true)?.remove(0);
         let directories = self.created.iter().map(|path| (path, false));
         let files = self.written.iter().map(|path| (path, true));
-        let mut remaining = directories.chain(files);
-        let mut checks = FuturesUnordered::new();
-        loop {
-            while checks.len() < CHECKS
-                && let Some((path, is_file)) = remaining.next()
-            {
-                checks.push(check(&dfs, path, is_file));
-            }
-            let Some(checked) = checks.next().await else {
-                return Ok(());
-            };
-            checked?;
-        }
+        stream::iter(directories.chain(files))
+            .map(|(path, is_file)| check(&dfs, path, is_file))
+            .buffer_unordered(CHECKS)
+            .try_collect()
+            .await
     }
 }
 

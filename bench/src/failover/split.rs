@@ -48,35 +48,8 @@ impl Split {
 /// codes.
 fn parse_timestamp(line: &str) -> Option<SystemTime> {
     let end = line.find('Z')?;
-    let text = line.get(end.checked_sub(26)?..end)?;
-    let number = |from: usize, to: usize| text.get(from..to)?.parse::<u64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let seconds = number(11, 13)? * 3600 + number(14, 16)? * 60 + number(17, 19)?;
-    let micros = number(20, 26)?;
-    let leap = |year: u64| {
-        year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-    };
-    let years = (1970..year).map(|year| 365 + u64::from(leap(year)));
-    let lengths = [
-        31,
-        28 + u64::from(leap(year)),
-        31,
-        30,
-        31,
-        30,
-        31,
-        31,
-        30,
-        31,
-        30,
-        31,
-    ];
-    let months = lengths
-        .iter()
-        .take(usize::try_from(month.checked_sub(1)?).ok()?);
-    let days = years.sum::<u64>() + months.sum::<u64>() + day.checked_sub(1)?;
-    let since = Duration::from_secs(days * 86_400 + seconds) + Duration::from_micros(micros);
-    Some(SystemTime::UNIX_EPOCH + since)
+    let text = line.get(end.checked_sub(26)?..=end)?;
+    Some(chrono::DateTime::parse_from_rfc3339(text).ok()?.into())
 }
 
 #[cfg(test)]

@@ -119,10 +119,7 @@ fn sample(
                 thread::sleep(settings.time);
                 let value =
                     received.swap(0, Ordering::Relaxed) as f64 / 1e6 / settings.time.as_secs_f64();
-                Run {
-                    value,
-                    ..Run::default()
-                }
+                Run::new(value)
             };
             (0..intervals)
                 .map(interval)
