@@ -197,6 +197,16 @@ pub(crate) struct VerbArgs {
 }
 
 impl VerbArgs {
+    /// Returns the first argument and the rest, for a command that requires arguments.
+    pub(crate) fn split_first(&self) -> (&String, &[String]) {
+        self.args.split_first().expect("arguments are required")
+    }
+
+    /// Like [`Self::split_first`], for the last argument.
+    pub(crate) fn split_last(&self) -> (&String, &[String]) {
+        self.args.split_last().expect("arguments are required")
+    }
+
     /// Returns whether the flag was given.
     pub(crate) fn has(&self, flag: &str) -> bool {
         debug_assert!(self.verb.flags.contains(&flag), "{flag}");

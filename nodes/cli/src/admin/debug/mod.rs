@@ -4,6 +4,7 @@
 
 pub(crate) mod replica_files;
 
+use crate::admin::dfsadmin::datanode::send_command;
 use crate::admin::dfsadmin::report::groups_json;
 use crate::common::console::Console;
 use crate::common::global::Global;
@@ -147,15 +148,8 @@ pub(crate) fn run(global: &Global, console: Arc<Console>, subcommand: Debug) -> 
             }
             Debug::DnReplicas { id } => replicas(&operator, &id).await?,
             Debug::BlockReport { id } => {
-                let (name, address) = operator.datanode(&id).await?;
-                let request = Request::TriggerBlockReport;
-                match operator
-                    .ask(Role::Datanode, &name, address, &request)
-                    .await?
-                {
-                    Response::Done => json!({ "datanode": name, "triggered": true }),
-                    other => return Err(unexpected(&other)),
-                }
+                let (name, _) = send_command(&operator, &id, &Request::TriggerBlockReport).await?;
+                json!({ "datanode": name, "triggered": true })
             }
             Debug::NamespaceDigest { id } => {
                 let request = Request::NamespaceDigest;

@@ -20,7 +20,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Sends a request to a DataNode and expects `Done` in response.
-async fn send_command(
+pub(crate) async fn send_command(
     operator: &Operator,
     id: &str,
     request: &Request,

@@ -30,26 +30,7 @@ use std::time::{Duration, Instant};
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Dfsadmin {
     /// Show the status of the cluster and its DataNodes
-    Report {
-        /// List only live DataNodes
-        #[arg(long)]
-        live: bool,
-        /// List only dead DataNodes
-        #[arg(long)]
-        dead: bool,
-        /// List only DataNodes that are being decommissioned
-        #[arg(long)]
-        decommissioning: bool,
-        /// List only DataNodes that are entering maintenance
-        #[arg(long = "enteringmaintenance")]
-        entering_maintenance: bool,
-        /// List only DataNodes that are in maintenance
-        #[arg(long = "inmaintenance")]
-        in_maintenance: bool,
-        /// List only DataNodes whose network or disks are much slower than their peers'
-        #[arg(long = "slownodes")]
-        slow: bool,
-    },
+    Report(report::NodeFilter),
     /// Enter, leave or query safe mode, or wait for it to end. Use forceExit to leave safe mode and
     /// discard any block data that is newer than the NameNode's metadata
     Safemode {
@@ -181,7 +162,7 @@ impl Dfsadmin {
     /// Returns the command's name as Hadoop spells it, for use as a prefix in error messages.
     fn name(&self) -> &str {
         match self {
-            Self::Report { .. } => "report",
+            Self::Report(_) => "report",
             Self::Safemode { .. } => "safemode",
             Self::SaveNamespace { .. } => "saveNamespace",
             Self::RollEdits => "rollEdits",
@@ -284,24 +265,7 @@ fn limit_to_namenode(operator: &Operator, default_fs: Option<&str>) -> Operator 
 
 async fn execute(operator: &Operator, subcommand: Dfsadmin) -> Result<i32> {
     match subcommand {
-        Dfsadmin::Report {
-            live,
-            dead,
-            decommissioning,
-            entering_maintenance,
-            in_maintenance,
-            slow,
-        } => {
-            let filter = report::NodeFilter {
-                live,
-                dead,
-                decommissioning,
-                entering_maintenance,
-                in_maintenance,
-                slow,
-            };
-            report::run(operator, filter).await
-        }
+        Dfsadmin::Report(filter) => report::run(operator, filter).await,
         Dfsadmin::Safemode { action } => safemode(operator, action).await,
         Dfsadmin::SaveNamespace { .. } => {
             let txid = request_txid(operator, &Request::SaveNamespace).await?;

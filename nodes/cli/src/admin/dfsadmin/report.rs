@@ -11,24 +11,31 @@ use hadal_proto::import::ImportSummary;
 use serde_json::{Value, json};
 
 /// Selects which DataNodes to show. If no flag is set, all are shown.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(clap::Args, Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct NodeFilter {
-    pub(crate) live: bool,
-    pub(crate) dead: bool,
-    pub(crate) decommissioning: bool,
-    pub(crate) entering_maintenance: bool,
-    pub(crate) in_maintenance: bool,
-    pub(crate) slow: bool,
+    /// List only live DataNodes
+    #[arg(long)]
+    live: bool,
+    /// List only dead DataNodes
+    #[arg(long)]
+    dead: bool,
+    /// List only DataNodes that are being decommissioned
+    #[arg(long)]
+    decommissioning: bool,
+    /// List only DataNodes that are entering maintenance
+    #[arg(long = "enteringmaintenance")]
+    entering_maintenance: bool,
+    /// List only DataNodes that are in maintenance
+    #[arg(long = "inmaintenance")]
+    in_maintenance: bool,
+    /// List only DataNodes whose network or disks are much slower than their peers'
+    #[arg(long = "slownodes")]
+    slow: bool,
 }
 
 impl NodeFilter {
     fn all(self) -> bool {
-        !(self.live
-            || self.dead
-            || self.decommissioning
-            || self.entering_maintenance
-            || self.in_maintenance
-            || self.slow)
+        self == Self::default()
     }
 }
 

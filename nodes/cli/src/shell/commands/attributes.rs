@@ -58,11 +58,7 @@ pub(super) fn check_single_path(arguments: &[String], punctuation: &str) -> Resu
 
 /// Runs `-chmod`.
 pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell
-        .args
-        .args
-        .split_first()
-        .expect("at least two arguments are required");
+    let (text, arguments) = shell.args.split_first();
     let mode = &Mode::parse(text).map_err(Failure::Usage)?;
     let recursive = shell.args.has("R");
     change(shell, arguments, recursive, |path| async move {
@@ -82,11 +78,7 @@ pub(crate) async fn chmod(shell: &Shell) -> Result<(), Failure> {
 
 /// Runs `-chown`.
 pub(crate) async fn chown(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell
-        .args
-        .args
-        .split_first()
-        .expect("at least two arguments are required");
+    let (text, arguments) = shell.args.split_first();
     let (owner, group) = parse_owner(text)?;
     set_owner(shell, arguments, owner, group).await;
     Ok(())
@@ -94,11 +86,7 @@ pub(crate) async fn chown(shell: &Shell) -> Result<(), Failure> {
 
 /// Runs `-chgrp`.
 pub(crate) async fn chgrp(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell
-        .args
-        .args
-        .split_first()
-        .expect("at least two arguments are required");
+    let (text, arguments) = shell.args.split_first();
     if text.is_empty() || !is_valid_account_name(text) {
         return Err(Failure::Usage(format!(
             "'{text}' does not match expected pattern for group"
@@ -153,11 +141,7 @@ fn is_valid_account_name(name: &str) -> bool {
 
 /// Runs `-setrep`.
 pub(crate) async fn setrep(shell: &Shell) -> Result<(), Failure> {
-    let (text, arguments) = shell
-        .args
-        .args
-        .split_first()
-        .expect("at least two arguments are required");
+    let (text, arguments) = shell.args.split_first();
     let replication: i16 =
         shell.number(text, "Illegal replication, a positive integer expected")?;
     if replication < 1 {

@@ -10,11 +10,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `-truncate`.
 pub(crate) async fn truncate(shell: &Shell) -> Result<(), Failure> {
-    let (length, paths) = shell
-        .args
-        .args
-        .split_first()
-        .expect("at least two arguments are required");
+    let (length, paths) = shell.args.split_first();
     let length: i64 = shell.number(length, "Illegal length, a non-negative integer expected")?;
     let length = u64::try_from(length).map_err(|_| Failure::Usage("length must be >= 0".into()))?;
     let print_truncated = |path: &PathData| {

@@ -259,7 +259,7 @@ pub(crate) fn to_json(path: &PathData, status: &FileStatus) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use hadal_types::InodeId;
 

@@ -183,11 +183,7 @@ pub(crate) fn target_of(destination: &PathData, name: &str) -> PathData {
 
 /// Runs `-mv`.
 pub(crate) async fn mv(shell: &Shell) -> Result<(), Failure> {
-    let (last, sources) = shell
-        .args
-        .args
-        .split_last()
-        .expect("at least two arguments are required");
+    let (last, sources) = shell.args.split_last();
     let destination = shell.expand_one(last).await?;
     let sources = shell.expand_all(sources).await;
     check_destination(&destination, sources.len(), false).await?;

@@ -147,29 +147,19 @@ async fn print_checksum(shell: &Shell, path: &PathData) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hadal_types::InodeId;
+    use crate::shell::commands::ls::tests::status;
 
     #[test]
     fn format_specifiers_are_expanded() {
         let status = FileStatus {
             name: "f".into(),
-            inode: InodeId(7),
-            is_dir: false,
-            length: 12,
-            replication: 3,
             block_size: 1 << 20,
             modified_ms: 1_795_219_445_678,
             accessed_ms: 1000,
             permission: 0o1640,
             owner: "me".into(),
             group: "us".into(),
-            children: 0,
-            under_construction: false,
-            locations: None,
-            has_acl: false,
-            is_snapshottable: false,
-            storage_policy: None,
-            ec_policy: None,
+            ..status(false, 12)
         };
         let text = |format| format_status(format, "f", &status);
         assert_eq!(text(DEFAULT_FORMAT), "2026-11-21 00:04:05");

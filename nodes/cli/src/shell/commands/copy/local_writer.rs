@@ -1,6 +1,6 @@
 //! Writes local files on background threads, so that disk writes overlap with network transfers.
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, IoSlice, Write};
 use tokio::sync::mpsc;
@@ -105,27 +105,15 @@ fn thread_exited_error() -> io::Error {
 }
 
 fn write_all(file: &mut File, batch: Vec<Bytes>) -> io::Result<()> {
-    let mut pieces: Vec<Bytes> = batch;
-    let mut done = 0;
-    while done < pieces.len() {
-        let slices: Vec<IoSlice<'_>> = pieces[done..]
-            .iter()
-            .take(BATCH_PIECES)
-            .map(|piece| IoSlice::new(piece))
-            .collect();
-        let mut written = match file.write_vectored(&slices) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            outcome => outcome?,
-        };
-        let before = done;
-        while done < pieces.len() && written >= pieces[done].len() {
-            written -= pieces[done].len();
-            done += 1;
-        }
-        if written > 0 {
-            pieces[done].advance(written);
-        } else if done == before {
-            return Err(io::ErrorKind::WriteZero.into());
+    let pieces = batch.iter().filter(|piece| !piece.is_empty());
+    let mut slices: Vec<_> = pieces.map(|piece| IoSlice::new(piece)).collect();
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match file.write_vectored(rest) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => IoSlice::advance_slices(&mut rest, written),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(())

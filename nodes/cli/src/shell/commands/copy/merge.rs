@@ -10,11 +10,7 @@ use bytes::Bytes;
 
 /// Runs `-getmerge`.
 pub(crate) async fn run(shell: &Shell) -> Result<(), Failure> {
-    let (last, sources) = shell
-        .args
-        .args
-        .split_last()
-        .expect("at least two arguments are required");
+    let (last, sources) = shell.args.split_last();
     let target = local_argument(last).await?;
     if target.is_dir() {
         return Err(Failure::is_directory(&target.display_path));
