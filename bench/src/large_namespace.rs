@@ -1,9 +1,9 @@
 //! Sets up a NameNode with a large image, along with diskless DataNodes that report its blocks.
 
 use crate::cluster::Cluster;
-use crate::fake_datanode::{FakeDatanode, replica_nodes};
-use crate::image::{FILES_PER_DIR, block_of, build_with, save};
-use crate::restart::REPLICATION;
+use crate::fake_datanode::FakeDatanode;
+use crate::image::{FILES_PER_DIR, build_with, save};
+use crate::restart::spread;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_proto::admin::NamenodeStats;
@@ -56,16 +56,8 @@ impl LargeNamespace {
         write_image(&directory, &info, files, files_per_dir)?;
         cluster.begin_journal(NAMENODE)?;
         cluster.restart_daemon(NAMENODE)?;
-        let mut blocks = vec![Vec::new(); datanodes];
-        for number in 0..files as u64 {
-            for node in replica_nodes(number, datanodes, REPLICATION)? {
-                blocks[node].push(block_of(number));
-            }
-        }
-        let datanodes = blocks.into_iter().enumerate();
-        let datanodes = datanodes.map(|(index, blocks)| FakeDatanode::new(index, &info, blocks));
         Ok(Self {
-            datanodes: datanodes.collect(),
+            datanodes: spread(&info, files, datanodes)?,
             info,
             files,
         })

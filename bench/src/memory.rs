@@ -4,14 +4,13 @@
 use crate::fake_datanode::{FakeDatanode, replica_nodes};
 use crate::image::{NOW, block_of, build, save};
 use crate::report::{BenchmarkResult, Better, Row, Run};
-use crate::restart::{DATANODES, REPLICATION, call};
+use crate::restart::{DATANODES, REPLICATION, call, send};
 use crate::settings::Settings;
 use anyhow::{Context, Result, bail, ensure};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{LocationSource, Namesystem, NamesystemConfig};
 use hadal_proto::datanode::{ChangeKind, IncrementalReport, ReplicaChange, Request};
-use hadal_proto::decode;
-use hadal_types::{Block, DatanodeUuid, FormatVersion};
+use hadal_types::{Block, DatanodeUuid};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
@@ -115,11 +114,7 @@ pub fn grown(files: usize) -> Result<Namesystem> {
         // Send a full report first. Until that report arrives, the NameNode keeps the storage's
         // incremental changes in a separate list.
         for part in fake.encoded_report() {
-            call(
-                &mut namesystem,
-                &name,
-                decode(part, FormatVersion::CURRENT)?,
-            )?;
+            send(&mut namesystem, &name, part)?;
         }
     }
     for (sequence, from) in (1..).zip((0..files as u64).step_by(BATCH as usize)) {
@@ -181,13 +176,7 @@ pub fn reload_from_image(namesystem: Namesystem, files: usize) -> Result<Namesys
         let mut fake = FakeDatanode::new(number, &info, blocks_on_node);
         let name = fake.name();
         call(&mut namesystem, &name, fake.registration(&info))?;
-        let traffic = fake.digest_report(|bytes| {
-            call(
-                &mut namesystem,
-                &name,
-                decode(bytes, FormatVersion::CURRENT)?,
-            )
-        })?;
+        let traffic = fake.digest_report(|bytes| send(&mut namesystem, &name, bytes))?;
         if traffic.calls != 1 {
             bail!(
                 "{name} needed {} calls to confirm the locations saved in the image",

@@ -14,7 +14,7 @@ use hadal_namesystem::{Answer, LocationSource, Namesystem, Output, Section};
 use hadal_proto::datanode::{Request, Response};
 use hadal_proto::{decode, encode};
 use hadal_shard::Cores;
-use hadal_types::{Epoch, FormatVersion, Principal, Role};
+use hadal_types::{Epoch, FormatVersion, NamespaceInfo, Principal, Role};
 use std::time::Instant;
 
 /// The number of single-block files.
@@ -85,7 +85,7 @@ fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>>
     let row = |figure: &str, unit: (&str, Better), per: &str, runs: Vec<Run>| {
         Row::new(figure, load.clone(), unit, per, &runs)
     };
-    let seconds = ("s", Better::Lower);
+    let (seconds, bytes) = (("s", Better::Lower), ("B", Better::Lower));
     let mut rows = Vec::new();
     for (report_kind, all) in ["digests", "full reports"].into_iter().zip(&restarts) {
         let runs_for = |value: fn(&Restart) -> f64| -> Vec<Run> {
@@ -95,35 +95,18 @@ fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>>
         for (run, restart) in serving.iter_mut().zip(all) {
             run.cpu = Some(restart.cpu);
         }
-        rows.push(row(
-            &format!("start to serving, {report_kind}"),
-            seconds,
-            "restart",
-            serving,
-        )?);
-        rows.push(row(
-            &format!("start to all reported, {report_kind}"),
-            seconds,
-            "",
-            runs_for(|restart| restart.reported),
-        )?);
-        rows.push(row(
-            &format!("bytes of reports, {report_kind}"),
-            ("B", Better::Lower),
-            "",
-            runs_for(|restart| restart.traffic.bytes() as f64),
-        )?);
-        rows.push(row(
-            &format!("bytes per storage, {report_kind}"),
-            ("B", Better::Lower),
-            "",
-            {
-                let mut per = runs_for(|restart| restart.traffic.bytes() as f64);
-                per.iter_mut()
-                    .for_each(|run| run.value /= datanodes.len() as f64);
-                per
-            },
-        )?);
+        let reported = runs_for(|restart| restart.reported);
+        let traffic = runs_for(|restart| restart.traffic.bytes() as f64);
+        let share = |run: &Run| Run::new(run.value / datanodes.len() as f64);
+        let per_storage = traffic.iter().map(share).collect();
+        for (figure, unit, per, runs) in [
+            ("start to serving", seconds, "restart", serving),
+            ("start to all reported", seconds, "", reported),
+            ("bytes of reports", bytes, "", traffic),
+            ("bytes per storage", bytes, "", per_storage),
+        ] {
+            rows.push(row(&format!("{figure}, {report_kind}"), unit, per, runs)?);
+        }
     }
     let loads = restarts
         .iter()
@@ -143,6 +126,22 @@ fn measure_rows(files: usize, datanodes: usize, runs: usize) -> Result<Vec<Row>>
     Ok(rows)
 }
 
+/// Spreads the replicas of the first `files` files of [`build`] over `count` DataNodes.
+pub(crate) fn spread(
+    info: &NamespaceInfo,
+    files: usize,
+    count: usize,
+) -> Result<Vec<FakeDatanode>> {
+    let mut blocks = vec![Vec::new(); count];
+    for number in 0..files as u64 {
+        for node in replica_nodes(number, count, REPLICATION)? {
+            blocks[node].push(block_of(number));
+        }
+    }
+    let datanode = |(number, blocks)| FakeDatanode::new(number, info, blocks);
+    Ok(blocks.into_iter().enumerate().map(datanode).collect())
+}
+
 type Image = Vec<(Section, Bytes)>;
 
 /// Returns three things: an image that was saved after all replicas were reported, the size in
@@ -151,17 +150,7 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
     let mut namesystem = build(files);
     namesystem.start(NOW);
     let info = namesystem.config().info.clone();
-    let mut blocks = vec![Vec::new(); count];
-    for number in 0..files as u64 {
-        for node in replica_nodes(number, count, REPLICATION)? {
-            blocks[node].push(block_of(number));
-        }
-    }
-    let mut datanodes: Vec<FakeDatanode> = blocks
-        .into_iter()
-        .enumerate()
-        .map(|(number, blocks)| FakeDatanode::new(number, &info, blocks))
-        .collect();
+    let mut datanodes = spread(&info, files, count)?;
     for datanode in &mut datanodes {
         call(
             &mut namesystem,
@@ -169,11 +158,7 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
             datanode.registration(&info),
         )?;
         for part in datanode.encoded_report() {
-            call(
-                &mut namesystem,
-                &datanode.name(),
-                decode(part, FormatVersion::CURRENT)?,
-            )?;
+            send(&mut namesystem, &datanode.name(), part)?;
         }
     }
     let mut image = save(&namesystem)?;
@@ -184,6 +169,11 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
         image.push((section, chunk));
     }
     Ok((image, location_bytes, datanodes))
+}
+
+/// Like [`call`], for a request that has yet to be decoded.
+pub(crate) fn send(namesystem: &mut Namesystem, datanode: &str, bytes: Bytes) -> Result<Response> {
+    call(namesystem, datanode, decode(bytes, FormatVersion::CURRENT)?)
 }
 
 pub(crate) fn call(
@@ -236,28 +226,16 @@ fn restart(
     for datanode in datanodes.iter_mut() {
         datanode.acknowledged = EPOCH;
         let registration = encode(&datanode.registration(&info), FormatVersion::CURRENT);
-        call(
-            &mut namesystem,
-            &datanode.name(),
-            decode(registration, FormatVersion::CURRENT)?,
-        )?;
+        send(&mut namesystem, &datanode.name(), registration)?;
         let name = datanode.name();
         match mode {
-            Mode::Digests => traffic.add(datanode.digest_report(|bytes| {
-                call(
-                    &mut namesystem,
-                    &name,
-                    decode(bytes, FormatVersion::CURRENT)?,
-                )
-            })?),
+            Mode::Digests => {
+                traffic.add(datanode.digest_report(|bytes| send(&mut namesystem, &name, bytes))?)
+            }
             Mode::Full => {
                 for part in datanode.encoded_report() {
                     let sent = part.len();
-                    let answer = call(
-                        &mut namesystem,
-                        &name,
-                        decode(part, FormatVersion::CURRENT)?,
-                    )?;
+                    let answer = send(&mut namesystem, &name, part)?;
                     traffic.add(Traffic {
                         sent,
                         received: encode(&answer, FormatVersion::CURRENT).len(),

@@ -450,22 +450,8 @@ mod tests {
     #[test]
     fn datanodes_match_by_id_host_or_address() {
         let node = |name: &str, address: &str| DatanodeStatus {
-            uuid: Default::default(),
-            name: name.into(),
             address: address.parse().unwrap(),
-            http_address: Default::default(),
-            rack: String::new(),
-            state: DatanodeState::Live,
-            last_contact_ms: 0,
-            streams: 0,
-            failed_volumes: 0,
-            storages: Vec::new(),
-            software: String::new(),
-            held_up: Vec::new(),
-            shards: 1,
-            slow: Vec::new(),
-            impairments: Vec::new(),
-            replicas: 0,
+            ..crate::admin::dfsadmin::report::tests::node(name, "live")
         };
         let names = NodeList::read(Some("dn1, 10.0.0.2,10.0.0.3:9866")).unwrap();
         assert!(names.name(&node("dn1", "10.0.0.1:9866")));

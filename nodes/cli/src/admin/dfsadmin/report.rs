@@ -33,39 +33,36 @@ pub(crate) struct NodeFilter {
     slow: bool,
 }
 
+/// A part of the report: its title, whether its flag is set, and which DataNodes it lists.
+type Section = (&'static str, bool, fn(&DatanodeStatus) -> bool);
+
 impl NodeFilter {
     fn all(self) -> bool {
         self == Self::default()
     }
-}
 
-fn is_dead(node: &DatanodeStatus) -> bool {
-    node.state.is_dead()
-}
+    fn sections(self) -> [Section; 7] {
+        [
+            ("Live", self.live, |it| it.state.is_alive()),
+            ("Dead", self.dead, |it| it.state.is_dead()),
+            ("Decommissioning", self.decommissioning, |it| {
+                it.state == DatanodeState::Decommissioning
+            }),
+            ("Entering maintenance", self.entering_maintenance, |it| {
+                it.state == DatanodeState::EnteringMaintenance
+            }),
+            ("In maintenance", self.in_maintenance, |it| {
+                it.state.is_in_maintenance()
+            }),
+            ("Slow", self.slow, |it| !it.slow.is_empty()),
+            ("Refused", false, |it| it.state == DatanodeState::Refused),
+        ]
+    }
 
-/// Returns whether the DataNode's registration was rejected.
-fn is_refused(node: &DatanodeStatus) -> bool {
-    node.state == DatanodeState::Refused
-}
-
-fn is_live(node: &DatanodeStatus) -> bool {
-    node.state.is_alive()
-}
-
-fn is_entering_maintenance(node: &DatanodeStatus) -> bool {
-    node.state == DatanodeState::EnteringMaintenance
-}
-
-fn is_in_maintenance(node: &DatanodeStatus) -> bool {
-    node.state.is_in_maintenance()
-}
-
-fn is_decommissioning(node: &DatanodeStatus) -> bool {
-    node.state == DatanodeState::Decommissioning
-}
-
-fn is_slow(node: &DatanodeStatus) -> bool {
-    !node.slow.is_empty()
+    fn includes(self, node: &DatanodeStatus) -> bool {
+        let mut sections = self.sections().into_iter();
+        self.all() || sections.any(|(_, is_selected, belongs)| is_selected && belongs(node))
+    }
 }
 
 /// Runs `dfsadmin -report`.
@@ -79,15 +76,7 @@ pub(crate) async fn run(operator: &Operator, selection: NodeFilter) -> Result<i3
     if operator.console.json {
         let nodes: Vec<Value> = nodes
             .iter()
-            .filter(|node| {
-                selection.all()
-                    || selection.dead && is_dead(node)
-                    || selection.live && is_live(node)
-                    || selection.decommissioning && is_decommissioning(node)
-                    || selection.entering_maintenance && is_entering_maintenance(node)
-                    || selection.in_maintenance && is_in_maintenance(node)
-                    || selection.slow && is_slow(node)
-            })
+            .filter(|node| selection.includes(node))
             .map(node_json)
             .collect();
         operator.console.json(&json!({
@@ -149,11 +138,11 @@ fn lines(
     ];
     lines.extend(stats.import.as_deref().map(import_section));
     lines.extend([String::new(), "-".repeat(49)]);
-    let mut group = |title: &str, is_selected: bool, belongs: &dyn Fn(&DatanodeStatus) -> bool| {
+    for (title, is_selected, belongs) in selection.sections() {
         let members: Vec<&DatanodeStatus> = nodes.iter().filter(|node| belongs(node)).collect();
-        let show_if_empty = is_selected && !selection.all();
-        if !(is_selected || selection.all()) || members.is_empty() && !show_if_empty {
-            return;
+        let is_shown = is_selected || selection.all() && !members.is_empty();
+        if !is_shown {
+            continue;
         }
         lines.push(format!("{title} datanodes ({}):", members.len()));
         lines.push(String::new());
@@ -162,26 +151,7 @@ fn lines(
             lines.push(String::new());
         }
         lines.push(String::new());
-    };
-    group("Live", selection.live, &is_live);
-    group("Dead", selection.dead, &is_dead);
-    group(
-        "Decommissioning",
-        selection.decommissioning,
-        &is_decommissioning,
-    );
-    group(
-        "Entering maintenance",
-        selection.entering_maintenance,
-        &is_entering_maintenance,
-    );
-    group(
-        "In maintenance",
-        selection.in_maintenance,
-        &is_in_maintenance,
-    );
-    group("Slow", selection.slow, &is_slow);
-    group("Refused", false, &is_refused);
+    }
     lines
 }
 
@@ -277,7 +247,7 @@ fn node_lines(node: &DatanodeStatus, now_ms: u64) -> Vec<String> {
         format!("Num of Blocks: {}", space.blocks),
         format!("Software: {}", node.software),
     ];
-    let label = if is_refused(node) {
+    let label = if node.state == DatanodeState::Refused {
         "Refused because"
     } else {
         "Held up by"
@@ -325,11 +295,11 @@ fn storage_json(storage: &StorageReport) -> Value {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use hadal_types::{DatanodeUuid, StorageUuid};
 
-    fn node(name: &str, state: &str) -> DatanodeStatus {
+    pub(crate) fn node(name: &str, state: &str) -> DatanodeStatus {
         DatanodeStatus {
             uuid: DatanodeUuid(1),
             name: name.into(),
