@@ -1,6 +1,6 @@
 //! Bundles a shard's clock, randomness, network, disk and tasks.
 
-use crate::panic::{guard_task, stop_process};
+use crate::panic::{spawn_guarded, stop_process};
 use crate::{Cores, ShardClock, ShardDisk, systemd, watchdog};
 use hadal_env::{Clock, Compute, Env, Net, Random, Runtime};
 use hadal_types::Tick;
@@ -85,7 +85,7 @@ impl<N: Net> Env for ShardEnv<N> {
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) {
-        drop(tokio::task::spawn_local(guard_task(name, task)));
+        spawn_guarded(name, Box::pin(task));
     }
 
     /// Yields through tokio. The default implementation only wakes the current task, which is not

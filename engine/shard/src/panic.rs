@@ -6,6 +6,7 @@
 //! [`hadal_env::Env::spawn`] task, which still works if the hook is later replaced.
 
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use std::any::Any;
 use std::cell::Cell;
 use std::future::Future;
@@ -116,8 +117,14 @@ pub(crate) fn stop_process(exit_code: i32, reason: &str) -> ! {
     std::process::exit(exit_code)
 }
 
-/// Runs a task, and includes its name in the message if it panics.
-pub(crate) async fn guard_task(name: &'static str, task: impl Future<Output = ()>) {
+/// Spawns a task on this shard, and includes its name in the message if it panics.
+///
+/// The task is boxed so that tokio's task machinery is compiled once instead of for every future.
+pub(crate) fn spawn_guarded(name: &'static str, task: LocalBoxFuture<'static, ()>) {
+    drop(tokio::task::spawn_local(guard_task(name, task)));
+}
+
+async fn guard_task(name: &'static str, task: LocalBoxFuture<'static, ()>) {
     let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
     let result = std::future::poll_fn(|cx| {
         let outer = TASK.replace(name);

@@ -7,6 +7,7 @@ use hadal_env::Net;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::future::Future;
+use std::pin::{Pin, pin};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use tokio::task::LocalSet;
@@ -179,10 +180,12 @@ fn run<F: Future>(
         name: options.name,
         disk,
     };
-    runtime.block_on(async move {
+    let mut output = None;
+    runtime.block_on(pin!(async {
         drop(tokio::task::spawn_local(watchdog::beat(name)));
-        main(handle).await
-    })
+        output = Some(main(handle).await);
+    }));
+    output.expect("the future has completed")
 }
 
 fn pin_thread(options: &ShardOptions) -> Result<(), StartError> {
@@ -238,9 +241,8 @@ impl Runtime {
         }
     }
 
-    fn block_on<F: Future>(&self, future: F) -> F::Output {
-        // A daemon's future is large, and each branch would have its own copies on the stack.
-        let future = std::pin::pin!(future);
+    /// Takes a trait object, so that the two event loops are compiled once.
+    fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>) {
         match self {
             Self::Ring(runtime) => runtime.block_on(future),
             Self::Threads(tasks, runtime) => tasks.block_on(runtime, future),

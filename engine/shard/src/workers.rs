@@ -91,6 +91,8 @@ impl Workers {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
+        // Boxed so that tokio's task machinery is compiled per result type, not per closure.
+        let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
         self.0.spawn_blocking(work)
     }
 }
