@@ -234,16 +234,32 @@ fn examples_in_comments_are_run() {
     }
 }
 
-/// Returns the top-level modules that `code` names in `crate::` paths.
-fn imported_modules(code: &str) -> Vec<&str> {
-    let is_ident_char = |letter: char| letter.is_alphanumeric() || letter == '_';
-    let paths = code.split("crate::").skip(1).flat_map(|rest| {
-        let group = rest.strip_prefix('{').and_then(|it| it.split(';').next());
-        group.map_or(vec![rest], |group| group.split(',').collect())
-    });
-    paths
-        .filter_map(|path| path.trim_start().split(|it| !is_ident_char(it)).next())
-        .collect()
+/// Returns the first segment of each path in `code` that continues `prefix`, such as `crate::`.
+fn names_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for rest in code.split(prefix).skip(1) {
+        names.push(identifier(rest));
+        let mut depth = 0;
+        for (at, letter) in rest.char_indices() {
+            depth += i32::from(letter == '{') - i32::from(letter == '}');
+            match (depth, letter) {
+                (0, _) => break,
+                (1, '{' | ',') => names.push(identifier(&rest[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    names.retain(|name| !name.is_empty());
+    names
+}
+
+/// Returns the identifier at the start of `code`, which may be empty.
+fn identifier(code: &str) -> &str {
+    words(code.trim_start()).next().unwrap_or_default()
+}
+
+fn words(code: &str) -> impl Iterator<Item = &str> {
+    code.split(|letter: char| !letter.is_alphanumeric() && letter != '_')
 }
 
 /// The large crates list their modules from the top layer to the bottom. If each module imports
@@ -255,8 +271,12 @@ fn modules_import_only_the_layers_below_them() {
     for name in [
         "engine/store/replica",
         "nodes/cli",
+        "nodes/core/blocks",
+        "nodes/core/namesystem",
+        "nodes/core/namespace",
         "nodes/daemons/datanode",
         "nodes/daemons/namenode",
+        "nodes/frontends/http",
     ] {
         let src = root().join(name).join("src");
         let lib = std::fs::read_to_string(src.join("lib.rs")).expect("read the crate root");
@@ -265,6 +285,15 @@ fn modules_import_only_the_layers_below_them() {
             .filter_map(|line| line.strip_prefix("//! * `")?.split('`').next())
             .collect();
         let depth_of = |module: &str| layers.iter().position(|layer| *layer == module);
+        // A name that the crate root re-exports belongs to the layer that defines it.
+        let reexports: BTreeMap<&str, &str> = (lib.split("\npub use ").skip(1))
+            .filter_map(|rest| rest.split(';').next())
+            .map(|path| {
+                path.trim_start_matches("crate::")
+                    .trim_start_matches("self::")
+            })
+            .flat_map(|path| words(path).map(|name| (name, identifier(path))))
+            .collect();
         for (path, text) in &sources {
             let Some(top) = path.strip_prefix(&src).ok().and_then(|it| it.iter().next()) else {
                 continue;
@@ -284,12 +313,45 @@ fn modules_import_only_the_layers_below_them() {
                 .take_while(|line| *line != "mod tests {")
                 .filter(|line| !line.trim_start().starts_with("//"))
                 .collect();
-            for import in imported_modules(&code) {
-                if depth_of(import).is_some_and(|other| other < depth) {
+            let nesting = path.iter().count() - src.iter().count();
+            let to_root = "super::".repeat(nesting - usize::from(path.ends_with("mod.rs")));
+            for import in [names_after(&code, "crate::"), names_after(&code, &to_root)].concat() {
+                let other = depth_of(import).or_else(|| depth_of(reexports.get(import)?));
+                if other.is_some_and(|other| other < depth) {
                     upward.push(format!("{} imports `{import}`", path.display()));
                 }
             }
         }
     }
     assert!(upward.is_empty(), "{}", upward.join("\n"));
+}
+
+/// Returns the name of the type that `line` opens an `impl` block for, if it opens one.
+fn implemented_type(line: &str) -> Option<&str> {
+    let rest = line.strip_prefix("impl")?;
+    let mut depth = 0;
+    let generics_end = rest.find(|letter| {
+        depth += i32::from(letter == '<') - i32::from(letter == '>');
+        depth <= 0 && letter == ' '
+    })?;
+    let path = rest[generics_end..].rsplit(" for ").next()?;
+    let name = identifier(path.split('<').next()?.rsplit("::").next()?);
+    (!name.is_empty()).then_some(name)
+}
+
+/// A type whose methods are spread over many files shares its fields with all of them, and short
+/// files hide how large it has become. Split such a type into parts that own their state.
+#[test]
+fn the_impl_blocks_of_a_type_span_at_most_ten_files() {
+    let sources = files(&["rs"]);
+    let mut spans: BTreeMap<_, BTreeSet<&PathBuf>> = BTreeMap::new();
+    for (path, code) in &sources {
+        let package = path.ancestors().find(|it| it.join("Cargo.toml").exists());
+        for name in code.lines().filter_map(implemented_type) {
+            spans.entry((package, name)).or_default().insert(path);
+        }
+    }
+    assert!(spans.len() > 500, "found only {} types", spans.len());
+    spans.retain(|_, files| files.len() > 10);
+    assert!(spans.is_empty(), "{spans:#?}");
 }
