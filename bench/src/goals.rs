@@ -207,15 +207,15 @@ impl Statistic {
             .collect();
         let first = rows.first()?;
         match self {
-            Statistic::Median => Some(first.median),
-            Statistic::Sum => {
+            Self::Median => Some(first.median),
+            Self::Sum => {
                 (rows.len() == figures.len()).then(|| rows.iter().map(|row| row.median).sum())
             }
-            Statistic::Best => rows.iter().map(|row| row.median).reduce(f64::max),
-            Statistic::Worst => first.runs.iter().copied().reduce(f64::max),
-            Statistic::P50 => Some(first.latency.as_ref()?.p50_us),
-            Statistic::P99 => Some(first.latency.as_ref()?.p99_us),
-            Statistic::Cpu => Some(first.cpu.as_ref()?.seconds),
+            Self::Best => rows.iter().map(|row| row.median).reduce(f64::max),
+            Self::Worst => first.runs.iter().copied().reduce(f64::max),
+            Self::P50 => Some(first.latency.as_ref()?.p50_us),
+            Self::P99 => Some(first.latency.as_ref()?.p99_us),
+            Self::Cpu => Some(first.cpu.as_ref()?.seconds),
         }
     }
 }

@@ -139,8 +139,8 @@ fn random_tree(rng: &mut Rng, world: &mut World) -> Model {
         if path == "/" {
             continue;
         }
-        world.ok(chown(&path, &node.owner, &node.group));
-        world.ok(chmod(&path, node.mode));
+        world.ok(chown(path, &node.owner, &node.group));
+        world.ok(chmod(path, node.mode));
     }
     model
 }

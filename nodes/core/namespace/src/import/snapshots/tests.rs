@@ -247,7 +247,7 @@ impl Hdfs {
 
     /// Checks that the tree shows what it should, and keeps nothing else. Returns its blocks.
     fn check(&self, tree: &mut Tree, seed: u64) -> BTreeSet<BlockId> {
-        assert_eq!(check_snapshot_records(&tree), Ok(()), "seed {seed}");
+        assert_eq!(check_snapshot_records(tree), Ok(()), "seed {seed}");
         assert_eq!(tree.find_miscounted(), None, "seed {seed}");
         let live = self.subtree(InodeId::ROOT);
         let states = tree
