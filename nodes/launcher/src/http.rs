@@ -186,7 +186,7 @@ fn web(config: &Config, identity: &Identity, access: Access) -> Result<hadal_web
         hosts: host_names::local_names(config),
         https: config.security.https,
         encrypt_data_transfer: config.security.encrypt_data_transfer,
-        // Set on the HTTP thread, because creating one needs its runtime.
+        // Set on the HTTP control thread, because creating one needs its runtime.
         authenticator: None,
     })
 }

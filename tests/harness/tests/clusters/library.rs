@@ -75,6 +75,9 @@ fn files_implement_tokio_io_traits() {
             text.len() as u64 + 7,
             "a flush makes all data visible"
         );
+        file.sync_data().await?;
+        file.sync_all().await?;
+        assert_eq!(dfs.metadata("/text").await?.len(), file.position());
         file.shutdown().await.unwrap();
         file.shutdown().await.unwrap();
         let closed = file.write_all(b"more").await;

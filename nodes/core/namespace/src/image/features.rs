@@ -214,7 +214,7 @@ pub(super) fn malformed(what: &'static str) -> ImageError {
     }
 }
 
-/// Adds a chunk's records to the tree. [`Tree::check_snapshot_records`] checks afterward that the
+/// Adds a chunk's records to the tree. `check_snapshot_records` checks afterward that the
 /// records fit together.
 pub(super) fn load(
     tree: &mut Tree,

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use hadal_types::{Block, InodeId, Planted};
 
 impl Tree {
-    /// Saves an inode's current state if a snapshot shows it. Call this before changing the inode's
-    /// attributes, blocks or entries.
+    /// Saves an inode's current state if a snapshot shows it. Call this before changing a
+    /// directory's entries. Most other changes use [`Self::begin_change`], which calls it.
     pub(crate) fn preserve(&mut self, id: InodeId) {
         if self.snapshots.by_id.is_empty() || Planted::SkipSnapshotCopy.is_on() {
             return;
