@@ -16,6 +16,13 @@ use std::time::SystemTime;
 #[must_use = "streams do nothing unless polled"]
 pub struct Changes(pub(crate) BoxStream<'static, Result<EventBatch, ClientError>>);
 
+impl Changes {
+    /// Waits for the next transaction. This method is cancel safe.
+    pub async fn next_transaction(&mut self) -> Result<Option<Transaction>> {
+        self.next().await.transpose()
+    }
+}
+
 impl Stream for Changes {
     type Item = Result<Transaction>;
 

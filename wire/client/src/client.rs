@@ -65,7 +65,7 @@ impl Client {
     ///
     /// This is for gateways, and needs a node's certificate. With any other, calls fail with
     /// `PermissionDenied`. The gateway must authenticate its users and keep its own audit log,
-    /// because the NameNode does neither for these calls.
+    /// because the NameNode does neither for these calls. It refuses a superuser's name.
     #[must_use]
     pub fn as_user(&self, name: &str) -> Self {
         self.as_proxied(&ProxiedUser {
@@ -224,7 +224,7 @@ impl Client {
         Ok(self.dfs.try_file_status(path).await?.is_some())
     }
 
-    /// Streams a directory's entries, sorted by name.
+    /// Streams a directory's entries in HDFS's order, which compares names as signed bytes.
     pub async fn read_dir(&self, path: &str) -> Result<ReadDir> {
         ReadDir::open(&self.dfs, path, false).await
     }
@@ -253,6 +253,7 @@ impl Client {
     }
 
     /// Atomically renames a file or directory, replacing a file or an empty directory at `to`.
+    /// Unlike in `tokio::fs`, the two paths must differ.
     pub async fn rename(&self, from: &str, to: &str) -> Result<()> {
         Ok(self.dfs.rename(from, to, true).await?)
     }

@@ -1,6 +1,7 @@
 //! The error type.
 
 use hadal_client_core::{ClientError, Fault, FaultClass};
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::RangeInclusive;
 
@@ -8,9 +9,16 @@ use std::ops::RangeInclusive;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// A failed operation. It converts into an [`io::Error`] of the same [kind](Self::kind).
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error(transparent)]
 pub struct Error(ClientError);
+
+// `unwrap` and an error returned from `main` print this.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {self}", self.kind())
+    }
+}
 
 impl Error {
     pub(crate) fn new(class: FaultClass, message: String) -> Self {
@@ -33,6 +41,11 @@ impl Error {
     /// * `StaleNetworkFileHandle`: this writer has lost its lease on the file.
     /// * `ReadOnlyFilesystem`: the cluster is in safe mode.
     /// * `BrokenPipe`: the writer was closed, or failed earlier.
+    /// * `StorageFull`: too few DataNodes can take a block, because they are full or down.
+    /// * `HostUnreachable`: no DataNode could serve a block. One may come back.
+    /// * `Other`: includes a failed write pipeline, a failed login and an invalid configuration.
+    ///
+    /// As in HDFS, creating a file in place of a directory fails with `AlreadyExists`.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match &self.0 {
@@ -58,6 +71,9 @@ impl Error {
             },
             ClientError::FileGone { .. } => ErrorKind::NotFound,
             ClientError::Unreachable { .. } | ClientError::NotClosed { .. } => ErrorKind::TimedOut,
+            ClientError::BlockMissing { .. } | ClientError::LengthUnknown { .. } => {
+                ErrorKind::HostUnreachable
+            }
             ClientError::StreamClosed { .. } => ErrorKind::BrokenPipe,
             _ => ErrorKind::Other,
         }
