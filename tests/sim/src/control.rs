@@ -56,6 +56,7 @@ impl Handle {
             start,
             status: Status::Up,
             incarnation: 1,
+            is_retired: false,
             parked: Vec::new(),
             rng: Stream::Env.rng(self.seed(), u64::from(id.0)),
         });
@@ -218,13 +219,19 @@ impl Handle {
         shared.drop_killed(killed);
     }
 
+    /// Like [`Self::crash`], but the node stays down even if a restart is already scheduled.
+    pub fn retire(&self, node: NodeId, crash: Crash) {
+        self.shared.nodes.borrow_mut()[node.index()].is_retired = true;
+        self.crash(node, crash);
+    }
+
     /// Restarts a node that is down, using the current contents of its disk. Does nothing if the
-    /// node is up.
+    /// node is up or retired.
     pub fn restart(&self, node: NodeId) {
         {
             let mut nodes = self.shared.nodes.borrow_mut();
             let entry = &mut nodes[node.index()];
-            if entry.exists() {
+            if entry.exists() || entry.is_retired {
                 return;
             }
             entry.status = Status::Up;

@@ -87,6 +87,8 @@ pub(crate) struct Node {
     /// Incremented whenever the process starts or stops. Handles from an older incarnation have no
     /// effect.
     pub(crate) incarnation: u32,
+    /// Whether the node must never start again.
+    pub(crate) is_retired: bool,
     /// Tasks that became ready while the node was paused.
     pub(crate) parked: Vec<TaskKey>,
     pub(crate) rng: Rng,

@@ -76,7 +76,7 @@ pub(super) fn after_healing(world: &Handle, ctx: &Ctx, cluster: &Cluster, power_
     // fail over to it.
     if up.len() > 1 && world.rng(Stream::Faults, 3).chance(1, 2) {
         world.count("final failovers", 1);
-        world.crash(cluster.namenodes[active], Crash::Process);
+        world.retire(cluster.namenodes[active], Crash::Process);
         up.retain(|index| *index != active);
         if wait_until_healthy(world, ctx, cluster, &dfs, &up).is_none() {
             return;
@@ -281,7 +281,7 @@ fn final_fault(world: &Handle, cluster: &Cluster) -> FinalFault {
     match rng.below(3) {
         0 => {
             world.count("final fault: DataNode lost", 1);
-            world.crash(node, Crash::Power);
+            world.retire(node, Crash::Power);
             fault.dead = Some(node);
         }
         1 => {
