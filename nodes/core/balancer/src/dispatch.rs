@@ -9,6 +9,9 @@ use hadal_types::{Block, BlockId, DatanodeUuid};
 
 /// After this many consecutive failed moves, a DataNode is skipped for the rest of the iteration.
 const FAILURES_MAX: u32 = 5;
+/// Maximum number of block lists being fetched. Each costs the NameNode about a millisecond, which
+/// thousands of sources must not ask for at once.
+const FETCHES_MAX: usize = 4;
 
 /// Limits on the number of concurrent moves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +50,6 @@ pub struct Move {
 struct Source {
     tasks: Vec<Task>,
     candidates: VecDeque<Candidate>,
-    requested: bool,
     exhausted: bool,
 }
 
@@ -64,6 +66,13 @@ pub struct Dispatch {
     limits: Limits,
     racks: BTreeMap<DatanodeUuid, String>,
     sources: BTreeMap<DatanodeUuid, Source>,
+    /// The sources that need more candidates.
+    to_fetch: VecDeque<DatanodeUuid>,
+    fetching: usize,
+    /// The sources that have candidates and may be able to start a move.
+    ready: BTreeSet<DatanodeUuid>,
+    /// For each busy DataNode, the sources that are waiting for it.
+    waiting: BTreeMap<DatanodeUuid, BTreeSet<DatanodeUuid>>,
     /// The number of moves in progress to or from each DataNode.
     busy: BTreeMap<DatanodeUuid, usize>,
     failures: BTreeMap<DatanodeUuid, u32>,
@@ -111,6 +120,10 @@ impl Dispatch {
                 moves_max: limits.moves_max.max(1),
             },
             racks,
+            to_fetch: sources.keys().copied().collect(),
+            fetching: 0,
+            ready: BTreeSet::new(),
+            waiting: BTreeMap::new(),
             sources,
             busy: BTreeMap::new(),
             failures: BTreeMap::new(),
@@ -126,19 +139,17 @@ impl Dispatch {
     }
 
     /// Returns the next source whose block list must be fetched. Pass the result to
-    /// [`Self::handle_blocks`].
+    /// [`Self::handle_blocks`]. Call [`Self::poll_move`] first, since that uses up candidates.
     pub fn poll_source(&mut self) -> Option<DatanodeUuid> {
-        if self.stopped {
+        if self.stopped
+            || self.fetching >= FETCHES_MAX
+            || self.running.len() >= self.limits.moves_max
+        {
             return None;
         }
-        let (id, source) = self.sources.iter_mut().find(|(_, source)| {
-            !source.requested
-                && !source.exhausted
-                && !source.tasks.is_empty()
-                && source.candidates.is_empty()
-        })?;
-        source.requested = true;
-        Some(*id)
+        let id = self.to_fetch.pop_front()?;
+        self.fetching += 1;
+        Some(id)
     }
 
     /// Adds a page of blocks from `source`. `has_more` is true if more pages follow.
@@ -148,10 +159,33 @@ impl Dispatch {
         blocks: impl IntoIterator<Item = Candidate>,
         has_more: bool,
     ) {
-        if let Some(source) = self.sources.get_mut(&source) {
-            source.requested = false;
-            source.exhausted = !has_more;
-            source.candidates.extend(blocks);
+        self.fetching = self.fetching.saturating_sub(1);
+        if let Some(entry) = self.sources.get_mut(&source) {
+            entry.exhausted = !has_more;
+            entry.candidates.extend(blocks);
+            self.requeue(source, false);
+        }
+    }
+
+    /// Files a source under what it needs next.
+    fn requeue(&mut self, id: DatanodeUuid, is_blocked: bool) {
+        let Some(source) = self.sources.get_mut(&id) else {
+            return;
+        };
+        match source.candidates.front() {
+            _ if source.is_done() => _ = self.sources.remove(&id),
+            None => self.to_fetch.push_back(id),
+            Some(next) if is_blocked => {
+                for node in source
+                    .tasks
+                    .iter()
+                    .map(|it| &it.target)
+                    .chain(&next.holders)
+                {
+                    self.waiting.entry(*node).or_default().insert(id);
+                }
+            }
+            Some(_) => _ = self.ready.insert(id),
         }
     }
 
@@ -160,8 +194,14 @@ impl Dispatch {
         if self.stopped || self.running.len() >= self.limits.moves_max {
             return None;
         }
-        let ids: Vec<DatanodeUuid> = self.sources.keys().copied().collect();
-        let next = ids.into_iter().find_map(|id| self.next_move_from(id))?;
+        let next = loop {
+            let id = self.ready.pop_first()?;
+            let next = self.next_move_from(id);
+            self.requeue(id, next.is_none());
+            if let Some(next) = next {
+                break next;
+            }
+        };
         for node in [next.proxy, next.target] {
             *self.busy.entry(node).or_default() += 1;
         }
@@ -292,6 +332,13 @@ impl Dispatch {
             return;
         };
         for node in [done.proxy, done.target] {
+            let waiting = self.waiting.remove(&node).into_iter().flatten();
+            let has_candidates = |id: &_| {
+                self.sources
+                    .get(id)
+                    .is_some_and(|it| !it.candidates.is_empty())
+            };
+            self.ready.extend(waiting.filter(has_candidates));
             if let Some(busy) = self.busy.get_mut(&node) {
                 *busy = busy.saturating_sub(1);
             }
@@ -326,7 +373,7 @@ impl Dispatch {
     #[must_use]
     pub fn is_finished(&self) -> bool {
         let idle = self.running.is_empty();
-        idle && (self.stopped || self.sources.values().all(Source::is_done))
+        idle && (self.stopped || self.sources.is_empty())
     }
 
     /// Returns the blocks moved in this iteration and the previous one, to pass to the next
@@ -489,6 +536,50 @@ mod tests {
         dispatch.handle_done(running.block.id, true);
         assert!(dispatch.is_finished());
         assert!(dispatch.into_moved().contains(&BlockId(1)));
+    }
+
+    #[test]
+    fn thousands_of_sources_are_served_with_few_fetches_at_a_time() {
+        let usage = |node| NodeUsage {
+            datanode: id(node),
+            rack: alloc::format!("/r{}", node / 20),
+            capacity: 10_000,
+            used: if node < 2_500 { 9_000 } else { 0 },
+            pool_used: 0,
+            remaining: 1_000,
+        };
+        let nodes: Vec<NodeUsage> = (0..5_000).map(usage).collect();
+        let options = PlanOptions {
+            threshold_percent: 10.0,
+            policy: Policy::Datanode,
+            max_bytes_per_node: 200,
+            sources: BTreeSet::new(),
+        };
+        let racks = nodes.iter().map(|it| (it.datanode, it.rack.clone()));
+        let limits = Limits {
+            moves_per_node: 1,
+            moves_max: 1_000,
+        };
+        let mut dispatch = Dispatch::new(
+            &plan(&nodes, &options),
+            racks.collect(),
+            BTreeSet::new(),
+            limits,
+        );
+        let mut blocks = 1..;
+        while !dispatch.is_finished() {
+            while dispatch.poll_move().is_some() {}
+            let sources: Vec<_> = core::iter::from_fn(|| dispatch.poll_source()).collect();
+            assert!(sources.len() <= FETCHES_MAX);
+            if sources.is_empty() {
+                dispatch.handle_done(*dispatch.running.keys().next().unwrap(), true);
+            }
+            for source in sources {
+                let block = candidate(blocks.next().unwrap(), 100, &[source.0 as u64]);
+                dispatch.handle_blocks(source, [block], true);
+            }
+        }
+        assert_eq!(dispatch.moves, 5_000);
     }
 
     /// An in-memory cluster that tracks which DataNodes have each block.

@@ -2,7 +2,7 @@
 //! `Balancer.init` and `chooseStorageGroups`).
 
 use crate::levels::Levels;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_types::DatanodeUuid;
@@ -161,6 +161,12 @@ pub fn plan(nodes: &[NodeUsage], options: &PlanOptions) -> Plan {
     if plan.bytes_left == 0 {
         return plan;
     }
+    // There may be too few partners for all nodes, so serve the most unbalanced ones first.
+    let deviation =
+        |it: &NodeBudget<'_>| (percent(used(it.node), it.node.capacity) - average).abs();
+    for nodes in [&mut over, &mut above, &mut below, &mut under] {
+        nodes.sort_by(|a, b| deviation(b).total_cmp(&deviation(a)));
+    }
     for same_rack in [true, false] {
         pair(&mut over, &mut under, same_rack, &mut plan.tasks);
         pair(&mut over, &mut below, same_rack, &mut plan.tasks);
@@ -176,10 +182,21 @@ fn pair(
     same_rack: bool,
     tasks: &mut Vec<Task>,
 ) {
+    let mut queues: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
+    for target in targets {
+        let rack = same_rack.then_some(&target.node.rack);
+        queues.entry(rack).or_default().push_back(target);
+    }
     for source in sources {
-        for target in targets.iter_mut() {
+        let queue = queues
+            .entry(same_rack.then_some(&source.node.rack))
+            .or_default();
+        while source.available > 0
+            && let Some(target) = queue.front_mut()
+        {
             let bytes = source.available.min(target.available);
-            if bytes == 0 || same_rack && source.node.rack != target.node.rack {
+            if bytes == 0 {
+                queue.pop_front();
                 continue;
             }
             source.available -= bytes;

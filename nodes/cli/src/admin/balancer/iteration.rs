@@ -160,10 +160,6 @@ impl<'a> Mover<'a> {
         let mut deadline = std::pin::pin!(deadline);
         let mut before_deadline = true;
         loop {
-            while let Some(source) = dispatch.poll_source() {
-                let after = self.cursors.get(&source).copied().flatten();
-                pages.push(self.page(source, after, settings.min_block_size.0));
-            }
             while let Some(next) = dispatch.poll_move() {
                 let Some(target) = nodes.holders.get(&next.target) else {
                     // This DataNode was removed after the plan was made.
@@ -172,6 +168,10 @@ impl<'a> Mover<'a> {
                 };
                 let proxy = &nodes.holders[&next.proxy];
                 copies.push(copy(self.operator, next, proxy, target));
+            }
+            while let Some(source) = dispatch.poll_source() {
+                let after = self.cursors.get(&source).copied().flatten();
+                pages.push(self.page(source, after, settings.min_block_size.0));
             }
             if dispatch.is_finished() || pages.is_empty() && copies.is_empty() {
                 break;
