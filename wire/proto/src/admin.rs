@@ -541,6 +541,8 @@ wire_struct! {
         pub groups: GroupStats,
         /// The number of delegation tokens, including those that expired within the last hour.
         pub delegation_tokens: u64,
+        /// DataNodes that placement has examined since startup.
+        @since(7, 0) pub placement_probes: u64,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

@@ -178,6 +178,9 @@ wire_enum! {
             /// A sample of the other live DataNodes, followed by the DataNodes that are isolated
             /// from their peers. The receiver probes the first [`PROBED_PEERS_MAX`] entries.
             peers: Vec<Peer>,
+            /// The shortest gap between early heartbeats, in milliseconds. It grows with the number
+            /// of DataNodes that are fetching transfers, so that they cannot flood the NameNode.
+            @since(7, 0) early_gap_ms: u64,
         },
         /// Response to full and incremental reports.
         3 => Reported {

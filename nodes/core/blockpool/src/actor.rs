@@ -376,6 +376,11 @@ impl Actor {
         self.schedule.expect_work(now);
     }
 
+    /// Applies the `early_gap_ms` of a heartbeat response.
+    pub fn set_early_gap(&mut self, gap_ms: u64) {
+        self.schedule.set_early_gap(gap_ms);
+    }
+
     /// Handles the result of reporting a failed transfer. `None` means success.
     pub fn handle_transfer_failed(&mut self, now: Tick, failure: Option<&Failure<'_>>) {
         self.error_reports.handle_transfer_failed(failure);

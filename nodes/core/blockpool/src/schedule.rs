@@ -14,6 +14,8 @@ pub struct ReportSchedule {
     next_heartbeat: Tick,
     /// The delay before the next heartbeat. It is shorter than the interval while work is expected.
     heartbeat_gap_ms: u64,
+    /// The first gap once work is expected.
+    early_gap_ms: u64,
     next_report: Tick,
     /// Whether to randomize the gap between the next report and the one after it. This spreads out
     /// the reports of DataNodes that started together.
@@ -33,6 +35,7 @@ impl ReportSchedule {
             report_interval_ms,
             next_heartbeat: Tick::NEVER,
             heartbeat_gap_ms: heartbeat_interval_ms,
+            early_gap_ms: EAGER_GAP_MS,
             next_report: Tick::NEVER,
             randomize_next: true,
         }
@@ -63,8 +66,13 @@ impl ReportSchedule {
     /// One early heartbeat would not be enough, because it can overtake the report that prompts the
     /// NameNode to schedule more work.
     pub fn expect_work(&mut self, now: Tick) {
-        self.heartbeat_gap_ms = EAGER_GAP_MS;
-        self.next_heartbeat = self.next_heartbeat.min(now.after_ms(EAGER_GAP_MS));
+        self.heartbeat_gap_ms = self.early_gap_ms;
+        self.next_heartbeat = self.next_heartbeat.min(now.after_ms(self.early_gap_ms));
+    }
+
+    /// Keeps early heartbeats at least `gap_ms` apart. Regular heartbeats are never delayed.
+    pub fn set_early_gap(&mut self, gap_ms: u64) {
+        self.early_gap_ms = gap_ms.min(self.heartbeat_interval_ms).max(EAGER_GAP_MS);
     }
 
     /// When the next heartbeat is due.
@@ -184,6 +192,11 @@ mod tests {
             now.as_ms()
         });
         assert_eq!(times, [10, 30, 70, 150, 310, 610, 910]);
+        for (gap_ms, next_ms) in [(u64::MAX, 1_210), (100, 1_010), (0, 920)] {
+            schedule.set_early_gap(gap_ms);
+            schedule.expect_work(Tick::from_ms(910));
+            assert_eq!(schedule.next_heartbeat().as_ms(), next_ms);
+        }
     }
 
     #[test]

@@ -5,22 +5,27 @@ mod admin;
 mod commands;
 mod heartbeats;
 mod impairments;
+mod index;
 mod pipeline;
 mod refusals;
 mod registration;
+mod sets;
 mod slow_nodes;
 mod storages;
 mod topology;
 
 pub use admin::HostLists;
 pub(crate) use admin::{AdminState, Standing, WantedState};
+pub(crate) use index::{COPY_PARTS, Flag, Total};
 pub use pipeline::{PIPELINE_MAX, Pipeline};
 pub(crate) use refusals::Refusals;
+pub(crate) use sets::{NodeSet, word_and_bit};
 pub use topology::Topology;
 
+use crate::config::BlockConfig;
 use crate::status::Status;
 use admin::Recount;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use commands::{Deletions, Outbox};
@@ -30,7 +35,10 @@ use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport
 use hadal_proto::import::AdoptedReplicas;
 use hadal_proto::storage::StorageType;
 use hadal_types::{Block, BlockId, DatanodeUuid, Epoch, FormatVersion, StorageUuid, Tick};
+use heartbeats::DeletionIndex;
+use index::{Index, Summary};
 use storages::Incoming;
+use topology::Racks;
 
 /// Maximum number of storages. An entry stores each storage index in three bytes.
 pub(crate) const STORAGES_MAX: usize = 0xff_ffff;
@@ -108,6 +116,11 @@ pub(crate) struct Datanode {
     /// Replicas that clients have reported as corrupt, by key. The next heartbeat response tells
     /// the node to verify them.
     suspects: BTreeMap<u64, Block>,
+    /// When the node last died or restarted with transfers outstanding. Those will never finish.
+    pub(crate) interrupted_at: Option<Tick>,
+    /// See [`HostLists::aliases`].
+    aliases: [String; 3],
+    summary: Summary,
 }
 
 impl Datanode {
@@ -180,20 +193,12 @@ pub(crate) struct Registry {
     storages: Vec<Storage>,
     /// Live nodes, in index order.
     alive: Vec<u32>,
-    /// The nodes whose last heartbeat said that they are isolated, including dead ones.
-    isolated: BTreeSet<u32>,
-    /// The live nodes on each rack.
-    rack_nodes: Vec<Vec<u32>>,
-    racks: Vec<String>,
-    /// Whether more than one rack has live DataNodes.
-    has_multiple_racks: bool,
-    topology: Topology,
+    racks: Racks,
+    index: Index,
+    deletions: DeletionIndex,
+    config: BlockConfig,
     /// Whether each storage type has been reported since startup.
     seen_types: [bool; StorageType::ALL.len()],
-    /// The number of DataNodes, live or dead, that are leaving service and still hold replicas.
-    leaving: usize,
-    /// The number of nodes in `leaving` that are in or entering maintenance.
-    maintained: usize,
     /// The highest command sequence number used for any DataNode that has since been removed from
     /// the registry.
     max_forgotten_sequence: u64,
@@ -212,6 +217,13 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    pub(crate) fn new(config: BlockConfig) -> Self {
+        Self {
+            config,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn find(&self, uuid: DatanodeUuid) -> Option<u32> {
         self.by_uuid.get(&uuid).copied()
     }
@@ -262,12 +274,10 @@ impl Registry {
             .find(|storage| self.storage(*storage).uuid == uuid)
     }
 
-    /// Returns the live DataNodes on a host.
-    pub(crate) fn on_host(&self, host: Option<IpAddr>) -> Vec<u32> {
-        let nodes = host.and_then(|host| self.by_host.get(&host));
-        let mut nodes = nodes.cloned().unwrap_or_default();
-        nodes.retain(|node| self.node(*node).alive);
-        nodes
+    /// Returns the live DataNodes on a host, in index order.
+    pub(crate) fn on_host(&self, host: Option<IpAddr>) -> &[u32] {
+        host.and_then(|host| self.by_host.get(&host))
+            .map_or(&[], |nodes| nodes)
     }
 
     /// Returns a storage in the form that clients see.
@@ -279,7 +289,7 @@ impl Registry {
             name: node.name.clone(),
             address: node.address,
             shards: node.shards,
-            rack: self.racks[node.rack as usize].clone(),
+            rack: self.racks()[node.rack as usize].clone(),
             storage_type: self.type_of(storage),
             http_port: node.http_address.port(),
         }
@@ -305,7 +315,7 @@ impl Registry {
         origin: SocketAddr,
         registration: &Registration,
     ) -> u32 {
-        let rack = self.rack(&registration.rack);
+        let rack = self.racks.find_or_add(&registration.rack);
         let node = match self.find(registration.uuid) {
             Some(node) => {
                 let old_name = self.node(node).name.clone();
@@ -353,6 +363,9 @@ impl Registry {
                     outbox: Outbox::default(),
                     deletions: Deletions::default(),
                     suspects: BTreeMap::new(),
+                    interrupted_at: None,
+                    aliases: Default::default(),
+                    summary: Summary::default(),
                 });
                 self.by_uuid.insert(registration.uuid, node);
                 node
@@ -364,6 +377,7 @@ impl Registry {
         let entry = self.node_mut(node);
         entry.name.clone_from(&registration.name);
         entry.address = registration.address;
+        entry.aliases = HostLists::aliases(&entry.name, entry.address);
         entry.origin = origin;
         entry.challenge = None;
         entry.http_address = registration.http_address;
@@ -378,54 +392,8 @@ impl Registry {
         entry.last_heartbeat = now;
         entry.disconnected = false;
         self.by_name.insert(registration.name.clone(), node);
-        self.index();
+        self.set_known(node, true);
         node
-    }
-
-    fn rack(&mut self, rack: &str) -> u32 {
-        let rack = if rack.is_empty() {
-            "/default-rack"
-        } else {
-            rack
-        };
-        let at = self.racks.iter().position(|known| known == rack);
-        let at = at.unwrap_or_else(|| {
-            self.racks.push(String::from(rack));
-            self.racks.len() - 1
-        });
-        u32::try_from(at).expect("the rack count should fit in a u32")
-    }
-
-    /// Rebuilds the indexes derived from liveness, racks and addresses.
-    pub(crate) fn index(&mut self) {
-        self.alive.clear();
-        self.by_host.clear();
-        self.rack_nodes = self.racks.iter().map(|_| Vec::new()).collect();
-        for (at, node) in self.nodes.iter().enumerate() {
-            if node.alive {
-                let at = at as u32;
-                self.alive.push(at);
-                self.rack_nodes[node.rack as usize].push(at);
-                let host = node.address.ip();
-                self.by_host.entry(host).or_default().push(at);
-            }
-        }
-        let racks = self.rack_nodes.iter().filter(|nodes| !nodes.is_empty());
-        self.has_multiple_racks = racks.count() > 1;
-        let in_service = |node: &&u32| !self.node(**node).is_leaving();
-        let sizes = self
-            .rack_nodes
-            .iter()
-            .map(|it| it.iter().filter(in_service).count());
-        self.topology.rack_sizes = sizes.filter(|size| *size > 0).collect();
-        let standing = |standing| {
-            let nodes = self.nodes.iter();
-            nodes
-                .filter(|node| node.may_have_standing(standing))
-                .count()
-        };
-        self.maintained = standing(Standing::Maintenance);
-        self.leaving = self.maintained + standing(Standing::Leaving);
     }
 
     /// Records an image's storage list, in image order.
@@ -457,13 +425,13 @@ impl Registry {
             .max_forgotten_sequence
             .max(self.node(node).outbox.last_number());
         self.node_mut(node).alive = false;
-        self.index();
+        self.set_known(node, false);
     }
 
     /// Returns whether this DataNode is still part of the cluster, meaning that it has not been
     /// removed from the name and UUID lookups.
     pub(crate) fn is_known(&self, node: u32) -> bool {
-        self.find(self.node(node).uuid) == Some(node)
+        self.with_flag(Flag::Known).contains(node)
     }
 
     /// All DataNodes by index, including dead and forgotten ones.
@@ -479,16 +447,14 @@ impl Registry {
         &self.alive
     }
 
-    pub(crate) fn isolated(&self) -> &BTreeSet<u32> {
-        &self.isolated
-    }
-
+    /// Returns the number of DataNodes, live or dead, that are leaving service and hold replicas.
     pub(crate) fn leaving(&self) -> usize {
-        self.leaving
+        self.total(Total::Leaving) as usize + self.maintained()
     }
 
+    /// Returns how many of the [`Self::leaving`] nodes are in or entering maintenance.
     pub(crate) fn maintained(&self) -> usize {
-        self.maintained
+        self.total(Total::Maintained) as usize
     }
 
     /// Returns the DataNode for each of the given storages.

@@ -113,7 +113,6 @@ impl Decommission {
             recount_batch(editor, node, budget);
             if editor.nodes.node(node).recount.is_none() {
                 self.recounts.pop_front();
-                editor.nodes.index();
                 if editor.nodes.is_known(node) {
                     // The lists may have changed during the recount.
                     self.apply_exclusion(editor, reports, departures, node);

@@ -143,7 +143,7 @@ impl Departures {
 
 /// Removes a DataNode from the live list and returns its storages.
 fn mark_dead(editor: &mut Editor<'_>, reports: &mut Reports, node: u32) -> Vec<u32> {
-    editor.abandon_jobs(|job, _| job.involves(node));
+    editor.nodes.interrupt_transfers(editor.now(), node);
     reports.stop_recording(node);
     let had_multiple_racks = editor.nodes.has_multiple_racks();
     editor.nodes.set_dead(node);
@@ -161,7 +161,6 @@ fn mark_dead_in_maintenance(editor: &mut Editor<'_>, reports: &mut Reports, node
         reports.reset(storage);
         editor.nodes.await_report(storage, true);
     }
-    editor.abandon_transfers(node);
 }
 
 /// Removes replicas from one partition and returns the key at which to resume.
@@ -180,9 +179,6 @@ fn remove_batch(
         if next.is_none_or(|next| partition_at(next) > at) {
             for storage in storages {
                 partition.forget_storage(*storage, cx);
-            }
-            if departure.kind != DepartureKind::Storages {
-                partition.expire_pending(Some(departure.node), cx);
             }
         }
         (keys.len(), next)

@@ -16,14 +16,14 @@ use crate::map::{
     partition_keys,
 };
 use crate::reader::Reader;
-use crate::schedule::Schedule;
+use crate::schedule::{Schedule, Wait};
 use crate::status::{Progress, Status};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::Action;
 use hadal_proto::import::ImportPhase;
-use hadal_types::{BlockId, PARTITION_COUNT, Tick, TxId, digest_leaf_keys, mix, partition_of};
+use hadal_types::{BlockId, Tick, TxId, digest_leaf_keys, mix, partition_of};
 
 /// Borrows the parts that a change to a block can affect, for the duration of one call.
 pub(crate) struct Editor<'a> {
@@ -173,7 +173,7 @@ impl<'a> Editor<'a> {
     /// a different generation stamp.
     pub(crate) fn confirm_deletions(&mut self, report: Reported<'_>) {
         let node = self.nodes.node_of(report.storage);
-        let deletions = self.nodes.deletions_mut(node);
+        let mut deletions = self.nodes.deletions_mut(node);
         if deletions.len() == 0 {
             return;
         }
@@ -224,10 +224,15 @@ impl<'a> Editor<'a> {
                 block: block.id,
                 inode,
             }),
-            Effect::ReleaseSource { node, parts } => self.nodes.release_source(node, parts),
-            Effect::ReleaseTarget { node, parts, bytes } => {
-                self.nodes.release_target(node, parts, bytes)
+            Effect::ReleaseSource { node, parts } => {
+                self.nodes.release_source(node, parts);
+                self.schedule.waiting.wake(Wait::Source(node), false);
             }
+            Effect::ReleaseTarget { node, parts, bytes } => {
+                self.nodes.release_target(node, parts, bytes);
+                self.schedule.waiting.wake(Wait::Target(node), false);
+            }
+            Effect::Enqueued { list, key } => _ = self.schedule.waiting.add(list, key),
             Effect::MemberChanged { block, hint } => self.member_changed(block, hint),
             Effect::Copied => self.schedule.refill_soon(self.status.now()),
             Effect::Queued { node } => {
@@ -281,16 +286,6 @@ impl<'a> Editor<'a> {
             }
         }
         self.check_safe_mode();
-    }
-
-    /// Abandons the transfers to and from a DataNode, and requeues their blocks.
-    pub(crate) fn abandon_transfers(&mut self, node: u32) {
-        self.abandon_jobs(|job, _| job.involves(node));
-        for at in 0..PARTITION_COUNT {
-            self.with_partition(at, |partition, cx| {
-                partition.expire_pending(Some(node), cx);
-            });
-        }
     }
 
     /// Adds the remembered locations in leaves `first` through `last` to the block map, after their

@@ -12,7 +12,7 @@ mod verification;
 pub(crate) use racks::awaits_spare;
 pub(crate) use repair::{group_processed, schedule_group};
 pub(crate) use restore::delete_silent_replicas;
-pub(crate) use review::continue_reviews;
+pub(crate) use review::{continue_reviews, enqueue_group};
 pub(crate) use verification::{conversion_edit, fingerprint_reported};
 
 use crate::reader::Reader;

@@ -46,7 +46,7 @@
 //! * `map`: blocks, replicas, digests and replication queues.
 //! * `datanodes`: DataNodes, storages, racks and queued commands.
 //! * `status`: the role, the applied edits, safe mode, upgrades and other histories.
-//! * `schedule`: timers, requests for background work, and its budget.
+//! * `schedule`: timers, wait lists, requests for background work, and its budget.
 //! * `events`: the queue of events for the driver.
 //! * `api`: arguments, results and events.
 //! * `config`: settings.

@@ -73,7 +73,7 @@ pub(crate) fn locate_entry(
         let node = reader.nodes.node_of(*storage);
         let entry = reader.nodes.node(node);
         let distance = match rack {
-            _ if readers.contains(&node) => 0,
+            _ if readers.binary_search(&node).is_ok() => 0,
             Some(rack) if rack == entry.rack => 1,
             _ => 2u8,
         };

@@ -94,10 +94,10 @@ impl BlockManager {
         Self {
             placement: Placement::new(&config, seed),
             map: BlockMap::new(DigestKey::new(&info)),
+            nodes: Registry::new(config.clone()),
             status: Status::new(config, info),
             schedule,
             events: Events::default(),
-            nodes: Registry::default(),
             refusals: Refusals::default(),
             groups: Groups::default(),
             backlog: Backlog::default(),
@@ -169,8 +169,9 @@ impl BlockManager {
     fn change_role(&mut self, now: Tick, role: HaState, epoch: Epoch) {
         self.status.set_role(now, role, epoch);
         self.schedule.set_scan(None);
-        self.replication.cancel();
-        self.editor().abandon_jobs(|_, _| true);
+        self.replication = Replication::default();
+        self.schedule.waiting.clear();
+        self.editor().abandon_jobs();
         self.groups.forget_decisions();
         for at in 0..PARTITION_COUNT {
             self.editor().with_partition(at, |partition, cx| {

@@ -27,7 +27,8 @@ pub use loading::{Sorted, Sorting, Staged};
 pub(crate) use merge::{MergeTally, Reported, entries_below, key_at, partition_keys};
 pub(crate) use partition::{CorruptReason, Counters, Partition, PartitionCommand};
 pub(crate) use redundancy::{
-    BADLY_DISTRIBUTED, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP, VERY_LOW,
+    BADLY_DISTRIBUTED, DRAINING, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP,
+    VERY_LOW,
 };
 pub(crate) use under_construction::{OpenReported, Recovery};
 pub(crate) use view::{Context, Effect, View};

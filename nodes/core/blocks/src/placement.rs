@@ -1,109 +1,55 @@
-//! Chooses where new replicas go. The rack rules follow the default HDFS placement policy.
+//! Chooses where new replicas go. The rack rules follow the default HDFS placement policy,
+//! except where that would give a few DataNodes much more than their share.
 
 mod demand;
 mod error;
+mod search;
 
 pub(crate) use demand::{Demand, Purpose};
 pub use error::{NotEnoughTargets, Reason, SkippedNodes};
+pub(crate) use search::Exclusions;
 
 use crate::api::PlacementRequest;
 use crate::config::BlockConfig;
 use crate::datanodes::Registry;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use core::cell::RefCell;
-use demand::Types;
+use core::cell::{Cell, RefCell};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::erasure::{EcPolicy, LocatedMember};
-use hadal_proto::storage::PolicyFit;
-use hadal_types::{DatanodeUuid, Planted, Random};
-
-/// The number of random picks to try before checking every node in a scope.
-const RANDOM_PICKS: usize = 8;
-
-/// Where to look for the next node.
-#[derive(Clone, Copy, Debug)]
-enum Scope<'a> {
-    Nodes(&'a [u32]),
-    Rack(u32),
-    NotRack(u32),
-    Any,
-}
-
-/// The requirements for a node. They are relaxed step by step until a node qualifies.
-#[derive(Clone, Copy, Debug)]
-struct Constraints {
-    /// Whether to skip stale and overloaded nodes.
-    healthy: bool,
-    /// Whether to skip nodes that cannot reach other DataNodes.
-    connected: bool,
-    /// Maximum number of replicas per rack.
-    rack_max: usize,
-}
-
-impl Constraints {
-    fn connected(healthy: bool, rack_max: usize) -> Self {
-        Self {
-            healthy,
-            connected: true,
-            rack_max,
-        }
-    }
-}
-
-/// The nodes and storages chosen so far for one block.
-#[derive(Debug)]
-struct Selection<'a> {
-    /// Nodes that have or will have a replica, with existing replicas first.
-    nodes: Vec<u32>,
-    storages: Vec<u32>,
-    excluded: &'a [u32],
-    demand: Demand,
-    /// The types that the next replica may use, best first.
-    types: Types,
-}
-
-impl<'a> Selection<'a> {
-    fn new(existing: Vec<u32>, excluded: &'a [u32], demand: Demand) -> Self {
-        Self {
-            nodes: existing,
-            storages: Vec::new(),
-            excluded,
-            demand,
-            types: Types::new(),
-        }
-    }
-}
+use hadal_proto::storage::{PolicyFit, StorageType};
+use hadal_types::{Planted, Random};
+use search::{Health, Scope, Search};
 
 /// The placement policy. It sees only DataNodes, never the block map.
 #[derive(Debug)]
 pub(crate) struct Placement {
     /// The source of all random choices. This is a `RefCell` because lookups draw through `&self`.
     random: RefCell<Random>,
-    /// The average number of open block streams per live DataNode, as of the last round.
-    average_streams: f64,
-    // These are copies of the settings in `BlockConfig`.
+    /// The number of DataNodes examined since startup.
+    probes: Cell<u64>,
     min_replication: u16,
-    load_factor: f64,
-    min_free_blocks: u64,
-    move_reserve_percent: u32,
 }
 
 impl Placement {
     pub(crate) fn new(config: &BlockConfig, seed: u64) -> Self {
         Self {
             random: RefCell::new(Random::new(seed)),
-            average_streams: 0.0,
+            probes: Cell::new(0),
             min_replication: config.min_replication,
-            load_factor: config.load_factor,
-            min_free_blocks: config.min_free_blocks,
-            move_reserve_percent: config.move_reserve_percent,
         }
     }
 
-    pub(crate) fn measure_load(&mut self, nodes: &Registry) {
-        let streams: u64 = nodes.live().map(|it| u64::from(it.streams)).sum();
-        self.average_streams = streams as f64 / nodes.alive().len().max(1) as f64;
+    pub(crate) fn probes(&self) -> u64 {
+        self.probes.get()
+    }
+
+    fn count_probe(&self) {
+        self.probes.set(self.probes.get() + 1);
+    }
+
+    fn below(&self, bound: usize) -> usize {
+        self.random.borrow_mut().below(bound)
     }
 
     pub(crate) fn shuffle(&self, storages: &mut [u32]) {
@@ -112,7 +58,7 @@ impl Placement {
 
     /// Picks one of `nodes`, which must not be empty.
     pub(crate) fn any_of(&self, nodes: &[u32]) -> u32 {
-        nodes[self.random.borrow_mut().below(nodes.len())]
+        nodes[self.below(nodes.len())]
     }
 
     /// See [`crate::BlockManager::choose_targets`].
@@ -121,13 +67,12 @@ impl Placement {
         nodes: &mut Registry,
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<ReplicaTarget>, NotEnoughTargets> {
-        // Deduplicate, because these lists come from clients and could repeat a node many times.
-        let find = |uuids: &[DatanodeUuid]| -> Vec<u32> {
-            let mut seen = BTreeSet::new();
-            let found = uuids.iter().filter_map(|uuid| nodes.find(*uuid));
-            found.filter(|node| seen.insert(*node)).collect()
-        };
-        let (existing, excluded) = (find(request.existing), find(request.exclude));
+        nodes.refresh_skew();
+        // Deduplicate, because this list comes from a client and could repeat a node many times.
+        let mut seen = BTreeSet::new();
+        let existing = request.existing.iter().filter_map(|it| nodes.find(*it));
+        let existing: Vec<u32> = existing.filter(|it| seen.insert(*it)).collect();
+        let excluded = excluded_by(nodes, request);
         let writers = nodes.on_host(request.writer_host);
         let replication = request.existing_types.len() + request.count;
         let existing_types = request.existing_types.iter().copied();
@@ -141,12 +86,16 @@ impl Placement {
                 Purpose::Repair
             },
         };
-        let favored = self.favored(nodes, request, &mut demand, &existing, &excluded);
-        let (chosen, mut storages) = (favored.nodes, favored.storages);
+        let mut taken = existing.clone();
+        let mut storages = self.favored(nodes, request, &mut demand, &mut taken, &excluded);
         let count = request.count - storages.len();
-        storages.extend(self.place(nodes, count, demand, &writers, &chosen, &excluded));
-        if existing.is_empty() && storages.is_empty() && !nodes.isolated().is_empty() {
-            storages.extend(self.lone_storage(nodes, demand, &excluded));
+        storages.extend(self.place(nodes, count, demand, writers, &taken, &excluded));
+        if existing.is_empty() && storages.is_empty() && count > 0 {
+            // A pipeline of one node works even if that node is isolated.
+            storages.extend(demand.choices(nodes).find_map(|types| {
+                let search = self.search(nodes, demand, &types, &[], &excluded);
+                search.pick(Scope::Any, Health::Isolated, usize::MAX)
+            }));
         }
         let found = existing.len() + storages.len();
         if storages.is_empty() || found < usize::from(self.min_replication) {
@@ -165,11 +114,8 @@ impl Placement {
         policy: EcPolicy,
         request: &PlacementRequest<'_>,
     ) -> Result<Vec<LocatedMember>, NotEnoughTargets> {
-        let excluded: Vec<u32> = request
-            .exclude
-            .iter()
-            .filter_map(|it| nodes.find(*it))
-            .collect();
+        nodes.refresh_skew();
+        let (excluded, parity) = (excluded_by(nodes, request), policy.parity().into());
         let demand = Demand::single(
             request.block_size,
             request.policy.for_groups().unwrap_or_default(),
@@ -177,7 +123,7 @@ impl Placement {
         );
         let mut storages = Vec::new();
         while storages.len() < policy.width().into()
-            && let Some(storage) = self.place_apart(nodes, demand, &storages, &excluded)
+            && let Some(storage) = self.place_apart(nodes, demand, &storages, parity, &excluded)
         {
             storages.push(storage);
         }
@@ -201,55 +147,53 @@ impl Placement {
             .collect())
     }
 
-    /// Picks a storage for a pipeline of one node, which works even if that node is isolated.
-    fn lone_storage(&self, nodes: &Registry, demand: Demand, excluded: &[u32]) -> Option<u32> {
-        let selection = Selection {
-            nodes: Vec::new(),
-            storages: Vec::new(),
-            excluded,
+    fn search<'a>(
+        &'a self,
+        nodes: &'a Registry,
+        demand: Demand,
+        types: &'a [StorageType],
+        taken: &'a [u32],
+        excluded: &'a Exclusions<'a>,
+    ) -> Search<'a> {
+        Search {
+            placement: self,
+            nodes,
             demand,
-            types: demand.choices(nodes).into_iter().flatten().collect(),
-        };
-        let constraints = Constraints {
-            healthy: false,
-            connected: false,
-            rack_max: usize::MAX,
-        };
-        let (_, storage) = self.pick(nodes, Scope::Any, constraints, &selection)?;
-        Some(storage)
+            types,
+            taken,
+            excluded,
+        }
     }
 
-    /// Chooses the favored DataNodes that can accept the block, in the order that the client listed
-    /// them.
-    fn favored<'a>(
+    /// Chooses storages on the favored DataNodes that can accept the block, in the order that the
+    /// client listed them.
+    fn favored(
         &self,
         nodes: &Registry,
         request: &PlacementRequest<'_>,
         demand: &mut Demand,
-        existing: &[u32],
-        excluded: &'a [u32],
-    ) -> Selection<'a> {
-        let mut selection = Selection::new(existing.to_vec(), excluded, *demand);
-        let constraints = Constraints::connected(true, usize::MAX);
+        taken: &mut Vec<u32>,
+        excluded: &Exclusions<'_>,
+    ) -> Vec<u32> {
+        let mut storages = Vec::new();
         for address in request.favored {
-            if selection.storages.len() == request.count {
+            if storages.len() == request.count {
                 break;
             }
-            let mut on_host = nodes.on_host(Some(address.ip()));
+            let mut on_host = nodes.on_host(Some(address.ip())).to_vec();
             let is_exact = |node: &u32| nodes.node(*node).address == *address;
             if on_host.iter().any(is_exact) {
                 on_host.retain(is_exact);
             }
-            selection.types = demand.lacking();
-            if let Some((node, storage)) =
-                self.pick(nodes, Scope::Nodes(&on_host), constraints, &selection)
-            {
+            let types = demand.lacking();
+            let search = self.search(nodes, *demand, &types, taken, excluded);
+            if let Some(storage) = search.pick(Scope::Nodes(&on_host), Health::Good, usize::MAX) {
                 demand.fit.add(nodes.type_of(storage));
-                selection.nodes.push(node);
-                selection.storages.push(storage);
+                taken.push(nodes.node_of(storage));
+                storages.push(storage);
             }
         }
-        selection
+        storages
     }
 
     /// Runs the placement algorithm and returns the chosen storage indices.
@@ -260,178 +204,117 @@ impl Placement {
         mut demand: Demand,
         writers: &[u32],
         existing: &[u32],
-        excluded: &[u32],
+        excluded: &Exclusions<'_>,
     ) -> Vec<u32> {
-        let mut selection = Selection::new(existing.to_vec(), excluded, demand);
-        let racks = nodes.rack_nodes().iter();
-        let racks = racks.filter(|nodes| !nodes.is_empty()).count();
-        let rack_max = if racks > 1 {
-            (existing.len() + count).div_ceil(racks).max(2)
-        } else {
-            usize::MAX
+        let rack_max = match nodes.live_racks() {
+            0 | 1 => usize::MAX,
+            racks => (existing.len() + count).div_ceil(racks).max(2),
         };
-        let steps = [
-            Constraints::connected(true, rack_max),
-            Constraints::connected(false, rack_max),
-            Constraints::connected(false, usize::MAX),
-        ];
-        for _ in 0..count.min(nodes.alive().len()) {
-            let rack = |at: usize| nodes.node(selection.nodes[at]).rack;
-            let scopes = match selection.nodes.len() {
-                0 => match writers.first() {
-                    Some(writer) => [Scope::Nodes(writers), Scope::Rack(nodes.node(*writer).rack)],
-                    None => [Scope::Any, Scope::Any],
-                },
-                1 => [Scope::NotRack(rack(0)), Scope::Any],
-                2 if rack(0) == rack(1) => [Scope::NotRack(rack(0)), Scope::Any],
-                // A new block's third replica goes on the same rack as the second. When an existing
-                // block is re-replicated, the new replica goes on the same rack as the first.
-                2 if existing.is_empty() => [Scope::Rack(rack(1)), Scope::Any],
-                2 => [Scope::Rack(rack(0)), Scope::Any],
-                _ => [Scope::Any, Scope::Any],
+        let (mut taken, mut storages) = (existing.to_vec(), Vec::new());
+        while storages.len() < count {
+            let find = |healths: &[Health], rack_max| {
+                demand.choices(nodes).find_map(|types| {
+                    let search = self.search(nodes, demand, &types, &taken, excluded);
+                    let preferred = preferred_scopes(&search, writers, storages.last().copied());
+                    healths.iter().find_map(|health| {
+                        let mut scopes = preferred.into_iter().flatten().chain([Scope::Any]);
+                        scopes.find_map(|scope| search.pick(scope, *health, rack_max))
+                    })
+                })
             };
-            let choices = demand.choices(nodes);
             // As in HDFS, a busy node is better than a fallback type, which in turn is better than
             // a crowded rack.
-            let found = steps.chunks(2).find_map(|steps| {
-                choices
-                    .iter()
-                    .filter(|it| !it.is_empty())
-                    .find_map(|types| {
-                        selection.types.clone_from(types);
-                        steps.iter().find_map(|constraints| {
-                            [scopes[0], scopes[1], Scope::Any]
-                                .into_iter()
-                                .find_map(|scope| self.pick(nodes, scope, *constraints, &selection))
-                        })
-                    })
-            });
-            let Some((node, storage)) = found else {
-                break;
-            };
+            let found = find(&[Health::Good, Health::Stale], rack_max)
+                .or_else(|| find(&[Health::Stale], usize::MAX));
+            let Some(storage) = found else { break };
             demand.fit.add(nodes.type_of(storage));
-            selection.nodes.push(node);
-            selection.storages.push(storage);
+            taken.push(nodes.node_of(storage));
+            storages.push(storage);
         }
-        in_pipeline_order(nodes, writers, selection.storages)
+        in_pipeline_order(nodes, writers, storages)
     }
 
     /// Picks a storage on a DataNode that has none of the `siblings` storages, on a rack that has
-    /// as few of them as possible.
+    /// as few of them as possible. To relieve small racks, others may get up to `parity` members.
     pub(crate) fn place_apart(
         &self,
         nodes: &Registry,
         demand: Demand,
         siblings: &[u32],
-        excluded: &[u32],
+        parity: usize,
+        excluded: &Exclusions<'_>,
     ) -> Option<u32> {
-        let mut selection = Selection::new(nodes.nodes_of(siblings), excluded, demand);
-        let load = |rack: u32| {
-            siblings
-                .iter()
-                .filter(|it| nodes.rack_of(**it) == rack)
-                .count()
-        };
-        let racks = (0..)
-            .zip(nodes.rack_nodes())
-            .filter(|(_, nodes)| !nodes.is_empty());
-        let emptiest = racks.map(|(rack, _)| load(rack)).min()?;
-        let mut stale = None;
-        for types in demand
-            .choices(nodes)
-            .into_iter()
-            .filter(|it| !it.is_empty())
-        {
-            selection.types = types;
-            // Every futile pick examines all DataNodes, so first find out whether any can succeed.
-            let loosest = Constraints::connected(false, usize::MAX);
-            if self.pick(nodes, Scope::Any, loosest, &selection).is_none() {
-                continue;
-            }
-            for rack_max in emptiest + 1..=siblings.len() + 1 {
-                let pick = |healthy| {
-                    let constraints = Constraints::connected(healthy, rack_max);
-                    self.pick(nodes, Scope::Any, constraints, &selection)
+        let taken: Vec<u32> = nodes.nodes_of(siblings);
+        let find = |healths: &[Health]| {
+            demand.choices(nodes).find_map(|types| {
+                let search = self.search(nodes, demand, &types, &taken, excluded);
+                let pick = |scope, rack_max| {
+                    healths
+                        .iter()
+                        .find_map(|it| search.pick(scope, *it, rack_max))
                 };
-                // A busy node is better than a crowded rack, but a stale node is probably down.
-                match pick(true).or_else(|| pick(false)) {
-                    Some((node, storage)) if nodes.node(node).stale => {
-                        stale = stale.or(Some(storage))
-                    }
-                    Some((_, storage)) => return Some(storage),
-                    None => {}
+                let spread = |scope, most| (1..=most).find_map(|rack_max| pick(scope, rack_max));
+                let small = &nodes.skew(types[0]).on_small_racks;
+                // A small rack would otherwise get a member of nearly every group. Use it only as
+                // often as a draw among all nodes does.
+                let drawn = pick(Scope::Any, usize::MAX)?;
+                let rack = nodes.rack_of(drawn);
+                let load = siblings
+                    .iter()
+                    .filter(|it| nodes.rack_of(**it) == rack)
+                    .count();
+                if load == 0 || (load < parity && small.contains(nodes.node_of(drawn))) {
+                    return Some(drawn);
                 }
-            }
-        }
-        stale
-    }
-
-    /// Picks a random acceptable node in `scope`, and the storage to use on it.
-    fn pick(
-        &self,
-        nodes: &Registry,
-        scope: Scope<'_>,
-        constraints: Constraints,
-        selection: &Selection<'_>,
-    ) -> Option<(u32, u32)> {
-        let (candidates, avoid): (&[u32], Option<u32>) = match scope {
-            Scope::Nodes(candidates) => (candidates, None),
-            Scope::Rack(rack) => (&nodes.rack_nodes()[rack as usize], None),
-            Scope::NotRack(rack) => (nodes.alive(), Some(rack)),
-            Scope::Any => (nodes.alive(), None),
+                spread(Scope::Outside(small), parity).or_else(|| spread(Scope::Any, load + 1))
+            })
         };
-        if candidates.is_empty() {
-            return None;
-        }
-        let mut random = self.random.borrow_mut();
-        let start = random.below(candidates.len());
-        let random_picks: [usize; RANDOM_PICKS] =
-            core::array::from_fn(|_| random.below(candidates.len()));
-        let rotation = (0..candidates.len()).map(|at| (start + at) % candidates.len());
-        random_picks.into_iter().chain(rotation).find_map(|at| {
-            let node = candidates[at];
-            if Some(nodes.node(node).rack) == avoid {
-                return None;
-            }
-            let storage = self.acceptable_storage(nodes, node, constraints, selection, start)?;
-            Some((node, storage))
-        })
+        // A busy node is better than a crowded rack, but a stale node is probably down.
+        find(&[Health::Good, Health::Busy]).or_else(|| find(&[Health::Stale]))
     }
+}
 
-    /// If the node is acceptable, returns one of its storages that has room for the block.
-    fn acceptable_storage(
-        &self,
-        nodes: &Registry,
-        node: u32,
-        constraints: Constraints,
-        selection: &Selection<'_>,
-        rotation: usize,
-    ) -> Option<u32> {
-        let entry = nodes.node(node);
-        if !entry.alive
-            || entry.is_leaving()
-            || (constraints.connected && entry.is_isolated())
-            || selection.nodes.contains(&node)
-            || selection.excluded.contains(&node)
-        {
-            return None;
+fn excluded_by(nodes: &Registry, request: &PlacementRequest<'_>) -> Exclusions<'static> {
+    let mut excluded = Exclusions::default();
+    excluded.add(request.exclude.iter().filter_map(|it| nodes.find(*it)));
+    excluded
+}
+
+/// Returns where the next replica should go, best first. `previous` is the storage that was chosen
+/// just before for the same pipeline.
+fn preferred_scopes<'a>(
+    search: &Search<'a>,
+    writers: &'a [u32],
+    previous: Option<u32>,
+) -> [Option<Scope<'a>>; 2] {
+    let nodes = search.nodes;
+    let (skew, rack) = (nodes.skew(search.types[0]), |node| nodes.node(node).rack);
+    let off_rack = |node| {
+        nodes
+            .has_multiple_racks()
+            .then(|| Scope::Outside(nodes.on_rack(rack(node))))
+    };
+    let scope = match (search.taken, writers) {
+        ([], &[writer, ..]) => {
+            let is_small = skew.on_small_racks.contains(writer);
+            return [
+                Some(Scope::Nodes(writers)),
+                (!is_small).then(|| Scope::Rack(rack(writer))),
+            ];
         }
-        if constraints.healthy
-            && (entry.stale
-                || f64::from(entry.streams) + 1.0 > self.load_factor * (self.average_streams + 1.0))
-        {
-            return None;
-        }
-        let on_rack = selection
-            .nodes
-            .iter()
-            .filter(|other| nodes.node(**other).rack == entry.rack)
-            .count();
-        if on_rack >= constraints.rack_max {
-            return None;
-        }
-        self.storage_with_room(nodes, node, &selection.types, selection.demand, rotation)
-    }
+        (&[first], _) => off_rack(first),
+        (&[first, second], _) if rack(first) == rack(second) => off_rack(first),
+        // The other racks already get a replica of every block.
+        (&[first, _], _) if skew.dominant == Some(rack(first)) => skew.dominant.map(Scope::Rack),
+        // The third replica follows the second, which saves a transfer between racks. It does not
+        // follow an old replica, or a dead node's neighbors would get a third of its blocks. Nor
+        // does it follow one on another type, whose rack may have few nodes of the right type.
+        ([_, _], _) => previous
+            .filter(|it| search.types.contains(&nodes.type_of(*it)))
+            .map(|it| Scope::Rack(nodes.rack_of(it))),
+        _ => None,
+    };
+    [scope, None]
 }
 
 /// Orders the storages so that each is as close as possible to the previous one, starting from
@@ -444,7 +327,7 @@ fn in_pipeline_order(nodes: &Registry, writers: &[u32], mut storages: Vec<u32>) 
             Some(from) => (0..storages.len())
                 .min_by_key(|at| {
                     let node = nodes.node_of(storages[*at]);
-                    if writers.contains(&node) && ordered.is_empty() {
+                    if writers.binary_search(&node).is_ok() && ordered.is_empty() {
                         0
                     } else {
                         1 + u8::from(nodes.node(node).rack != nodes.node(from).rack)

@@ -135,7 +135,7 @@ impl Reports {
                 let hint = editor.nodes.find(change.delete_hint);
                 let recent_changes = &mut self.sender_mut(node).recent_changes;
                 recent_changes.record(report.sequence, storage, key);
-                let deletions = editor.nodes.deletions_mut(node);
+                let deletions = &editor.nodes.node(node).deletions;
                 // A replica that moved to another volume is also reported as deleted from the old
                 // one, which does not confirm a deletion.
                 let listed = deletions
@@ -146,7 +146,7 @@ impl Reports {
                 if listed.is_some() && same == (change.kind == ChangeKind::Deleted) {
                     // Either the replica is gone, or the DataNode now has a different version that
                     // must not be deleted.
-                    deletions.done(key);
+                    editor.nodes.deletions_mut(node).done(key);
                 }
                 if change.kind == ChangeKind::Received {
                     editor.nodes.note_received(storage);

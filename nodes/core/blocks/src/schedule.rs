@@ -1,7 +1,12 @@
 //! When background work is due, and how much of it may run at a time. Any layer can request work
 //! here without knowing the part that does it. `manager/jobs.rs` runs the work.
 
+mod waiting;
+
+pub(crate) use waiting::{ListId, Space, Urgency, Wait};
+
 use hadal_types::Tick;
+use waiting::WaitLists;
 
 /// Maximum number of map entries that one step examines. This takes about a millisecond.
 const ENTRIES_MAX: usize = 50_000;
@@ -37,6 +42,11 @@ impl Budget {
         Self::new(ENTRIES_MAX, BLOCKS_MAX)
     }
 
+    /// Returns one of `parts` equal shares of the budget.
+    pub(crate) fn share(&self, parts: usize) -> Self {
+        Self::new(self.visits.div_ceil(parts), self.blocks.div_ceil(parts))
+    }
+
     /// Deducts the cost of examining one entry.
     pub(crate) fn visit(&mut self) {
         self.visits = self.visits.saturating_sub(1);
@@ -55,6 +65,7 @@ pub(crate) enum Timer {
 
 #[derive(Debug, Default)]
 pub(crate) struct Schedule {
+    pub(crate) waiting: WaitLists,
     /// Indexed by [`Timer`].
     timers: [Option<Tick>; 3],
     /// The position (partition and key) of the scan that fills the replication queues, or `None` if

@@ -1,49 +1,74 @@
 //! Chooses the source and the targets of a transfer, and starts it if the DataNodes' windows have
 //! room. Replicated blocks and erasure coding groups share these windows.
 
-use crate::datanodes::Registry;
+use crate::datanodes::{COPY_PARTS, Registry};
 use crate::editor::Editor;
-use crate::map::{BlockMap, HIGHEST, Pending, View};
-use crate::placement::{Demand, Placement};
+use crate::map::{BlockMap, HIGHEST, LOW, MISPLACED, Pending, VERY_LOW};
+use crate::placement::{Demand, Exclusions, Placement};
 use crate::reader::Reader;
+use crate::schedule::{Urgency, Wait};
 use crate::status::Status;
 use alloc::vec::Vec;
 use hadal_proto::datanode::{Action, TransferWork};
 use hadal_types::{Block, BlockId, mix, partition_of};
+use smallvec::SmallVec;
 
-/// Transfer capacity is measured in parts, and a full-size transfer uses this many. Transfers of
-/// small blocks use fewer.
-const COPY_PARTS: u32 = 16;
-/// How much larger a DataNode's window is for receiving than for sending. Targets are chosen at
-/// random, so equal windows would often leave a source waiting.
-const RECEIVE_WINDOW_FACTOR: u32 = 2;
-
-/// Returns a DataNode's window for outgoing transfers of blocks in a priority level, in
-/// sixteenths of a transfer.
-fn window(view: &View<'_>, node: u32, level: usize) -> u32 {
-    let per_volume = if level == HIGHEST {
-        view.config.max_transfers_hard
-    } else {
-        view.config.max_transfers
-    };
-    let storages = view.nodes.node(node).storages.iter();
-    let volumes = storages.filter(|storage| !view.nodes.storage(**storage).lost);
-    // The cast is safe because a DataNode has at most `NODE_STORAGES_MAX` storages.
-    per_volume.saturating_mul(volumes.count() as u32 * COPY_PARTS)
+/// One attempt to schedule the work that a block or group needs.
+pub(crate) struct Attempt {
+    pub(crate) urgency: Urgency,
+    /// The obstacles found so far. Another attempt is due when any of them is gone.
+    pub(crate) waits: SmallVec<[Wait; 4]>,
 }
 
-/// Returns the DataNodes that can send one of these replicas now.
-pub(crate) fn free_sources(view: &View<'_>, replicas: &[u32], level: usize) -> Vec<u32> {
-    let mut replicas = replicas.to_vec();
-    replicas.retain(|storage| view.nodes.can_be_source(*storage));
-    let mut sources: Vec<u32> = view.nodes.nodes_of(&replicas);
-    sources.retain(|node| view.nodes.node(*node).alive);
+impl Attempt {
+    pub(crate) fn new(level: usize) -> Self {
+        let urgency = match level {
+            HIGHEST => Urgency::Critical,
+            VERY_LOW | LOW => Urgency::Repair,
+            MISPLACED => Urgency::Move,
+            _ => Urgency::Upkeep,
+        };
+        Self {
+            urgency,
+            waits: SmallVec::new(),
+        }
+    }
+
+    /// Returns whether any DataNode has room for a block, and otherwise waits for that.
+    pub(crate) fn finds_room(&mut self, nodes: &Registry, demand: Demand) -> bool {
+        let before = self.waits.len();
+        self.waits.extend(demand.missing_room(nodes));
+        self.waits.len() == before
+    }
+}
+
+pub(crate) fn can_send(nodes: &Registry, node: u32, urgency: Urgency) -> bool {
+    let entry = nodes.node(node);
     // A stale node is probably down, so a transfer from it would only tie up the targets'
     // windows. Even if it has the only replica, it gets no command before its next heartbeat.
-    sources.retain(|node| !view.nodes.node(*node).stale);
-    // The last transfer may overshoot the window. If every transfer had to fit, small blocks
-    // would take any capacity as soon as it became free, and large blocks would starve.
-    sources.retain(|node| view.nodes.node(*node).sending < window(view, *node, level));
+    entry.alive
+        && !entry.stale
+        && !entry.is_isolated()
+        && !nodes.full_senders(urgency).contains(node)
+}
+
+/// Returns the DataNodes that can send one of these replicas now. If there are none, the attempt
+/// waits for any of them.
+pub(crate) fn free_sources(nodes: &Registry, replicas: &[u32], attempt: &mut Attempt) -> Vec<u32> {
+    let (mut sources, before) = (Vec::new(), attempt.waits.len());
+    for &storage in replicas.iter().filter(|it| !nodes.storage(**it).lost) {
+        let node = nodes.node_of(storage);
+        if nodes.is_unreadable(storage) {
+            attempt.waits.push(Wait::Readable(storage));
+        } else if can_send(nodes, node, attempt.urgency) {
+            sources.push(node);
+        } else {
+            attempt.waits.push(Wait::Source(node));
+        }
+    }
+    if !sources.is_empty() {
+        attempt.waits.truncate(before);
+    }
     sources
 }
 
@@ -70,12 +95,12 @@ pub(crate) fn choose_source(
 /// a target is busy.
 pub(crate) fn start_transfer(
     editor: &mut Editor<'_>,
-    level: usize,
+    attempt: &mut Attempt,
     block: Block,
     source: u32,
     targets: &[u32],
 ) -> bool {
-    let Some(pending) = reserve_windows(editor, level, block.length, source, targets) else {
+    let Some(pending) = reserve_windows(editor, attempt, block.length, source, targets) else {
         return false;
     };
     let work = alloc::vec![TransferWork {
@@ -92,21 +117,18 @@ pub(crate) fn start_transfer(
 /// Reserves room for sending `length` bytes to each target. Returns `None` if a target is busy.
 pub(crate) fn reserve_windows(
     editor: &mut Editor<'_>,
-    level: usize,
+    attempt: &mut Attempt,
     length: u64,
     source: u32,
     targets: &[u32],
 ) -> Option<Pending> {
     let parts = transfer_parts(editor.status(), length);
     // Without this limit, all sources could converge on one target, such as the only node with
-    // free space. If a target is busy, try again later. Excluding busy nodes instead would
-    // violate the rack placement policy.
-    let is_full = |storage: &u32| {
-        let node = editor.nodes.node_of(*storage);
-        editor.nodes.node(node).receiving / RECEIVE_WINDOW_FACTOR
-            >= window(&editor.view(), node, level)
-    };
-    if targets.iter().any(is_full) {
+    // free space.
+    let full = editor.nodes.full_receivers(attempt.urgency);
+    let mut receivers = targets.iter().map(|it| editor.nodes.node_of(*it));
+    if let Some(node) = receivers.find(|it| full.contains(*it)) {
+        attempt.waits.push(Wait::Target(node));
         return None;
     }
     editor
@@ -132,45 +154,35 @@ pub(crate) fn choose_transfer_targets(
     count: usize,
     demand: Demand,
     existing: &[u32],
-    mut excluded: Vec<u32>,
+    mut excluded: Exclusions<'_>,
 ) -> Vec<u32> {
-    let (holders, avoided) = unsuitable_targets(reader.nodes, reader.map, block);
-    excluded.extend(holders);
-    let excluded_or_avoided = [&excluded[..], &avoided].concat();
-    let targets = placement.place(
-        reader.nodes,
-        count,
-        demand,
-        &[],
-        existing,
-        &excluded_or_avoided,
-    );
-    if targets.is_empty() && !avoided.is_empty() {
-        return placement.place(reader.nodes, count, demand, &[], existing, &excluded);
-    }
-    targets
-}
-
-/// Returns the DataNodes that cannot receive a block, and those that should not.
-pub(crate) fn unsuitable_targets(
-    nodes: &Registry,
-    map: &BlockMap,
-    block: BlockId,
-) -> (Vec<u32>, Vec<u32>) {
-    let (partition, key) = (map.partition_of(block), mix(block));
-    let mut excluded: Vec<u32> = nodes.nodes_of(&partition.table().replicas(key));
-    let corrupt = partition.corrupt().get(&key).into_iter().flatten();
-    excluded.extend(corrupt.map(|replica| nodes.node_of(replica.storage)));
-    let deleting = nodes.alive().iter().copied().filter(|node| {
-        let deletions = &nodes.node(*node).deletions;
-        deletions.len() > 0 && deletions.get(key).is_some()
-    });
-    excluded.extend(deleting);
-    let failed = partition.failed().get(&key);
-    let mut avoided = failed.map_or_else(Vec::new, |failed| failed.targets().to_vec());
+    let failed = exclude_holders(reader, block, &mut excluded);
     // Avoid stale nodes explicitly. Placement ranks stale and busy nodes equally, and during
     // re-replication every node is busy.
-    let alive = nodes.alive().iter();
-    avoided.extend(alive.filter(|node| nodes.node(**node).stale));
-    (excluded, avoided)
+    let mut avoided = Exclusions {
+        stale: true,
+        ..excluded.clone()
+    };
+    avoided.add(failed.iter().copied());
+    let place = |it| placement.place(reader.nodes, count, demand, &[], existing, it);
+    let targets = place(&avoided);
+    if targets.is_empty() {
+        place(&excluded)
+    } else {
+        targets
+    }
+}
+
+/// Excludes the DataNodes that cannot receive a block, and returns those that have failed to.
+pub(crate) fn exclude_holders<'a>(
+    reader: Reader<'a>,
+    block: BlockId,
+    excluded: &mut Exclusions<'_>,
+) -> &'a [u32] {
+    let corrupt = reader.map.corrupt(block).iter().map(|it| it.storage);
+    let storages = corrupt.chain(reader.map.replicas(block));
+    excluded.add(storages.map(|it| reader.nodes.node_of(it)));
+    excluded.deleting = Some(mix(block));
+    let failed = reader.map.partition_of(block).failed().get(&mix(block));
+    failed.map_or(&[], |it| it.targets())
 }

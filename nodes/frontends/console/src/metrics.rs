@@ -192,6 +192,8 @@ fn namespace_metrics(
         Gauge "namenode_pending_deletion_replicas" = stats.pending_deletion;
         /// Blocks with a replica that must move to satisfy their storage policy
         Gauge "namenode_misplaced_blocks" = stats.misplaced_blocks;
+        /// DataNodes examined while choosing targets for new replicas
+        Counter "namenode_placement_probes" = stats.placement_probes;
         /// Total number of files and directories
         Gauge "namenode_inodes" = stats.inodes;
         /// Files open for writing

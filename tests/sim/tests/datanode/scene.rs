@@ -195,6 +195,7 @@ impl Namenode {
                     keys: self.keys.borrow().clone(),
                     format: FormatVersion::OLDEST,
                     peers: Vec::new(),
+                    early_gap_ms: 0,
                 }
             }
             Request::IncrementalReport { report } => Response::Reported {

@@ -24,18 +24,16 @@ pub struct HostLists {
 impl HostLists {
     /// Returns the entries that can refer to a DataNode in the lists: its name, its IP address, and
     /// its address with the port.
-    fn aliases(name: &str, address: SocketAddr) -> [String; 3] {
+    pub(super) fn aliases(name: &str, address: SocketAddr) -> [String; 3] {
         [name.into(), address.ip().to_string(), address.to_string()]
     }
 
     /// Returns whether a DataNode is allowed to be part of the cluster.
-    pub(crate) fn admits(&self, name: &str, address: SocketAddr) -> bool {
-        let mut aliases = Self::aliases(name, address).into_iter();
-        self.include.is_empty() || aliases.any(|alias| self.include.contains(&alias))
+    pub(super) fn admits(&self, aliases: &[String]) -> bool {
+        self.include.is_empty() || aliases.iter().any(|alias| self.include.contains(alias))
     }
 
-    pub(crate) fn wanted(&self, loaded_at: Tick, name: &str, address: SocketAddr) -> WantedState {
-        let aliases = Self::aliases(name, address);
+    fn wanted(&self, loaded_at: Tick, aliases: &[String]) -> WantedState {
         if aliases.iter().any(|alias| self.exclude.contains(alias)) {
             return WantedState::Decommission;
         }
@@ -163,8 +161,8 @@ pub(crate) struct Recount {
 }
 
 impl Registry {
-    pub(crate) fn hosts(&self) -> &HostLists {
-        &self.hosts
+    pub(crate) fn is_admitted(&self, node: u32) -> bool {
+        self.hosts.admits(&self.node(node).aliases)
     }
 
     pub(crate) fn load_hosts(&mut self, now: Tick, hosts: HostLists) {
@@ -174,9 +172,7 @@ impl Registry {
 
     pub(crate) fn wanted_state(&self, now: Tick, node: u32) -> WantedState {
         let entry = self.node(node);
-        let wanted = self
-            .hosts
-            .wanted(self.hosts_loaded_at, &entry.name, entry.address);
+        let wanted = self.hosts.wanted(self.hosts_loaded_at, &entry.aliases);
         // The list may still name a DataNode whose maintenance has ended.
         let has_expired = matches!(wanted, WantedState::Maintenance { until } if until <= now);
         if has_expired {
@@ -206,7 +202,7 @@ impl Registry {
             next: 0,
             before: before.standing(),
         });
-        self.index();
+        self.reindex(node);
         true
     }
 
@@ -214,6 +210,9 @@ impl Registry {
     pub(crate) fn advance_recount(&mut self, node: u32, next: Option<u64>) {
         let recount = &mut self.node_mut(node).recount;
         *recount = recount.zip(next).map(|(it, next)| Recount { next, ..it });
+        if next.is_none() {
+            self.reindex(node);
+        }
     }
 
     /// Records the result of checking a batch of blocks on a DataNode that is leaving service.

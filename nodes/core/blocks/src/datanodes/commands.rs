@@ -9,7 +9,7 @@ use hadal_types::{Block, Epoch, Tick, TxId};
 
 /// Maximum number of transfer and recovery commands waiting for their edits to be committed. Any
 /// more are dropped, and the NameNode reissues them after a timeout.
-const WAITING_MAX: usize = 4_096;
+const WAITING_MAX: usize = 65_536;
 /// Maximum number of transfers per command.
 const TRANSFERS_MAX: usize = 64;
 /// Maximum number of commands sent but not yet executed.
@@ -48,22 +48,7 @@ impl Outbox {
         self.sequence
     }
 
-    pub(crate) fn push(&mut self, cause: TxId, mut action: Action) {
-        // Merge transfers from the same round into one command, because the number of outstanding
-        // commands is limited.
-        if let Action::Transfer { work } = &mut action
-            && let Some((
-                last,
-                Action::Transfer {
-                    work: previous_work,
-                },
-            )) = self.waiting.back_mut()
-            && *last == cause
-            && previous_work.len() + work.len() <= TRANSFERS_MAX
-        {
-            previous_work.append(work);
-            return;
-        }
+    pub(crate) fn push(&mut self, cause: TxId, action: Action) {
         let is_reissued = matches!(
             action,
             Action::Transfer { .. } | Action::RecoverBlock { .. } | Action::ProcessGroup { .. }
@@ -116,8 +101,17 @@ impl Outbox {
                 .waiting
                 .front()
                 .is_some_and(|(cause, _)| *cause <= committed)
-            && let Some((_, action)) = self.waiting.pop_front()
+            && let Some((_, mut action)) = self.waiting.pop_front()
         {
+            // Merge transfers, because the number of outstanding commands is limited.
+            while let Action::Transfer { work } = &mut action
+                && let Some((cause, Action::Transfer { work: more })) = self.waiting.front_mut()
+                && *cause <= committed
+                && work.len() + more.len() <= TRANSFERS_MAX
+            {
+                work.append(more);
+                self.waiting.pop_front();
+            }
             self.send(action);
         }
         self.sent.iter().cloned().collect()

@@ -1,17 +1,66 @@
 //! What heartbeats say about a DataNode, and the commands that the responses carry.
 
-use super::Registry;
-use super::commands::Deletions;
+use super::commands::{Deletion, Deletions};
 use super::storages::Incoming;
+use super::{Flag, Registry};
 use crate::status::{Status, deletions};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
 use hadal_proto::datanode::{Action, Command, Heartbeat};
 use hadal_types::{Block, Epoch, FormatVersion, Planted, Tick, TxId, mix};
 
 /// Maximum number of suspect replicas that a DataNode is told to verify at a time.
 const SUSPECTS_MAX: usize = 1_024;
 
+/// About how many early heartbeats all DataNodes together may send per millisecond.
+const EARLY_HEARTBEATS_PER_MS: usize = 2;
+/// Maximum number of committed deletions that one heartbeat drops from the index.
+const UNINDEXED_MAX: usize = 4_096;
+
+/// Summarizes the pending deletions of all DataNodes.
+#[derive(Debug, Default)]
+pub(super) struct DeletionIndex {
+    replicas: u64,
+    internal_blocks: u64,
+    /// The key and the node of each deletion whose edit was not committed at the last heartbeat.
+    uncommitted: BTreeSet<(u64, u32)>,
+    by_cause: VecDeque<(TxId, (u64, u32))>,
+}
+
+/// Lends out a DataNode's deletions, and adds them to the totals again when it is dropped.
+pub(crate) struct DeletionsMut<'a>(&'a mut Deletions, &'a mut DeletionIndex);
+
+impl Deref for DeletionsMut<'_> {
+    type Target = Deletions;
+
+    fn deref(&self) -> &Deletions {
+        self.0
+    }
+}
+
+impl DerefMut for DeletionsMut<'_> {
+    fn deref_mut(&mut self) -> &mut Deletions {
+        self.0
+    }
+}
+
+impl Drop for DeletionsMut<'_> {
+    fn drop(&mut self) {
+        self.1.replicas += self.0.len() as u64;
+        self.1.internal_blocks += self.0.internal_blocks();
+    }
+}
+
 impl Registry {
+    /// Returns the shortest gap between a DataNode's early heartbeats, in milliseconds.
+    pub(crate) fn early_gap_ms(&self) -> u64 {
+        // Nodes that have run out of transfers keep asking for a while, so count some of them too.
+        let askers = self.with_flag(Flag::Sending).len() + self.alive.len() / 10;
+        (askers / EARLY_HEARTBEATS_PER_MS) as u64
+    }
+
+    /// Records a heartbeat. Call [`Self::reindex`] once its storages have been refreshed too.
     pub(crate) fn note_heartbeat(&mut self, now: Tick, node: u32, heartbeat: &Heartbeat) {
         let round_trips = self.links_of(&heartbeat.round_trips);
         let entry = self.node_mut(node);
@@ -32,7 +81,14 @@ impl Registry {
     }
 
     pub(crate) fn set_stale(&mut self, node: u32, is_stale: bool) {
-        self.node_mut(node).stale = is_stale;
+        if core::mem::replace(&mut self.node_mut(node).stale, is_stale) != is_stale {
+            self.reindex(node);
+        }
+    }
+
+    /// Makes the next round abandon the transfers to and from a DataNode.
+    pub(crate) fn interrupt_transfers(&mut self, now: Tick, node: u32) {
+        self.node_mut(node).interrupted_at = Some(now);
     }
 
     pub(crate) fn set_dead(&mut self, node: u32) {
@@ -43,8 +99,8 @@ impl Registry {
         entry.receiving = 0;
         entry.incoming = Incoming::default();
         entry.suspects.clear();
-        entry.deletions.clear();
-        self.index();
+        self.deletions_mut(node).clear();
+        self.reindex(node);
     }
 
     /// Records that the replicas that a DataNode had when it died are no longer in the map.
@@ -52,7 +108,7 @@ impl Registry {
         let entry = self.node_mut(node);
         // The node may already have returned with different storages.
         entry.has_replicas = entry.alive;
-        self.index();
+        self.reindex(node);
     }
 
     pub(crate) fn require_registration(&mut self, node: u32) {
@@ -70,6 +126,8 @@ impl Registry {
         for storage in &mut self.storages {
             storage.content_stale = true;
         }
+        self.deletions = DeletionIndex::default();
+        (0..self.nodes.len() as u32).for_each(|node| self.reindex(node));
     }
 
     /// Lets each DataNode be asked for one more report, if any of its storages needs it.
@@ -84,8 +142,35 @@ impl Registry {
         self.node_mut(node).outbox.push(cause, action);
     }
 
-    pub(crate) fn deletions_mut(&mut self, node: u32) -> &mut Deletions {
-        &mut self.node_mut(node).deletions
+    pub(crate) fn deletions_mut(&mut self, node: u32) -> DeletionsMut<'_> {
+        let deletions = &mut self.nodes[node as usize].deletions;
+        self.deletions.replicas -= deletions.len() as u64;
+        self.deletions.internal_blocks -= deletions.internal_blocks();
+        DeletionsMut(deletions, &mut self.deletions)
+    }
+
+    pub(crate) fn pending_deletions(&self) -> u64 {
+        self.deletions.replicas
+    }
+
+    /// Returns how many of the pending deletions are for internal blocks of groups.
+    pub(crate) fn pending_internal_deletions(&self) -> u64 {
+        self.deletions.internal_blocks
+    }
+
+    /// Returns the deletions of a block's replicas, unless they are known to be committed.
+    pub(crate) fn uncommitted_deletions(&self, key: u64) -> impl Iterator<Item = &Deletion> {
+        let listed = self.deletions.uncommitted.range((key, 0)..=(key, u32::MAX));
+        listed.filter_map(|(key, node)| self.node(*node).deletions.get(*key))
+    }
+
+    fn unindex_deletions(&mut self, committed: TxId) {
+        let index = &mut self.deletions;
+        let oldest = index.by_cause.iter().take(UNINDEXED_MAX);
+        let count = oldest.take_while(|(cause, _)| *cause <= committed).count();
+        for (_, replica) in index.by_cause.drain(..count) {
+            index.uncommitted.remove(&replica);
+        }
     }
 
     /// Schedules the deletion of a replica, if this NameNode may delete it.
@@ -95,9 +180,12 @@ impl Registry {
             return;
         }
         let (cause, max) = (status.txid(), status.config().deletions_max);
-        let entry = self.node_mut(node);
-        if entry.deletions.len() < max {
-            entry.deletions.add(mix(block.id), block, storage, cause);
+        if self.node(node).deletions.len() < max {
+            let key = mix(block.id);
+            self.deletions_mut(node).add(key, block, storage, cause);
+            if self.deletions.uncommitted.insert((key, node)) {
+                self.deletions.by_cause.push_back((cause, (key, node)));
+            }
         } else {
             self.storage_mut(storage).has_unknown = true;
         }
@@ -121,6 +209,7 @@ impl Registry {
         committed: TxId,
         is_spare: impl Fn(&Block) -> bool,
     ) -> Vec<Command> {
+        self.unindex_deletions(committed);
         let trash_command = self.trash_command(status, node, heartbeat, committed);
         if !status.is_populated() {
             // The trash may hold the very replicas that startup safe mode is waiting for.

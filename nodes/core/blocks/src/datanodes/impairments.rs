@@ -1,7 +1,7 @@
 //! Tracks DataNodes that send heartbeats but cannot do all of their work, and gives each DataNode a
 //! list of peers to probe for connectivity.
 
-use super::{Datanode, Registry};
+use super::{Datanode, Flag, Registry};
 use crate::schedule::Schedule;
 use crate::status::Status;
 use alloc::vec::Vec;
@@ -60,13 +60,9 @@ impl Registry {
         node: u32,
         heartbeat: &Heartbeat,
     ) -> Vec<StorageReport> {
-        let entry = self.node_mut(node);
-        entry.impairments.clone_from(&heartbeat.impairments);
-        if entry.is_isolated() {
-            self.isolated.insert(node);
-        } else {
-            self.isolated.remove(&node);
-        }
+        self.node_mut(node)
+            .impairments
+            .clone_from(&heartbeat.impairments);
         let mut reports = heartbeat.storages.clone();
         for report in &mut reports {
             let Some(storage) = self.find_storage(node, report.storage) else {
@@ -90,7 +86,7 @@ impl Registry {
     /// Returns the peers for a heartbeat response to `node`. The sample is spread over the whole
     /// cluster, so that one unreachable rack does not make the node believe that it is isolated.
     pub(crate) fn peers_for(&self, status: &Status, node: u32) -> Vec<Peer> {
-        let alive = &self.alive;
+        let (alive, isolated) = (&self.alive, self.with_flag(Flag::Isolated));
         let own = alive.binary_search(&node).unwrap_or_default();
         let is_peer = |other: &u32| {
             let entry = self.node(*other);
@@ -103,11 +99,11 @@ impl Registry {
             let start = own + 1 + part * alive.len() / PROBED_PEERS_MAX;
             let candidates = start..start + CANDIDATES_MAX.min(alive.len());
             let found = candidates.map(|at| alive[at % alive.len()]).find(|other| {
-                is_peer(other) && !self.isolated.contains(other) && !chosen.contains(other)
+                is_peer(other) && !isolated.contains(*other) && !chosen.contains(other)
             });
             chosen.extend(found);
         }
-        let isolated = self.isolated.iter().copied().filter(is_peer);
+        let isolated = isolated.iter().filter(is_peer);
         chosen.extend(isolated.take(ISOLATED_LISTED_MAX));
         let describe = |other: u32| {
             let entry = self.node(other);

@@ -73,7 +73,6 @@ impl Registry {
         };
         let node = self.node(node);
         !node.alive
-            && (node.admin_state == AdminState::Decommissioned
-                || !self.hosts.admits(&node.name, node.address))
+            && (node.admin_state == AdminState::Decommissioned || !self.hosts.admits(&node.aliases))
     }
 }

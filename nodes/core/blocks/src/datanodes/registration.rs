@@ -1,6 +1,6 @@
 //! DataNode registration, and the checks that can reject it.
 
-use super::admin::AdminState;
+use super::admin::{AdminState, HostLists};
 use super::storages::too_many_storages;
 use super::{Challenge, NODE_STORAGES_MAX, Registry};
 use crate::api::BlockEvent;
@@ -55,7 +55,7 @@ impl Registry {
     /// because a new pod may legitimately get the address of a pod that has just stopped.
     pub(crate) fn note_duplicate_address(&mut self, events: &mut Events, node: u32) {
         let address = self.node(node).address;
-        let mut alive = self.alive.iter().copied();
+        let mut alive = self.on_host(Some(address.ip())).iter().copied();
         let other = alive.find(|it| *it != node && self.node(*it).address == address);
         if let Some(other) = other {
             events.push(BlockEvent::DuplicateAddress {
@@ -87,7 +87,7 @@ impl Registry {
         registration: &Registration,
     ) -> Result<(), Fault> {
         let (name, address) = (&registration.name, registration.address);
-        if self.hosts.admits(name, address) {
+        if self.hosts.admits(&HostLists::aliases(name, address)) {
             return Ok(());
         }
         let has_just_moved = self.find(registration.uuid).is_some_and(|node| {

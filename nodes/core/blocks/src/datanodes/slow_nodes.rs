@@ -2,7 +2,7 @@
 //! `OutlierDetector`, `SlowPeerTracker`, `SlowDiskTracker`). Slow nodes are reported so that an
 //! operator can replace a cable or a disk. No other action is taken.
 
-use super::Registry;
+use super::{Flag, Registry};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -42,9 +42,9 @@ impl Registry {
     /// only one peer are omitted, because a single slow connection does not show which end is at
     /// fault.
     fn fastest_round_trips(&self) -> BTreeMap<u32, u32> {
-        let mut all: BTreeMap<u32, Links> = BTreeMap::new();
+        let mut all: Vec<Option<Links>> = alloc::vec![None; self.nodes.len()];
         let mut note = |source: u32, to: u32, us: u32| {
-            let links = all.entry(source).or_insert(Links {
+            let links = all[source as usize].get_or_insert(Links {
                 best_us: us,
                 to,
                 has_multiple_peers: false,
@@ -54,15 +54,15 @@ impl Registry {
         };
         for node in &self.alive {
             for (peer, us) in &self.node(*node).round_trips {
-                if self.node(*peer).alive {
+                if self.with_flag(Flag::Alive).contains(*peer) {
                     note(*node, *peer, *us);
                     note(*peer, *node, *us);
                 }
             }
         }
-        let comparable = all
-            .into_iter()
-            .filter(|(_, links)| links.has_multiple_peers);
+        let comparable = (0..)
+            .zip(all)
+            .filter_map(|(node, links)| Some((node, links.filter(|it| it.has_multiple_peers)?)));
         comparable
             .map(|(node, links)| (node, links.best_us))
             .collect()

@@ -1,7 +1,7 @@
 //! The life of a storage, and the space and transfer capacity that are reserved on it.
 
 use super::admin::Standing;
-use super::{NODE_STORAGES_MAX, Registry, STORAGES_MAX, Storage};
+use super::{NODE_STORAGES_MAX, Registry, STORAGES_MAX, Storage, Total};
 use alloc::format;
 use hadal_proto::datanode::StorageReport;
 use hadal_proto::{Fault, FaultClass};
@@ -22,7 +22,9 @@ impl Incoming {
     }
 
     fn end(&mut self, bytes: u64) {
-        self.outstanding = self.outstanding.saturating_sub(bytes);
+        // The sum stays the same, so the node's room does not change.
+        let bytes = bytes.min(self.outstanding);
+        self.outstanding -= bytes;
         self.ended[0] += bytes;
     }
 
@@ -108,6 +110,7 @@ impl Registry {
         };
         let storage = self.admit_storage(node, &report)?;
         self.refresh_storage(storage, &report);
+        self.reindex(node);
         Ok(storage)
     }
 
@@ -116,6 +119,9 @@ impl Registry {
         let entry = self.storage_mut(storage);
         entry.reported = false;
         entry.content_stale |= is_content_stale;
+        if self.owner(storage).alive {
+            self.reindex(self.node_of(storage));
+        }
     }
 
     /// Records a complete report. Returns whether the storage has stopped being content stale.
@@ -124,7 +130,9 @@ impl Registry {
         entry.reported = true;
         // If the entire report was generated after the DataNode acknowledged this epoch, its
         // replicas can be relied on: the node has ignored previous actives' deletions since then.
-        is_current_epoch && core::mem::take(&mut entry.content_stale)
+        let is_cleared = is_current_epoch && core::mem::take(&mut entry.content_stale);
+        self.reindex(self.node_of(storage));
+        is_cleared
     }
 
     pub(crate) fn set_has_unknown(&mut self, storage: u32, has_unknown: bool) {
@@ -133,11 +141,11 @@ impl Registry {
 
     /// Marks a storage as lost. Its replicas stay in the map until [`Self::note_departed`].
     pub(crate) fn mark_storage_lost(&mut self, storage: u32) {
-        self.await_report(storage, true);
         let entry = self.storage_mut(storage);
         entry.lost = true;
         entry.has_unknown = false;
         entry.departures += 1;
+        self.await_report(storage, true);
     }
 
     /// Returns whether a storage's replicas are still being removed. No new replicas are accepted
@@ -161,21 +169,13 @@ impl Registry {
     /// Returns the number of live storages that have not sent a full report since their DataNode
     /// registered.
     pub(crate) fn unreported(&self) -> u64 {
-        self.storages
-            .iter()
-            .filter(|storage| !storage.reported && !storage.lost && self.node(storage.node).alive)
-            .count() as u64
+        self.total(Total::Unreported)
     }
 
     /// Returns the number of storages on live DataNodes that have not reported since this NameNode
     /// became active.
     pub(crate) fn content_stale(&self) -> u64 {
-        let live = self.live();
-        let storages = live.flat_map(|node| &node.storages);
-        storages
-            .map(|storage| self.storage(*storage))
-            .filter(|storage| storage.content_stale && !storage.lost)
-            .count() as u64
+        self.total(Total::ContentStale)
     }
 
     /// Returns whether a storage is readable and in service.
@@ -196,7 +196,8 @@ impl Registry {
         self.owner(storage).admin_state.standing() != Standing::Leaving
     }
 
-    /// Updates a storage's statistics from a heartbeat or registration.
+    /// Updates a storage's statistics from a heartbeat or registration. Call [`Self::reindex`]
+    /// after the last storage.
     pub(crate) fn refresh_storage(&mut self, storage: u32, report: &StorageReport) {
         self.seen_types[report.storage_type as usize] = true;
         let entry = self.storage_mut(storage);
@@ -210,6 +211,7 @@ impl Registry {
         let entry = self.storage_mut(storage);
         entry.scheduled = entry.scheduled.saturating_add(bytes);
         entry.scheduled_blocks += 1;
+        self.reindex_rooms(self.node_of(storage));
     }
 
     /// Releases one block's share of the reserved space. Call this when a block that was placed on
@@ -221,6 +223,7 @@ impl Registry {
         if let Some(average) = entry.scheduled.checked_div(entry.scheduled_blocks) {
             entry.scheduled -= average;
             entry.scheduled_blocks -= 1;
+            self.reindex_rooms(self.node_of(storage));
         }
     }
 
@@ -233,23 +236,27 @@ impl Registry {
         length: u64,
     ) {
         for storage in targets {
-            self.note_scheduled(*storage, length);
             let node = self.node_of(*storage);
             self.node_mut(node).receiving += parts;
             self.node_mut(node).incoming.start(length);
+            self.note_scheduled(*storage, length);
+            self.reindex_windows(node);
         }
         self.node_mut(source).sending += parts;
+        self.reindex_windows(source);
     }
 
     pub(crate) fn release_source(&mut self, node: u32, parts: u32) {
-        let node = self.node_mut(node);
-        node.sending = node.sending.saturating_sub(parts);
+        let entry = self.node_mut(node);
+        entry.sending = entry.sending.saturating_sub(parts);
+        self.reindex_windows(node);
     }
 
     pub(crate) fn release_target(&mut self, node: u32, parts: u32, bytes: u64) {
-        let node = self.node_mut(node);
-        node.receiving = node.receiving.saturating_sub(parts);
-        node.incoming.end(bytes);
+        let entry = self.node_mut(node);
+        entry.receiving = entry.receiving.saturating_sub(parts);
+        entry.incoming.end(bytes);
+        self.reindex_windows(node);
     }
 
     /// Returns whether a storage is in service and not content stale, so that replicas can move.

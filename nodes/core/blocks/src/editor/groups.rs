@@ -4,7 +4,7 @@ use super::Editor;
 use crate::api::BlockEvent;
 use crate::datanodes::Pipeline;
 use crate::group_table::{ConversionPhase, Indices, Kind};
-use crate::map::{Entry, MEMBER, PartitionCommand, Pending, View};
+use crate::map::{Entry, MEMBER, PartitionCommand};
 use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, InodeId, mix};
 
@@ -251,14 +251,8 @@ impl Editor<'_> {
         job.targets
     }
 
-    /// Abandons the matching jobs. Their groups are still queued, so a later round tries again.
-    pub(crate) fn abandon_jobs(&mut self, is_abandoned: impl Fn(&Pending, &View<'_>) -> bool) {
-        let view = self.view();
-        let jobs = self
-            .groups
-            .jobs()
-            .filter(|(_, job)| is_abandoned(&job.pending, &view));
-        for id in jobs.map(|(id, _)| *id).collect::<Vec<_>>() {
+    pub(crate) fn abandon_jobs(&mut self) {
+        while let Some((id, _)) = self.groups.job_from(BlockId(0)) {
             self.end_job(id);
         }
     }

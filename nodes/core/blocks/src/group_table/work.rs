@@ -110,8 +110,9 @@ impl Groups {
         self.jobs.get(&id)
     }
 
-    pub(crate) fn jobs(&self) -> impl Iterator<Item = (&BlockId, &Job)> {
-        self.jobs.iter()
+    /// Returns the first job whose group has at least this ID.
+    pub(crate) fn job_from(&self, first: BlockId) -> Option<(BlockId, &Job)> {
+        self.jobs.range(first..).next().map(|(id, job)| (*id, job))
     }
 
     pub(crate) fn may_start_job(&self, status: &Status, id: BlockId) -> bool {

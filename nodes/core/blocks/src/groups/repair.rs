@@ -1,6 +1,6 @@
 //! Schedules the work that groups need: rebuilding members, copying them and checking parity.
 
-use super::placement::{copy_target, interim_target, member_target};
+use super::placement::GroupPlacement;
 use super::restore::{is_silent, schedule_restore};
 use super::review::{CopyReason, copy_reason, review_group};
 use super::survey::Survey;
@@ -10,7 +10,8 @@ use crate::group_table::{Indices, Job};
 use crate::map::{Pending, View};
 use crate::placement::{Demand, Placement, Purpose};
 use crate::reader::Reader;
-use crate::transfers::{choose_source, free_sources, reserve_windows, start_transfer};
+use crate::schedule::Wait;
+use crate::transfers::{Attempt, choose_source, free_sources, reserve_windows, start_transfer};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use hadal_proto::client::BadReplica;
@@ -22,17 +23,54 @@ use hadal_types::{BlockId, mix};
 pub(crate) fn schedule_group(
     editor: &mut Editor<'_>,
     placement: &Placement,
+    attempt: &mut Attempt,
     level: usize,
     representative: BlockId,
 ) -> bool {
     let Some((id, _)) = representative.split() else {
         return false;
     };
-    let Some(survey) = review_group(editor, id) else {
+    let Some((priority, survey)) = review_group(editor, id) else {
         return false;
     };
+    if priority != level {
+        editor
+            .schedule
+            .waiting
+            .add((priority, Wait::Turn), mix(representative));
+        return false;
+    }
+    let has_started = start_work(editor, placement, attempt, id, &survey);
+    let members = survey.members.iter();
+    let mut pending = members.filter_map(|it| editor.map().pending(it.block.id));
+    let is_busy = editor.groups.job(id).is_some() || pending.clone().next().is_some();
+    // Only a review notices that a report is overdue, or that a restore's DataNode is silent.
+    let is_restoring = editor.groups.group(id).restores_to().is_some();
+    if (is_busy && is_restoring) || pending.any(|it| it.source.is_none()) {
+        attempt.waits.push(Wait::NEXT_ROUND);
+    }
+    if let Some(progress) = editor.groups.progress(id) {
+        let times = [progress.retry_at, progress.check_at].into_iter();
+        attempt
+            .waits
+            .extend(times.filter(|it| *it > editor.now()).map(Wait::until));
+    }
+    // A group can have several kinds of work, so the known obstacles may not be the only ones.
+    if is_busy || !attempt.waits.is_empty() {
+        attempt.waits.push(Wait::Change);
+    }
+    has_started
+}
+
+fn start_work(
+    editor: &mut Editor<'_>,
+    placement: &Placement,
+    attempt: &mut Attempt,
+    id: BlockId,
+    survey: &Survey,
+) -> bool {
     let restores_to = editor.groups.group(id).restores_to();
-    if restores_to.is_some_and(|it| schedule_restore(editor, placement, level, id, &survey, it)) {
+    if restores_to.is_some_and(|it| schedule_restore(editor, placement, attempt, id, survey, it)) {
         return true;
     }
     // Run one job at a time, so that two members are never sent to the same DataNode.
@@ -48,9 +86,9 @@ pub(crate) fn schedule_group(
     let progress = editor.groups.progress(id);
     let is_check_due =
         progress.is_none_or(|it| it.check_at <= editor.now() && it.learned.is_empty());
-    schedule_rebuild(editor, placement, level, id, &survey)
-        || (is_check_due && schedule_check(editor, level, id, &survey))
-        || schedule_copy(editor, placement, level, id, &survey)
+    schedule_rebuild(editor, placement, attempt, id, survey)
+        || (is_check_due && schedule_check(editor, attempt, id, survey))
+        || schedule_copy(editor, placement, attempt, id, survey)
 }
 
 pub(super) fn is_source(view: &View<'_>, storage: u32) -> bool {
@@ -75,13 +113,14 @@ pub(super) fn verifiable_sources(
 fn schedule_rebuild(
     editor: &mut Editor<'_>,
     placement: &Placement,
-    level: usize,
+    attempt: &mut Attempt,
     id: BlockId,
     survey: &Survey,
 ) -> bool {
     if verifiable_sources(editor.reader(), id, survey).is_none() {
         return false;
     }
+    let placement = GroupPlacement::new(editor.reader(), placement, id, survey, attempt);
     let mut targets: Vec<(u8, u32)> = Vec::new();
     for member in survey.members.iter().filter(|it| it.replicas.is_empty()) {
         let block = member.block;
@@ -91,17 +130,18 @@ fn schedule_rebuild(
             .siblings(member.index)
             .chain(chosen.iter().copied())
             .collect();
-        let target = member_target(editor.reader(), placement, id, block.id, demand, &taken)
-            .or_else(|| interim_target(editor.reader(), placement, id, member, demand, &chosen));
+        let target = placement
+            .member_target(member, demand, &taken)
+            .or_else(|| placement.interim_target(member, demand, &chosen));
         targets.extend(target.map(|storage| (member.index, storage)));
     }
-    start_rebuild(editor, level, id, survey, targets)
+    start_rebuild(editor, attempt, id, survey, targets)
 }
 
 /// Has members decoded onto the given storages. Returns `false` if nothing was started.
 pub(super) fn start_rebuild(
     editor: &mut Editor<'_>,
-    level: usize,
+    attempt: &mut Attempt,
     id: BlockId,
     survey: &Survey,
     mut targets: Vec<(u8, u32)>,
@@ -110,11 +150,16 @@ pub(super) fn start_rebuild(
     targets.sort_by_key(|(_, storage)| editor.nodes.owner(*storage).sending);
     let worker = targets
         .first()
-        .and_then(|(_, storage)| free_sources(&editor.view(), &[*storage], level).pop());
-    worker.is_some_and(|worker| start_job(editor, level, id, survey, worker, targets))
+        .and_then(|(_, storage)| free_sources(editor.nodes, &[*storage], attempt).pop());
+    worker.is_some_and(|worker| start_job(editor, attempt, id, survey, worker, targets))
 }
 
-fn schedule_check(editor: &mut Editor<'_>, level: usize, id: BlockId, survey: &Survey) -> bool {
+fn schedule_check(
+    editor: &mut Editor<'_>,
+    attempt: &mut Attempt,
+    id: BlockId,
+    survey: &Survey,
+) -> bool {
     let Some(sources) = verifiable_sources(editor.reader(), id, survey) else {
         return false;
     };
@@ -126,7 +171,7 @@ fn schedule_check(editor: &mut Editor<'_>, level: usize, id: BlockId, survey: &S
     let holders: Vec<u32> = unchecked
         .flat_map(|it| it.replicas.iter().copied())
         .collect();
-    let mut workers = free_sources(&editor.view(), &holders, level);
+    let mut workers = free_sources(editor.nodes, &holders, attempt);
     if let Some(progress) = editor.groups.progress(id) {
         workers = progress.failed.best(&workers);
     }
@@ -134,17 +179,18 @@ fn schedule_check(editor: &mut Editor<'_>, level: usize, id: BlockId, survey: &S
         .into_iter()
         .min_by_key(|node| editor.nodes.node(*node).sending);
     data.iter().all(|it| sources.contains(it.index))
-        && worker.is_some_and(|worker| start_job(editor, level, id, survey, worker, Vec::new()))
+        && worker.is_some_and(|worker| start_job(editor, attempt, id, survey, worker, Vec::new()))
 }
 
 fn schedule_copy(
     editor: &mut Editor<'_>,
     placement: &Placement,
-    level: usize,
+    attempt: &mut Attempt,
     id: BlockId,
     survey: &Survey,
 ) -> bool {
     let health = editor.groups.group(id).health(survey.live());
+    let targets = GroupPlacement::new(editor.reader(), placement, id, survey, attempt);
     let copy = survey.members.iter().find_map(|member| {
         let reason = copy_reason(&editor.view(), survey, health, member)?;
         let replicas = match reason {
@@ -153,23 +199,23 @@ fn schedule_copy(
             _ => &member.replicas,
         };
         let sources =
-            Some(free_sources(&editor.view(), replicas, level)).filter(|it| !it.is_empty())?;
+            Some(free_sources(editor.nodes, replicas, attempt)).filter(|it| !it.is_empty())?;
         let source = choose_source(editor.map(), placement, member.block.id, &sources);
         Some((
             member.block,
             source,
-            copy_target(editor.reader(), placement, id, survey, member, reason)?,
+            targets.copy_target(member, reason, attempt)?,
         ))
     });
     copy.is_some_and(|(block, source, target)| {
-        start_transfer(editor, level, block, source, &[target])
+        start_transfer(editor, attempt, block, source, &[target])
     })
 }
 
 /// Sends a job to `worker`. Returns `false` if a target is busy.
 fn start_job(
     editor: &mut Editor<'_>,
-    level: usize,
+    attempt: &mut Attempt,
     id: BlockId,
     survey: &Survey,
     worker: u32,
@@ -177,7 +223,7 @@ fn start_job(
 ) -> bool {
     let storages: Vec<u32> = targets.iter().map(|(_, storage)| *storage).collect();
     let longest = survey.members[survey.needed].block.length;
-    let Some(pending) = reserve_windows(editor, level, longest, worker, &storages) else {
+    let Some(pending) = reserve_windows(editor, attempt, longest, worker, &storages) else {
         return false;
     };
     let mut members = Vec::new();

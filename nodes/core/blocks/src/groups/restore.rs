@@ -7,9 +7,12 @@ use super::repair::{is_source, readable_members, start_rebuild, verifiable_sourc
 use super::survey::{Member, Survey, survey_group};
 use crate::editor::Editor;
 use crate::map::{Entry, Pending, View};
-use crate::placement::{Demand, Placement, Purpose};
+use crate::placement::{Demand, Exclusions, Placement, Purpose};
 use crate::reader::Reader;
-use crate::transfers::{choose_source, choose_transfer_targets, free_sources, start_transfer};
+use crate::schedule::Urgency;
+use crate::transfers::{
+    Attempt, choose_source, choose_transfer_targets, free_sources, start_transfer,
+};
 use alloc::vec::Vec;
 use hadal_types::{BlockId, Planted, mix};
 
@@ -45,7 +48,7 @@ fn dependable_replicas(view: &View<'_>, member: &Member) -> Vec<u32> {
 pub(super) fn schedule_restore(
     editor: &mut Editor<'_>,
     placement: &Placement,
-    level: usize,
+    attempt: &mut Attempt,
     id: BlockId,
     survey: &Survey,
     replication: usize,
@@ -61,18 +64,18 @@ pub(super) fn schedule_restore(
         }
         let mut readable = member.replicas.clone();
         readable.retain(|it| is_source(&editor.view(), *it) || Planted::AwaitSilentHolder.is_on());
-        let sources = free_sources(&editor.view(), &readable, level);
+        let sources = free_sources(editor.nodes, &readable, attempt);
         if !sources.is_empty() {
             let source = choose_source(editor.map(), placement, block.id, &sources);
             let targets = restore_targets(editor.reader(), placement, survey, member, replication);
             has_started |=
-                !targets.is_empty() && start_transfer(editor, level, block, source, &targets);
+                !targets.is_empty() && start_transfer(editor, attempt, block, source, &targets);
         } else if readable.is_empty() && can_decode {
             let targets = restore_targets(editor.reader(), placement, survey, member, replication);
             decoded.extend(targets.first().map(|it| (member.index, *it)));
         }
     }
-    start_rebuild(editor, level, id, survey, decoded) || has_started
+    start_rebuild(editor, attempt, id, survey, decoded) || has_started
 }
 
 fn abandon_silent_work(editor: &mut Editor<'_>, id: BlockId, survey: &Survey) {
@@ -115,12 +118,16 @@ fn restore_targets(
     let lacks_rack = replication > 1
         && nodes.has_multiple_racks()
         && nodes.sole_rack(present.iter().copied()).is_some();
-    let (count, mut excluded) = match replication.saturating_sub(present.len()) {
-        0 if lacks_rack => (1, nodes.on_racks_of(&present)),
+    let (count, racks) = match replication.saturating_sub(present.len()) {
+        0 if lacks_rack => (1, nodes.racks_of(&present)),
         0 => return Vec::new(),
         count => (count, Vec::new()),
     };
-    excluded.extend(nodes.alive().iter().filter(|it| view.is_silent(**it)));
+    let excluded = Exclusions {
+        racks,
+        silent: Some(view),
+        ..Exclusions::for_transfer(Urgency::Repair)
+    };
     let entry = reader
         .map
         .entry(id)

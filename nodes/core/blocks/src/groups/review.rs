@@ -7,9 +7,9 @@ use crate::datanodes::Standing;
 use crate::editor::Editor;
 use crate::group_table::{ConversionPhase, Group};
 use crate::map::{
-    BADLY_DISTRIBUTED, Entry, HIGHEST, LOW, MISPLACED, NO_LIVE, UPKEEP, VERY_LOW, View,
+    BADLY_DISTRIBUTED, DRAINING, Entry, HIGHEST, LOW, MISPLACED, NO_LIVE, UPKEEP, VERY_LOW, View,
 };
-use crate::schedule::Budget;
+use crate::schedule::{Budget, Wait};
 use alloc::vec::Vec;
 use hadal_proto::datanode::Action;
 use hadal_proto::erasure::GroupHealth;
@@ -34,15 +34,23 @@ pub(super) enum CopyReason {
 pub(crate) fn continue_reviews(editor: &mut Editor<'_>, budget: &mut Budget) {
     while !budget.is_spent() && editor.groups.has_reviews(editor.status()) {
         if let Some(id) = editor.groups.next_review() {
-            review_group(editor, id);
+            enqueue_group(editor, id);
         }
         budget.spend(REVIEW_COST);
     }
 }
 
+/// Reviews a group, and hands it to the scheduler if it needs work.
+pub(crate) fn enqueue_group(editor: &mut Editor<'_>, id: BlockId) {
+    if let Some((priority, _)) = review_group(editor, id) {
+        let key = mix(editor.groups.group(id).representative());
+        editor.schedule.waiting.add((priority, Wait::Turn), key);
+    }
+}
+
 /// Deletes a group's excess replicas, and updates its place in the queues.
-/// Returns the survey if the group is queued.
-pub(super) fn review_group(editor: &mut Editor<'_>, id: BlockId) -> Option<Survey> {
+/// Returns its priority and the survey if there is work to schedule.
+pub(super) fn review_group(editor: &mut Editor<'_>, id: BlockId) -> Option<(usize, Survey)> {
     let survey = survey_group(
         editor.reader(),
         editor.groups.get(id).filter(|it| it.is_complete())?,
@@ -108,7 +116,12 @@ pub(super) fn review_group(editor: &mut Editor<'_>, id: BlockId) -> Option<Surve
     if level.is_none() {
         editor.groups.forget_progress(id);
     }
-    level.and(Some(survey))
+    let is_intact = survey.live().len() == survey.members.len();
+    match level? {
+        NO_LIVE => None,
+        LOW if is_intact && !is_restoring => Some((DRAINING, survey)),
+        level => Some((level, survey)),
+    }
 }
 
 /// Returns the priority level of the repairs that a group needs, if it needs any.

@@ -23,8 +23,10 @@ impl BlockManager {
     /// returned in pipeline order, each as close as possible to the previous one.
     ///
     /// The first replica goes on the writer's host if a DataNode runs there, the second on a
-    /// different rack, and the third on the same rack as the second. The rest go anywhere, with at
-    /// most two per rack where possible. Stale and busy DataNodes are used only as a last resort.
+    /// different rack, and the third usually on the same rack as the second. The rest go anywhere,
+    /// with at most two per rack where possible.
+    ///
+    /// Stale and busy DataNodes are used only as a last resort.
     /// An isolated DataNode is used only in a single-node pipeline, and only if no other node can
     /// take a new block. The result may have fewer than `count` targets.
     ///
@@ -186,9 +188,7 @@ impl BlockManager {
     pub fn locate_removed(&self, block: BlockId) -> Option<LocatedBlock> {
         let pending: Vec<_> = self
             .nodes
-            .all()
-            .iter()
-            .filter_map(|node| node.deletions.get(mix(block)))
+            .uncommitted_deletions(mix(block))
             .filter(|deletion| self.nodes.is_usable(deletion.storage))
             .collect();
         let storages: Vec<u32> = pending.iter().map(|deletion| deletion.storage).collect();

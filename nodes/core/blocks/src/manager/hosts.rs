@@ -19,9 +19,7 @@ impl BlockManager {
                 if !this.nodes.is_known(node) {
                     continue;
                 }
-                let entry = this.nodes.node(node);
-                let admitted = this.nodes.hosts().admits(&entry.name, entry.address);
-                if !admitted && entry.alive {
+                if this.nodes.node(node).alive && !this.nodes.is_admitted(node) {
                     this.depart(node, DepartureKind::Datanode);
                 }
                 let editor = &mut editor!(this);

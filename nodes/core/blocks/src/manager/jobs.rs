@@ -6,16 +6,16 @@
 
 use super::BlockManager;
 use crate::groups::continue_reviews;
-use crate::map::Pending;
 use crate::replication::{recheck_postponed, scan_step};
 use crate::schedule::{Budget, Timer};
-use hadal_types::{PARTITION_COUNT, Planted, Tick};
+use hadal_types::Tick;
 
 /// The jobs that run before the timers, each limited by `scan_batch` instead of the budget.
 const SCANS: [Job; 2] = [Job::Scan, Job::Postponed];
-/// The jobs that share the budget of a step, by priority. Replication goes first because data may
-/// be at risk. The other work runs during the pause between rounds.
-const STEPS: [Job; 6] = [
+/// The jobs that share the budget of a step. Each one that has work gets an equal part, so that
+/// none can starve another.
+const STEPS: [Job; 7] = [
+    Job::Round,
     Job::Replication,
     Job::Backlog,
     Job::Reviews,
@@ -28,6 +28,7 @@ const STEPS: [Job; 6] = [
 enum Job {
     Scan,
     Postponed,
+    Round,
     Replication,
     Backlog,
     Reviews,
@@ -46,8 +47,8 @@ impl BlockManager {
         if self.schedule.is_due(Timer::Round, now) {
             self.begin_round(now);
         }
-        if !self.replication.is_running() && self.schedule.is_due(Timer::Refill, now) {
-            self.replication.begin_refill(&mut self.schedule);
+        if self.schedule.is_due(Timer::Refill, now) {
+            self.replication.begin_refill(&mut editor!(self));
         }
         self.step(&STEPS);
         self.editor().check_safe_mode();
@@ -72,7 +73,8 @@ impl BlockManager {
         match job {
             Job::Scan => self.schedule.scan().is_some() && self.status.is_populated(),
             Job::Postponed => self.schedule.wants_recheck() && self.status.is_populated(),
-            Job::Replication => self.replication.is_running(),
+            Job::Round => self.replication.is_in_round() && self.status.is_populated(),
+            Job::Replication => self.replication.is_running() && self.status.is_populated(),
             Job::Backlog => self.has_backlog(),
             Job::Reviews => self.groups.has_reviews(&self.status),
             Job::Departures => self.departures.len() > 0,
@@ -81,21 +83,28 @@ impl BlockManager {
         }
     }
 
-    /// Runs one step of each of the `jobs` that has work, as far as the budget allows.
+    /// Runs one step of each of the `jobs` that has work.
     fn step(&mut self, jobs: &[Job]) {
-        let budget = &mut Budget::for_step();
+        let busy = jobs.iter().filter(|it| self.has_work(**it)).count();
         for &job in jobs {
             if !self.has_work(job) {
                 continue;
             }
             let editor = &mut editor!(self);
+            let budget = &mut Budget::for_step().share(busy);
             match job {
                 Job::Scan => scan_step(editor),
                 Job::Postponed => recheck_postponed(editor),
+                Job::Round => self.replication.continue_round(editor, budget),
                 Job::Replication => self.replication.step(editor, &self.placement, budget),
                 Job::Backlog => self.backlog.step(editor, budget),
                 Job::Reviews => continue_reviews(editor, budget),
-                Job::Departures => self.departures.step(editor, budget),
+                Job::Departures => {
+                    self.departures.step(editor, budget);
+                    if self.departures.len() == 0 {
+                        editor.schedule.refill_soon(editor.now());
+                    }
+                }
                 Job::Recounts => self.decommission.continue_recounts(
                     editor,
                     &mut self.reports,
@@ -107,24 +116,14 @@ impl BlockManager {
         }
     }
 
-    /// Checks the DataNodes, expires what has timed out, and starts the periodic jobs.
+    /// Checks the DataNodes and starts the periodic jobs.
     fn begin_round(&mut self, now: Tick) {
         let editor = &mut editor!(self);
         self.departures.check_heartbeats(editor, &mut self.reports);
-        self.placement.measure_load(&self.nodes);
+        self.nodes.compare_nodes();
         if self.status.is_populated() {
-            for at in 0..PARTITION_COUNT {
-                if !self.map.partition(at).pending().is_empty() {
-                    self.editor().with_partition(at, |partition, cx| {
-                        partition.expire_pending(None, cx);
-                    });
-                }
-            }
-            self.editor().abandon_jobs(Pending::has_timed_out);
             self.groups.admit_imported_groups(&self.status, &self.nodes);
-            if !Planted::SkipReplication.is_on() {
-                self.replication.begin_periodic(&mut self.schedule);
-            }
+            self.replication.begin_round();
         }
         if self.schedule.is_due(Timer::Registration, now) {
             self.schedule.stop(Timer::Registration);

@@ -137,8 +137,7 @@ impl BlockManager {
                 Ok(())
             }
             Section::PendingDeletion => {
-                for node in self.nodes.alive() {
-                    let node = self.nodes.node(*node);
+                for node in self.nodes.live().filter(|it| it.deletions.len() > 0) {
                     for storage in &node.storages {
                         let keys = node
                             .deletions

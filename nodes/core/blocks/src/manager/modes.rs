@@ -2,7 +2,7 @@
 
 use super::BlockManager;
 use crate::api::BlockEvent;
-use crate::datanodes::AdminState;
+use crate::datanodes::{AdminState, Total};
 use crate::map::Entry;
 use crate::status::{ABANDONED, Lineage};
 use alloc::boxed::Box;
@@ -267,16 +267,12 @@ impl BlockManager {
     }
 
     pub(super) fn import_summary(&self) -> Option<ImportSummary> {
-        let mut summary = ImportSummary {
+        Some(ImportSummary {
             info: self.status.import()?.info,
-            ..ImportSummary::default()
-        };
-        for adopted in self.nodes.live().filter_map(|node| node.adopted) {
-            summary.adopted_replicas = summary.adopted_replicas.saturating_add(adopted.replicas);
-            summary.held_bytes = summary.held_bytes.saturating_add(adopted.held_bytes);
-            summary.unfinalized_datanodes += u64::from(!adopted.is_finalized);
-        }
-        Some(summary)
+            adopted_replicas: self.nodes.total(Total::AdoptedReplicas),
+            held_bytes: self.nodes.total(Total::HeldBytes),
+            unfinalized_datanodes: self.nodes.total(Total::UnfinalizedImports),
+        })
     }
 
     /// Returns the status of the import, or `None` if the namespace was not imported.

@@ -168,7 +168,9 @@ impl BlockManager {
 
     fn note_storages(&mut self, node: u32, reports: &[StorageReport]) -> Result<(), Fault> {
         let mut reports = reports.iter();
-        reports.try_for_each(|report| self.note_storage(node, report))
+        let outcome = reports.try_for_each(|report| self.note_storage(node, report));
+        self.nodes.reindex(node);
+        outcome
     }
 
     /// Updates a storage's statistics from a heartbeat or registration. If the storage has failed,
@@ -218,6 +220,7 @@ impl BlockManager {
                     keys: Vec::new(),
                     format: self.status.upgrades().format_at(committed),
                     peers: Vec::new(),
+                    early_gap_ms: 0,
                 });
             }
         };
@@ -243,6 +246,7 @@ impl BlockManager {
             keys: Vec::new(),
             format: self.status.upgrades().format_at(committed),
             peers: self.nodes.peers_for(&self.status, node),
+            early_gap_ms: self.nodes.early_gap_ms(),
         })
     }
 
@@ -290,7 +294,7 @@ impl BlockManager {
         if self.nodes.node(node).sending > 0 {
             // A node that has restarted has forgotten its transfers. Abandon them, or they would
             // count against its transfer limit until they timed out.
-            self.editor().abandon_transfers(node);
+            self.nodes.interrupt_transfers(self.status.now(), node);
         }
         self.with_first_step(|this| {
             for storage in storages {

@@ -2,7 +2,7 @@
 
 use super::BlockManager;
 use crate::api::{BlockStats, StoredBlock};
-use crate::datanodes::AdminState;
+use crate::datanodes::{AdminState, Flag, Total};
 use crate::map::{BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,7 +18,11 @@ impl BlockManager {
     /// Returns the number of live DataNodes that are not stale.
     #[must_use]
     pub fn responsive_datanodes(&self) -> u64 {
-        self.nodes.live().filter(|node| !node.stale).count() as u64
+        self.live_datanodes() - self.datanodes_with(Flag::Stale)
+    }
+
+    fn datanodes_with(&self, flag: Flag) -> u64 {
+        self.nodes.with_flag(flag).len() as u64
     }
 
     /// Returns the number of known DataNodes if every one of them is stale or dead, and 0 otherwise.
@@ -34,7 +38,7 @@ impl BlockManager {
         }
         let mut live = self.nodes.alive().iter();
         if live.all(|node| now.ms_since(self.nodes.node(*node).last_heartbeat) >= limit_ms) {
-            self.nodes.alive().len() + self.nodes.dead_nodes().len()
+            self.nodes.with_flag(Flag::Known).len()
         } else {
             0
         }
@@ -58,7 +62,6 @@ impl BlockManager {
                 0
             }
         };
-        let live = self.nodes.live();
         BlockStats {
             blocks: sum(|p| p.table().len()).saturating_sub(self.groups.hidden_entries()),
             complete: totals.complete,
@@ -68,15 +71,27 @@ impl BlockManager {
             corrupt: sum(|p| p.corrupt().len()),
             pending_replication: sum(|p| p.pending().len()) + self.groups.running_jobs(),
             postponed: sum(|p| p.postponed().len()),
-            pending_deletion: live.clone().map(|node| node.deletions.len() as u64).sum(),
+            pending_deletion: self.nodes.pending_deletions(),
             queued_reports: self.map.queued(),
             future: self.status.newer().count(),
             live_datanodes: self.nodes.alive().len() as u64,
-            stale_datanodes: live.clone().filter(|node| node.stale).count() as u64,
-            dead_datanodes: self.nodes.dead_nodes().len() as u64,
+            stale_datanodes: self.datanodes_with(Flag::Stale),
+            dead_datanodes: self.datanodes_with(Flag::Known) - self.live_datanodes(),
             unreported_storages: self.nodes.unreported(),
             content_stale_storages: self.nodes.content_stale(),
         }
+    }
+
+    /// The number of DataNodes that placement has examined since startup.
+    #[must_use]
+    pub fn placement_probes(&self) -> u64 {
+        self.placement.probes()
+    }
+
+    /// The number of attempts to schedule work for a queued block since the last role change.
+    #[must_use]
+    pub fn scheduling_attempts(&self) -> u64 {
+        self.replication.attempts()
     }
 
     /// The number of live DataNodes.
@@ -94,7 +109,10 @@ impl BlockManager {
         let groups = self.group_stats();
         // A badly distributed group is queued only if it can be improved.
         let badly_replicated = queued(BADLY_DISTRIBUTED).saturating_sub(self.groups.spreading());
-        let mut stats = FsStats {
+        FsStats {
+            capacity: self.nodes.total(Total::Capacity),
+            used: self.nodes.total(Total::Used),
+            remaining: self.nodes.total(Total::Remaining),
             under_replicated: counts.under_replicated,
             corrupt_blocks: counts.corrupt,
             missing_blocks: counts.missing,
@@ -107,15 +125,7 @@ impl BlockManager {
             groups,
             import: self.import_summary().map(Box::new),
             ..FsStats::default()
-        };
-        for storage in self.nodes.storages() {
-            if self.nodes.node(storage.node).alive && !storage.lost {
-                stats.capacity = stats.capacity.saturating_add(storage.report.capacity);
-                stats.used = stats.used.saturating_add(storage.report.pool_used);
-                stats.remaining = stats.remaining.saturating_add(storage.report.remaining);
-            }
         }
-        stats
     }
 
     /// Fills in the `NamenodeStats` fields that describe blocks, DataNodes, safe mode and the
@@ -133,6 +143,7 @@ impl BlockManager {
         stats.corrupt = counts.corrupt;
         stats.missing = counts.missing;
         stats.pending_replication = counts.pending_replication;
+        stats.placement_probes = self.placement_probes();
         stats.postponed = counts.postponed;
         stats.pending_deletion = counts.pending_deletion;
         stats.pending_datanode_messages = counts.queued_reports;
@@ -303,13 +314,8 @@ impl BlockManager {
                 ..GroupStats::default()
             };
         }
-        let deletions = self
-            .nodes
-            .all()
-            .iter()
-            .map(|node| node.deletions.internal_blocks());
         GroupStats {
-            pending_deletion: deletions.sum(),
+            pending_deletion: self.nodes.pending_internal_deletions(),
             ..all
         }
     }

@@ -4,6 +4,7 @@
 use super::entry::Entry;
 use super::partition::Partition;
 use super::view::{Context, Effect, View};
+use crate::schedule::Wait;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
@@ -20,6 +21,9 @@ pub(crate) const VERY_LOW: usize = 1;
 pub(crate) const LOW: usize = 2;
 /// The block has enough replicas, but they are all on one rack.
 pub(crate) const BADLY_DISTRIBUTED: usize = 3;
+/// The priority of a block in [`LOW`] that has all of its replicas, although some are on DataNodes
+/// that are leaving service. It must not delay blocks that have really lost one.
+pub(crate) const DRAINING: usize = BADLY_DISTRIBUTED;
 /// A replica is on the wrong storage type. A block can be in this level in addition to another one,
 /// so its entry does not record this level.
 pub(crate) const MISPLACED: usize = 4;
@@ -65,8 +69,10 @@ impl Pending {
         source.into_iter().chain(targets)
     }
 
-    pub(crate) fn involves(&self, node: u32) -> bool {
-        self.source == Some(node) || self.targets.contains(&node)
+    /// Returns whether the source or a target has died or restarted.
+    pub(crate) fn is_interrupted(&self, view: &View<'_>) -> bool {
+        let mut nodes = self.source.iter().chain(&self.targets);
+        nodes.any(|it| view.nodes.node(*it).interrupted_at >= Some(self.since))
     }
 
     /// Returns whether the replicas are overdue. While the source reports transfers in progress,
@@ -145,6 +151,27 @@ impl Partition {
         }
         if level != old {
             self.enter_level(key, level);
+        }
+        let priority = match level {
+            Some(NO_LIVE) => None,
+            Some(LOW) if available >= replication_factor => Some(DRAINING),
+            level => level,
+        };
+        for level in priority
+            .into_iter()
+            .chain(is_misplaced.then_some(MISPLACED))
+        {
+            // A transfer that fails immediately must not be retried in a tight loop.
+            let has_failed = self.failed.contains_key(&key);
+            let list = (
+                level,
+                if has_failed {
+                    Wait::NEXT_ROUND
+                } else {
+                    Wait::Turn
+                },
+            );
+            cx.effects.push(Effect::Enqueued { list, key });
         }
         if !complete {
             return;
@@ -291,22 +318,18 @@ impl Partition {
         }
     }
 
-    /// Abandons pending transfers and requeues their blocks. If `dead` is set, abandons the
-    /// transfers to or from that DataNode. Otherwise, abandons the transfers that have timed out.
-    pub(crate) fn expire_pending(&mut self, dead: Option<u32>, cx: &mut Context<'_>) {
+    /// Abandons the transfers that were interrupted or have timed out, and requeues their blocks.
+    /// Returns their number.
+    pub(crate) fn expire_pending(&mut self, cx: &mut Context<'_>) -> usize {
         let expired: Vec<u64> = self
             .pending
             .iter()
-            .filter(|(_, pending)| match dead {
-                Some(node) => pending.involves(node),
-                None => pending.has_timed_out(cx.view),
-            })
+            .filter(|(_, it)| it.is_interrupted(cx.view) || it.has_timed_out(cx.view))
             .map(|(key, _)| *key)
             .collect();
-        for key in expired {
-            if dead.is_none()
-                && let Some(source) = self.pending.get(&key).and_then(|pending| pending.source)
-            {
+        for &key in &expired {
+            let pending = &self.pending[&key];
+            if let Some(source) = pending.source.filter(|_| !pending.is_interrupted(cx.view)) {
                 self.failed.entry(key).or_default().note_source(source);
             }
             self.drop_pending(key, cx.effects);
@@ -314,6 +337,7 @@ impl Partition {
                 self.evaluate(key, cx);
             }
         }
+        expired.len()
     }
 
     /// Drops all replication and deletion decisions on a role change, since the next active makes

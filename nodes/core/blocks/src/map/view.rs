@@ -2,6 +2,7 @@
 
 use crate::config::BlockConfig;
 use crate::datanodes::Registry;
+use crate::schedule::ListId;
 use crate::status::Status;
 use alloc::vec::Vec;
 use hadal_types::{Block, BlockId, InodeId, Tick};
@@ -68,6 +69,8 @@ pub(crate) enum Effect {
     ReleaseTarget { node: u32, parts: u32, bytes: u64 },
     /// The entry of a group's member has changed. `hint` is the partition's current hint.
     MemberChanged { block: BlockId, hint: Option<u32> },
+    /// A block in a replication queue is new there or has changed, so the scheduler must see it.
+    Enqueued { list: ListId, key: u64 },
     /// A transfer has delivered a replica.
     Copied,
     /// A report was queued.

@@ -1,8 +1,9 @@
 //! Determines which storage types a block's next replica may use.
 
 use super::Placement;
-use crate::datanodes::{Registry, Storage};
+use crate::datanodes::Registry;
 use crate::map::Entry;
+use crate::schedule::{Space, Wait};
 use hadal_proto::storage::{PolicyFit, StoragePolicy, StorageType};
 use hadal_types::Planted;
 use smallvec::SmallVec;
@@ -66,9 +67,35 @@ impl Demand {
         all.filter(|it| self.fit.lacks(*it)).collect()
     }
 
-    /// Returns the groups of types to try in turn. Each group costs a search of all DataNodes, so
-    /// the groups omit duplicates and types that the cluster does not have.
-    pub(crate) fn choices(&self, nodes: &Registry) -> [Types; 3] {
+    pub(super) fn space(&self) -> Space {
+        // A move can wait, so it leaves room for writes and repairs, which cannot.
+        match self.purpose {
+            Purpose::Move | Purpose::Spread if !Planted::FillTiers.is_on() => Space::Spare,
+            _ => Space::Free,
+        }
+    }
+
+    /// Returns what the block has to wait for if no DataNode has room for it. Otherwise, the result
+    /// is empty.
+    pub(crate) fn missing_room(&self, nodes: &Registry) -> impl Iterator<Item = Wait> {
+        let types = self.choices(nodes).next().is_none().then(|| self.allowed());
+        types
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| Wait::room(self.space(), it, self.bytes))
+    }
+
+    /// Returns the groups of types to try in turn, without the types that are full or absent.
+    pub(super) fn choices(self, nodes: &Registry) -> impl Iterator<Item = Types> {
+        self.allowed().into_iter().filter_map(move |mut types| {
+            types.retain(|it| nodes.rooms(self.space(), *it).any_fits(self.bytes));
+            (!types.is_empty()).then_some(types)
+        })
+    }
+
+    /// Returns the preferred types, the fallbacks and the last resort, without duplicates.
+    fn allowed(&self) -> [Types; 3] {
         let mut preferred = self.lacking();
         if preferred.is_empty() {
             // The block has enough replicas, but needs one on another rack.
@@ -83,7 +110,7 @@ impl Demand {
             ),
             Purpose::Move => (&[], &[]),
         };
-        let mut untried = nodes.seen_types();
+        let mut untried = [true; StorageType::ALL.len()];
         [preferred.as_slice(), fallbacks, last_resort].map(|types| {
             let types = types.iter().copied();
             types
@@ -94,39 +121,22 @@ impl Demand {
 }
 
 impl Placement {
-    fn has_room(&self, nodes: &Registry, storage: &Storage, demand: Demand) -> bool {
-        let needed = demand.bytes.saturating_mul(self.min_free_blocks.max(1));
-        if !matches!(demand.purpose, Purpose::Move | Purpose::Spread) || Planted::FillTiers.is_on()
-        {
-            return storage.free() >= needed;
-        }
-        // A move can wait, so it leaves room for writes and repairs, which cannot.
-        let reserve =
-            (storage.report.capacity / 100).saturating_mul(self.move_reserve_percent.into());
-        let incoming = nodes.node(storage.node).incoming.bytes();
-        storage.free().saturating_sub(incoming) >= needed.saturating_add(reserve.max(needed))
-    }
-
-    /// Returns a storage on `node` that has room for a block and the best possible type. `rotation`
-    /// selects among equally good storages.
+    /// Returns a random storage on `node` that has room for a block and the best possible type.
     pub(crate) fn storage_with_room(
         &self,
         nodes: &Registry,
         node: u32,
         types: &[StorageType],
         demand: Demand,
-        rotation: usize,
     ) -> Option<u32> {
-        let storages = &nodes.node(node).storages;
         types.iter().find_map(|wanted| {
-            (0..storages.len())
-                .map(|at| storages[(rotation + at) % storages.len()])
-                .find(|storage| {
-                    let storage = nodes.storage(*storage);
-                    storage.report.storage_type == *wanted
-                        && !storage.lost
-                        && self.has_room(nodes, storage, demand)
-                })
+            let fits = |storage: &u32| {
+                nodes.type_of(*storage) == *wanted
+                    && nodes.room(nodes.storage(*storage), demand.space()) >= Some(demand.bytes)
+            };
+            let storages = nodes.node(node).storages.iter().copied();
+            let storages: SmallVec<[u32; 16]> = storages.filter(fits).collect();
+            (!storages.is_empty()).then(|| self.any_of(&storages))
         })
     }
 }

@@ -2,11 +2,13 @@
 
 use super::Placement;
 use crate::api::PlacementRequest;
-use crate::datanodes::{AdminState, Registry};
+use crate::datanodes::{Flag, NodeSet, Registry};
+use crate::schedule::Space;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::{Display, Formatter, Result};
 use hadal_proto::erasure::EcPolicy;
+use hadal_proto::storage::StorageType;
 
 /// Maximum number of DataNodes listed by name for each reason. The rest are only counted.
 const NAMED_MAX: usize = 8;
@@ -154,70 +156,64 @@ impl Display for Size {
 }
 
 impl Placement {
-    /// Builds the error for a failed placement. `chosen` lists the storages that were found. This
-    /// examines every DataNode.
+    /// Builds the error for a failed placement. `chosen` lists the storages that were found.
     pub(super) fn refusal(
         &self,
         nodes: &Registry,
         request: &PlacementRequest<'_>,
         chosen: &[u32],
     ) -> NotEnoughTargets {
-        let mut skipped: Vec<SkippedNodes> = Vec::new();
-        let mut excluded = 0;
         let mut allowed = request.policy.distinct_types();
         allowed.extend(request.policy.creation_fallbacks());
-        let existing = request.existing.iter();
-        let existing = existing.filter(|uuid| nodes.find(**uuid).is_some());
-        for (index, node) in (0..).zip(nodes.all()) {
-            let is_target = request.existing.contains(&node.uuid)
-                || chosen.iter().any(|it| nodes.node_of(*it) == index);
-            if is_target || !nodes.is_known(index) {
+        let existing = request.existing.iter().filter_map(|it| nodes.find(*it));
+        let excluded: NodeSet = request
+            .exclude
+            .iter()
+            .filter_map(|it| nodes.find(*it))
+            .collect();
+        let mut rest = nodes.with_flag(Flag::Known).clone();
+        for node in chosen
+            .iter()
+            .map(|it| nodes.node_of(*it))
+            .chain(existing.clone())
+        {
+            rest.set(node, false);
+        }
+        let with_type = rest.filter(|at, word| {
+            let rooms = allowed.iter().map(|it| nodes.rooms(Space::Free, *it));
+            rooms.fold(0, |found, it| found | it.fitting(at, word & !found, 0))
+        });
+        let alive = nodes.with_flag(Flag::Alive);
+        let dead = rest.filter(|at, _| !alive.word(at));
+        let mut skipped: Vec<SkippedNodes> = Vec::new();
+        // Each node gets the first reason that applies.
+        for (reason, set) in [
+            (Reason::Dead, &dead),
+            (Reason::Excluded, &excluded),
+            (Reason::Decommission, nodes.with_flag(Flag::Decommission)),
+            (Reason::Maintenance, nodes.with_flag(Flag::Maintenance)),
+            (Reason::Hung, nodes.with_flag(Flag::HasHungVolume)),
+            (Reason::Isolated, nodes.with_flag(Flag::Isolated)),
+            (Reason::NoRoom, &with_type),
+            (Reason::WrongType, nodes.with_flag(Flag::HasVolume)),
+            (Reason::NoVolume, alive),
+        ] {
+            let group = rest.filter(|at, _| set.word(at));
+            if group.len() == 0 {
                 continue;
             }
-            let volumes = node.storages.iter().map(|it| nodes.storage(*it));
-            let has_volume = volumes.clone().any(|it| !it.lost);
-            let volumes = volumes.filter(|it| allowed.contains(&it.report.storage_type));
-            let emptiest = volumes.filter(|it| !it.lost).max_by_key(|it| it.free());
-            let reason = match (node.admin_state, emptiest) {
-                _ if !node.alive => Reason::Dead,
-                _ if request.exclude.contains(&node.uuid) => Reason::Excluded,
-                (AdminState::Decommissioning { .. } | AdminState::Decommissioned, _) => {
-                    Reason::Decommission
-                }
-                (AdminState::EnteringMaintenance { .. } | AdminState::InMaintenance { .. }, _) => {
-                    Reason::Maintenance
-                }
-                _ if node.has_hung_volume() => Reason::Hung,
-                _ if node.is_isolated() => Reason::Isolated,
-                (AdminState::Normal, None) if has_volume => Reason::WrongType,
-                (AdminState::Normal, None) => Reason::NoVolume,
-                (AdminState::Normal, Some(_)) => Reason::NoRoom,
-            };
-            excluded += usize::from(reason == Reason::Excluded);
-            let at = skipped.iter().position(|it| it.reason == reason);
-            let at = at.unwrap_or_else(|| {
-                skipped.push(SkippedNodes {
-                    reason,
-                    named: Vec::new(),
-                    more: 0,
-                });
-                skipped.len() - 1
-            });
-            let group = &mut skipped[at];
-            if group.named.len() == NAMED_MAX {
-                group.more += 1;
-                continue;
-            }
-            group.named.push(match emptiest {
-                Some(volume) if reason == Reason::NoRoom => alloc::format!(
-                    "{} ({} free on its emptiest volume, of which {} is reserved for other writes)",
-                    node.name,
-                    Size(volume.report.remaining),
-                    Size(volume.scheduled.min(volume.report.remaining))
-                ),
-                _ => node.name.clone(),
+            rest = rest.filter(|at, _| !set.word(at));
+            let named = group.iter().take(NAMED_MAX).inspect(|_| self.count_probe());
+            skipped.push(SkippedNodes {
+                reason,
+                named: named
+                    .map(|it| describe(nodes, it, reason, &allowed))
+                    .collect(),
+                more: group.len().saturating_sub(NAMED_MAX),
             });
         }
+        let excluded = skipped.iter().find(|it| it.reason == Reason::Excluded);
+        let excluded = excluded.map_or(0, |it| it.named.len() + it.more);
         skipped.sort_by_key(|it| it.reason);
         NotEnoughTargets {
             found: existing.count() + chosen.len(),
@@ -228,5 +224,20 @@ impl Placement {
             block_size: request.block_size,
             skipped,
         }
+    }
+}
+
+fn describe(nodes: &Registry, node: u32, reason: Reason, allowed: &[StorageType]) -> String {
+    let node = nodes.node(node);
+    let volumes = node.storages.iter().map(|it| nodes.storage(*it));
+    let volumes = volumes.filter(|it| !it.lost && allowed.contains(&it.report.storage_type));
+    match volumes.max_by_key(|it| it.free()) {
+        Some(volume) if reason == Reason::NoRoom => alloc::format!(
+            "{} ({} free on its emptiest volume, of which {} is reserved for other writes)",
+            node.name,
+            Size(volume.report.remaining),
+            Size(volume.scheduled.min(volume.report.remaining))
+        ),
+        _ => node.name.clone(),
     }
 }

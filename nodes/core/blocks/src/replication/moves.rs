@@ -5,10 +5,13 @@
 //! another DataNode, and the replica on the wrong type is then deleted as excess.
 
 use crate::editor::Editor;
-use crate::map::MISPLACED;
-use crate::placement::{Demand, Placement, Purpose};
+use crate::map::partition_at;
+use crate::placement::{Demand, Exclusions, Placement, Purpose};
 use crate::reader::Reader;
-use crate::transfers::{choose_source, choose_transfer_targets, free_sources, start_transfer};
+use crate::schedule::Urgency;
+use crate::transfers::{
+    Attempt, choose_source, choose_transfer_targets, free_sources, start_transfer,
+};
 use alloc::vec::Vec;
 use hadal_types::BlockId;
 
@@ -16,10 +19,10 @@ use hadal_types::BlockId;
 pub(super) fn schedule_move(
     editor: &mut Editor<'_>,
     placement: &Placement,
-    at: usize,
+    attempt: &mut Attempt,
     key: u64,
 ) -> bool {
-    let partition = editor.map().partition(at);
+    let partition = editor.map().partition(partition_at(key));
     let Some(entry) = partition.table().get(key) else {
         return false;
     };
@@ -29,21 +32,18 @@ pub(super) fn schedule_move(
         return false;
     };
     let demand = Demand::of(entry, policy, &replicas, Purpose::Move, editor.nodes);
-    let [types, ..] = demand.choices(editor.nodes);
+    let types = demand.lacking();
     let is_settled = |storage: &u32| editor.nodes.is_settled(*storage);
     if editor.status().moves_paused()
         || !entry.is_complete()
-        || entry.has_pending()
-        || types.is_empty()
+        || !attempt.finds_room(editor.nodes, demand)
         || replicas.len() > replication
     {
         return false;
     }
     let mut surplus = replicas.clone();
     surplus.retain(|it| is_settled(it) && demand.fit.has_surplus(editor.nodes.type_of(*it)));
-    let local_target = |node: u32| {
-        placement.storage_with_room(editor.nodes, node, &types, demand, usize::from(key as u16))
-    };
+    let local_target = |node: u32| placement.storage_with_room(editor.nodes, node, &types, demand);
     let has_local_target = |storage: &u32| local_target(editor.nodes.node_of(*storage)).is_some();
     let is_local = surplus.iter().any(has_local_target);
     if is_local {
@@ -52,7 +52,7 @@ pub(super) fn schedule_move(
         // The old replica would not be deleted after the copy.
         return false;
     }
-    let sources = free_sources(&editor.view(), &surplus, MISPLACED);
+    let sources = free_sources(editor.nodes, &surplus, attempt);
     if sources.is_empty() {
         return false;
     }
@@ -69,11 +69,11 @@ pub(super) fn schedule_move(
             replicas,
         )
     };
-    target.is_some_and(|target| start_transfer(editor, MISPLACED, block, source, &[target]))
+    target.is_some_and(|target| start_transfer(editor, attempt, block, source, &[target]))
 }
 
-/// Chooses a storage on another DataNode for the replica on `source`, so that the block ends up
-/// on at least as many racks as before.
+/// Chooses a storage on another DataNode for the replica on `source`, so that a block on several
+/// racks stays on at least two. Insisting on three would strand it if the tier has only two.
 fn remote_target(
     reader: Reader<'_>,
     placement: &Placement,
@@ -84,11 +84,9 @@ fn remote_target(
 ) -> Option<u32> {
     replicas.retain(|storage| reader.nodes.node_of(*storage) != source);
     let rack = reader.nodes.node(source).rack;
-    let excluded = if replicas.iter().any(|it| reader.nodes.rack_of(*it) == rack) {
-        Vec::new()
-    } else {
-        reader.nodes.on_racks_of(&replicas)
-    };
+    let mut excluded = Exclusions::for_transfer(Urgency::Move);
+    let others = reader.nodes.sole_rack(replicas.iter().copied());
+    excluded.racks.extend(others.filter(|it| *it != rack));
     let remaining: Vec<u32> = reader.nodes.nodes_of(&replicas);
     choose_transfer_targets(reader, placement, block, 1, demand, &remaining, excluded).pop()
 }

@@ -6,6 +6,7 @@ mod datanodes;
 mod decommission;
 mod digest;
 mod failed_copies;
+mod fairness;
 mod groups;
 mod impairments;
 mod import;

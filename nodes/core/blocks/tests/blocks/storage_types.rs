@@ -9,7 +9,7 @@ use hadal_proto::storage::StorageType::{self, Archive, Disk, Ssd};
 use hadal_types::{Block, StorageUuid};
 
 /// Adds an empty volume to each of these DataNodes, which start out with one DISK.
-fn add_volumes(w: &mut World, dns: &[usize], storage_type: StorageType) {
+pub(crate) fn add_volumes(w: &mut World, dns: &[usize], storage_type: StorageType) {
     for &dn in dns {
         let node = &mut w.dns[dn];
         let storage = StorageUuid(node.storages[0].0 + 1_000 * node.storages.len() as u128);

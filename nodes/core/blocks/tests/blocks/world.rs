@@ -101,7 +101,7 @@ impl World {
                 uuid: DatanodeUuid(100 + at as u128),
                 name: format!("dn{at}"),
                 rack: (*rack).into(),
-                address: ([10, 0, 0, at as u8], 9866).into(),
+                address: ([10, 0, (at >> 8) as u8, at as u8], 9866).into(),
                 storages: vec![StorageUuid(1000 + at as u128)],
                 types: Vec::new(),
                 remaining: 100 * GB,

@@ -131,6 +131,7 @@ async fn handle_response<E: Env>(
             keys,
             format,
             peers,
+            early_gap_ms,
         })) => {
             // A standby that has just started knows only some of the DataNodes.
             if claim.state == HaState::Active && service.config.peer_check_interval_ms > 0 {
@@ -144,6 +145,7 @@ async fn handle_response<E: Env>(
             // Apply the claim first, because a newly active NameNode may include commands in its
             // first heartbeat response.
             apply_claim(service, slot, &claim).await;
+            slot.actor.borrow_mut().set_early_gap(early_gap_ms);
             slot.actor.borrow_mut().handle_heartbeat(report_slot);
             commands::run_all(service, slot, commands);
         }
