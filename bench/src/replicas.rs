@@ -5,7 +5,7 @@ use crate::load::{run_closed_loop, split_evenly};
 use crate::memory::resident;
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hadal_client_core::{CreateOptions, Dfs};
 use std::ops::Range;
@@ -22,6 +22,8 @@ const LAYOUTS: [(&str, usize, Shape); 2] = [
 ];
 /// Replicas written before the baseline, so that it includes buffers and other fixed costs.
 const WARM_UP: usize = 20_000;
+/// Replicas written just before each restart.
+const RECENT: usize = 128;
 const CALLERS: usize = 32;
 const DATANODE: &str = "dn1";
 /// What a DataNode logs once it has found its replicas.
@@ -59,6 +61,7 @@ pub fn run(settings: &Settings) -> Result<BenchmarkResult> {
         notes: vec![
             "memory: growth of the DataNode's RSS per added replica; writing and reading are measured once".into(),
             "restart: from starting the process until its store is open, without dropping the page cache".into(),
+            format!("inspected: replicas that were not in the restart index, and cost a seek; {RECENT} are new"),
             format!("files: {}", describe(LAYOUTS[1].2.set)),
         ],
         rows,
@@ -71,11 +74,12 @@ fn measure(cluster: &Cluster, load: &str, count: usize, runs: usize) -> Result<V
         Row::new(figure, load, (unit, Better::Lower), "", &runs)
     };
     let growth = |baseline: f64| anyhow::Ok((memory(cluster)? - baseline) / count as f64);
-    let total = WARM_UP + count;
+    let mut total = WARM_UP + count;
     // The load must run again after the restarts, to refill the buffer pool.
     visit(cluster, 0..WARM_UP / 2, Step::Write)?;
+    // The crash comes first, so that no shutdown has indexed the replicas that are measured.
     let mut stops = Vec::new();
-    for (name, is_crash) in [("a shutdown", false), ("a crash", true)] {
+    for (name, is_crash) in [("a crash", true), ("a shutdown", false)] {
         restart(cluster, is_crash)?;
         stops.push((name, is_crash, memory(cluster)?));
     }
@@ -93,14 +97,24 @@ fn measure(cluster: &Cluster, load: &str, count: usize, runs: usize) -> Result<V
     }
     for (name, is_crash, baseline) in stops {
         let (mut seconds, mut bytes) = (Vec::new(), Vec::new());
+        let mut inspected = Vec::new();
         for _ in 0..runs {
+            // Stop right after some writes, as on a busy node.
+            visit(cluster, total..total + RECENT, Step::Write)?;
+            total += RECENT;
             seconds.push(restart(cluster, is_crash)?.as_secs_f64() / total as f64 * 1e6);
+            inspected.push(count_inspected(cluster)?);
             bytes.push((memory(cluster)? - baseline) / (total - WARM_UP / 2) as f64);
         }
         rows.push(row(
             &format!("restart after {name}"),
             "s/million",
             &seconds,
+        )?);
+        rows.push(row(
+            &format!("inspected after {name}"),
+            "replicas",
+            &inspected,
         )?);
         rows.push(row(&format!("memory after {name}"), "B/replica", &bytes)?);
     }
@@ -110,6 +124,18 @@ fn measure(cluster: &Cluster, load: &str, count: usize, runs: usize) -> Result<V
 fn memory(cluster: &Cluster) -> Result<f64> {
     std::thread::sleep(SETTLE);
     Ok(resident(cluster.pid(DATANODE)?)? as f64)
+}
+
+/// Returns the number of FINALIZED replicas whose headers the last startup had to read.
+fn count_inspected(cluster: &Cluster) -> Result<f64> {
+    let log = cluster.nodes().log(DATANODE);
+    let count = |label: &str| {
+        let (before, _) = log.rsplit_once(OPENED)?.1.split_once(label)?;
+        before.split_whitespace().next_back()?.parse::<f64>().ok()
+    };
+    let counts = count("finalized").zip(count("loaded from the restart index"));
+    let (all, indexed) = counts.context("the DataNode did not log its replica counts")?;
+    Ok(all - indexed)
 }
 
 fn restart(cluster: &Cluster, is_crash: bool) -> Result<Duration> {

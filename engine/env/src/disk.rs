@@ -262,14 +262,17 @@ pub trait Disk: Clone + 'static {
     fn read_dir(&self, path: &Path) -> impl Future<Output = Result<Vec<DirEntry>, DiskError>>;
 
     /// Like [`Disk::read_dir`], but in no particular order. A real disk does not hold the whole
-    /// listing in memory.
+    /// listing in memory. Only the names that `wanted` accepts are visited, which saves reading the
+    /// inodes of the others.
     fn visit_dir(
         &self,
         path: &Path,
+        mut wanted: impl FnMut(&str) -> bool,
         visit: impl FnMut(DirEntry),
     ) -> impl Future<Output = Result<(), DiskError>> {
         async move {
-            self.read_dir(path).await?.into_iter().for_each(visit);
+            let entries = self.read_dir(path).await?.into_iter();
+            entries.filter(|entry| wanted(&entry.name)).for_each(visit);
             Ok(())
         }
     }

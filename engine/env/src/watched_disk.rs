@@ -129,9 +129,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
     fn visit_dir(
         &self,
         path: &Path,
+        wanted: impl FnMut(&str) -> bool,
         visit: impl FnMut(DirEntry),
     ) -> impl Future<Output = Result<(), DiskError>> {
-        self.disk.visit_dir(path, visit)
+        self.disk.visit_dir(path, wanted, visit)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = Result<(), DiskError>> {

@@ -64,7 +64,11 @@ pub(crate) fn list(path: &Path) -> Result<Vec<DirEntry>, DiskError> {
 }
 
 /// Visits a directory's entries, holding only a few batches in memory.
-pub(crate) async fn visit_entries(path: &Path, mut visit: impl FnMut(DirEntry)) -> io::Result<()> {
+pub(crate) async fn visit_entries(
+    path: &Path,
+    mut wanted: impl FnMut(&str) -> bool,
+    mut visit: impl FnMut(DirEntry),
+) -> io::Result<()> {
     let workers = &DiskWorkers::of(path).reads;
     let dir = reading(path, |path| fs::read_dir(path)).await?;
     let batches = stream::try_unfold(dir, |mut dir| {
@@ -73,7 +77,13 @@ pub(crate) async fn visit_entries(path: &Path, mut visit: impl FnMut(DirEntry)) 
             io::Result::Ok((!batch.is_empty()).then_some((batch, dir)))
         })
     });
-    let batches = batches.map_ok(|batch| workers.run(move || stat_entries(batch)));
+    let batches = batches.map_ok(|mut batch| {
+        batch.retain(|entry| match entry {
+            Ok(entry) => entry.file_name().to_str().is_some_and(&mut wanted),
+            Err(_) => true,
+        });
+        workers.run(move || stat_entries(batch))
+    });
     let mut batches = pin!(batches.try_buffered(CONCURRENT_BATCHES));
     while let Some(batch) = batches.try_next().await? {
         batch.into_iter().for_each(&mut visit);

@@ -110,8 +110,13 @@ impl Disk for ShardDisk {
         reading(path, list).await
     }
 
-    async fn visit_dir(&self, path: &Path, visit: impl FnMut(DirEntry)) -> Result<(), DiskError> {
-        visit_entries(path, visit)
+    async fn visit_dir(
+        &self,
+        path: &Path,
+        wanted: impl FnMut(&str) -> bool,
+        visit: impl FnMut(DirEntry),
+    ) -> Result<(), DiskError> {
+        visit_entries(path, wanted, visit)
             .await
             .map_err(|source| DiskError::new(DiskOp::Directory, path, source))
     }

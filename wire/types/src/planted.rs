@@ -202,6 +202,8 @@ faults! {
     AckBeforeDownstream,
     /// The block scanner does not report the corrupt replicas that it finds.
     SilentScanner,
+    /// A replica changes before its removal from the restart index is durable.
+    SkipIndexSync,
     /// As in HDFS, a block gets no new generation stamp on append unless the writer requests one.
     AppendUnderOldStamp,
     /// A block token for writing also allows reading.

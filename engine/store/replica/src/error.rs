@@ -142,12 +142,6 @@ pub enum StoreError {
         /// The replica's block ID.
         id: BlockId,
     },
-    /// The store has written its restart index, so replicas can no longer change.
-    #[error("{id}: the DataNode is shutting down; try again later")]
-    ShuttingDown {
-        /// The replica's block ID.
-        id: BlockId,
-    },
     /// No volume has enough free space.
     #[error("no volume has room{}; free up space or add a volume", for_bytes(.wanted))]
     OutOfSpace {

@@ -14,7 +14,7 @@
 //! * `store`: [`ReplicaStore`] and its operations, readers, and writers.
 //! * `recovery`: determines the state of each replica at startup.
 //! * `replica`: the replica map, and the buffers and the location of each replica.
-//! * `volume`: one data directory, with its extents, slots, and group commit.
+//! * `volume`: one data directory, with its extents, slots, restart index, and group commit.
 //! * `adopted`: the formats of the read-only layer that holds the files of an imported HDFS volume.
 //! * `options`: options for the store, its volumes, and new replicas.
 //! * `space`: disk space accounting.
@@ -55,5 +55,6 @@ pub use store::directory::DirectoryFindings;
 pub use store::lifecycle::StorePart;
 pub use store::reader::ReplicaReader;
 pub use store::relocate::ReplicaMove;
+pub use store::upkeep::UPKEEP_INTERVAL_MS;
 pub use store::writer::ReplicaWriter;
 pub use volume::loans::{Borrower, LentData, Loan, Recall};

@@ -21,7 +21,7 @@ pub struct StoreOptions {
     pub slot_flushes: u32,
     /// Size of an extent file, in bytes. Defaults to 64 MiB.
     pub extent_bytes: u64,
-    /// Replica files are preallocated in steps of this many bytes. Defaults to 32 MiB.
+    /// The maximum number of bytes that a replica file preallocates at a time. Defaults to 32 MiB.
     pub allocate_step: u64,
     /// Bytes that the store leaves free on each volume for other uses.
     pub reserved_bytes: u64,
@@ -33,8 +33,8 @@ pub struct StoreOptions {
     /// Roughly how many unused FINALIZED replicas each shard keeps unpacked in memory. With 0, every
     /// lookup packs them all, which is useful only in tests. Defaults to 64.
     pub cached_replicas: usize,
-    /// A volume gets a restart index only if it has at least this many replicas. Smaller volumes
-    /// are quick to scan, and a scan also finds damaged headers. Defaults to 10,000.
+    /// A volume gets a restart index once it holds this many replicas, or this many MiB. Smaller
+    /// volumes are quick to scan, and a scan also finds damaged headers. Defaults to 1,000.
     pub index_replicas_min: usize,
 }
 
@@ -51,7 +51,7 @@ impl Default for StoreOptions {
             capacity_bytes: u64::MAX,
             block_bytes_max: 16 << 30,
             cached_replicas: 64,
-            index_replicas_min: 10_000,
+            index_replicas_min: 1_000,
         }
     }
 }

@@ -64,7 +64,6 @@ pub(crate) fn fault_of(error: &StoreError) -> Fault {
         | StoreError::Disk(_) => FaultClass::DiskFailed,
         StoreError::VolumeHung { .. }
         | StoreError::OnFailedVolume { .. }
-        | StoreError::ShuttingDown { .. }
         | StoreError::Moving { .. } => FaultClass::Retry,
         StoreError::TooLong { .. }
         | StoreError::BadChunkSize(_)

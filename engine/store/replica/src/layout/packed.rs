@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 const PAGE_BYTES: usize = if cfg!(test) { 128 } else { 1024 };
 /// The size of a record's key and length.
 const PREFIX: usize = 9;
-/// The maximum size of an encoded record.
-pub(crate) const RECORD_MAX: usize = PREFIX + u8::MAX as usize;
 
 /// Appends a record: the key (8 bytes, little-endian), the size of the fields (1 byte), and up to
 /// 25 fields in LEB128.

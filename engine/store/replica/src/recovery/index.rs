@@ -1,13 +1,11 @@
-//! The restart index, which saves the next startup from reading the headers of idle replicas.
+//! The contents of the restart index (see `volume::index`), and a reader for its predecessor.
 //!
-//! The index is only a shortcut. It lists durable replicas that can no longer change, and startup
-//! inspects every slot and file that it does not list. Any part of it may therefore be lost.
+//! An entry's payload is two records. The first has the volume's sequence number as its key, and the
+//! slot watermark as its only field. The second is the replica.
 //!
-//! Each shard writes one file per volume, `replicas/del_index_<sequence>`. Every release durably
-//! removes `del_` files before it serves requests, so an index cannot go stale, even if the next
-//! process is a release that knows nothing about it.
-//!
-//! A file consists of independent frames of [`FRAME`] bytes. Integers are little-endian:
+//! Hadal 0.3.0 writes `replicas/del_index_<sequence>` when it shuts down. The first startup after an
+//! upgrade reads and removes these files. They consist of independent frames of [`FRAME`] bytes,
+//! with little-endian integers:
 //!
 //! ```text
 //! CRC32C of the rest (4) | size of the records (4) | header record | replica records | zeros
@@ -17,9 +15,8 @@
 //! header has the key [`MAGIC`], and holds the storage UUID (high half first), the number in the
 //! file's name, the volume's sequence number, and its slot watermark.
 
-use crate::StoreError;
-use crate::layout::packed::{self, RECORD_MAX};
-use crate::replica::idle::{IdleLocation, IdleReplica};
+use crate::layout::packed;
+use crate::replica::idle::IdleReplica;
 use crate::volume::Volume;
 use hadal_env::{Disk, File, OpenOptions};
 use hadal_types::mix;
@@ -27,12 +24,37 @@ use std::path::PathBuf;
 use store_record::checksum::crc32c;
 
 const NAME_PREFIX: &str = "del_index_";
-/// Change this whenever the records change. Other releases then ignore the index.
 const MAGIC: u64 = u64::from_le_bytes(*b"HADALRX1");
 const FRAME: usize = if cfg!(test) { 512 } else { 64 << 10 };
-const FRAME_PREFIX: usize = 8;
 
-/// Returns the number in the name of an index file.
+/// Returns the payload of a replica's entry. Startup skips the replica's headers, so the entry must
+/// supply the sequence number and the watermark that they would have shown.
+pub(crate) fn encode_entry(replica: &IdleReplica, sequence: u64, watermark: u64) -> Vec<u8> {
+    let replica = IdleReplica {
+        volume: 0,
+        instance: 0,
+        index_entry: None,
+        ..*replica
+    };
+    let mut payload = Vec::new();
+    packed::encode(&mut payload, sequence, [watermark]);
+    packed::encode(&mut payload, mix(replica.block.id), replica.encode());
+    payload
+}
+
+/// The inverse of [`encode_entry`].
+pub(crate) fn decode_entry(payload: &[u8]) -> Option<(IdleReplica, u64, u64)> {
+    let mut records = packed::records(payload);
+    let (sequence, mut watermark) = records.next()?;
+    let (key, fields) = records.next()?;
+    Some((
+        IdleReplica::decode(key, fields)?,
+        sequence,
+        watermark.read()?,
+    ))
+}
+
+/// Returns the number in the name of an index file from 0.3.0.
 pub(crate) fn parse_name(name: &str) -> Option<u64> {
     name.strip_prefix(NAME_PREFIX)?.parse().ok()
 }
@@ -47,70 +69,6 @@ fn identity<D: Disk>(volume: &Volume<D>, number: u64) -> [u64; 3] {
         volume.storage.0 as u64,
         number,
     ]
-}
-
-/// Returns whether a replica's description stays true if the power fails after the shutdown.
-fn can_list(replica: &IdleReplica) -> bool {
-    // For an empty replica, the durable length does not show whether it was ever synced.
-    let is_durable = replica.durable == replica.block.length && replica.durable > 0;
-    match replica.location {
-        IdleLocation::Slot { overstated, .. } => is_durable && overstated.is_none(),
-        IdleLocation::File(_, file) => is_durable && !file.dirty,
-        IdleLocation::Adopted { .. } => false,
-    }
-}
-
-/// Adds replicas to a frame until it is full. Returns the key of the first one that did not fit.
-pub(crate) fn fill(
-    records: &mut Vec<u8>,
-    replicas: impl Iterator<Item = IdleReplica>,
-) -> Option<u64> {
-    for replica in replicas.filter(can_list) {
-        let key = mix(replica.block.id);
-        if FRAME_PREFIX + records.len() + RECORD_MAX > FRAME {
-            return Some(key);
-        }
-        packed::encode(records, key, replica.encode());
-    }
-    None
-}
-
-/// Writes an index file. `fill_from` calls [`fill`] with the volume's replicas from a key onward.
-pub(crate) async fn write<D: Disk>(
-    volume: &Volume<D>,
-    fill_from: impl Fn(&mut Vec<u8>, u64) -> Option<u64>,
-) -> Result<(), StoreError> {
-    let number = volume.next_sequence();
-    let file = volume
-        .disk
-        .open(&path(volume, number), OpenOptions::create())
-        .await?;
-    let (mut next, mut offset) = (Some(0), 0);
-    while let Some(from) = next {
-        let mut buf = volume.disk.buf(FRAME).await;
-        volume.alive()?;
-        let mut records = Vec::with_capacity(FRAME);
-        let marks = [volume.next_sequence(), volume.shared.slot_watermark()];
-        packed::encode(
-            &mut records,
-            MAGIC,
-            identity(volume, number).into_iter().chain(marks),
-        );
-        next = fill_from(&mut records, from);
-        encode_frame(&records, &mut buf.as_mut()[..FRAME]);
-        file.write_at(buf, 0..FRAME, offset).await.0?;
-        offset += FRAME as u64;
-    }
-    file.sync_data().await?;
-    volume.sync_replicas_dir().await
-}
-
-fn encode_frame(records: &[u8], frame: &mut [u8]) {
-    frame.fill(0);
-    frame[4..FRAME_PREFIX].copy_from_slice(&(records.len() as u32).to_le_bytes());
-    frame[FRAME_PREFIX..FRAME_PREFIX + records.len()].copy_from_slice(records);
-    let crc = crc32c(&frame[4..]);
-    frame[..4].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// Visits the replicas in a valid frame, and returns its sequence number and watermark.
@@ -168,10 +126,11 @@ mod tests {
     use super::*;
     use crate::layout::geometry::{Geometry, SlotClass};
     use crate::replica::file::{FileSnapshot, TailRef};
+    use crate::replica::idle::IdleLocation;
     use hadal_types::{Block, BlockId, GenerationStamp};
 
     /// During an upgrade, one release reads another's index. These bytes were derived from the
-    /// format description, and may change only along with [`MAGIC`].
+    /// format description, and may change only along with the magic number.
     #[test]
     fn restart_index_encoding_is_stable() {
         let hex = "7f4220fb51000000484144414c52583105010203040595765dbb3a7b9d551301e9078827\
@@ -217,8 +176,15 @@ mod tests {
             },
             instance: 2,
             durable: 5000,
+            index_entry: None,
             location,
         });
         assert_eq!(found, expected);
+
+        let entry = data_encoding::HEXLOWER.encode(&encode_entry(&expected[0], 4, 5));
+        assert_eq!(
+            entry,
+            "0400000000000000010595765dbb3a7b9d551300e90788270000008004808040000001030400"
+        );
     }
 }

@@ -122,7 +122,7 @@ pub(crate) async fn read_headers<D: Disk>(
     let buf = volume
         .read(
             BlockId(0),
-            &extent.file,
+            extent.file(volume).await?,
             buf,
             0..bytes,
             extent.offset(first),
@@ -242,7 +242,13 @@ async fn verify_slot<D: Disk>(
     let bytes = header + (block.length as usize).next_multiple_of(PAGE);
     let buf = volume.disk.buf(bytes).await;
     let buf = volume
-        .read(block.id, &extent.file, buf, 0..bytes, extent.offset(slot))
+        .read(
+            block.id,
+            extent.file(volume).await?,
+            buf,
+            0..bytes,
+            extent.offset(slot),
+        )
         .await?;
     let slot_location = extent.slot_location(volume, slot);
     let Found::Valid(found) = SlotHeader::decode(slot_location, &buf.as_ref()[..header]) else {

@@ -78,8 +78,8 @@ pub(crate) struct ReplicaFile<D: Disk> {
     /// The length of the data file, including preallocated space.
     pub(crate) data_length: Cell<u64>,
     pub(crate) meta_length: Cell<u64>,
-    /// Whether the data file has changed since the last sync.
-    dirty: Cell<bool>,
+    /// Whether the data file has changed, or the replica was closed, since the last sync.
+    pub(super) dirty: Cell<bool>,
     /// The end offset of the direct writes made since the last sync.
     direct_end: Cell<u64>,
     /// Whether a client has read a long range of this replica since the process started.
@@ -339,14 +339,16 @@ impl<D: Disk> ReplicaFile<D> {
         Ok(())
     }
 
-    /// Preallocates space for data up to `end`, in fixed steps. Returns the number of newly
-    /// allocated bytes.
+    /// Preallocates space for data up to `end` and beyond. Returns the number of newly allocated
+    /// bytes.
     pub(crate) async fn allocate_data(&self, end: u64) -> Result<u64, StoreError> {
         let current_len = self.data_length.get();
         if end <= current_len {
             return Ok(0);
         }
-        let step = self.volume.options.allocate_step.max(PAGE as u64);
+        // The step grows with the replica, so that a small one wastes little space, and a bulk
+        // writer still reaches the full step with its third allocation.
+        let step = (4 * end).min(self.volume.options.allocate_step);
         let target = end.max(current_len + step).next_multiple_of(PAGE as u64);
         let file = self.open_data(Access::Cached).await?;
         let result = match file.allocate(current_len, target - current_len).await {

@@ -291,6 +291,7 @@ impl<D: Disk> Body<D> {
             self.flush(replica).await?;
         }
         self.spare = None;
+        replica.trim_reservation();
         if replica.meta.borrow().on_disk == self.received() {
             self.gather = None;
         }

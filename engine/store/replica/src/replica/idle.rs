@@ -16,6 +16,8 @@ use std::rc::Rc;
 const SLOT: u64 = 0;
 const FILE: u64 = 1;
 const ADOPTED: u64 = 2;
+/// The field that holds the kind of location has the index entry above these bits.
+const KIND_BITS: u32 = 2;
 const WELL_FORMED: &str = "the table holds only encoded replicas";
 
 /// Everything needed to rebuild a FINALIZED [`Replica`] that has no readers or writers.
@@ -28,6 +30,7 @@ pub(crate) struct IdleReplica {
     pub(crate) instance: u64,
     pub(crate) durable: u64,
     pub(crate) location: IdleLocation,
+    pub(crate) index_entry: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +63,7 @@ impl<D: Disk> Replica<D> {
         };
         is_location_idle
             && meta.stale.is_empty()
+            && !meta.is_changing
             && (meta.received, meta.acked, meta.reservation) == (meta.on_disk, meta.on_disk, 0)
             && self.body.try_lock().is_some_and(|body| body.is_none())
     }
@@ -87,11 +91,12 @@ impl IdleReplica {
             block: replica.block(),
             instance: replica.instance,
             durable: meta.durable,
+            index_entry: meta.index_entry,
             location,
         }
     }
 
-    /// Rebuilds the replica, outside the map. Its extent, if any, must be open.
+    /// Rebuilds the replica, outside the map.
     pub(crate) fn inflate<D: Disk>(&self, volume: &Rc<Volume<D>>) -> Rc<Replica<D>> {
         let id = self.block.id;
         let (geometry, location) = match self.location {
@@ -101,8 +106,8 @@ impl IdleReplica {
                 slot,
                 overstated,
             } => {
-                let extents = volume.extents.borrow();
-                let lease = SlotLease::counted(volume, &extents[&extent], slot, overstated);
+                let extent = volume.extent(extent.0, extent.1);
+                let lease = SlotLease::counted(volume, &extent, slot, overstated);
                 (geometry, Location::Slot(Rc::new(lease)))
             }
             IdleLocation::File(geometry, snapshot) => {
@@ -117,7 +122,10 @@ impl IdleReplica {
                 (placeholder, Location::Adopted(Rc::new(adopted)))
             }
         };
-        let meta = Meta::at_rest(self.block, ReplicaState::Finalized, self.durable, location);
+        let meta = Meta {
+            index_entry: self.index_entry,
+            ..Meta::at_rest(self.block, ReplicaState::Finalized, self.durable, location)
+        };
         Rc::new(Replica {
             id,
             instance: self.instance,
@@ -137,20 +145,13 @@ impl IdleReplica {
         }
     }
 
-    /// The class and number of the extent that holds the replica, if any.
-    pub(crate) fn extent(&self) -> Option<(SlotClass, u32)> {
-        match self.location {
-            IdleLocation::Slot { extent, .. } => Some(extent),
-            _ => None,
-        }
-    }
-
     /// Returns the fields of the replica's record, whose key is `mix(id)`. Values that are usually
     /// close to the length are XORed with it to keep them short. An optional value is stored plus
     /// one, with 0 for `None`. The restart index stores these fields, so a change needs a new
     /// magic number there.
     pub(crate) fn encode(&self) -> Vec<u64> {
         let (stamp, length) = (self.block.generation_stamp.0, self.block.length);
+        let entry = self.index_entry.map_or(0, |it| u64::from(it) + 1) << KIND_BITS;
         let mut out: Vec<u64> = Vec::with_capacity(24);
         out.extend([
             self.volume as u64,
@@ -166,13 +167,13 @@ impl IdleReplica {
                 slot,
                 overstated,
             } => {
-                out.push(SLOT);
+                out.push(SLOT | entry);
                 out.extend(encode_geometry(&geometry));
                 out.extend([u32::from(class.0), number, slot].map(u64::from));
                 out.push(overstated.map_or(0, |sequence| sequence + 1));
             }
             IdleLocation::File(geometry, file) => {
-                out.push(FILE);
+                out.push(FILE | entry);
                 out.extend(encode_geometry(&geometry));
                 encode_file(&file, length, &mut out);
             }
@@ -186,7 +187,8 @@ impl IdleReplica {
         let (volume, block) = decode_block(key, fields)?;
         let instance = fields.read()?;
         let durable = fields.read::<u64>()? ^ block.length;
-        let location = match fields.read::<u64>()? {
+        let kind: u64 = fields.read()?;
+        let location = match kind % (1 << KIND_BITS) {
             SLOT => IdleLocation::Slot {
                 geometry: decode_geometry(fields)?,
                 extent: (SlotClass::all().nth(fields.read()?)?, fields.read()?),
@@ -206,6 +208,7 @@ impl IdleReplica {
             block,
             instance,
             durable,
+            index_entry: (kind >> KIND_BITS).checked_sub(1).map(|it| it as u32),
             location,
         })
     }
@@ -319,16 +322,25 @@ impl IdleTable {
         records.map(|(key, fields)| IdleReplica::decode(key, fields).expect(WELL_FORMED))
     }
 
-    /// Like [`Self::iter_from`], but skips the replicas of other volumes without decoding them.
-    pub(crate) fn on_volume_from(
+    /// Examines `limit` replicas from `key` onward. Returns those on `volume` that lack an entry in
+    /// the restart index, and the key to continue from.
+    pub(crate) fn unindexed(
         &self,
         volume: usize,
         key: u64,
-    ) -> impl Iterator<Item = IdleReplica> {
-        self.0
-            .iter_from(key)
-            .filter(move |(_, fields)| fields.clone().read::<usize>() == Some(volume))
+        limit: usize,
+    ) -> (Vec<BlockId>, Option<u64>) {
+        let mut records = self.0.iter_from(key);
+        let ids = records
+            .by_ref()
+            .take(limit)
+            .filter(|(_, fields)| fields.clone().read::<usize>() == Some(volume))
             .map(|(key, fields)| IdleReplica::decode(key, fields).expect(WELL_FORMED))
+            .filter(|it| it.index_entry.is_none())
+            .filter(|it| !matches!(it.location, IdleLocation::Adopted { .. }))
+            .map(|it| it.block.id)
+            .collect();
+        (ids, records.next().map(|(key, _)| key))
     }
 
     /// Like [`Self::iter_from`], but decodes only the volume and the block.

@@ -1,11 +1,13 @@
 //! A listing of a volume's `replicas` directory that stays small with millions of files.
 
+use super::idle::{IdleLocation, IdleTable};
 use super::names::META_SUFFIX;
 use crate::StoreError;
 use crate::layout::packed::{Fields, PackedTable};
 use crate::volume::Volume;
 use hadal_env::{DirEntry, Disk};
 use hadal_types::{BlockId, mix, unmix};
+use std::cell::RefCell;
 
 /// The lengths of a replica's files, with `None` for a missing file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,32 +39,48 @@ pub(crate) struct Listing {
 
 impl Listing {
     /// Lists the entries that `wanted` accepts. It receives the block ID of a live replica's file,
-    /// and `None` for any other entry.
+    /// and `None` for any other entry. The lengths of the replicas in `known` are taken from there,
+    /// because asking the file system can cost a seek per file.
     pub(crate) async fn read<D: Disk>(
         volume: &Volume<D>,
         wanted: impl Fn(Option<BlockId>) -> bool,
+        known: &IdleTable,
     ) -> Result<Self, StoreError> {
-        let mut listing = Self::default();
-        let add = |entry: DirEntry| {
-            let data_name = entry.name.strip_suffix(META_SUFFIX);
-            let is_meta = data_name.is_some();
-            match parse_block_id(data_name.unwrap_or(&entry.name)).filter(|_| !entry.is_dir) {
-                id if !wanted(id) => {}
-                None => listing.others.push(entry),
-                Some(id) => {
-                    let mut lengths = listing.lengths(id);
-                    if is_meta {
-                        lengths.meta = Some(entry.length);
-                    } else {
-                        lengths.data = Some(entry.length);
-                    }
-                    listing.blocks.insert(mix(id), lengths.encode());
-                }
-            }
+        let listing = RefCell::new(Self::default());
+        let needs_length = |name: &str| {
+            let Some((id, is_meta)) = parse_name(name) else {
+                return wanted(None);
+            };
+            let Some(IdleLocation::File(_, file)) = known.get(id).map(|it| it.location) else {
+                return wanted(Some(id));
+            };
+            let length = if is_meta {
+                file.meta_length
+            } else {
+                file.data_length
+            };
+            listing.borrow_mut().insert(id, is_meta, length);
+            false
         };
-        volume.check(volume.disk.visit_dir(&volume.replicas_dir(), add).await)?;
+        let add = |entry: DirEntry| match parse_name(&entry.name).filter(|_| !entry.is_dir) {
+            Some((id, is_meta)) => listing.borrow_mut().insert(id, is_meta, entry.length),
+            None => listing.borrow_mut().others.push(entry),
+        };
+        let dir = volume.replicas_dir();
+        volume.check(volume.disk.visit_dir(&dir, needs_length, add).await)?;
+        let mut listing = listing.into_inner();
         listing.others.sort();
         Ok(listing)
+    }
+
+    fn insert(&mut self, id: BlockId, is_meta: bool, length: u64) {
+        let mut lengths = self.lengths(id);
+        if is_meta {
+            lengths.meta = Some(length);
+        } else {
+            lengths.data = Some(length);
+        }
+        self.blocks.insert(mix(id), lengths.encode());
     }
 
     pub(crate) fn lengths(&self, id: BlockId) -> Lengths {
@@ -100,8 +118,10 @@ impl Listing {
     }
 }
 
-/// Parses the block ID from the name of a data file.
-fn parse_block_id(name: &str) -> Option<BlockId> {
+/// Returns the block ID in the name of a live replica's file, and whether it is the meta file.
+fn parse_name(name: &str) -> Option<(BlockId, bool)> {
+    let data_name = name.strip_suffix(META_SUFFIX);
+    let name = data_name.unwrap_or(name);
     let id = BlockId::from_signed(name.strip_prefix("blk_")?.parse().ok()?);
-    (name == id.to_string()).then_some(id)
+    (name == id.to_string()).then_some((id, data_name.is_some()))
 }

@@ -13,7 +13,7 @@ use std::rc::Rc;
 impl<D: Disk> Body<D> {
     /// Builds the write state for the first `length` bytes of the replica, so that writing can
     /// continue from there. Reads and verifies the bytes that will be rewritten: the data in a
-    /// slot, or the incomplete last unit of a file. Does not modify the disk.
+    /// slot, or the incomplete last unit of a file. Does not modify the replica.
     pub(crate) async fn load(replica: &Replica<D>, length: u64) -> Result<Self, StoreError> {
         let small = replica.volume.options.small_bytes as usize;
         let mut body = Self::new(replica.geometry, small, 0);
@@ -33,6 +33,7 @@ impl<D: Disk> Body<D> {
             Location::Slot(lease) => body.load_slot(replica, &lease, on_disk, length).await?,
             Location::File(file) => body.load_file(replica, file, on_disk, length).await?,
         }
+        replica.begin_change().await?;
         Ok(body)
     }
 
@@ -53,7 +54,7 @@ impl<D: Disk> Body<D> {
         let end = self.front + (on_disk as usize).next_multiple_of(PAGE);
         let buf = replica
             .volume
-            .read(id, &lease.extent.file, buf, start..end, lease.offset())
+            .read(id, lease.file().await?, buf, start..end, lease.offset())
             .await?;
         let found = SlotHeader::decode(lease.slot_location(), &buf.as_ref()[start..self.front]);
         let Found::Valid(slot) = found else {

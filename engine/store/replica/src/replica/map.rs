@@ -101,6 +101,7 @@ impl<D: Disk> ReplicaMap<D> {
             block,
             instance: 0,
             durable: block.length,
+            index_entry: None,
             location: IdleLocation::Adopted { was_scanned: false },
         };
         self.insert_idle(&replica)
@@ -165,6 +166,29 @@ impl<D: Disk> ReplicaMap<D> {
             .filter(|replica| replica.state() != ReplicaState::Finalized)
     }
 
+    /// Like [`IdleTable::unindexed`], but also covers the inflated replicas in the same key range.
+    pub(crate) fn unindexed(
+        &self,
+        volume: &Rc<Volume<D>>,
+        key: u64,
+        limit: usize,
+    ) -> (Vec<BlockId>, Option<u64>) {
+        let (mut ids, next) = self
+            .idle
+            .unindexed(position(&self.volumes, volume), key, limit);
+        let inflated = self
+            .inflated
+            .range(key..=next.unwrap_or(u64::MAX))
+            .map(|(_, it)| it);
+        ids.extend(
+            inflated
+                .filter(|it| Rc::ptr_eq(&it.volume, volume))
+                .map(|it| it.id),
+        );
+        (ids, next)
+    }
+
+    #[cfg(test)]
     pub(crate) fn idle(&self) -> &IdleTable {
         &self.idle
     }
@@ -190,7 +214,7 @@ impl<D: Disk> ReplicaMap<D> {
         }
     }
 
-    /// Fills an empty map. The replicas' extents must be open, except on volumes that have failed.
+    /// Fills an empty map.
     pub(crate) fn load(&mut self, part: MapPart) {
         self.idle = part.idle;
         self.on_failed_volumes = part.on_failed_volumes;
@@ -221,13 +245,6 @@ pub(crate) struct MapPart {
     /// The replicas that were inflated, each with its state and its acknowledged length.
     others: Vec<(IdleReplica, ReplicaState, u64)>,
     on_failed_volumes: BTreeSet<BlockId>,
-}
-
-impl MapPart {
-    pub(crate) fn replicas(&self) -> impl Iterator<Item = IdleReplica> {
-        let others = self.others.iter().map(|(replica, ..)| *replica);
-        self.idle.iter_from(0).chain(others)
-    }
 }
 
 fn position<D: Disk>(volumes: &[Rc<Volume<D>>], volume: &Rc<Volume<D>>) -> usize {

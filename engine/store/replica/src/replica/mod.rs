@@ -14,6 +14,7 @@ pub(crate) mod placement;
 
 use crate::layout::geometry::Geometry;
 use crate::volume::Volume;
+use crate::volume::index::Index;
 use crate::volume::loans::Recall;
 use crate::volume::slot_lease::SlotLease;
 use crate::{ReplicaInfo, StoreError};
@@ -25,6 +26,9 @@ use location::Location;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
+
+/// After a flush, a replica reserves at most this many times its length.
+const RESERVATION_FACTOR: u64 = 16;
 
 /// The in-memory metadata of a replica.
 pub(crate) struct Meta<D: Disk> {
@@ -51,6 +55,11 @@ pub(crate) struct Meta<D: Disk> {
     pub(crate) gone: bool,
     /// Bytes reserved on the volume but not yet allocated.
     pub(crate) reservation: u64,
+    /// The number of the replica's entry in the restart index.
+    pub(crate) index_entry: Option<u32>,
+    /// Set from the start of a change until the replica is finalized again. If the change fails or
+    /// is canceled, the disk may differ from this state, which must then stay out of the index.
+    pub(crate) is_changing: bool,
 }
 
 impl<D: Disk> Meta<D> {
@@ -74,6 +83,8 @@ impl<D: Disk> Meta<D> {
             writer: 0,
             gone: false,
             reservation: 0,
+            index_entry: None,
+            is_changing: false,
         }
     }
 
@@ -265,17 +276,46 @@ impl<D: Disk> Replica<D> {
         }
     }
 
-    /// Fails if the replica has been removed from the map, or its volume has failed or is sealed.
+    /// Fails if the replica has been removed from the map, or its volume has failed.
     /// Every change to a FINALIZED replica must start with this check.
     pub(crate) fn check_present(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
         if self.meta.borrow().gone {
             return Err(StoreError::NotFound { id: self.id });
         }
-        if self.volume.is_sealed.get() {
-            return Err(StoreError::ShuttingDown { id: self.id });
+        Ok(())
+    }
+
+    /// Takes the replica out of the restart index. The caller holds the replica's lock, and must
+    /// not modify its slot or files before this succeeds.
+    pub(crate) async fn begin_change(&self) -> Result<(), StoreError> {
+        self.meta.borrow_mut().is_changing = true;
+        let entry = self.meta.borrow().index_entry;
+        if let Some(entry) = entry {
+            Box::pin(Index(&self.volume).erase(&[entry])).await?;
+            self.meta.borrow_mut().index_entry = None;
         }
         Ok(())
+    }
+
+    /// Lets a FINALIZED replica into the restart index.
+    fn end_change(&self) {
+        self.meta.borrow_mut().is_changing = false;
+        self.volume.backlog.push(self.id);
+    }
+
+    /// Limits the reservation of a writer that flushes or pauses. Such writers can keep thousands
+    /// of tiny files open for days, and a whole block for each would make the volume look full.
+    fn trim_reservation(&self) {
+        let meta = self.meta.borrow();
+        // A transfer reserves exactly what it will write.
+        if meta.state != ReplicaState::Temporary {
+            let excess = meta
+                .reservation
+                .saturating_sub(meta.received * RESERVATION_FACTOR);
+            drop(meta);
+            self.release_reservation(excess);
+        }
     }
 
     /// Fences the current writer and returns the token for the next one.

@@ -4,6 +4,7 @@
 //! `trash_`, `del_` or `bad_`. The meta file has the same name plus `.meta`. If a crash leaves the
 //! two names out of sync, [`repair_meta_names`] fixes the meta file's name at the next startup.
 
+use super::idle::IdleTable;
 use super::listing::Listing;
 use crate::StoreError;
 use crate::volume::Volume;
@@ -57,10 +58,13 @@ fn parse_block_id(name: &str) -> Option<&str> {
 }
 
 /// Completes interrupted moves into and out of the trash, and removes orphaned meta files. Returns
-/// the updated directory listing.
-pub(crate) async fn repair_meta_names<D: Disk>(volume: &Volume<D>) -> Result<Listing, StoreError> {
+/// the updated directory listing. See [`Listing::read`] for `known`.
+pub(crate) async fn repair_meta_names<D: Disk>(
+    volume: &Volume<D>,
+    known: &IdleTable,
+) -> Result<Listing, StoreError> {
     let dir = volume.replicas_dir();
-    let listing = Listing::read(volume, |_| true).await?;
+    let listing = Listing::read(volume, |_| true, known).await?;
     let unpaired = listing.unpaired();
     let files = listing.others.iter().filter(|entry| !entry.is_dir);
     let (mut data, mut metas) = (BTreeSet::new(), BTreeSet::new());
@@ -87,7 +91,7 @@ pub(crate) async fn repair_meta_names<D: Disk>(volume: &Volume<D>) -> Result<Lis
     }
     volume.sync_replicas_dir().await?;
     drop(listing);
-    Listing::read(volume, |_| true).await
+    Listing::read(volume, |_| true, known).await
 }
 
 /// Looks up the length of the file at `path` in a sorted listing of its directory.

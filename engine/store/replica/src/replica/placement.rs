@@ -265,7 +265,10 @@ impl<D: Disk> Body<D> {
         buf.as_mut()[stop..padded].fill(0);
         let lease = Rc::new(lease);
         let (owner, offset) = (lease.clone(), lease.offset());
-        let write = async move { owner.extent.file.write_at(buf, start..padded, offset).await };
+        let write = async move {
+            let file = owner.file().await.expect("take_slot opened the file");
+            file.write_at(buf, start..padded, offset).await
+        };
         self.submit(
             replica,
             write,
@@ -287,6 +290,7 @@ impl<D: Disk> Body<D> {
         self.check_usable(replica)?;
         self.drain(replica).await?;
         self.access = Access::Cached;
+        replica.trim_reservation();
         let (location, state, stamp, on_disk) = {
             let meta = replica.meta.borrow();
             (meta.location.clone(), meta.state, meta.stamp, meta.on_disk)
@@ -372,6 +376,7 @@ impl<D: Disk> Body<D> {
             meta.reservation
         };
         replica.release_reservation(unused_reservation);
+        replica.end_change();
         Ok(())
     }
 
@@ -447,6 +452,9 @@ impl<D: Disk> Body<D> {
             };
             self.write_header(replica, file, settled).await?;
             self.drain(replica).await?;
+        } else {
+            // Even if all the data was synced before, the new header was not.
+            file.dirty.set(true);
         }
         Ok(())
     }

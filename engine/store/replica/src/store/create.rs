@@ -109,6 +109,8 @@ impl<D: Disk> ReplicaStore<D> {
             writer: 1,
             gone: false,
             reservation: spec.expected_length,
+            index_entry: None,
+            is_changing: true,
         };
         let body = Body::new(
             geometry,

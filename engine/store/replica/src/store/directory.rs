@@ -3,6 +3,7 @@
 
 use crate::adopted::tombstones::Fate;
 use crate::replica::Replica;
+use crate::replica::idle::IdleTable;
 use crate::replica::listing::Listing;
 use crate::replica::location::Presence;
 use crate::replica::names::length_in;
@@ -58,13 +59,21 @@ impl<'a, D: Disk> DirectoryScan<'a, D> {
         mut pace: impl AsyncFnMut(usize),
     ) -> Result<DirectoryFindings, StoreError> {
         let (store, volume) = (self.store, self.volume);
-        let extents = volume.extents();
+        let extents = volume.shared.extents();
         let extents_dir = volume.dir.join(EXTENTS);
-        let files = Listing::read(volume, |id| id.is_some_and(|id| store.owns(id))).await?;
+        let files = Listing::read(
+            volume,
+            |id| id.is_some_and(|id| store.owns(id)),
+            &IdleTable::default(),
+        )
+        .await?;
         let extent_files = volume.check(volume.disk.read_dir(&extents_dir).await)?;
-        for extent in extents {
-            let path = extent_path(volume, extent.class, extent.number);
-            if length_in(&extent_files, &path).is_none() && !exists(volume, &path).await? {
+        for (class, number) in extents {
+            let path = extent_path(volume, class, number);
+            if length_in(&extent_files, &path).is_none()
+                && !exists(volume, &path).await?
+                && volume.shared.has_extent((class, number))
+            {
                 self.findings.lost_extents.push(path);
             }
         }
@@ -117,6 +126,9 @@ impl<'a, D: Disk> DirectoryScan<'a, D> {
                 self.findings.short.push(replica.id)
             }
             Some(Presence::Missing) if self.is_at_rest(replica) => {
+                let _guard = replica.body.lock().await;
+                // The entry would otherwise apply to the block's next replica on this volume.
+                replica.begin_change().await?;
                 self.findings.missing.push(replica.block());
                 replica.take_over();
                 self.volume.shared.free_bytes(replica.file_bytes());

@@ -5,18 +5,15 @@
 
 use super::startup::Loader;
 use super::survey::survey;
-use crate::layout::geometry::SlotClass;
-use crate::recovery::index;
-use crate::replica::idle::IdleReplica;
+use super::upkeep::Upkeep;
 use crate::replica::map::MapPart;
 use crate::volume::counters::Counters;
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
 use futures_util::future::join_all;
 use hadal_env::Disk;
-use hadal_types::{shard_of, unmix};
+use hadal_types::{StorageUuid, shard_of, unmix};
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// One shard's part of a store, as plain data that can be sent between threads.
@@ -35,14 +32,6 @@ pub struct StorePart {
 fn first_key(shard: u16, shards: u16) -> Option<u64> {
     let mut partitions = (0..=u8::MAX).map(|partition| u64::from(partition) << 56);
     partitions.find(|key| shard_of(unmix(*key), shards) >= shard)
-}
-
-/// Returns the extents that hold these replicas, each with the position of its volume.
-fn extents_of(replicas: impl Iterator<Item = IdleReplica>) -> BTreeSet<(usize, (SlotClass, u32))> {
-    // `collect` would first build a list with an entry for every replica.
-    let mut extents = BTreeSet::new();
-    extents.extend(replicas.filter_map(|replica| Some((replica.volume, replica.extent()?))));
-    extents
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -117,10 +106,6 @@ impl<D: Disk> ReplicaStore<D> {
             });
         }
         parts.reverse();
-        let needed = extents_of(map.idle().iter_from(0));
-        for (position, volume) in volumes.iter().enumerate() {
-            volume.close_idle_extents(|extent| needed.contains(&(position, extent)));
-        }
         parts
     }
 
@@ -133,49 +118,38 @@ impl<D: Disk> ReplicaStore<D> {
         let volumes: Vec<Rc<Volume<D>>> = part.volumes.into_iter().map(open).collect();
         let store = Self::new(shard, volumes, options, counters);
         store.inner.next_instance.set(part.next_instance);
-        for (position, (class, number)) in extents_of(part.replicas.replicas()) {
-            let volume = &store.inner.volumes[position];
-            if !volume.is_failed()
-                && let Err(error) = volume.extent(class, number).await
-            {
-                volume.fail(&error);
-            }
-        }
         store.inner.map.borrow_mut().load(part.replicas);
         store.forget_failed();
         store
     }
 
-    /// Writes this shard's restart index on each volume that has at least
-    /// [`crate::StoreOptions::index_replicas_min`] replicas. From then on, changes to replicas on
-    /// those volumes fail with [`StoreError::ShuttingDown`]. Other operations may be in progress,
-    /// and the process may exit before this call completes.
+    /// Runs one round of background work on a storage: adds this shard's new replicas to the
+    /// restart index, and frees unused space. Call this every [`crate::UPKEEP_INTERVAL_MS`], and do
+    /// not cancel it. `pace` is awaited between batches. Does nothing if a round is still running.
+    ///
+    /// # Errors
+    /// Fails if the disk is full or fails. The next round catches up.
+    pub async fn upkeep(
+        &self,
+        storage: StorageUuid,
+        pace: impl AsyncFnMut(),
+    ) -> Result<(), StoreError> {
+        Upkeep::new(self, self.volume(storage)?.clone())
+            .round(pace)
+            .await
+    }
+
+    /// Brings the restart index up to date with this shard's replicas, for example before a
+    /// shutdown. The process may exit before this call completes.
     ///
     /// # Errors
     /// Fails if an index cannot be written, which only makes the next startup slower.
-    pub async fn shut_down(&self) -> Result<(), StoreError> {
-        self.inner.map.borrow_mut().deflate();
-        let saves = (0..self.inner.volumes.len()).map(|position| self.save_index(position));
-        join_all(saves).await.into_iter().collect()
-    }
-
-    async fn save_index(&self, position: usize) -> Result<(), StoreError> {
-        let volume = &self.inner.volumes[position];
-        let is_worthwhile = volume.shared.listed() >= self.inner.options.index_replicas_min
-            && !volume.is_failed()
-            && !volume.health().is_hung();
-        // An operation that has already started keeps its replica inflated, and thus out of the
-        // index. Sealing rejects all later ones.
-        if !is_worthwhile || volume.is_sealed.replace(true) {
-            return Ok(());
-        }
-        index::write(volume, |records, from| {
-            if volume.restores.get() > 0 {
-                return None;
-            }
-            let map = self.inner.map.borrow();
-            index::fill(records, map.idle().on_volume_from(position, from))
-        })
-        .await
+    pub async fn complete_index(&self) -> Result<(), StoreError> {
+        let volumes = self.volumes().into_iter();
+        let usable = volumes
+            .filter(|it| !it.health.is_hung())
+            .filter_map(|it| self.volume(it.storage).ok());
+        let updates = usable.map(|volume| Upkeep::new(self, volume.clone()).complete_index());
+        join_all(updates).await.into_iter().collect()
     }
 }

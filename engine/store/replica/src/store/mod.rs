@@ -11,6 +11,7 @@ pub(crate) mod scanner;
 pub(crate) mod startup;
 pub(crate) mod survey;
 pub(crate) mod trash;
+pub(crate) mod upkeep;
 pub(crate) mod writer;
 
 use crate::layout::geometry::Geometry;

@@ -251,7 +251,7 @@ async fn rewrite<D: Disk>(
         CandidateLocation::Slot(extent, slot) => {
             let start = extent.offset(*slot);
             let end = start + extent.class.header() as u64 + length;
-            volume.rewrite(&extent.file, start..end).await
+            volume.rewrite(extent.file(volume).await?, start..end).await
         }
         CandidateLocation::File(found) => {
             let length = geometry.whole(length).min(geometry.group as u64);

@@ -16,6 +16,7 @@ use crate::replica::idle::{IdleLocation, IdleReplica, IdleTable};
 use crate::replica::listing::Listing;
 use crate::replica::names::{self, META_SUFFIX, length_in, meta_path};
 use crate::volume::extent::{Extent, parse_extent_name};
+use crate::volume::index::{Index, NAME as INDEX_NAME};
 use crate::volume::slot_lease::{SlotLease, extent_path};
 use crate::volume::trashed::Trashed;
 use crate::volume::{EXTENTS, Volume};
@@ -37,9 +38,9 @@ pub(super) struct Findings<D: Disk> {
     pub(super) candidates: BTreeMap<BlockId, Vec<Candidate<D>>>,
 }
 
-struct SurveyedExtent<D: Disk> {
-    extent: Rc<Extent<D>>,
-    /// For each slot that the file had before it was opened, whether the index lists it.
+struct SurveyedExtent {
+    slots: u32,
+    /// For each slot that the file had before it was extended, whether the index lists it.
     indexed: Vec<bool>,
     free: Vec<u32>,
     has_unsettled: bool,
@@ -50,7 +51,7 @@ struct Survey<'a, D: Disk> {
     position: usize,
     report: &'a RefCell<StartupReport>,
     unreadable: &'a Unreadable,
-    extents: BTreeMap<(SlotClass, u32), SurveyedExtent<D>>,
+    extents: BTreeMap<(SlotClass, u32), SurveyedExtent>,
     /// The highest watermark seen so far. All slot writes up to it were durable.
     synced: u64,
     found: Findings<D>,
@@ -75,23 +76,28 @@ pub(super) async fn survey<D: Disk>(
             candidates: BTreeMap::new(),
         },
     };
-    survey.open_extents().await?;
-    let mut listing = names::repair_meta_names(volume).await?;
+    survey.list_extents().await?;
+    survey.load_index().await?;
+    let mut listing = names::repair_meta_names(volume, &survey.found.idle).await?;
     let others = std::mem::take(&mut listing.others);
     for number in others.iter().filter_map(|it| index::parse_name(&it.name)) {
-        let synced = index::read(volume, number, |it| survey.add_indexed(it, &mut listing)).await;
+        let synced = index::read(volume, number, |it| {
+            survey.add_indexed(it);
+        })
+        .await;
         survey.synced = survey.synced.max(synced);
     }
+    survey.confirm_indexed(&mut listing).await?;
     survey.sort_out(&others).await?;
-    // The index must be gone for good before any replica changes. Sync even if there was none,
-    // because a killed process may have just removed it.
+    // A removed index must be gone for good before any replica changes. Sync even if there was
+    // none, because a killed process may have just removed it.
     volume.sync_replicas_dir().await?;
     survey.scan_extents().await?;
     survey.scan_files(&listing).await?;
     survey.reread_contested().await?;
-    let pool = |extent| pool_free_slots(volume, extent);
+    let pool = |(key, surveyed)| pool_free_slots(volume, key, surveyed);
     let mut pooled =
-        stream::iter(survey.extents.into_values().map(pool)).buffered(MAX_CONCURRENT_FILES);
+        stream::iter(survey.extents.into_iter().map(pool)).buffered(MAX_CONCURRENT_FILES);
     while let Some(pooled) = pooled.next().await {
         pooled?;
     }
@@ -99,7 +105,7 @@ pub(super) async fn survey<D: Disk>(
 }
 
 impl<D: Disk> Survey<'_, D> {
-    async fn open_extents(&mut self) -> Result<(), StoreError> {
+    async fn list_extents(&mut self) -> Result<(), StoreError> {
         let volume = self.volume;
         let dir = volume.dir.join(EXTENTS);
         // A killed process may have created an extent without syncing the directory. Sync it now,
@@ -111,8 +117,13 @@ impl<D: Disk> Survey<'_, D> {
                 self.report.borrow_mut().foreign.push(dir.join(entry.name));
                 continue;
             };
+            let slots = volume
+                .extent(class, number)
+                .allocate(volume, entry.length)
+                .await?;
+            volume.shared.register_extent(class, number, slots);
             let surveyed = SurveyedExtent {
-                extent: volume.extent(class, number).await?,
+                slots,
                 indexed: vec![false; (entry.length / class.slot()) as usize],
                 free: Vec::new(),
                 has_unsettled: false,
@@ -122,47 +133,89 @@ impl<D: Disk> Survey<'_, D> {
         Ok(())
     }
 
-    fn surveyed(&mut self, extent: &Extent<D>) -> &mut SurveyedExtent<D> {
+    fn surveyed(&mut self, extent: &Extent<D>) -> &mut SurveyedExtent {
         self.extents
             .get_mut(&(extent.class, extent.number))
-            .expect("the survey opened every extent")
+            .expect("the survey listed every extent")
     }
 
-    /// Accepts a replica from the index and excludes it from the scans, unless its files were
-    /// removed or resized while the DataNode was stopped.
-    fn add_indexed(&mut self, mut replica: IdleReplica, listing: &mut Listing) {
+    /// Loads the restart index, or removes it if it is unreadable or contradicts itself.
+    async fn load_index(&mut self) -> Result<(), StoreError> {
+        let (index, mut is_consistent) = (Index(self.volume), true);
+        let loaded = index.load(|entry, payload| {
+            let Some((mut replica, sequence, synced)) = index::decode_entry(payload) else {
+                return false;
+            };
+            self.volume.shared.raise_sequence(sequence);
+            self.synced = self.synced.max(synced);
+            replica.index_entry = Some(entry);
+            is_consistent &= self.add_indexed(replica);
+            true
+        });
+        if loaded.await.is_err() || !is_consistent {
+            self.found.idle = IdleTable::default();
+            self.extents
+                .values_mut()
+                .for_each(|it| it.indexed.fill(false));
+            index.remove().await?;
+        }
+        Ok(())
+    }
+
+    /// Accepts a replica from an index. Returns `false` if its block or slot is listed twice, or
+    /// its slot does not exist.
+    fn add_indexed(&mut self, mut replica: IdleReplica) -> bool {
+        if self.found.idle.get(replica.block.id).is_some() {
+            return false;
+        }
         match &mut replica.location {
             IdleLocation::Slot { extent, slot, .. } => {
                 let surveyed = self.extents.get_mut(&*extent);
-                let Some(indexed) = surveyed.and_then(|it| it.indexed.get_mut(*slot as usize))
-                else {
-                    return;
-                };
-                *indexed = true;
+                match surveyed.and_then(|it| it.indexed.get_mut(*slot as usize)) {
+                    Some(indexed) if !*indexed => *indexed = true,
+                    _ => return false,
+                }
             }
             IdleLocation::File(_, file) => {
-                let actual = listing.lengths(replica.block.id);
-                if (actual.data, actual.meta) != (Some(file.data_length), Some(file.meta_length)) {
-                    return;
-                }
-                listing.remove(replica.block.id);
                 // As after an inspection, assume that the last unsynced writes may have been lost.
                 file.has_stale_trailing_data = true;
                 file.was_scanned = false;
             }
-            IdleLocation::Adopted { .. } => return,
+            IdleLocation::Adopted { .. } => return false,
         }
         (replica.volume, replica.instance) = (self.position, 0);
         self.found.idle.insert(&replica);
-        self.report.borrow_mut().indexed += 1;
+        true
     }
 
-    /// Handles the entries that are not live replicas. Registers the trash, and removes the index
-    /// and the files of deleted replicas.
+    /// Excludes the indexed replicas from the scan of files, unless the listing contradicts them.
+    async fn confirm_indexed(&mut self, listing: &mut Listing) -> Result<(), StoreError> {
+        let mut refuted = Vec::new();
+        for replica in self.found.idle.iter_from(0) {
+            if let IdleLocation::File(_, file) = replica.location {
+                let actual = listing.lengths(replica.block.id);
+                if (actual.data, actual.meta) != (Some(file.data_length), Some(file.meta_length)) {
+                    refuted.push(replica.block.id);
+                    continue;
+                }
+                listing.remove(replica.block.id);
+            }
+            self.report.borrow_mut().indexed += 1;
+        }
+        let idle = &mut self.found.idle;
+        let entries: Vec<u32> = refuted
+            .into_iter()
+            .filter_map(|id| idle.take(id)?.index_entry)
+            .collect();
+        Index(self.volume).erase(&entries).await
+    }
+
+    /// Handles the entries that are not live replicas. Registers the trash, and removes the indexes
+    /// of other releases and the files of deleted replicas.
     async fn sort_out(&self, entries: &[DirEntry]) -> Result<(), StoreError> {
         let volume = self.volume;
         let dir = volume.replicas_dir();
-        for entry in entries {
+        for entry in entries.iter().filter(|it| it.name != INDEX_NAME) {
             let path = dir.join(&entry.name);
             if let Some(data) = entry.name.strip_suffix(META_SUFFIX) {
                 if data.starts_with("del_") {
@@ -200,9 +253,11 @@ impl<D: Disk> Survey<'_, D> {
 
     async fn scan_extents(&mut self) -> Result<(), StoreError> {
         let mut postponed = Vec::new();
-        for extent in self.volume.extents() {
+        for (class, number) in self.volume.shared.extents() {
+            let extent = self.volume.extent(class, number);
             let indexed = std::mem::take(&mut self.surveyed(&extent).indexed);
-            let slots = (0..extent.slots).filter(|slot| indexed.get(*slot as usize) != Some(&true));
+            let slots = (0..self.surveyed(&extent).slots)
+                .filter(|slot| indexed.get(*slot as usize) != Some(&true));
             let mut unsettled = Vec::new();
             for slot in self.read_slots(&extent, slots.collect()).await? {
                 // A header in a later extent may still show that this slot was durable.
@@ -212,9 +267,10 @@ impl<D: Disk> Survey<'_, D> {
                     self.add(candidate);
                 }
             }
-            postponed.push((extent, unsettled));
+            postponed.push((class, number, unsettled));
         }
-        for (extent, slots) in postponed {
+        for (class, number, slots) in postponed {
+            let extent = self.volume.extent(class, number);
             for slot in self.read_slots(&extent, slots).await? {
                 if let Some(candidate) = self.classify(slot).await? {
                     self.add(candidate);
@@ -231,6 +287,10 @@ impl<D: Disk> Survey<'_, D> {
         slots: Vec<u32>,
     ) -> Result<Vec<ScannedSlot<D>>, StoreError> {
         let volume = self.volume;
+        if !slots.is_empty() {
+            // Otherwise, each of the concurrent reads would open the file.
+            extent.file(volume).await?;
+        }
         let (scanned, unreadable) = scan_slots(volume, extent, &slots, self.unreadable).await?;
         for slot in unreadable {
             // The slot's sequence number is unknown, so treat everything from sequence 1 onward as
@@ -274,8 +334,11 @@ impl<D: Disk> Survey<'_, D> {
 
     async fn scan_files(&mut self, listing: &Listing) -> Result<(), StoreError> {
         let (volume, unreadable) = (self.volume, self.unreadable);
-        let inspections = listing
-            .data_files()
+        // Block IDs follow the order of creation, and so roughly the order on disk.
+        let mut files: Vec<_> = listing.data_files().collect();
+        files.sort_unstable();
+        let inspections = files
+            .into_iter()
             .map(|(id, length)| inspect_file(volume, unreadable, id, length));
         let mut inspections = stream::iter(inspections).buffered(MAX_CONCURRENT_FILES);
         while let Some(candidate) = inspections.next().await {
@@ -308,6 +371,7 @@ impl<D: Disk> Survey<'_, D> {
             volume: self.position,
             block,
             instance: 0,
+            index_entry: None,
             durable: candidate.durable.min(block.length),
             location,
         });
@@ -322,10 +386,12 @@ impl<D: Disk> Survey<'_, D> {
     async fn reread_contested(&mut self) -> Result<(), StoreError> {
         let Findings { idle, candidates } = &mut self.found;
         let contested: Vec<_> = candidates.keys().filter_map(|id| idle.take(*id)).collect();
+        let entries: Vec<u32> = contested.iter().filter_map(|it| it.index_entry).collect();
+        Index(self.volume).erase(&entries).await?;
         for replica in contested {
             match replica.location {
                 IdleLocation::Slot { extent, slot, .. } => {
-                    let extent = self.extents[&extent].extent.clone();
+                    let extent = self.volume.extent(extent.0, extent.1);
                     for slot in self.read_slots(&extent, vec![slot]).await? {
                         if let Some(candidate) = self.classify(slot).await? {
                             self.add_candidate(candidate);
@@ -361,9 +427,10 @@ async fn inspect_file<D: Disk>(
 
 async fn pool_free_slots<D: Disk>(
     volume: &Rc<Volume<D>>,
-    surveyed: SurveyedExtent<D>,
+    (class, number): (SlotClass, u32),
+    surveyed: SurveyedExtent,
 ) -> Result<(), StoreError> {
-    let extent = surveyed.extent;
+    let extent = volume.extent(class, number);
     // Sync before reusing free slots, because the write that freed a slot may still be only in the
     // page cache. Otherwise, a power failure could leave the old replica's header paired with the
     // new replica's data. Also sync unsettled slots, which the next header will declare durable.

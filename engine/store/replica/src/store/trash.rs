@@ -248,6 +248,7 @@ impl<D: Disk> ReplicaStore<D> {
         }
         volume.sync_replicas_dir().await?;
         volume.restores.set(volume.restores.get() - 1);
+        volume.backlog.is_complete.set(false);
         Ok(restored)
     }
 
@@ -348,7 +349,7 @@ async fn inspect_trashed<D: Disk>(
             extent: (class, number),
             slot,
         } => {
-            let extent = volume.extent(class, number).await?;
+            let extent = volume.extent(class, number);
             let header = unreadable.retry(|| read_headers(volume, &extent, slot, 1));
             let Some((slot, found)) = header.await?.and_then(|mut found| found.pop()) else {
                 return Ok(None);
@@ -422,7 +423,7 @@ async fn remove<D: Disk>(volume: &Rc<Volume<D>>, trashed: Trashed) -> Result<(),
             extent: (class, number),
             slot,
         } => {
-            let extent = volume.extent(class, number).await?;
+            let extent = volume.extent(class, number);
             let lease = SlotLease::counted(volume, &extent, slot, None);
             lease.detach().await
         }

@@ -70,6 +70,7 @@ async fn write_tracked(
 
 async fn finish_tracked(
     ledger: &Ledger,
+    store: &Store,
     writer: Writer,
     n: u64,
     stamp: u64,
@@ -81,7 +82,7 @@ async fn finish_tracked(
         g.finalized = Some(stamp);
         (g.in_progress, g.before) = (false, None);
     });
-    Ok(())
+    store.complete_index().await
 }
 
 async fn create_tracked(
@@ -104,7 +105,7 @@ async fn create_tracked(
 async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     let mut one = create_tracked(ledger, store, 1, content(1, 9000)).await?;
     write_tracked(ledger, &mut one, 1, 9000, "").await?;
-    finish_tracked(ledger, one, 1, 10).await?;
+    finish_tracked(ledger, store, one, 1, 10).await?;
 
     let mut two = create_tracked(ledger, store, 2, content(2, 50_000)).await?;
     for (to, flush_mode) in [
@@ -116,7 +117,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     ] {
         write_tracked(ledger, &mut two, 2, to, flush_mode).await?;
     }
-    finish_tracked(ledger, two, 2, 10).await?;
+    finish_tracked(ledger, store, two, 2, 10).await?;
 
     let mut three = create_tracked(ledger, store, 3, content(3, 7000)).await?;
     for (to, flush_mode) in [
@@ -129,7 +130,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     ] {
         write_tracked(ledger, &mut three, 3, to, flush_mode).await?;
     }
-    finish_tracked(ledger, three, 3, 10).await?;
+    finish_tracked(ledger, store, three, 3, 10).await?;
 
     // Append to one replica in a slot and one in a file.
     for (n, length, to) in [(1, 9000, 14_000), (2, 50_000, 60_001)] {
@@ -144,7 +145,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
             .await?;
         write_tracked(ledger, &mut writer, n, length + 2000, "sync").await?;
         write_tracked(ledger, &mut writer, n, to, "").await?;
-        finish_tracked(ledger, writer, n, 11).await?;
+        finish_tracked(ledger, store, writer, n, 11).await?;
     }
 
     // Truncate through block recovery, then append different data.
@@ -160,6 +161,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
             .update_recovered(id(n), gs(12), length, cut as u64)
             .await?;
         record(ledger, n, |g| (g.finalized, g.before) = (Some(12), None));
+        upkeep(store).await?;
         let mut grown = before[..cut].to_vec();
         grown.extend(content(n + 200, 3000));
         record(ledger, n, |g| {
@@ -170,7 +172,7 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
             .await?;
         write_tracked(ledger, &mut writer, n, cut + 1000, "flush").await?;
         write_tracked(ledger, &mut writer, n, cut + 3000, "").await?;
-        finish_tracked(ledger, writer, n, 13).await?;
+        finish_tracked(ledger, store, writer, n, 13).await?;
     }
 
     for n in [2, 3] {
@@ -182,10 +184,10 @@ async fn scenario(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
     // A new replica reuses the freed space, and a deleted block is written again.
     let mut four = create_tracked(ledger, store, 4, content(4, 16_000)).await?;
     write_tracked(ledger, &mut four, 4, 16_000, "").await?;
-    finish_tracked(ledger, four, 4, 10).await?;
+    finish_tracked(ledger, store, four, 4, 10).await?;
     let mut rewritten = create_tracked(ledger, store, 3, content(33, 500)).await?;
     write_tracked(ledger, &mut rewritten, 3, 500, "").await?;
-    finish_tracked(ledger, rewritten, 3, 10).await?;
+    finish_tracked(ledger, store, rewritten, 3, 10).await?;
     Ok(())
 }
 
@@ -211,7 +213,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
             .recover_rbw(id(n), gs(11), gs(12), copied as u64, u64::MAX)
             .await?;
         write_tracked(ledger, &mut writer, n, to, "").await?;
-        finish_tracked(ledger, writer, n, 12).await?;
+        finish_tracked(ledger, store, writer, n, 12).await?;
     }
     // Retry a close, first on an open replica and then on the finalized one.
     for (n, length) in [(4, 5000), (5, 33_333)] {
@@ -227,6 +229,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
             record(ledger, n, |g| {
                 (g.synced, g.finalized, g.in_progress) = (length, Some(stamp), false)
             });
+            upkeep(store).await?;
         }
     }
     // Set up an append, abandon it, and set it up again.
@@ -234,7 +237,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         let data = content(n, to);
         let mut writer = create_tracked(ledger, store, n, data[..length].to_vec()).await?;
         write_tracked(ledger, &mut writer, n, length, "").await?;
-        finish_tracked(ledger, writer, n, 10).await?;
+        finish_tracked(ledger, store, writer, n, 10).await?;
         record(ledger, n, |g| {
             (g.before, g.in_progress) = (Some(g.content.clone()), true);
             g.content = data;
@@ -244,7 +247,7 @@ async fn pipelines(store: &Store, ledger: &Ledger) -> Result<(), StoreError> {
         let mut writer = store.recover_append(known, gs(12), to as u64).await?;
         write_tracked(ledger, &mut writer, n, to - 100, "sync").await?;
         write_tracked(ledger, &mut writer, n, to, "").await?;
-        finish_tracked(ledger, writer, n, 12).await?;
+        finish_tracked(ledger, store, writer, n, 12).await?;
     }
     Ok(())
 }
@@ -318,6 +321,7 @@ async fn check(
     }
     // The store still works, and another restart finds the same replicas.
     put(&store, 99, 1, &content(99, 5000), chunk(512)).await;
+    upkeep(&store).await.unwrap();
     let before: Vec<Block> = store.finalized(StorageUuid(1));
     drop(store);
     let (store, report) = open(disk, options).await;
@@ -334,13 +338,12 @@ async fn check(
     }
 }
 
-fn store_configs() -> [StoreOptions; 2] {
+fn store_configs() -> [StoreOptions; 4] {
     [
+        indexed(small()),
+        indexed(files_only()),
         small(),
-        StoreOptions {
-            small_bytes: 0,
-            ..small()
-        },
+        files_only(),
     ]
 }
 
@@ -423,6 +426,14 @@ fn guarantees_hold_after_power_failure_at_any_operation() {
     }
 }
 
+#[test]
+#[cfg(planted_faults)]
+#[should_panic(expected = "Everything, small 16384, operation")]
+fn planted_unsynced_removal_from_the_index_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::SkipIndexSync]);
+    guarantees_hold_after_power_failure_at_any_operation();
+}
+
 /// Kills the process at every operation. Writes that the kernel has completed are kept, so hflushed
 /// bytes must survive as well.
 #[test]
@@ -463,6 +474,7 @@ fn guarantees_hold_after_second_crash() {
                 block_on(async {
                     let (store, _) = open(&disk_after_first_crash, options).await;
                     put(&store, 98, 1, &second_block, chunk(512)).await;
+                    upkeep(&store).await.unwrap();
                 });
                 for second in [Keep::Cached, Keep::Mask(0)] {
                     let found = disk_after_first_crash.after_crash(second);
@@ -660,7 +672,7 @@ async fn step(
                 }
                 6 => {
                     write_tracked(ledger, &mut writer, n, length, "").await?;
-                    finish_tracked(ledger, *writer, n, stamp).await?;
+                    finish_tracked(ledger, store, *writer, n, stamp).await?;
                     Ok(BlockPhase::Closed(stamp))
                 }
                 _ => {
@@ -739,9 +751,9 @@ async fn cut(
 #[test]
 fn guarantees_hold_after_crash_in_random_workload() {
     let mut crashes = 0;
-    for seed in 0..1500 {
+    for seed in 0..3000 {
         let mut rng = Rng::new(seed);
-        let options = store_configs()[(seed % 2) as usize];
+        let options = store_configs()[(seed % 4) as usize];
         let disk = MemDisk::reordering();
         let ledger = Ledger::default();
         block_on(async {
@@ -751,7 +763,9 @@ fn guarantees_hold_after_crash_in_random_workload() {
             for _ in 0..40 {
                 let n = rng.below(3);
                 let phase = std::mem::replace(&mut blocks[n as usize], BlockPhase::Absent);
-                match step(&store, &ledger, n + 1, phase, &mut rng).await {
+                let stepped = step(&store, &ledger, n + 1, phase, &mut rng);
+                let (kept_up, stepped) = futures_util::future::join(upkeep(&store), stepped).await;
+                match kept_up.and(stepped) {
                     Ok(next) => blocks[n as usize] = next,
                     Err(
                         StoreError::Disk(_)
@@ -783,5 +797,5 @@ fn guarantees_hold_after_crash_in_random_workload() {
             ));
         }
     }
-    assert!(crashes > 700, "{crashes}");
+    assert!(crashes > 1400, "{crashes}");
 }

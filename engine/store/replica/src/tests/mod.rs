@@ -13,6 +13,7 @@ mod offline;
 mod restart;
 mod rot;
 mod shards;
+mod space;
 mod trash;
 mod unreadable;
 
@@ -51,6 +52,18 @@ fn files_only() -> StoreOptions {
         small_bytes: 0,
         ..small()
     }
+}
+
+/// Gives even the smallest volume a restart index.
+fn indexed(options: StoreOptions) -> StoreOptions {
+    StoreOptions {
+        index_replicas_min: 0,
+        ..options
+    }
+}
+
+async fn upkeep(store: &Store) -> Result<(), StoreError> {
+    store.upkeep(StorageUuid(1), async || {}).await
 }
 
 fn identity() -> StoreIdentity {

@@ -223,3 +223,38 @@ fn shards_share_the_last_free_slots() {
         }
     });
 }
+
+#[test]
+fn index_survives_crashes_with_changing_shard_counts() {
+    block_on(async {
+        let (mut disk, mut expected) = (MemDisk::reordering(), Vec::new());
+        for (round, count) in (0..).zip([3, 1, 16, 2, 5]) {
+            let (shards, report) = Shards::open(&disk, indexed(small()), count).await;
+            assert_eq!(
+                (report.indexed, &shards.replicas()),
+                (expected.len(), &expected)
+            );
+            for old in expected.iter().step_by(3) {
+                let store = shards.store_for(old.id.0);
+                if old.id.0 % 2 == 0 {
+                    let _ = store.delete(old.id, gs(99)).await.unwrap();
+                } else {
+                    store.recover_close(*old, gs(11 + round)).await.unwrap();
+                }
+            }
+            for n in round * 20..round * 20 + 20 {
+                put(
+                    shards.store_for(n),
+                    n,
+                    10,
+                    &content(n, n as usize % 3 * 9_000),
+                    chunk(512),
+                )
+                .await;
+            }
+            let updates = shards.0.iter().map(Store::complete_index);
+            futures_util::future::try_join_all(updates).await.unwrap();
+            (disk, expected) = (disk.after_crash(Keep::Mask(0)), shards.replicas());
+        }
+    });
+}

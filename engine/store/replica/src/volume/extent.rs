@@ -3,22 +3,32 @@
 use super::group_sync::GroupSync;
 use crate::layout::geometry::SlotClass;
 use hadal_env::Disk;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 
-/// An extent file, named `x<class>_<number>`, with `slots` slots of one class. The file has no
+/// An extent file, named `x<class>_<number>`, with slots of one class. The file has no
 /// header of its own, because each slot's header records the class, extent number and slot index.
 /// If a crash leaves the file too short, it is extended at the next startup.
 pub(crate) struct Extent<D: Disk> {
     pub(crate) class: SlotClass,
     pub(crate) number: u32,
-    pub(crate) slots: u32,
-    pub(crate) file: D::File,
+    /// Opened on first use, because a volume can have 100,000 extents.
+    pub(super) file: OnceCell<D::File>,
     pub(crate) sync: GroupSync,
     /// The sequence numbers of completed slot writes that have not been flushed yet.
     pub(crate) written: RefCell<Vec<u64>>,
 }
 
 impl<D: Disk> Extent<D> {
+    pub(super) fn new(class: SlotClass, number: u32) -> Self {
+        Self {
+            class,
+            number,
+            file: OnceCell::new(),
+            sync: GroupSync::default(),
+            written: RefCell::default(),
+        }
+    }
+
     pub(crate) fn offset(&self, slot: u32) -> u64 {
         u64::from(slot) * self.class.slot()
     }

@@ -1,8 +1,10 @@
 //! A shard's view of one data directory, including its extents, slots, group commit and loans.
 
+mod backlog;
 pub(crate) mod counters;
 pub(crate) mod extent;
 pub(crate) mod group_sync;
+pub(crate) mod index;
 pub(crate) mod loans;
 pub(crate) mod lower;
 pub(crate) mod shared;
@@ -12,12 +14,14 @@ pub(crate) mod trashed;
 use crate::layout::geometry::{PAGE, SlotClass};
 use crate::layout::identity::{self, VolumeIdentity};
 use crate::{StoreError, StoreIdentity, StoreOptions, VolumeSpec, VolumeStatus};
+use backlog::Backlog;
 use counters::Counters;
 use extent::Extent;
 use futures_util::lock::Mutex;
 use group_sync::GroupSync;
 use hadal_env::{Disk, DiskError, DiskHealth, DiskOp, File};
 use hadal_types::{BlockId, DigestKey, DigestTree, FormatVersion, StorageUuid, TxId};
+use index::IndexHandle;
 use loans::Loans;
 use lower::TombstoneLog;
 use shared::SharedVolumeState;
@@ -34,6 +38,8 @@ pub(crate) const REPLICAS: &str = "replicas";
 pub(crate) const EXTENTS: &str = "extents";
 /// Lock file, held while a process is using the volume.
 const LOCK: &str = "in_use.lock";
+/// The maximum number of extents that a shard opens on a volume before it closes the unused ones.
+const CACHED_EXTENTS: usize = if cfg!(test) { 4 } else { 64 };
 
 /// The state needed to open a volume on an additional shard. It is plain data, so it can be sent to
 /// another thread.
@@ -45,11 +51,10 @@ pub(crate) struct VolumeParts {
     pub(crate) shared: Arc<SharedVolumeState>,
 }
 
-/// Open extents, by class and number.
+/// The extents that were used recently, by class and number.
 type Extents<D> = BTreeMap<(SlotClass, u32), Rc<Extent<D>>>;
 
-/// An open data directory. A shard opens an extent only if it has replicas in that extent or
-/// allocates slots from it.
+/// An open data directory.
 pub(crate) struct Volume<D: Disk> {
     pub(crate) disk: D,
     pub(crate) dir: PathBuf,
@@ -70,10 +75,10 @@ pub(crate) struct Volume<D: Disk> {
     /// The instance number of the last replica for which this volume was chosen. This keeps the
     /// rotation fair when successive replicas are restricted to different volumes.
     pub(crate) last_chosen: Cell<u64>,
-    /// Set once this shard starts writing its restart index.
-    pub(crate) is_sealed: Cell<bool>,
+    index: IndexHandle<D>,
+    pub(crate) backlog: Backlog,
     /// The number of unfinished restores from the trash. Their replicas are in the map before they
-    /// are durable, so no index may be written.
+    /// are durable, so nothing may be added to the index.
     pub(crate) restores: Cell<usize>,
     /// Held while an extent is being added.
     pub(crate) growing: Mutex<()>,
@@ -156,7 +161,8 @@ impl<D: Disk> Volume<D> {
             loans: Loans::default(),
             tombstones: TombstoneLog::default(),
             last_chosen: Cell::new(0),
-            is_sealed: Cell::new(false),
+            index: IndexHandle::default(),
+            backlog: Backlog::default(),
             restores: Cell::new(0),
             growing: Mutex::new(()),
             _lock: lock,
@@ -186,15 +192,19 @@ impl<D: Disk> Volume<D> {
 
     // ---- extents
 
-    /// Adds an open extent. If another task has opened the same extent in the meantime, this keeps
-    /// and returns the existing handle, because all writers of an extent must share one
-    /// [`GroupSync`].
-    pub(crate) fn add_extent(&self, extent: Extent<D>) -> Rc<Extent<D>> {
-        let (class, number) = (extent.class, extent.number);
-        self.shared.register_extent(class, number);
-        let mut extents = self.extents.borrow_mut();
-        let open = extents.entry((class, number));
-        open.or_insert_with(|| Rc::new(extent)).clone()
+    /// Returns this shard's handle to an extent. All its users share one [`GroupSync`].
+    pub(crate) fn extent(&self, class: SlotClass, number: u32) -> Rc<Extent<D>> {
+        if let Some(extent) = self.extents.borrow().get(&(class, number)) {
+            return extent.clone();
+        }
+        if self.extents.borrow().len().is_multiple_of(CACHED_EXTENTS) {
+            self.close_idle_extents();
+        }
+        let extent = Rc::new(Extent::new(class, number));
+        self.extents
+            .borrow_mut()
+            .insert((class, number), extent.clone());
+        extent
     }
 
     /// The extents that this shard has open.
@@ -202,12 +212,10 @@ impl<D: Disk> Volume<D> {
         self.extents.borrow().values().cloned().collect()
     }
 
-    /// Closes each extent that belongs to another shard, unless it holds one of this shard's
-    /// replicas. `has_idle` tells whether an extent holds idle replicas, which have no lease.
-    pub(crate) fn close_idle_extents(&self, has_idle: impl Fn((SlotClass, u32)) -> bool) {
-        self.extents.borrow_mut().retain(|key, extent| {
-            Rc::strong_count(extent) > 1 || has_idle(*key) || self.shared.home(key.1) == self.shard
-        });
+    /// Closes the extents that have no users and no unsynced writes.
+    pub(crate) fn close_idle_extents(&self) {
+        let mut extents = self.extents.borrow_mut();
+        extents.retain(|_, it| Rc::strong_count(it) > 1 || !it.written.borrow().is_empty());
     }
 
     pub(crate) fn replicas_dir(&self) -> PathBuf {

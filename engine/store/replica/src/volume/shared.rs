@@ -1,6 +1,7 @@
 //! Per-volume state that all shards share: failure status, space accounting, write ordering and
 //! free slots.
 
+use super::index::SharedIndex;
 use super::lower::LowerLayer;
 use super::trashed::Trashed;
 use crate::layout::geometry::SlotClass;
@@ -25,6 +26,7 @@ pub(crate) struct SharedVolumeState {
     listed: AtomicUsize,
     shards: AtomicU16,
     slots: Mutex<Slots>,
+    pub(super) index: SharedIndex,
     /// The replicas in the trash, by upgrade.
     trash: Mutex<BTreeMap<TxId, Vec<Trashed>>>,
     /// Set at startup if the volume was imported from HDFS.
@@ -38,6 +40,8 @@ struct Slots {
     /// Free slots, keyed by class, home shard and extent.
     free: BTreeMap<(SlotClass, u16, u32), Vec<u32>>,
     free_bytes: u64,
+    /// The number of slots in each extent.
+    extents: BTreeMap<(SlotClass, u32), u32>,
     /// For each class, the next unused extent number.
     next_extent: BTreeMap<SlotClass, u32>,
     /// Sequence numbers of writes that are not yet known to be durable.
@@ -79,6 +83,7 @@ impl SharedVolumeState {
             listed: AtomicUsize::new(0),
             shards: AtomicU16::new(1),
             slots: Mutex::default(),
+            index: SharedIndex::default(),
             trash: Mutex::default(),
             lower: OnceLock::new(),
         }
@@ -171,9 +176,48 @@ impl SharedVolumeState {
         }
     }
 
-    /// Records that an extent with this number exists.
-    pub(crate) fn register_extent(&self, class: SlotClass, extent: u32) {
+    /// Returns the class and number of every extent.
+    pub(crate) fn extents(&self) -> Vec<(SlotClass, u32)> {
+        self.slots().extents.keys().copied().collect()
+    }
+
+    pub(crate) fn has_extent(&self, extent: (SlotClass, u32)) -> bool {
+        self.slots().extents.contains_key(&extent)
+    }
+
+    /// Returns the empty extents whose home is `shard`, apart from one spare of each class.
+    pub(crate) fn empty_extents(&self, shard: u16) -> BTreeSet<(SlotClass, u32)> {
+        let slots = self.slots();
+        let of_class = |class| {
+            slots
+                .free
+                .range((class, shard, 0)..=(class, shard, u32::MAX))
+                .map(|((class, _, number), free)| ((*class, *number), free.len() as u32))
+                .filter(|(extent, free)| slots.extents.get(extent) == Some(free))
+                .map(|(extent, _)| extent)
+                .skip(1)
+        };
+        SlotClass::all().flat_map(of_class).collect()
+    }
+
+    /// Takes an extent out of use if it is empty, and returns whether it was.
+    pub(crate) fn retire_extent(&self, class: SlotClass, extent: u32) -> bool {
         let mut slots = self.slots();
+        let key = (class, self.home(extent), extent);
+        let free = slots.free.get(&key).map_or(0, Vec::len) as u32;
+        let is_empty = slots.extents.get(&(class, extent)) == Some(&free);
+        if is_empty {
+            slots.extents.remove(&(class, extent));
+            slots.free.remove(&key);
+            slots.free_bytes -= class.slot() * u64::from(free);
+        }
+        is_empty
+    }
+
+    /// Records that an extent of `count` slots exists.
+    pub(crate) fn register_extent(&self, class: SlotClass, extent: u32, count: u32) {
+        let mut slots = self.slots();
+        slots.extents.insert((class, extent), count);
         let next = slots.next_extent.entry(class).or_default();
         *next = (*next).max(extent + 1);
     }

@@ -2,7 +2,6 @@
 //! written through the page cache.
 
 use super::extent::Extent;
-use super::group_sync::GroupSync;
 use super::{EXTENTS, Volume};
 use crate::StoreError;
 use crate::layout::format::{SlotHeader, SlotLocation};
@@ -27,44 +26,44 @@ impl Drop for FlushBatch<'_> {
 }
 
 impl<D: Disk> Extent<D> {
-    /// Opens an extent file, creating or extending it if necessary. The caller must sync the
-    /// directory.
-    pub(crate) async fn open(
+    /// Returns the file, opening it if necessary.
+    pub(crate) async fn file(&self, volume: &Volume<D>) -> Result<&D::File, StoreError> {
+        match self.file.get() {
+            Some(file) => Ok(file),
+            None => Box::pin(self.open(volume, OpenOptions::write())).await,
+        }
+    }
+
+    async fn open(&self, volume: &Volume<D>, options: OpenOptions) -> Result<&D::File, StoreError> {
+        let path = extent_path(volume, self.class, self.number);
+        let file = volume.check(volume.disk.open(&path, options.random()).await)?;
+        Ok(self.file.get_or_init(|| file))
+    }
+
+    /// Creates or extends the file, which has `length` bytes, and returns its number of slots. The
+    /// caller must sync the directory.
+    pub(crate) async fn allocate(
+        &self,
         volume: &Volume<D>,
-        class: SlotClass,
-        number: u32,
-    ) -> Result<Self, StoreError> {
-        let path = extent_path(volume, class, number);
-        let file = volume.check(
-            volume
-                .disk
-                .open(&path, OpenOptions::create().random())
-                .await,
-        )?;
-        let slots =
-            (volume.options.extent_bytes / class.slot()).clamp(1, u64::from(u32::MAX)) as u32;
-        let length = volume.check(file.length().await)?;
-        let slots = slots.max(u32::try_from(length / class.slot()).unwrap_or(u32::MAX));
-        let bytes = u64::from(slots) * class.slot();
+        length: u64,
+    ) -> Result<u32, StoreError> {
+        let slots = volume.options.extent_bytes.max(length) / self.class.slot();
+        let slots = slots.clamp(1, u64::from(u32::MAX)) as u32;
+        let bytes = self.offset(slots);
         if length < bytes {
+            let file = self.open(volume, OpenOptions::create()).await?;
             if let Err(error) = file.allocate(length, bytes - length).await {
                 // If allocation fails for a new extent, remove the file. If it were kept, its slots
                 // would be counted as free space.
                 if error.is_full() && length == 0 {
+                    let path = extent_path(volume, self.class, self.number);
                     volume.check(volume.disk.remove_file(&path).await)?;
                 }
                 volume.check(Err(error))?;
             }
             volume.shared.took(bytes - length);
         }
-        Ok(Self {
-            class,
-            number,
-            slots,
-            file,
-            sync: GroupSync::default(),
-            written: RefCell::default(),
-        })
+        Ok(slots)
     }
 
     /// Returns the location that the header of `slot` must record.
@@ -87,7 +86,7 @@ impl<D: Disk> Extent<D> {
                     written: &self.written,
                 };
                 volume.counters.update(|c| c.syncs += 1);
-                volume.check(self.file.sync_data().await)?;
+                volume.check(self.file(volume).await?.sync_data().await)?;
                 volume
                     .shared
                     .slots_durable(&std::mem::take(&mut batch.sequences));
@@ -132,7 +131,7 @@ impl<D: Disk> Drop for SlotLease<D> {
 }
 
 impl<D: Disk> SlotLease<D> {
-    /// Creates a lease for a slot that was just allocated or was found in use at startup.
+    /// Creates a lease for a slot that was found in use at startup.
     pub(crate) fn found(volume: &Rc<Volume<D>>, extent: &Rc<Extent<D>>, slot: u32) -> Self {
         volume.shared.use_bytes(extent.class.slot());
         Self::counted(volume, extent, slot, None)
@@ -169,6 +168,10 @@ impl<D: Disk> SlotLease<D> {
         self.extent.slot_location(&self.volume, self.slot)
     }
 
+    pub(crate) async fn file(&self) -> Result<&D::File, StoreError> {
+        self.extent.file(&self.volume).await
+    }
+
     pub(crate) fn is_detached(&self) -> bool {
         self.detached.get()
     }
@@ -186,7 +189,7 @@ impl<D: Disk> SlotLease<D> {
     pub(crate) async fn mark(&self, id: BlockId, upgrade: Option<TxId>) -> Result<(), StoreError> {
         self.volume.alive()?;
         let page = self.volume.disk.buf(PAGE).await;
-        let (file, offset) = (&self.extent.file, self.offset());
+        let (file, offset) = (self.file().await?, self.offset());
         let read = self.volume.read(id, file, page, 0..PAGE, offset);
         let mut page = read.await?;
         if !SlotHeader::set_upgrade(&mut page.as_mut()[..SLOT_FIXED], upgrade) {
@@ -195,6 +198,8 @@ impl<D: Disk> SlotLease<D> {
         self.is_vacated.set(upgrade.is_some());
         let (result, page) = file.write_at(page, 0..PAGE, offset).await;
         drop(page);
+        // This keeps the extent open until it is synced.
+        self.extent.wrote(self.volume.next_sequence());
         self.volume.check(result)
     }
 
@@ -202,14 +207,11 @@ impl<D: Disk> SlotLease<D> {
     /// header is overwritten, so the data stays readable for as long as a reader holds the lease.
     pub(crate) async fn detach(&self) -> Result<(), StoreError> {
         self.volume.alive()?;
+        let file = self.file().await?;
         let mut page = self.volume.disk.buf(PAGE).await;
         page.as_mut()[..PAGE].fill(0);
         self.is_vacated.set(true);
-        let (result, page) = self
-            .extent
-            .file
-            .write_at(page, 0..PAGE, self.offset())
-            .await;
+        let (result, page) = file.write_at(page, 0..PAGE, self.offset()).await;
         drop(page);
         self.volume.check(result)?;
         self.sync().await?;
@@ -238,9 +240,15 @@ pub(crate) async fn take_slot<D: Disk>(
                 Err(error) => return Err(error),
             },
         };
-        let extent = volume.extent(class, number).await?;
+        // Take the slot before opening the file, because an empty extent can be removed.
         if let Some(slot) = volume.shared.take_slot(class, number) {
-            return Ok(SlotLease::found(volume, &extent, slot));
+            let lease = SlotLease::counted(volume, &volume.extent(class, number), slot, None);
+            // The slot is still free on disk, so give it back if the file does not open.
+            lease.detached.set(true);
+            lease.file().await?;
+            lease.detached.set(false);
+            volume.shared.use_bytes(class.slot());
+            return Ok(lease);
         }
     }
 }
@@ -253,31 +261,16 @@ async fn grow<D: Disk>(volume: &Rc<Volume<D>>, class: SlotClass) -> Result<(), S
         return Ok(());
     }
     let number = shared.new_extent(class, shard);
-    let extent = Extent::open(volume, class, number.number).await?;
+    let extent = Extent::new(class, number.number);
+    let slots = extent.allocate(volume, 0).await?;
     volume.counters.update(|c| {
         c.files_created += 1;
         c.syncs += 1;
     });
-    volume.check(extent.file.sync_data().await)?;
+    volume.check(extent.file(volume).await?.sync_data().await)?;
     volume.sync_extents_dir().await?;
     number.keep();
-    let extent = volume.add_extent(extent);
-    let free = (0..extent.slots).rev();
-    shared.free_slots(class, extent.number, free);
+    shared.register_extent(class, extent.number, slots);
+    shared.free_slots(class, extent.number, (0..slots).rev());
     Ok(())
-}
-
-impl<D: Disk> Volume<D> {
-    /// Returns an extent of this volume, opening it if this shard has not done so yet.
-    pub(crate) async fn extent(
-        &self,
-        class: SlotClass,
-        number: u32,
-    ) -> Result<Rc<Extent<D>>, StoreError> {
-        let open = self.extents.borrow().get(&(class, number)).cloned();
-        match open {
-            Some(open) => Ok(open),
-            None => Ok(self.add_extent(Extent::open(self, class, number).await?)),
-        }
-    }
 }

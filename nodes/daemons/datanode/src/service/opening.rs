@@ -4,7 +4,7 @@ use super::{BlockPoolService, alive_storages};
 use crate::config::volume_dir;
 use crate::error::RunError;
 use crate::shard::jobs::JobSender;
-use crate::shard::{ServedIdentity, Shard, VolumeDisk};
+use crate::shard::{ServedIdentity, Shard, VolumeDisk, upkeep};
 use crate::volumes;
 use crate::volumes::restart_meta;
 use futures_util::future::join_all;
@@ -88,6 +88,7 @@ impl<E: Env> BlockPoolService<E> {
             });
         }
         self.first.open(store, identity);
+        self.on_each(upkeep::start);
         let (disk, known) = (self.env.disk(), self.known_volumes.clone());
         known.remember(disk, &self.config, &alive).await;
         volumes::check_tolerated(&self.config, &self.failed_volumes())

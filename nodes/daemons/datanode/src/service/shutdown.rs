@@ -101,7 +101,7 @@ async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     }
 }
 
-/// Writes the restart indexes of all shards and nameservices. The process must exit afterward.
+/// Adds the newest replicas of all shards and nameservices to the restart indexes.
 pub(crate) async fn shut_down_stores<E: Env>(service: &BlockPoolService<E>) {
     let (running, finished) = async_channel::bounded::<()>(1);
     for service in service.all() {
@@ -110,7 +110,7 @@ pub(crate) async fn shut_down_stores<E: Env>(service: &BlockPoolService<E>) {
             let Ok(store) = shard.store() else { return };
             let running = running.clone();
             shard.env.spawn("datanode restart index", async move {
-                if let Err(error) = store.shut_down().await {
+                if let Err(error) = store.complete_index().await {
                     tracing::warn!("cannot write the restart index: {error}");
                 }
                 drop(running);

@@ -13,6 +13,7 @@ pub(crate) mod pools;
 pub(crate) mod scanner;
 pub(crate) mod short_circuit;
 pub(crate) mod timeouts;
+pub(crate) mod upkeep;
 
 use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;

@@ -145,10 +145,18 @@ impl<D: Disk> Replica<D> {
         self.check_stamp_at_least(stamp)?;
         self.volume.loans.add(id, borrower);
         let (data, checksums) = match self.location() {
-            Location::File(file) => (
-                LentData::File(file.path.clone()),
-                files::prepare_loan(&file, length).await?,
-            ),
+            Location::File(file) => {
+                let resizes =
+                    file.data_length.get() != length && self.meta.borrow().index_entry.is_some();
+                if resizes {
+                    self.begin_change().await?;
+                }
+                let checksums = files::prepare_loan(&file, length).await?;
+                if resizes {
+                    self.end_change();
+                }
+                (LentData::File(file.path.clone()), checksums)
+            }
             Location::Adopted(adopted) => {
                 // These files never change, and holding the lock would make a copy-up fail.
                 drop(guard);
@@ -218,6 +226,47 @@ impl<D: Disk> Replica<D> {
         Ok(())
     }
 
+    /// Makes a FINALIZED replica durable, and frees the slots of its older versions and any
+    /// preallocated space that a crash left behind. Returns `false` if the replica is busy.
+    pub(crate) async fn settle(&self) -> Result<bool, StoreError> {
+        let Some(_guard) = self.body.try_lock() else {
+            return Ok(false);
+        };
+        if !self.awaits_index() {
+            return Ok(false);
+        }
+        self.sync_data().await?;
+        let length = self.block().length;
+        if let Location::File(file) = self.location()
+            && file.data_length.get() > length
+        {
+            file.truncate_to(length).await?;
+            file.sync().await?;
+        }
+        Body::free_stale(self).await?;
+        Ok(true)
+    }
+
+    /// Returns whether the replica belongs in the restart index, but has no entry.
+    pub(crate) fn awaits_index(&self) -> bool {
+        let meta = self.meta.borrow();
+        self.state() == ReplicaState::Finalized
+            && !(meta.gone || meta.is_changing)
+            && meta.index_entry.is_none()
+            && matches!(meta.location, Location::Slot(_) | Location::File(_))
+    }
+
+    /// Returns whether a FINALIZED replica is known not to need [`Self::settle`].
+    pub(crate) fn is_settled(&self) -> bool {
+        let meta = self.meta.borrow();
+        let is_clean = match &meta.location {
+            Location::File(file) => !file.dirty.get() && file.data_length.get() <= meta.on_disk,
+            _ => true,
+        };
+        // For an empty replica, the durable length does not show whether it was ever synced.
+        is_clean && meta.stale.is_empty() && meta.durable == meta.on_disk && meta.durable > 0
+    }
+
     /// Syncs a replica that was closed with unsynced direct writes. Until it is synced, it cannot
     /// be read through the page cache.
     pub(crate) async fn sync_direct_writes(&self) -> Result<(), StoreError> {
@@ -246,7 +295,7 @@ impl<D: Disk> Replica<D> {
             Location::Slot(lease) => {
                 let (extent, start) = (&lease.extent, lease.offset());
                 let end = start + extent.class.header() as u64 + length;
-                self.volume.rewrite(&extent.file, start..end).await?;
+                self.volume.rewrite(lease.file().await?, start..end).await?;
                 lease.sync().await
             }
             Location::File(file) => files::persist(&file, length).await,
@@ -259,6 +308,7 @@ impl<D: Disk> Replica<D> {
         &self,
         mut file: Option<Rc<ReplicaFile<D>>>,
     ) -> Result<(u64, Option<PathBuf>), StoreError> {
+        self.begin_change().await?;
         // Free the older versions first. Otherwise, a crash partway through would resurrect one of
         // them.
         Body::free_stale(self).await?;
@@ -285,6 +335,7 @@ impl<D: Disk> Replica<D> {
         body: Option<&mut Body<D>>,
         upgrade: TxId,
     ) -> Result<bool, StoreError> {
+        self.begin_change().await?;
         if let Some(body) = body {
             // After the sync, all received data is durable and in one location.
             body.sync(self).await?;

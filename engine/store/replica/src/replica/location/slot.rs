@@ -53,7 +53,7 @@ pub(super) async fn read<D: Disk>(
     let data_end = round_up(end, chunk).min(lease.extent.class.data() as u64);
     let skipped = if position > MAX_READ_GAP { position } else { 0 };
     let bytes = header + (data_end - skipped) as usize;
-    let (volume, file, offset) = (&replica.volume, &lease.extent.file, lease.offset());
+    let (volume, file, offset) = (&replica.volume, lease.file().await?, lease.offset());
     let buf = volume.disk.buf(bytes).await;
     let buf = if skipped == 0 {
         volume.read(id, file, buf, 0..bytes, offset).await?

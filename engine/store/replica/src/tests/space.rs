@@ -1,0 +1,81 @@
+//! Bounds on the space and the descriptors that the store holds without using them.
+
+use super::*;
+use crate::store::upkeep::EXTENT_ROUNDS;
+
+#[test]
+fn open_replica_takes_space_in_proportion_to_its_length() {
+    block_on(async {
+        let disk = MemDisk::default();
+        let options = StoreOptions {
+            small_bytes: 0,
+            ..StoreOptions::default()
+        };
+        let (store, _) = open(&disk, options).await;
+        let spec = CreateSpec {
+            expected_length: 128 << 20,
+            ..chunk(512)
+        };
+        let mut writer = store.create_rbw(id(1), gs(10), spec).await.unwrap();
+        let (data, mut sizes) = (content(1, 500_000), Vec::new());
+        for end in (5_000..=data.len()).step_by(5_000) {
+            send(&mut writer, &data, end - 5_000, end).await.unwrap();
+            writer.flush().await.unwrap();
+            let (status, end) = (&store.volumes()[0], end as u64);
+            assert!(
+                status.used <= 5 * end + 40_000 && status.reserved <= 16 * end,
+                "{end}: {status:?}"
+            );
+            sizes.push(status.used);
+        }
+        sizes.dedup();
+        assert!(sizes.len() <= 4, "too many allocations: {sizes:?}");
+    });
+}
+
+#[test]
+fn unused_extents_are_closed_and_empty_ones_removed() {
+    block_on(async {
+        let disk = MemDisk::reordering();
+        let (store, _) = open(&disk, indexed(small())).await;
+        for n in 0..40 {
+            // Closing without a sync leaves the flushed version in a second slot.
+            let mut writer = store.create_rbw(id(n), gs(10), chunk(512)).await.unwrap();
+            send(&mut writer, &content(n, 9_000), 0, 9_000)
+                .await
+                .unwrap();
+            writer.flush().await.unwrap();
+            writer.finish(false).await.unwrap();
+        }
+        let used = store.volumes()[0].used;
+        store.complete_index().await.unwrap();
+        assert_eq!(store.volumes()[0].used, used / 2);
+        for n in 1..40 {
+            let _ = store.delete(id(n), gs(10)).await.unwrap();
+        }
+        for _ in 0..2 * EXTENT_ROUNDS {
+            upkeep(&store).await.unwrap();
+        }
+        assert_eq!(
+            disk.names("/d1/extents").len(),
+            2,
+            "one in use, and a spare"
+        );
+        let found = store
+            .compare_directories(StorageUuid(1), async |_| {})
+            .await;
+        assert!(found.unwrap().lost_extents.is_empty());
+        for n in 1..20 {
+            put(&store, n, 11, &content(n, 9_000), chunk(512)).await;
+        }
+        let (store, report) = open(&disk.after_crash(Keep::Mask(0)), small()).await;
+        assert_eq!(report.finalized, 20);
+        for n in 0..20 {
+            assert_eq!(read_all(&store, n).await, Ok(content(n, 9_000)));
+        }
+        for _ in 0..EXTENT_ROUNDS {
+            upkeep(&store).await.unwrap();
+        }
+        assert!(store.find(id(0)).unwrap().volume.extents().len() <= 4);
+    });
+}

@@ -1,0 +1,46 @@
+//! Runs the replica store's background work, which keeps the restart index up to date.
+
+use super::Shard;
+use hadal_env::{DiskHealth, Env};
+use hadal_types::StorageUuid;
+use std::rc::Rc;
+use store_replica::{StoreError, UPKEEP_INTERVAL_MS};
+
+/// How long to pause between batches of replicas.
+const PAUSE_MS: u64 = 1;
+
+/// Starts the upkeep of a shard's store, which must be open.
+pub(crate) fn start<E: Env>(shard: &Rc<Shard<E>>) {
+    shard.env.spawn("datanode upkeep", run(Rc::clone(shard)));
+}
+
+async fn run<E: Env>(shard: Rc<Shard<E>>) {
+    let env = &shard.env;
+    while let Ok(store) = shard.store() {
+        for volume in store.volumes() {
+            // Each volume gets its own task, so that a hung disk does not hold up the others.
+            if volume.failed.is_none() && volume.health == DiskHealth::Responsive {
+                env.spawn(
+                    "datanode volume upkeep",
+                    round(Rc::clone(&shard), volume.storage),
+                );
+            }
+        }
+        env.sleep_until(env.now().after_ms(UPKEEP_INTERVAL_MS))
+            .await;
+    }
+}
+
+async fn round<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid) {
+    let Ok(store) = shard.store() else { return };
+    let env = &shard.env;
+    let pause = async || env.sleep_until(env.now().after_ms(PAUSE_MS)).await;
+    match store.upkeep(storage, pause).await {
+        // Heartbeats already report a full disk.
+        Ok(()) | Err(StoreError::OutOfSpace { .. }) => {}
+        Err(error) => {
+            tracing::warn!("cannot update the restart index of {storage}: {error}");
+            shard.suspect_volumes();
+        }
+    }
+}
