@@ -764,7 +764,7 @@ fn guarantees_hold_after_crash_in_random_workload() {
                 let n = rng.below(3);
                 let phase = std::mem::replace(&mut blocks[n as usize], BlockPhase::Absent);
                 let stepped = step(&store, &ledger, n + 1, phase, &mut rng);
-                let (kept_up, stepped) = futures_util::future::join(upkeep(&store), stepped).await;
+                let (stepped, kept_up) = futures_util::future::join(stepped, upkeep(&store)).await;
                 match kept_up.and(stepped) {
                     Ok(next) => blocks[n as usize] = next,
                     Err(
