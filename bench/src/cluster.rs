@@ -4,6 +4,7 @@
 mod clients;
 mod processors;
 
+pub(crate) use clients::issue;
 pub use processors::use_all_processors;
 
 use crate::cpu::{own_cpu_seconds, process_seconds};

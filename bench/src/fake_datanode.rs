@@ -22,9 +22,7 @@ const DISK_BYTES: u64 = 1 << 50;
 pub struct FakeDatanode {
     /// The DataNode's zero-based index.
     number: usize,
-    /// The replicas, encoded and sorted in report order.
-    entries: Bytes,
-    tree: DigestTree,
+    set: ReplicaSet,
     report_id: u64,
     /// The epoch that this DataNode acknowledges.
     pub acknowledged: Epoch,
@@ -59,18 +57,10 @@ impl Traffic {
 impl FakeDatanode {
     /// Creates a DataNode that belongs to namespace `info` and holds replicas of `blocks`.
     #[must_use]
-    pub fn new(number: usize, info: &NamespaceInfo, mut blocks: Vec<Block>) -> Self {
-        blocks.sort_unstable_by_key(|block| mix(block.id));
-        let mut tree = DigestTree::new(DigestKey::new(info));
-        let mut entries = Vec::with_capacity(blocks.len() * ReportEntries::ENTRY_LEN);
-        for block in &blocks {
-            tree.insert(block);
-            ReportEntries::push(&mut entries, block);
-        }
+    pub fn new(number: usize, info: &NamespaceInfo, blocks: Vec<Block>) -> Self {
         Self {
             number,
-            entries: entries.into(),
-            tree,
+            set: ReplicaSet::new(info, blocks),
             report_id: 0,
             acknowledged: Epoch(0),
         }
@@ -88,13 +78,13 @@ impl FakeDatanode {
     /// The name in this DataNode's certificate.
     #[must_use]
     pub fn name(&self) -> String {
-        format!("dn{}", self.number)
+        node_name(self.number)
     }
 
     /// The DataNode's UUID, derived from its index.
     #[must_use]
     pub fn uuid(&self) -> DatanodeUuid {
-        DatanodeUuid(100 + self.number as u128)
+        uuid_of(self.number)
     }
 
     /// The UUID of the DataNode's only storage.
@@ -106,45 +96,25 @@ impl FakeDatanode {
     /// The number of replicas that the DataNode holds.
     #[must_use]
     pub fn replicas(&self) -> usize {
-        self.entries.len() / ReportEntries::ENTRY_LEN
+        self.set.len()
     }
 
     /// Silently drops every replica for which `is_lost` returns true.
     pub fn lose(&mut self, is_lost: impl Fn(&Block) -> bool) {
-        let all = self.entries.chunks_exact(ReportEntries::ENTRY_LEN);
-        let (lost, kept): (Vec<_>, Vec<_>) = all.map(block_at).partition(|block| is_lost(block));
-        let mut entries = Vec::with_capacity(self.entries.len());
-        for block in &kept {
-            ReportEntries::push(&mut entries, block);
-        }
-        lost.iter().for_each(|block| self.tree.remove(block));
-        self.entries = entries.into();
+        self.set.lose(is_lost);
     }
 
     /// Builds the DataNode's registration request.
     #[must_use]
     pub fn registration(&self, info: &NamespaceInfo) -> Request {
-        let [high, low] = (self.number as u16).to_be_bytes();
+        let storage = StorageReport {
+            storage: self.storage(),
+            capacity: DISK_BYTES,
+            remaining: DISK_BYTES,
+            ..StorageReport::default()
+        };
         Request::Register {
-            registration: Registration {
-                uuid: self.uuid(),
-                name: self.name(),
-                address: ([10, 0, high, low], 9866).into(),
-                http_address: Default::default(),
-                shards: 1,
-                rack: "/default-rack".into(),
-                formats: FormatRange::default(),
-                info: info.clone(),
-                software: String::new(),
-                storages: vec![StorageReport {
-                    storage: self.storage(),
-                    capacity: DISK_BYTES,
-                    remaining: DISK_BYTES,
-                    ..StorageReport::default()
-                }],
-                newest: Newest::default(),
-                registered_epoch: Epoch(0),
-            },
+            registration: registration(self.number, info, vec![storage]),
         }
     }
 
@@ -157,18 +127,7 @@ impl FakeDatanode {
                 storage: self.storage(),
                 ..StorageReport::default()
             }],
-            transfers: 0,
-            streams: 0,
-            failed_volumes: 0,
-            acknowledged: Epoch(0),
-            registered_epoch: Epoch(0),
-            newest: Newest::default(),
-            wants_report: Vec::new(),
-            executed: 0,
-            round_trips: Vec::new(),
-            set_aside: Vec::new(),
-            adopted: None,
-            impairments: Vec::new(),
+            ..Heartbeat::default()
         };
         Request::Heartbeat { heartbeat }
     }
@@ -177,7 +136,7 @@ impl FakeDatanode {
     #[must_use]
     pub fn full_report(&mut self) -> Vec<Request> {
         self.report_id += 1;
-        self.parts()
+        self.set.parts(&self.header())
     }
 
     /// Like [`Self::full_report`], but returns encoded requests.
@@ -187,28 +146,6 @@ impl FakeDatanode {
         parts
             .map(|part| encode(&part, FormatVersion::CURRENT))
             .collect()
-    }
-
-    fn parts(&self) -> Vec<Request> {
-        let count = self.entries.len().div_ceil(PART_BYTES).max(1);
-        let part = |part: usize| {
-            let from = part * PART_BYTES;
-            let to = self.entries.len().min(from + PART_BYTES);
-            Request::BlockReport {
-                report: BlockReport {
-                    uuid: self.uuid(),
-                    storage: self.storage(),
-                    report_id: self.report_id,
-                    part: part as u32,
-                    parts: count as u32,
-                    includes: 0,
-                    acknowledged: self.acknowledged,
-                    finalized: self.entries.slice(from..to),
-                    open: Vec::new(),
-                },
-            }
-        };
-        (0..count).map(part).collect()
     }
 
     /// Sends a digest report, followed by a full report if the NameNode requests one. `send` takes
@@ -231,14 +168,15 @@ impl FakeDatanode {
                 traffic.received += encode(&response, FormatVersion::CURRENT).len();
                 Ok(response)
             };
-            let response = call(encode(&self.round(ask.as_ref()), FormatVersion::CURRENT))?;
+            let request = digest_request(self.header(), self.set.round(ask.as_ref()));
+            let response = call(encode(&request, FormatVersion::CURRENT))?;
             let Response::Digest { ask: next, .. } = response else {
                 bail!("unexpected response to a digest report: {response:?}");
             };
             match next {
                 None => return Ok(traffic),
                 Some(DigestRequest::Full) => {
-                    for part in self.parts() {
+                    for part in self.set.parts(&self.header()) {
                         call(encode(&part, FormatVersion::CURRENT))?;
                     }
                     return Ok(traffic);
@@ -248,8 +186,77 @@ impl FakeDatanode {
         }
     }
 
-    fn round(&self, ask: Option<&DigestRequest>) -> Request {
-        let round = match ask {
+    fn header(&self) -> BlockReport {
+        BlockReport {
+            acknowledged: self.acknowledged,
+            ..report_header(self.number, self.storage(), self.report_id)
+        }
+    }
+}
+
+/// The FINALIZED replicas of one storage, in the forms that reports need.
+#[derive(Clone)]
+pub(crate) struct ReplicaSet {
+    /// The replicas, encoded and sorted in report order.
+    entries: Bytes,
+    tree: DigestTree,
+}
+
+impl ReplicaSet {
+    pub(crate) fn new(info: &NamespaceInfo, mut blocks: Vec<Block>) -> Self {
+        blocks.sort_unstable_by_key(|block| mix(block.id));
+        let mut tree = DigestTree::new(DigestKey::new(info));
+        let mut entries = Vec::with_capacity(blocks.len() * ReportEntries::ENTRY_LEN);
+        for block in &blocks {
+            tree.insert(block);
+            ReportEntries::push(&mut entries, block);
+        }
+        Self {
+            entries: entries.into(),
+            tree,
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.entries.len() / ReportEntries::ENTRY_LEN
+    }
+
+    fn lose(&mut self, is_lost: impl Fn(&Block) -> bool) {
+        let all = self.entries.chunks_exact(ReportEntries::ENTRY_LEN);
+        let (lost, kept): (Vec<_>, Vec<_>) = all.map(block_at).partition(|block| is_lost(block));
+        let mut entries = Vec::with_capacity(self.entries.len());
+        for block in &kept {
+            ReportEntries::push(&mut entries, block);
+        }
+        lost.iter().for_each(|block| self.tree.remove(block));
+        self.entries = entries.into();
+    }
+
+    /// Builds a full report, with one request per part.
+    pub(crate) fn parts(&self, header: &BlockReport) -> Vec<Request> {
+        let count = self.entries.len().div_ceil(PART_BYTES).max(1);
+        let part = |part: usize| {
+            let from = part * PART_BYTES;
+            let to = self.entries.len().min(from + PART_BYTES);
+            let open = if part + 1 == count {
+                header.open.clone()
+            } else {
+                Vec::new()
+            };
+            let report = BlockReport {
+                part: part as u32,
+                parts: count as u32,
+                finalized: self.entries.slice(from..to),
+                open,
+                ..*header
+            };
+            Request::BlockReport { report }
+        };
+        (0..count).map(part).collect()
+    }
+
+    pub(crate) fn round(&self, ask: Option<&DigestRequest>) -> DigestRound {
+        match ask {
             None => DigestRound::Root {
                 replicas: self.tree.replicas(),
                 digest: self.tree.root(),
@@ -269,17 +276,6 @@ impl FakeDatanode {
                 finalized: self.entries_in_leaves(leaves),
             },
             Some(DigestRequest::Full) => unreachable!("the caller sends a full report instead"),
-        };
-        Request::DigestReport {
-            report: DigestReport {
-                uuid: self.uuid(),
-                storage: self.storage(),
-                report_id: self.report_id,
-                includes: 0,
-                acknowledged: self.acknowledged,
-                round,
-                open: Vec::new(),
-            },
         }
     }
 
@@ -290,7 +286,7 @@ impl FakeDatanode {
             let from = self.count_below(first);
             let to = last
                 .checked_add(1)
-                .map_or(self.replicas(), |next| self.count_below(next));
+                .map_or(self.len(), |next| self.count_below(next));
             let length = ReportEntries::ENTRY_LEN;
             out.extend_from_slice(&self.entries[from * length..to * length]);
         }
@@ -302,6 +298,64 @@ impl FakeDatanode {
         let (entries, _) = self.entries.as_chunks::<{ ReportEntries::ENTRY_LEN }>();
         entries.partition_point(|entry| mix(block_at(entry).id) < key)
     }
+}
+
+pub(crate) fn uuid_of(number: usize) -> DatanodeUuid {
+    DatanodeUuid(100 + number as u128)
+}
+
+pub(crate) fn node_name(number: usize) -> String {
+    format!("dn{number}")
+}
+
+pub(crate) fn registration(
+    number: usize,
+    info: &NamespaceInfo,
+    storages: Vec<StorageReport>,
+) -> Registration {
+    let [high, low] = (number as u16).to_be_bytes();
+    Registration {
+        uuid: uuid_of(number),
+        name: node_name(number),
+        address: ([10, 0, high, low], 9866).into(),
+        http_address: Default::default(),
+        shards: 1,
+        rack: "/default-rack".into(),
+        formats: FormatRange::default(),
+        info: info.clone(),
+        software: String::new(),
+        storages,
+        newest: Newest::default(),
+        registered_epoch: Epoch(0),
+    }
+}
+
+/// Returns a report without any replicas.
+pub(crate) fn report_header(number: usize, storage: StorageUuid, report_id: u64) -> BlockReport {
+    BlockReport {
+        uuid: uuid_of(number),
+        storage,
+        report_id,
+        part: 0,
+        parts: 1,
+        includes: 0,
+        acknowledged: Epoch(0),
+        finalized: Bytes::new(),
+        open: Vec::new(),
+    }
+}
+
+pub(crate) fn digest_request(header: BlockReport, round: DigestRound) -> Request {
+    let report = DigestReport {
+        uuid: header.uuid,
+        storage: header.storage,
+        report_id: header.report_id,
+        includes: header.includes,
+        acknowledged: header.acknowledged,
+        round,
+        open: header.open,
+    };
+    Request::DigestReport { report }
 }
 
 fn block_at(entry: &[u8]) -> Block {
@@ -379,6 +433,6 @@ mod tests {
         datanode.lose(|block| block.id.0 % 2 == 0);
         assert_eq!(datanode.replicas(), REPORT_PART_MAX + 4);
         let all: Vec<u16> = (0..hadal_types::DIGEST_LEAVES as u16).collect();
-        assert_eq!(datanode.entries_in_leaves(&all), datanode.entries);
+        assert_eq!(datanode.set.entries_in_leaves(&all), datanode.set.entries);
     }
 }

@@ -8,17 +8,20 @@ use bytes::Bytes;
 use hadal_blocks::BlockConfig;
 use hadal_env::Compute;
 use hadal_namenode::{ImageLoading, ImageSaving, namesystem_of};
-use hadal_namesystem::{ImageSource, Namesystem, NamesystemConfig, Section};
+use hadal_namesystem::{ImageSource, LocationSource, Namesystem, NamesystemConfig, Section};
 use hadal_proto::edit::{Edit, EditOp};
+use hadal_proto::erasure::EcPolicy;
 use hadal_shard::Cores;
-use hadal_types::{Block, BlockId, CallId, ClientId, GenerationStamp, InodeId, Tick};
+use hadal_types::{
+    Block, BlockId, CallId, ClientId, GenerationStamp, InodeId, NamespaceInfo, Tick,
+};
 use std::time::Instant;
 
 /// The number of single-block files.
 const FILES: [usize; 2] = [100_000, 1_000_000];
 /// The number of files per directory.
 pub(crate) const FILES_PER_DIR: usize = 100;
-const BLOCK_BYTES: u64 = 128 << 20;
+pub(crate) const BLOCK_BYTES: u64 = 128 << 20;
 pub(crate) const NOW: Tick = Tick::from_ms(1_000_000);
 pub(crate) const WALL_MS: u64 = 1_700_000_000_000;
 
@@ -135,9 +138,36 @@ pub(crate) fn file_name(number: usize) -> String {
 
 /// Like [`build`], but with the given directory size.
 pub(crate) fn build_with(files: usize, files_per_dir: usize) -> Namesystem {
-    let mut namesystem =
-        Namesystem::format(NamesystemConfig::default(), BlockConfig::default(), 42);
-    let apply = |namesystem: &mut Namesystem, op: EditOp| {
+    let mut builder = Builder::new(NamespaceInfo::default());
+    let mut parent = InodeId::ROOT;
+    for number in 0..files {
+        if number % files_per_dir == 0 {
+            parent = builder.directory(InodeId::ROOT, directory_name(number / files_per_dir));
+        }
+        builder.file(parent, file_name(number), block_of(number as u64), None);
+    }
+    builder.namesystem
+}
+
+/// Builds a namespace by replaying edits.
+pub(crate) struct Builder {
+    pub(crate) namesystem: Namesystem,
+    last_inode: InodeId,
+}
+
+impl Builder {
+    pub(crate) fn new(info: NamespaceInfo) -> Self {
+        let config = NamesystemConfig {
+            info,
+            ..NamesystemConfig::default()
+        };
+        Self {
+            namesystem: Namesystem::format(config, BlockConfig::default(), 42),
+            last_inode: InodeId::ROOT,
+        }
+    }
+
+    pub(crate) fn apply(&mut self, op: EditOp) {
         let edit = Edit {
             subject: None,
             time_ms: WALL_MS,
@@ -145,67 +175,72 @@ pub(crate) fn build_with(files: usize, files_per_dir: usize) -> Namesystem {
             call: CallId(0),
             op,
         };
-        namesystem.replay(NOW, namesystem.applied().next(), &edit);
-    };
-    let (owner, group) = ("hdfs".to_owned(), "supergroup".to_owned());
-    let (mut inode, mut parent) = (InodeId::ROOT, InodeId::ROOT);
-    for number in 0..files {
-        if number % files_per_dir == 0 {
-            inode = InodeId(inode.0 + 1);
-            parent = inode;
-            let name = directory_name(number / files_per_dir);
-            let (owner, group) = (owner.clone(), group.clone());
-            let root = InodeId::ROOT;
-            apply(
-                &mut namesystem,
-                EditOp::Mkdir {
-                    parent: root,
-                    inode,
-                    name,
-                    permission: 0o755,
-                    owner,
-                    group,
-                    acl: Vec::new(),
-                },
-            );
-        }
-        inode = InodeId(inode.0 + 1);
-        let last = block_of(number as u64);
-        let create = EditOp::Create {
+        self.namesystem
+            .replay(NOW, self.namesystem.applied().next(), &edit);
+    }
+
+    pub(crate) fn directory(&mut self, parent: InodeId, name: String) -> InodeId {
+        self.last_inode.0 += 1;
+        let inode = self.last_inode;
+        self.apply(EditOp::Mkdir {
             parent,
             inode,
-            name: file_name(number),
+            name,
+            permission: 0o755,
+            owner: "hdfs".into(),
+            group: "supergroup".into(),
+            acl: Vec::new(),
+        });
+        inode
+    }
+
+    /// Adds a closed file with one block or striped group.
+    pub(crate) fn file(
+        &mut self,
+        parent: InodeId,
+        name: String,
+        block: Block,
+        ec_policy: Option<EcPolicy>,
+    ) {
+        self.last_inode.0 += 1;
+        let inode = self.last_inode;
+        self.apply(EditOp::Create {
+            parent,
+            inode,
+            name,
             permission: 0o644,
-            owner: owner.clone(),
-            group: group.clone(),
-            replication: 3,
+            owner: "hdfs".into(),
+            group: "supergroup".into(),
+            replication: if ec_policy.is_some() { 1 } else { 3 },
             block_size: BLOCK_BYTES,
             holder: ClientId(1),
             replaced: None,
             acl: Vec::new(),
             storage_policy: None,
-            ec_policy: None,
-        };
-        apply(&mut namesystem, create);
-        apply(
-            &mut namesystem,
-            EditOp::AddBlock {
-                inode,
-                block: last.id,
-                generation_stamp: last.generation_stamp,
-                previous: None,
-                pipeline: Vec::new(),
-            },
-        );
-        apply(
-            &mut namesystem,
-            EditOp::Close {
-                inode,
-                last: Some(last),
-            },
-        );
+            ec_policy,
+        });
+        self.apply(EditOp::AddBlock {
+            inode,
+            block: block.id,
+            generation_stamp: block.generation_stamp,
+            previous: None,
+            pipeline: Vec::new(),
+        });
+        self.apply(EditOp::Close {
+            inode,
+            last: Some(block),
+        });
     }
-    namesystem
+}
+
+/// Like [`save`], followed by the locations of the replicas.
+pub(crate) fn save_with_locations(namesystem: &Namesystem) -> Result<Vec<(Section, Bytes)>> {
+    let mut image = save(namesystem)?;
+    let mut source = LocationSource::new(namesystem.view(), namesystem.blocks());
+    image.extend(std::iter::from_fn(|| {
+        source.next_chunk(namesystem.blocks())
+    }));
+    Ok(image)
 }
 
 /// Saves the namespace using all cores, as a NameNode does.

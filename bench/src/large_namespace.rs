@@ -6,6 +6,7 @@ use crate::image::{FILES_PER_DIR, build_with, save};
 use crate::restart::spread;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use hadal_namesystem::{Namesystem, Section};
 use hadal_proto::admin::NamenodeStats;
 use hadal_proto::datanode::DatanodeProtocol;
 use hadal_proto::qjournal::LogDigest;
@@ -51,9 +52,9 @@ impl LargeNamespace {
         cluster.dev(&["kill", "dn1"])?;
         cluster.dev(&["stop", NAMENODE])?;
         let directory = cluster.nodes().data(NAMENODE).join("images");
-        std::fs::remove_dir_all(&directory)?;
-        std::fs::create_dir(&directory)?;
-        write_image(&directory, &info, files, files_per_dir)?;
+        let namesystem = build_with(files, files_per_dir);
+        write_image(&directory, &info, &namesystem, save(&namesystem)?)?;
+        drop(namesystem);
         cluster.begin_journal(NAMENODE)?;
         cluster.restart_daemon(NAMENODE)?;
         Ok(Self {
@@ -153,16 +154,19 @@ impl LargeNamespace {
     }
 }
 
-/// Writes an image with `files` files, using the layout in
+/// Replaces the images in `directory` with one of `chunks`, using the layout in
 /// `nodes/daemons/namenode/src/checkpoint/mod.rs`.
-fn write_image(
+pub(crate) fn write_image(
     directory: &Path,
     info: &NamespaceInfo,
-    files: usize,
-    files_per_dir: usize,
+    namesystem: &Namesystem,
+    chunks: Vec<(Section, Bytes)>,
 ) -> Result<()> {
-    let namesystem = build_with(files, files_per_dir);
-    let (view, chunks) = (namesystem.view(), save(&namesystem)?);
+    if directory.exists() {
+        std::fs::remove_dir_all(directory)?;
+    }
+    std::fs::create_dir(directory)?;
+    let view = namesystem.view();
     run_on_this_thread(
         ShardOptions::new("bench-image"),
         |shard: ShardHandle| async move {

@@ -13,6 +13,7 @@
 pub mod backends;
 pub mod background;
 pub mod block_report;
+mod chart;
 pub mod cluster;
 pub mod compare;
 pub mod cores;
@@ -33,6 +34,7 @@ mod hosted;
 mod hosts;
 pub mod image;
 pub mod journal_driver;
+pub mod large_cluster;
 pub mod large_namespace;
 pub mod load;
 pub mod memory;

@@ -114,6 +114,9 @@ enum BenchCommand {
         #[arg(long, value_name = "PROGRAM")]
         baseline: Option<PathBuf>,
     },
+    /// Put real NameNodes through failovers, lost racks and other events, with thousands of fake
+    /// DataNodes and clients, and write a report to `--out`. Fails if a goal is missed.
+    LargeCluster,
     /// Compare disk I/O on threads with io_uring, and write a report to `--out`.
     Backends,
     /// Internal: the subprocess that `memory` spawns.
@@ -426,6 +429,12 @@ fn run(arguments: &Arguments, command: String) -> Result<ExitCode> {
             run_network(&arguments.options, baseline.as_deref(), &command)
         }
         BenchCommand::Import { replicas } => run_import(&arguments.options, *replicas, &command),
+        BenchCommand::LargeCluster => {
+            let Options { settings, out, .. } = &arguments.options;
+            print_environment(&arguments.options);
+            let has_passed = hadal_bench::large_cluster::run(settings, command, out)?;
+            Ok(ExitCode::from(if has_passed { 0 } else { FAILED }))
+        }
         BenchCommand::Curves => run_curves(&arguments.options, command),
         BenchCommand::Footprint => {
             let files = arguments

@@ -3,14 +3,14 @@
 
 use crate::cpu::own_cpu_seconds;
 use crate::fake_datanode::{FakeDatanode, Traffic, replica_nodes};
-use crate::image::{NOW, WALL_MS, block_of, build, load, save};
+use crate::image::{NOW, WALL_MS, block_of, build, load, save_with_locations};
 use crate::report::{BenchmarkResult, Better, Row, Run};
 use crate::settings::Settings;
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use hadal_blocks::BlockConfig;
 use hadal_env::Compute;
-use hadal_namesystem::{Answer, LocationSource, Namesystem, Output, Section};
+use hadal_namesystem::{Answer, Namesystem, Output, Section};
 use hadal_proto::datanode::{Request, Response};
 use hadal_proto::{decode, encode};
 use hadal_shard::Cores;
@@ -161,13 +161,9 @@ fn prepare(files: usize, count: usize) -> Result<(Image, usize, Vec<FakeDatanode
             send(&mut namesystem, &datanode.name(), part)?;
         }
     }
-    let mut image = save(&namesystem)?;
-    let mut source = LocationSource::new(namesystem.view(), namesystem.blocks());
-    let mut location_bytes = 0;
-    while let Some((section, chunk)) = source.next_chunk(namesystem.blocks()) {
-        location_bytes += chunk.len();
-        image.push((section, chunk));
-    }
+    let image = save_with_locations(&namesystem)?;
+    let locations = image.iter().filter(|(section, _)| section.is_side());
+    let location_bytes = locations.map(|(_, chunk)| chunk.len()).sum();
     Ok((image, location_bytes, datanodes))
 }
 

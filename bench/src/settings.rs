@@ -33,7 +33,8 @@ pub struct Settings {
     #[arg(long, global = true, value_delimiter = ',')]
     pub threads: Vec<usize>,
     /// Number of connections that the callers share (namespace, small-files). Defaults to one,
-    /// because callers in the same process share a file system client.
+    /// because callers in the same process share a file system client. For large-cluster, the number
+    /// of Hadoop clients.
     #[arg(long, global = true)]
     pub connections: Option<usize>,
     /// Number of operations or files per run (namespace, small-files, image), or number of existing
@@ -45,13 +46,13 @@ pub struct Settings {
     pub rate: Option<f64>,
     /// What to run. For namespace: mkdirs, create, open, fileStatus, rename or delete. For hdfs:
     /// workload names. For network: cpu or links. For snapshots: flat (the default) or tree.
-    /// For backends: benchmark names.
+    /// For backends: benchmark names. For large-cluster: event names.
     #[arg(long = "op", global = true, value_name = "OP", value_delimiter = ',')]
     pub operations: Vec<String>,
-    /// Blocks per storage to measure, one value per row (block-report).
+    /// Blocks per storage to measure, one value per row (block-report), or in total (large-cluster).
     #[arg(long, global = true, value_delimiter = ',')]
     pub blocks: Vec<usize>,
-    /// Number of reporting DataNodes (block-report, import).
+    /// Number of reporting DataNodes (block-report, import, large-cluster).
     #[arg(long, global = true)]
     pub datanodes: Option<usize>,
     /// Number of repeated reports per DataNode (block-report).
@@ -62,10 +63,11 @@ pub struct Settings {
     /// selects the network with this MTU (1500 or 9000).
     #[arg(long, global = true)]
     pub mtu: Option<u16>,
-    /// Keep the files and directories that the namespace benchmark creates.
+    /// Keep the files and directories that the namespace benchmark creates, or the image and the
+    /// logs of large-cluster.
     #[arg(long, global = true)]
     pub keep_results: bool,
-    /// Reuse the files left by an earlier namespace run.
+    /// Reuse the files left by an earlier run with `--keep-results`.
     #[arg(long, global = true)]
     pub use_existing: bool,
     /// Run the namespace benchmark as an unprivileged user, so that permissions are checked.

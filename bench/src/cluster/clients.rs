@@ -71,15 +71,7 @@ impl Cluster {
     }
 
     fn identity(&self, role: Role, name: &str) -> Result<Identity> {
-        let ca = ClusterCa::load(&self.config.tls.dir)?;
-        let issued = ca.issue(role, name, &[], Validity::days(1))?;
-        let now = std::time::SystemTime::now();
-        Ok(Identity::from_pem(
-            ca.certificate_pem(),
-            &issued.certificate_pem,
-            &issued.key_pem,
-            now,
-        )?)
+        issue(&ClusterCa::load(&self.config.tls.dir)?, role, name)
     }
 
     /// Connects to a NameNode using the certificate of DataNode `name`. Must be called from within
@@ -118,4 +110,16 @@ impl Cluster {
         });
         Ok((status.info, client))
     }
+}
+
+/// Issues a certificate that exists only in memory.
+pub(crate) fn issue(ca: &ClusterCa, role: Role, name: &str) -> Result<Identity> {
+    let issued = ca.issue(role, name, &[], Validity::days(1))?;
+    let now = std::time::SystemTime::now();
+    Ok(Identity::from_pem(
+        ca.certificate_pem(),
+        &issued.certificate_pem,
+        &issued.key_pem,
+        now,
+    )?)
 }

@@ -1,6 +1,7 @@
 //! Renders the results of the comparison as Markdown, a chart and JSON.
 
 use super::plan::Workload;
+use crate::chart::{BLUE, INK, ORANGE, canvas, text};
 use crate::environment::Environment;
 use crate::report::number;
 use crate::stats::median;
@@ -8,7 +9,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::Path;
-use svg::node::element::{Line, Rectangle, Text};
+use svg::node::element::{Line, Rectangle};
 
 /// The resolution of CPU time measurements (one clock tick), in seconds. Smaller values are rounded
 /// up to this to keep the ratios finite.
@@ -246,7 +247,6 @@ limits the speed ratios, and server CPU time is more informative. The last colum
         const ROW: f64 = 19.0;
         /// The bar length that represents a factor of two.
         const OCTAVE: f64 = 72.0;
-        const INK: &str = "#57606a";
         type Ratio = fn(&Comparison) -> f64;
         let columns: [(f64, &str, Ratio); 2] = [
             (330.0, "Throughput", Comparison::speed_ratio),
@@ -263,14 +263,8 @@ limits the speed ratios, and server CPU time is more informative. The last colum
             table.title
         );
         let bottom = TOP + ROW * table.rows.len() as f64;
-        let background = Rectangle::new()
-            .set("width", "100%")
-            .set("height", "100%")
-            .set("fill", "white");
         let title = "Hadal relative to Apache HDFS 3.5.0 (1× is HDFS; higher is better)";
-        let mut chart = svg::Document::new()
-            .add(background)
-            .add(text(16.0, 24.0, 15.0, title).set("font-weight", "bold"))
+        let mut chart = canvas(WIDTH, bottom + 12.0, title)
             .add(text(16.0, 43.0, 11.0, &source).set("fill", INK));
         for (index, row) in table.rows.iter().enumerate() {
             let y = TOP + ROW * index as f64;
@@ -283,7 +277,7 @@ limits the speed ratios, and server CPU time is more informative. The last colum
                     .set("y", y + 3.0)
                     .set("width", length.abs())
                     .set("height", ROW - 6.0)
-                    .set("fill", if ratio < 1.0 { "#c8703c" } else { "#2f6fad" });
+                    .set("fill", if ratio < 1.0 { ORANGE } else { BLUE });
                 let value = format!("{ratio:.2}×");
                 let value = text(axis + length.max(0.0) + 6.0, y + 14.0, 12.0, &value);
                 chart = chart.add(bar).add(value);
@@ -300,17 +294,7 @@ limits the speed ratios, and server CPU time is more informative. The last colum
                 .add(text(axis, TOP - 8.0, 12.0, heading).set("font-weight", "bold"));
         }
         chart
-            .set("viewBox", (0, 0, WIDTH, bottom + 12.0))
-            .set("width", WIDTH)
     }
-}
-
-fn text(x: f64, y: f64, size: f64, content: &str) -> Text {
-    Text::new(content)
-        .set("x", x)
-        .set("y", y)
-        .set("font-size", size)
-        .set("font-family", "sans-serif")
 }
 
 #[cfg(test)]

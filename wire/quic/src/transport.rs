@@ -118,7 +118,7 @@ impl std::fmt::Debug for QuicNet {
 }
 
 struct Inner {
-    endpoint: Endpoint,
+    endpoint: Arc<Endpoint>,
     local_addr: SocketAddr,
     shared: Arc<PortState>,
     /// The queue of accepted connections. It is empty and closed if the endpoint does not listen.
@@ -327,10 +327,27 @@ impl QuicNet {
             runtime.spawn(Box::pin(listener));
         }
         Ok(Self(Arc::new(Inner {
-            endpoint,
+            endpoint: Arc::new(endpoint),
             local_addr,
             shared,
             accepted,
+        })))
+    }
+
+    /// Returns a handle that dials from the same socket with another certificate, so that one
+    /// process can play many nodes. Incoming connections still see the original certificate.
+    ///
+    /// # Errors
+    /// Returns a [`TransportError`] if the identity is unusable.
+    pub fn with_identity(&self, identity: &Identity) -> Result<Self, TransportError> {
+        let PortState {
+            runtime, options, ..
+        } = &*self.0.shared;
+        Ok(Self(Arc::new(Inner {
+            endpoint: Arc::clone(&self.0.endpoint),
+            local_addr: self.0.local_addr,
+            shared: PortState::new(Arc::clone(runtime), identity, options)?,
+            accepted: self.0.accepted.clone(),
         })))
     }
 

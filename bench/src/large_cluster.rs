@@ -1,0 +1,210 @@
+//! `large-cluster`: real NameNodes and JournalNodes go through the events in the life of a large
+//! cluster, while this process plays thousands of DataNodes and Hadoop clients.
+//!
+//! From the top layer to the bottom:
+//!
+//! * `events` acts on the `testbed`, which ties everything else together.
+//! * `recorder`, `timeline` and `results` measure and publish.
+//! * `clients` and `probe` are the load, and speak `rpc`.
+//! * `links`, `fleet` and `disks` are the DataNodes' connections, behavior and contents.
+//! * `servers` runs the real processes, from the `image` of a `layout`.
+
+mod clients;
+mod disks;
+mod events;
+mod fleet;
+mod image;
+mod layout;
+mod links;
+mod probe;
+mod recorder;
+mod results;
+mod rpc;
+mod servers;
+mod testbed;
+mod timeline;
+
+use crate::cluster::one_worker;
+use crate::environment::Environment;
+use crate::settings::Settings;
+use anyhow::{Context, Result, bail, ensure};
+use clap::ValueEnum;
+use disks::Disks;
+use events::{Event, SPARE_FILES};
+use layout::Layout;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use results::Results;
+use servers::{NAMENODES, Servers};
+use std::path::Path;
+use testbed::Testbed;
+use tokio::task::{LocalSet, spawn_blocking};
+
+const DATANODES: usize = 500;
+const BLOCKS_PER_DATANODE: usize = 10_000;
+const CONNECTIONS: usize = 15_000;
+/// With the defaults, the benchmark would spend an hour and a half waiting for these timers.
+const TIMERS: [&str; 5] = [
+    "namenode.stale_interval=15s",
+    "namenode.dead_interval=20s",
+    "namenode.lease_soft_limit=30s",
+    "namenode.lease_hard_limit=45s",
+    "namenode.checkpoint_check_period=5s",
+];
+
+/// Runs the benchmark and prints its results. A run of all events is also saved under `out`.
+/// Returns whether all goals were met.
+///
+/// # Errors
+/// Fails if a server exits, or if the cluster does not recover from an event.
+pub fn run(settings: &Settings, command: String, out: &Path) -> Result<bool> {
+    let results = measure(settings, command, &TIMERS)?;
+    println!("{}\n\n{results}", results.title());
+    if settings.operations.is_empty() {
+        results.save(&out.join("large-cluster"), &timeline::draw(&results))?;
+    }
+    Ok(results.missed_goals().is_empty())
+}
+
+fn measure(settings: &Settings, command: String, timers: &[&str]) -> Result<Results> {
+    let names: Vec<String> = Event::value_variants().iter().map(|it| it.name()).collect();
+    if let Some(unknown) = settings.operations.iter().find(|it| !names.contains(it)) {
+        bail!(
+            "unknown event `{unknown}': choose from {}",
+            names.join(", ")
+        );
+    }
+    let datanodes = settings.datanodes.unwrap_or(DATANODES);
+    let blocks = match settings.blocks[..] {
+        [] => datanodes.saturating_mul(BLOCKS_PER_DATANODE),
+        [blocks] => blocks,
+        _ => bail!("large-cluster takes one value for --blocks"),
+    };
+    let mtu = settings
+        .datagram_bytes()
+        .context("large-cluster starts its own cluster: omit --cluster")?;
+    let mut results = Results {
+        command,
+        environment: Environment::read(&settings.dir),
+        layout: Layout::new(datanodes, blocks)?,
+        connections: settings.connections.unwrap_or(CONNECTIONS),
+        overrides: timers
+            .iter()
+            .map(ToString::to_string)
+            .chain([format!("cluster.mtu={mtu}")])
+            .collect(),
+        memory: 0,
+        outcomes: Vec::new(),
+        samples: Vec::new(),
+    };
+    let (_, limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, limit, limit)?;
+    // The balancer needs most of the DataNodes to listen.
+    let needed = results.connections + results.layout.racks() + datanodes * 3 / 4 + SPARE_FILES;
+    ensure!(
+        needed as u64 <= limit,
+        "this size needs {needed} file descriptors, but `ulimit -Hn` is {limit}: raise it, or lower --connections"
+    );
+    let runtime = one_worker()?;
+    LocalSet::new().block_on(&runtime, run_events(settings, &mut results))?;
+    Ok(results)
+}
+
+async fn run_events(settings: &Settings, results: &mut Results) -> Result<()> {
+    let servers = Servers::configure(settings, &results.overrides)?;
+    eprintln!(
+        "Preparing {} in {}",
+        results.title(),
+        servers.dir().display()
+    );
+    let disks = prepare(settings, &servers, results.layout).await?;
+    let mut bed = Testbed::new(servers, disks, results.connections)?;
+    for &event in Event::value_variants() {
+        if event != Event::ColdStart && !settings.selects(&event.name()) {
+            continue;
+        }
+        bed.begin_event(&event.name());
+        bed.progress("started");
+        event.run(&mut bed).await.context(event.name())?;
+        let outcome = bed.finish_event().await.context(event.name())?;
+        for missed in outcome.missed_goals() {
+            eprintln!("MISSED {missed}");
+        }
+        results.outcomes.push(outcome);
+    }
+    let recorder = bed.recorder.borrow();
+    (results.samples, results.memory) = (recorder.samples.clone(), recorder.memory);
+    Ok(())
+}
+
+/// Gives the servers their initial state, and leaves them stopped. Generating a large image takes
+/// minutes, so the state can be kept for later runs.
+async fn prepare(settings: &Settings, servers: &Servers, layout: Layout) -> Result<Disks> {
+    let is_shared = settings.keep_results || settings.use_existing;
+    let parent = if is_shared {
+        &settings.dir
+    } else {
+        servers.dir()
+    };
+    let template = parent.join(format!(
+        "hadal-large-cluster-{}-{}",
+        layout.datanodes, layout.blocks
+    ));
+    if settings.use_existing {
+        servers.restore(&template)?;
+    }
+    servers.start_journal()?;
+    if !settings.use_existing {
+        servers.format()?;
+    }
+    let mut disks = Disks::new(layout, servers.info().await?);
+    if !settings.use_existing {
+        let images = servers.data(NAMENODES[0]).join("images");
+        disks = spawn_blocking(move || image::write(&images, &disks).map(|()| disks)).await??;
+        servers::run(servers.daemon(NAMENODES[0], &["-initializeSharedEdits", "--force"])).await?;
+    }
+    servers.save(&template)?;
+    servers.restore(&template)?;
+    Ok(disks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Short waits, and a lease that survives a busy machine.
+    const TIMERS: [&str; 14] = [
+        "datanode.heartbeat_interval=500ms",
+        "datanode.handshake_retry=500ms",
+        "datanode.delete_report_interval=200ms",
+        "namenode.stale_interval=5s",
+        "namenode.dead_interval=6s",
+        "namenode.replication_interval=300ms",
+        "namenode.safe_mode_threshold=1",
+        "namenode.safe_mode_extension=2s",
+        "namenode.lease_soft_limit=8s",
+        "namenode.lease_hard_limit=8s",
+        "namenode.checkpoint_check_period=500ms",
+        "namenode.checkpoint_txns=3000",
+        "ha.lease_ttl=3s",
+        "ha.renew_interval=200ms",
+    ];
+
+    #[test]
+    fn events_cost_what_they_touch() {
+        let blocks = 20_000;
+        let settings = Settings {
+            datanodes: Some(48),
+            blocks: vec![blocks],
+            connections: Some(50),
+            ..Settings::new(std::env::temp_dir())
+        };
+        let results = measure(&settings, String::new(), &TIMERS).unwrap();
+        println!("{results}");
+        for outcome in &results.outcomes {
+            assert_eq!((outcome.failures, outcome.elections), (0, 0), "{outcome:?}");
+            assert!(!outcome.is_uneven(), "{outcome:?}");
+        }
+        let dir = tempfile::tempdir().unwrap();
+        results.save(dir.path(), &timeline::draw(&results)).unwrap();
+    }
+}

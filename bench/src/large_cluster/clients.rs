@@ -1,0 +1,197 @@
+//! The mixed load. Each client keeps one Hadoop connection, and uses it every few seconds.
+
+use super::disks::storage_of;
+use super::image::WORK;
+use super::layout::{Area, REPLICATION, directory_path, file_path};
+use super::links::SharedFleet;
+use super::rpc::Rpc;
+use crate::image::BLOCK_BYTES;
+use anyhow::{Context, Result, ensure};
+use hadal_hadoop::client::{
+    AddBlockRequestProto, CompleteRequestProto, CreateFlag, CreateRequestProto, DeleteRequestProto,
+    EmptyProto, FileResponseProto, FlagProto, GetBlockLocationsRequestProto,
+    GetBlockLocationsResponseProto, GetListingRequestProto, LocatedBlockResponseProto,
+    RenameRequestProto, TextProto,
+};
+use hadal_hadoop::hdfs::{ExtendedBlockProto, FsPermissionProto, parse_storage};
+use hadal_proto::datanode::ChangeKind;
+use hadal_types::{Block, BlockId, GenerationStamp, Random};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Hadoop's first pauses before it retries a call, and before it tries again to close a file.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const CLOSE_PAUSE: Duration = Duration::from_millis(400);
+/// `dfs.client.block.write.locateFollowingBlock.retries`.
+const CLOSE_RETRIES: u32 = 5;
+const USERS: usize = 100;
+
+pub(super) struct Client {
+    rpc: Rpc,
+    fleet: SharedFleet,
+    random: Random,
+    home: String,
+    files: u64,
+}
+
+impl Client {
+    pub(super) fn new(namenodes: [SocketAddr; 2], fleet: SharedFleet, number: usize) -> Self {
+        let rpc = Rpc::new(namenodes, &format!("user{}", number % USERS), RETRY_PAUSE);
+        Self {
+            random: Random::new(rpc.id),
+            home: format!("{WORK}/{}", rpc.id),
+            rpc,
+            fleet,
+            files: 0,
+        }
+    }
+
+    /// Performs an operation every `period`, and passes its outcome to `record`.
+    pub(super) async fn run(mut self, period: Duration, record: impl Fn(Result<()>)) {
+        sleep(period * self.random.below(1 << 16) as u32 / (1 << 16)).await;
+        loop {
+            record(self.operate().await);
+            sleep(period).await;
+        }
+    }
+
+    async fn operate(&mut self) -> Result<()> {
+        let area = if self.random.below(10) == 0 {
+            Area::Striped
+        } else {
+            Area::Warehouse
+        };
+        let files = self.fleet.borrow().disks.layout.files(area);
+        let file = files.start + self.random.below(files.len());
+        let path = file_path(area, file);
+        match self.random.below(100) {
+            0..55 => {
+                let response: FileResponseProto = self
+                    .rpc
+                    .call(
+                        "getFileInfo",
+                        TextProto {
+                            value: path.clone(),
+                        },
+                    )
+                    .await?;
+                ensure!(response.fs.is_some(), "{path} is missing");
+            }
+            55..85 => {
+                let request = GetBlockLocationsRequestProto {
+                    src: path.clone(),
+                    offset: 0,
+                    length: BLOCK_BYTES,
+                };
+                let response: GetBlockLocationsResponseProto =
+                    self.rpc.call("getBlockLocations", request).await?;
+                let mut blocks = response.locations.iter().flat_map(|it| &it.blocks);
+                ensure!(
+                    blocks.any(|it| !it.locs.is_empty()),
+                    "{path} has no locations"
+                );
+            }
+            85..95 => {
+                let request = GetListingRequestProto {
+                    src: directory_path(area, file),
+                    ..Default::default()
+                };
+                self.rpc.call::<EmptyProto>("getListing", request).await?;
+            }
+            _ => self.replace_output().await?,
+        }
+        Ok(())
+    }
+
+    /// Writes a file and renames it into place, as a job does with its output.
+    async fn replace_output(&mut self) -> Result<()> {
+        let (src, last) = self.write(ChangeKind::Received).await?;
+        let request = CompleteRequestProto {
+            src: src.clone(),
+            client_name: src.clone(),
+            last: Some(last),
+            file_id: None,
+        };
+        let mut retries = 0;
+        while !self
+            .rpc
+            .call::<FlagProto>("complete", request.clone())
+            .await?
+            .result
+        {
+            ensure!(retries < CLOSE_RETRIES, "cannot close {src}");
+            sleep(CLOSE_PAUSE * (1 << retries)).await;
+            retries += 1;
+        }
+        let dst = format!("{}/output", self.home);
+        self.rpc
+            .call::<FlagProto>(
+                "delete",
+                DeleteRequestProto {
+                    src: dst.clone(),
+                    recursive: false,
+                },
+            )
+            .await?;
+        let renamed: FlagProto = self
+            .rpc
+            .call(
+                "rename",
+                RenameRequestProto {
+                    src,
+                    dst,
+                    ..Default::default()
+                },
+            )
+            .await?;
+        ensure!(renamed.result, "cannot rename a file in {}", self.home);
+        Ok(())
+    }
+
+    /// Creates a file under a lease of its own, and gives its block to the fake DataNodes, as
+    /// either an open or a finalized replica. The file stays open.
+    pub(super) async fn write(&mut self, kind: ChangeKind) -> Result<(String, ExtendedBlockProto)> {
+        self.files += 1;
+        let path = format!("{}/{}", self.home, self.files);
+        let request = CreateRequestProto {
+            src: path.clone(),
+            masked: FsPermissionProto { perm: 0o644 },
+            client_name: path.clone(),
+            create_flag: CreateFlag::CREATE,
+            create_parent: true,
+            replication: REPLICATION as u32,
+            block_size: BLOCK_BYTES,
+            ..Default::default()
+        };
+        self.rpc.call::<EmptyProto>("create", request).await?;
+        let request = AddBlockRequestProto {
+            src: path.clone(),
+            client_name: path.clone(),
+            ..Default::default()
+        };
+        let located = self
+            .rpc
+            .call::<LocatedBlockResponseProto>("addBlock", request)
+            .await?
+            .block;
+        let block = Block {
+            id: BlockId(located.b.block_id),
+            generation_stamp: GenerationStamp(located.b.generation_stamp),
+            length: 1 << 10,
+        };
+        for storage in &located.storage_ids {
+            let storage = parse_storage(storage).context("malformed storage ID")?;
+            self.fleet
+                .borrow_mut()
+                .change(storage_of(storage), block, kind, None);
+        }
+        Ok((
+            path,
+            ExtendedBlockProto {
+                num_bytes: Some(block.length),
+                ..located.b
+            },
+        ))
+    }
+}

@@ -1,0 +1,155 @@
+//! A minimal Hadoop RPC client. Thousands of Hadoop's own would leave no room for the cluster.
+
+use anyhow::{Context, Result, bail};
+use bytes::{BufMut, Bytes};
+use hadal_hadoop::exception::{RETRIABLE, STANDBY};
+use hadal_hadoop::rpc::{
+    IpcConnectionContextProto, RequestHeaderProto, RpcRequestHeaderProto, RpcResponseHeaderProto,
+    UserInformationProto,
+};
+use prost::Message;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{sleep, timeout};
+
+const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
+const CONNECTION_CONTEXT: i32 = -3;
+const RESPONSE_MAX: usize = 64 << 20;
+/// A call fails if no NameNode has served it after this long.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A client with one connection and one call at a time. Like Hadoop's, it retries a call with the
+/// same ID, and tries the other NameNode if it loses the connection or reaches a standby.
+pub(super) struct Rpc {
+    namenodes: [SocketAddr; 2],
+    /// The NameNode that served the last call.
+    pub(super) current: usize,
+    pub(super) id: u64,
+    user: String,
+    retry_pause: Duration,
+    calls: i32,
+    stream: Option<TcpStream>,
+}
+
+impl Rpc {
+    pub(super) fn new(namenodes: [SocketAddr; 2], user: &str, retry_pause: Duration) -> Self {
+        static CLIENTS: AtomicU64 = AtomicU64::new(1);
+        let id = CLIENTS.fetch_add(1, Ordering::Relaxed);
+        Self {
+            namenodes,
+            current: 0,
+            id,
+            user: user.into(),
+            retry_pause,
+            calls: 0,
+            stream: None,
+        }
+    }
+
+    pub(super) async fn call<R: Message + Default>(
+        &mut self,
+        method: &str,
+        request: impl Message,
+    ) -> Result<R> {
+        let header = RequestHeaderProto {
+            method_name: method.into(),
+            declaring_class_protocol_name: PROTOCOL.into(),
+            client_protocol_version: 1,
+        };
+        let mut body = header.encode_length_delimited_to_vec();
+        request.encode_length_delimited(&mut body)?;
+        self.calls += 1;
+        let response = timeout(CALL_TIMEOUT, self.retry(&body))
+            .await
+            .context("timed out");
+        Ok(R::decode_length_delimited(
+            response.flatten().with_context(|| method.to_owned())?,
+        )?)
+    }
+
+    async fn retry(&mut self, body: &[u8]) -> Result<Bytes> {
+        let mut retries = 0;
+        loop {
+            let response = self.attempt(&self.frame(self.calls, retries, body)).await;
+            let should_fail_over = match response {
+                Ok((header, body)) => match header.exception_class_name.as_deref() {
+                    None => return Ok(body),
+                    Some(STANDBY) => true,
+                    Some(RETRIABLE) => false,
+                    Some(class) => bail!("{class}: {}", header.error_msg()),
+                },
+                Err(_) => true,
+            };
+            if should_fail_over {
+                (self.stream, self.current) = (None, 1 - self.current);
+            }
+            if retries > 0 {
+                sleep(self.retry_pause).await;
+            }
+            retries += 1;
+        }
+    }
+
+    async fn attempt(&mut self, frame: &[u8]) -> io::Result<(RpcResponseHeaderProto, Bytes)> {
+        // If the call is canceled, the connection closes, so the next call gets no stale response.
+        let mut stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => self.connect().await?,
+        };
+        stream.write_all(frame).await?;
+        let length = stream.read_u32().await? as usize;
+        if length > RESPONSE_MAX {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut response = vec![0; length];
+        stream.read_exact(&mut response).await?;
+        self.stream = Some(stream);
+        let mut response = Bytes::from(response);
+        Ok((Message::decode_length_delimited(&mut response)?, response))
+    }
+
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let socket = TcpSocket::new_v4()?;
+        // One address does not have enough ports.
+        socket.bind(([127, 0, 1, self.id as u8], 0).into())?;
+        let mut stream = socket.connect(self.namenodes[self.current]).await?;
+        stream.set_nodelay(true)?;
+        let context = IpcConnectionContextProto {
+            user_info: Some(UserInformationProto {
+                effective_user: Some(self.user.clone()),
+                real_user: None,
+            }),
+            protocol: Some(PROTOCOL.into()),
+        };
+        let context = self.frame(
+            CONNECTION_CONTEXT,
+            -1,
+            &context.encode_length_delimited_to_vec(),
+        );
+        stream
+            .write_all(&[b"hrpc\x09\0\0", &context[..]].concat())
+            .await?;
+        Ok(stream)
+    }
+
+    fn frame(&self, call_id: i32, retries: i32, body: &[u8]) -> Vec<u8> {
+        let header = RpcRequestHeaderProto {
+            rpc_kind: Some(2),
+            rpc_op: Some(0),
+            call_id,
+            client_id: Bytes::copy_from_slice(&u128::from(self.id).to_be_bytes()),
+            retry_count: Some(retries),
+            state_id: None,
+        };
+        let header = header.encode_length_delimited_to_vec();
+        let mut frame = Vec::with_capacity(4 + header.len() + body.len());
+        frame.put_u32((header.len() + body.len()) as u32);
+        frame.put_slice(&header);
+        frame.put_slice(body);
+        frame
+    }
+}
