@@ -12,8 +12,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const FILES: usize = 100_000;
 /// Upper bounds on bytes per file. The test fails if any data structure grows beyond them. The
 /// bounds assume one block, three locations, 13-byte names and a hundred files per directory.
-/// Digests account for 20 bytes per file with 100,000 files, but only 2 bytes with 1 M files. The
-/// goal for 1 M files is 110 bytes per file in total.
+/// The index by storage and the digests account for about 15 bytes per file.
 const GROWN_MAX: f64 = 140.0;
 const LOADED_MAX: f64 = 130.0;
 

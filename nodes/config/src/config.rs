@@ -263,7 +263,7 @@ section! {
         /// How long the NameNode stays in safe mode after the threshold is reached.
         #[hadoop("dfs.namenode.safemode.extension", Milliseconds)]
         pub safe_mode_extension: Duration = Duration(30_000),
-        /// Maximum number of concurrent full block reports.
+        /// Maximum number of concurrent block reports. Up to 64 small storages share one slot.
         pub report_slots: usize = 6,
         /// Maximum number of edit batches that can be awaiting acknowledgment from the
         /// JournalNodes.

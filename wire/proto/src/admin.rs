@@ -543,6 +543,8 @@ wire_struct! {
         pub delegation_tokens: u64,
         /// DataNodes that placement has examined since startup.
         @since(7, 0) pub placement_probes: u64,
+        /// Block map entries looked up or iterated over since the image was loaded.
+        @since(7, 0) pub block_visits: u64,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,

@@ -54,6 +54,7 @@ pub struct BlockConfig {
     /// requesting a full report.
     pub digest_reports: bool,
     /// Maximum number of concurrent block reports (`dfs.namenode.max.full.block.report.leases`).
+    /// A storage with fewer than 100,000 replicas takes only part of a slot, down to 1/64.
     pub report_slots: usize,
     /// A report slot that goes unused for this long is reassigned
     /// (`dfs.namenode.full.block.report.lease.length.ms`).
@@ -106,7 +107,7 @@ impl Default for BlockConfig {
             max_transfers: 2,
             max_transfers_hard: 4,
             invalidate_limit: 1_000,
-            scan_batch: 10_000,
+            scan_batch: 1_000,
             digest_reports: true,
             report_slots: 6,
             report_slot_ms: 300_000,

@@ -16,6 +16,7 @@ mod topology;
 
 pub use admin::HostLists;
 pub(crate) use admin::{AdminState, Standing, WantedState};
+pub(crate) use commands::Deletions;
 pub(crate) use index::{COPY_PARTS, Flag, Total};
 pub use pipeline::{PIPELINE_MAX, Pipeline};
 pub(crate) use refusals::Refusals;
@@ -28,7 +29,7 @@ use admin::Recount;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use commands::{Deletions, Outbox};
+use commands::Outbox;
 use core::net::{IpAddr, SocketAddr};
 use hadal_proto::client::ReplicaTarget;
 use hadal_proto::datanode::{HttpAddress, Impairment, Registration, StorageReport};
@@ -40,8 +41,8 @@ use index::{Index, Summary};
 use storages::Incoming;
 use topology::Racks;
 
-/// Maximum number of storages. An entry stores each storage index in three bytes.
-pub(crate) const STORAGES_MAX: usize = 0xff_ffff;
+/// Maximum number of storages. An entry stores each storage index in 23 bits.
+pub(crate) const STORAGES_MAX: usize = 0x7f_ffff;
 /// Maximum number of storages per DataNode.
 pub(crate) const NODE_STORAGES_MAX: usize = 1_024;
 
@@ -191,6 +192,9 @@ impl Storage {
 pub(crate) struct Registry {
     nodes: Vec<Datanode>,
     storages: Vec<Storage>,
+    /// A copy of each storage's rack and type, which is small enough to stay in the processor's
+    /// cache. They are read for every replica.
+    sites: Vec<(u32, StorageType)>,
     /// Live nodes, in index order.
     alive: Vec<u32>,
     racks: Racks,
@@ -258,7 +262,7 @@ impl Registry {
     }
 
     pub(crate) fn rack_of(&self, storage: u32) -> u32 {
-        self.owner(storage).rack
+        self.sites[storage as usize].0
     }
 
     /// Returns whether the storage has not failed and its DataNode is alive.
@@ -391,6 +395,9 @@ impl Registry {
         entry.stale = false;
         entry.last_heartbeat = now;
         entry.disconnected = false;
+        for storage in &self.nodes[node as usize].storages {
+            self.sites[*storage as usize].0 = rack;
+        }
         self.by_name.insert(registration.name.clone(), node);
         self.set_known(node, true);
         node

@@ -165,13 +165,14 @@ impl Decommission {
 fn recount_batch(editor: &mut Editor<'_>, node: u32, budget: &mut Budget) {
     let entry = editor.nodes.node(node);
     let Some(recount) = entry.recount else { return };
-    let storages = entry.storages.clone();
     let at = partition_at(recount.next);
-    let (keys, next, before) = editor.with_partition(at, |partition, cx| {
-        let (keys, next) = partition.scan_storages(&storages, recount.next, budget);
-        let before = partition.sum_counters(&keys, cx.view);
-        (keys, next, before)
-    });
+    let (keys, next) = editor
+        .map()
+        .scan_storages(&entry.storages, recount.next, budget);
+    let before = editor
+        .map()
+        .partition(at)
+        .sum_counters(&keys, &editor.view());
     editor.nodes.advance_recount(node, next);
     if keys.is_empty() {
         return;
@@ -193,15 +194,12 @@ fn check_batch(editor: &mut Editor<'_>, node: u32, budget: &mut Budget) -> bool 
         return false;
     };
     let until = entry.admin_state.until();
-    let storages = entry.storages.clone();
     // Until the node has reported, its blocks are unknown and it would appear to have none.
     let has_reported = editor.nodes.has_reported(node);
     if !entry.alive || entry.recount.is_some() || !has_reported {
         return false;
     }
-    let (keys, next) = editor.with_partition(partition_at(from), |partition, cx| {
-        partition.scan_storages_with_open(cx.view.nodes, &storages, from, budget)
-    });
+    let (keys, next) = editor.map().scan_node(editor.nodes, node, from, budget);
     let under_replicated = keys.into_iter().filter_map(|key| {
         let partition = editor.map().partition(partition_at(key));
         let shortfall = partition.shortfall(key, until.is_some(), &editor.view());

@@ -171,19 +171,12 @@ fn remove_batch(
 ) -> Option<u64> {
     let at = partition_at(departure.next);
     let storages = &departure.storages;
-    let (removed, next) = editor.with_partition(at, |partition, cx| {
-        let (keys, next) = partition.scan_storages(storages, departure.next, budget);
-        for key in &keys {
-            partition.remove_replicas_on(*key, storages, cx);
+    let (keys, next) = editor.map().scan_storages(storages, departure.next, budget);
+    editor.with_partition(at, |partition, cx| {
+        for key in keys {
+            departure.replicas += partition.remove_replicas_on(key, storages, cx);
         }
-        if next.is_none_or(|next| partition_at(next) > at) {
-            for storage in storages {
-                partition.forget_storage(*storage, cx);
-            }
-        }
-        (keys.len(), next)
     });
-    departure.replicas += removed as u64;
     next
 }
 

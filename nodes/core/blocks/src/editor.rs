@@ -12,18 +12,17 @@ use crate::datanodes::{Pipeline, Registry};
 use crate::events::Events;
 use crate::group_table::Groups;
 use crate::map::{
-    BlockMap, Context, Effect, Entry, MergeTally, Partition, PartitionCommand, Reported, View,
-    partition_keys,
+    BlockMap, Context, Effect, Entry, Guess, MergeTally, Partition, PartitionCommand, Reported,
+    View,
 };
 use crate::reader::Reader;
 use crate::schedule::{Schedule, Wait};
 use crate::status::{Progress, Status};
 use alloc::vec::Vec;
-use bytes::Bytes;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::Action;
 use hadal_proto::import::ImportPhase;
-use hadal_types::{BlockId, Tick, TxId, digest_leaf_keys, mix, partition_of};
+use hadal_types::{BlockId, Tick, TxId, mix, partition_of, unmix};
 
 /// Borrows the parts that a change to a block can affect, for the duration of one call.
 pub(crate) struct Editor<'a> {
@@ -139,23 +138,19 @@ impl<'a> Editor<'a> {
         result
     }
 
-    /// Merges reported entries into consecutive partitions, starting at `first`. See [`Reported`]
-    /// for the meaning of `newer`.
+    /// Merges parts of one storage's report into consecutive partitions.
     ///
     /// # Errors
     /// Returns the first block that is out of order. Partitions whose entries are correctly sorted
     /// are still merged.
     pub(crate) fn merge_partitions(
         &mut self,
-        storage: u32,
-        first: usize,
-        entries: &[Vec<Bytes>],
-        newer: &[u64],
+        reports: &[Reported<'_>],
     ) -> Result<MergeTally, BlockId> {
         let view = View::new(self.status, self.nodes);
-        let merged = self.map.merge(&view, storage, first, entries, newer);
+        let merged = self.map.merge(&view, reports);
         let mut tally = Ok(MergeTally::default());
-        for (mut effects, report, outcome) in merged {
+        for ((mut effects, outcome), &report) in merged.into_iter().zip(reports) {
             self.settle(&mut effects);
             match (&mut tally, outcome) {
                 (Ok(tally), Ok(merged)) => {
@@ -171,7 +166,7 @@ impl<'a> Editor<'a> {
 
     /// Marks pending deletions as done if the report no longer lists the replica, or lists it with
     /// a different generation stamp.
-    pub(crate) fn confirm_deletions(&mut self, report: Reported<'_>) {
+    fn confirm_deletions(&mut self, report: Reported<'_>) {
         let node = self.nodes.node_of(report.storage);
         let mut deletions = self.nodes.deletions_mut(node);
         if deletions.len() == 0 {
@@ -234,6 +229,7 @@ impl<'a> Editor<'a> {
             }
             Effect::Enqueued { list, key } => _ = self.schedule.waiting.add(list, key),
             Effect::MemberChanged { block, hint } => self.member_changed(block, hint),
+            Effect::Postponed { storage, key } => self.map.add_waiting(storage, key),
             Effect::Copied => self.schedule.refill_soon(self.status.now()),
             Effect::Queued { node } => {
                 self.map.count_queued(1);
@@ -254,7 +250,23 @@ impl<'a> Editor<'a> {
         self.nodes.require_registration(node);
         let name = self.nodes.node(node).name.clone();
         self.events.push(BlockEvent::ReportsDropped { name });
-        self.map.forget_queued(self.nodes, node);
+        self.forget_queued(node);
+    }
+
+    /// Drops a DataNode's queued reports.
+    pub(crate) fn forget_queued(&mut self, node: u32) {
+        for storage in self.nodes.node(node).storages.clone() {
+            for key in self.map.other_keys(storage) {
+                self.with(unmix(key), |partition, cx| {
+                    partition.forget_queued(key, &[storage], cx)
+                });
+            }
+        }
+    }
+
+    /// See [`BlockMap::take_waiting`].
+    pub(crate) fn take_waiting(&mut self, storage: u32, from: u64) -> Option<u64> {
+        self.map.take_waiting(storage, from)
     }
 
     pub(crate) fn set_entry_pipeline(&mut self, block: BlockId, pipeline: Pipeline) {
@@ -288,24 +300,16 @@ impl<'a> Editor<'a> {
         self.check_safe_mode();
     }
 
-    /// Adds the remembered locations in leaves `first` through `last` to the block map, after their
-    /// digests have matched. Returns the number of locations added.
-    pub(crate) fn confirm_leaves(&mut self, storage: u32, first: usize, last: usize) -> u64 {
-        let Some(image_index) = self.nodes.storage(storage).remembered else {
-            return 0;
-        };
-        let keys = (digest_leaf_keys(first).0, digest_leaf_keys(last).1);
-        let mut replicas = 0;
-        for at in (keys.0 >> 56) as usize..=(keys.1 >> 56) as usize {
-            let whole_partition = partition_keys(at);
-            let keys = (keys.0.max(whole_partition.0), keys.1.min(whole_partition.1));
-            if self.map.partition(at).has_remembered() {
-                replicas += self.with_partition(at, |partition, cx| {
-                    partition.confirm((image_index, storage), keys, cx)
-                });
-            }
-        }
-        replicas
+    /// Adds remembered locations to the block map, after their digests have matched.
+    pub(crate) fn confirm(&mut self, storage: u32, guesses: &[Guess]) {
+        let view = View::new(self.status, self.nodes);
+        let mut effects = self.map.confirm(&view, storage, guesses);
+        self.settle(&mut effects);
+    }
+
+    /// Drops the remembered location of a replica that its DataNode has reported.
+    pub(crate) fn forget_remembered(&mut self, storage: u32, key: u64) {
+        self.map.forget_remembered(self.nodes, storage, (key, key));
     }
 
     /// Drops all of a storage's remembered locations, because its digest comparison has finished or
@@ -338,7 +342,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Enables replication and deletion. The replication queues are filled incrementally, because a
-    /// single pass over all blocks would stall every other call. Storages that had unknown replicas
+    /// pass over all flagged blocks could stall other calls. Storages that had unknown replicas
     /// are asked to report again.
     pub(crate) fn populate(&mut self) {
         if self.status.is_populated() {

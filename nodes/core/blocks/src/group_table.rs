@@ -89,6 +89,8 @@ pub(crate) struct Group {
     pub(crate) is_badly_distributed: bool,
     /// Whether the group is in the queue of badly distributed blocks.
     pub(crate) is_spreading: bool,
+    /// Whether the group is in [`Groups::flagged`].
+    pub(crate) is_flagged: bool,
     /// The journaled fingerprints, and the version of the group that they describe.
     pub(crate) recorded: Option<(Block, Arc<Verification>)>,
 }
@@ -103,6 +105,7 @@ impl Group {
             has_corrupt: false,
             is_badly_distributed: false,
             is_spreading: false,
+            is_flagged: true,
             recorded: None,
         }
     }
@@ -221,7 +224,9 @@ pub(crate) struct Groups {
     spreading: u64,
     /// The groups to review.
     changed: BTreeSet<BlockId>,
-    /// The next group to visit in a full scan.
+    /// The groups that may need work. Like the flags of blocks, this is maintained in every role.
+    flagged: BTreeSet<BlockId>,
+    /// The next group to visit in a scan of the flagged groups.
     scan: Option<BlockId>,
     /// Imported groups from this ID on are not queued for a parity check yet.
     next_imported: BlockId,
@@ -304,6 +309,7 @@ impl Groups {
         // As with blocks, a duplicate in an image counts once.
         self.count(id, -1);
         self.table.insert(id, Group::new(layout, kind));
+        self.flagged.insert(id);
         self.count(id, 1);
         self.internal_blocks(id)
     }
@@ -313,8 +319,22 @@ impl Groups {
         self.count(id, -1);
         if let Some(group) = self.table.get_mut(&id) {
             change(group);
+            if !core::mem::replace(&mut group.is_flagged, true) {
+                self.flagged.insert(id);
+            }
         }
         self.count(id, 1);
+    }
+
+    pub(crate) fn set_flag(&mut self, id: BlockId, is_flagged: bool) {
+        if let Some(group) = self.table.get_mut(&id) {
+            group.is_flagged = is_flagged;
+            if is_flagged {
+                self.flagged.insert(id);
+            } else {
+                self.flagged.remove(&id);
+            }
+        }
     }
 
     pub(crate) fn internal_blocks(&self, id: BlockId) -> Vec<Block> {
@@ -367,6 +387,7 @@ impl Groups {
     pub(crate) fn remove(&mut self, id: BlockId) {
         debug_assert!(!self.jobs.contains_key(&id), "{id} still has a job");
         self.progress.remove(&id);
+        self.flagged.remove(&id);
         self.count(id, -1);
         for block in self
             .table

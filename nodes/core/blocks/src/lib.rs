@@ -37,6 +37,7 @@
 //! * `transfers`: starts a transfer within the DataNodes' windows.
 //! * `recovery`: plans and starts block recoveries.
 //! * `reports`: the protocols for incremental, full and digest reports.
+//! * `sweeps`: cleans up after a demotion, and after changes of racks or storage types.
 //! * `backlog`: the deferred parts of large edits.
 //! * `editor`: changes blocks, and applies the effects to the layers below.
 //! * `locations`: where readers find a block.
@@ -75,6 +76,7 @@ mod replication;
 mod reports;
 mod schedule;
 mod status;
+mod sweeps;
 mod transfers;
 
 pub use api::{BlockEvent, BlockStats, PlacementRequest, RecoveryError, StoredBlock};

@@ -33,20 +33,21 @@ use crate::departures::Departures;
 use crate::editor::Editor;
 use crate::events::Events;
 use crate::group_table::{Groups, Kind};
-use crate::map::{BlockMap, Helpers, MEMBER, Sorted, Sorting, Staged};
+use crate::map::{BlockMap, Helpers, Sorted, Sorting, Staged};
 use crate::placement::Placement;
 use crate::reader::Reader;
 use crate::replication::Replication;
 use crate::reports::Reports;
 use crate::schedule::{Schedule, Timer};
 use crate::status::Status;
+use crate::sweeps::Sweeps;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hadal_proto::datanode::Claim;
-use hadal_proto::erasure::{BlockGroup, EcPolicy};
+use hadal_proto::erasure::BlockGroup;
 use hadal_types::{
     Block, BlockId, DatanodeUuid, DigestKey, Epoch, HaState, InodeId, NamespaceInfo,
-    PARTITION_COUNT, StorageUuid, Tick, TxId, unmix,
+    PARTITION_COUNT, StorageUuid, Tick, TxId, mix, unmix,
 };
 
 /// Everything the NameNode knows about blocks and DataNodes.
@@ -61,6 +62,7 @@ pub struct BlockManager {
     map: BlockMap,
     groups: Groups,
     backlog: Backlog,
+    sweeps: Sweeps,
     reports: Reports,
     replication: Replication,
     departures: Departures,
@@ -101,6 +103,7 @@ impl BlockManager {
             refusals: Refusals::default(),
             groups: Groups::default(),
             backlog: Backlog::default(),
+            sweeps: Sweeps::default(),
             reports: Reports::default(),
             replication: Replication::default(),
             departures: Departures::default(),
@@ -167,16 +170,18 @@ impl BlockManager {
     }
 
     fn change_role(&mut self, now: Tick, role: HaState, epoch: Epoch) {
+        let was_active = self.status.is_active();
         self.status.set_role(now, role, epoch);
         self.schedule.set_scan(None);
         self.replication = Replication::default();
         self.schedule.waiting.clear();
         self.editor().abandon_jobs();
         self.groups.forget_decisions();
-        for at in 0..PARTITION_COUNT {
-            self.editor().with_partition(at, |partition, cx| {
-                partition.forget_decisions(cx);
-            });
+        if was_active {
+            self.sweeps.step_down(&mut editor!(self));
+        }
+        if role == HaState::Active {
+            self.sweeps.finish_stepping_down(&mut editor!(self));
         }
         self.nodes.restart_commands(epoch);
     }
@@ -242,16 +247,12 @@ impl BlockManager {
             .load_remembered(block, inode, replication, open, image_indices);
     }
 
-    /// Like [`Self::load`], but for a block of a striped file.
-    pub fn load_striped(&mut self, block: Block, policy: EcPolicy, inode: InodeId, open: bool) {
-        let kind = Kind::Striped { is_complete: !open };
-        for member in self.groups.insert(BlockGroup::striped(block, policy), kind) {
-            self.load(member, inode, MEMBER, open);
-        }
-    }
-
     /// Loads a batch of blocks, with the same effect as calling [`Self::load_remembered`] for each.
     pub fn stage(&mut self, staged: Staged) {
+        for &(block, policy, open) in &staged.striped {
+            let kind = Kind::Striped { is_complete: !open };
+            self.groups.insert(BlockGroup::striped(block, policy), kind);
+        }
         self.map.stage(staged);
     }
 
@@ -286,7 +287,16 @@ impl BlockManager {
     /// Calls `f` with the storage of each good FINALIZED replica of a block. Unconfirmed locations
     /// are skipped.
     pub fn for_each_replica(&self, block: BlockId, f: impl FnMut(u32)) {
-        self.map.replicas(block).into_iter().for_each(f);
+        let table = self.map.partition_of(block).table();
+        if let Some(entry) = table.get(mix(block)) {
+            table.replicas_of(entry).for_each(f);
+        }
+    }
+
+    /// Makes the next lookups of these blocks several times faster, by loading their entries into
+    /// the processor's cache together. This works for up to a few thousand blocks.
+    pub fn prefetch(&self, blocks: impl Iterator<Item = BlockId>) {
+        self.map.prefetch(&blocks.map(mix).collect::<Vec<_>>());
     }
 
     /// Returns the number of remembered locations that have not been confirmed yet.

@@ -7,10 +7,12 @@ mod by_storage;
 mod digests;
 mod entry;
 mod failed_copies;
+mod flags;
 mod helpers;
 mod loading;
 mod merge;
 mod partition;
+mod prefixes;
 mod redundancy;
 mod remembered;
 mod replicas;
@@ -19,6 +21,7 @@ mod table;
 mod under_construction;
 mod view;
 
+pub(crate) use digests::ALL_KEYS;
 pub use entry::REPLICAS_MAX;
 pub(crate) use entry::{Entry, MEMBER};
 pub(crate) use failed_copies::FailedCopies;
@@ -30,6 +33,7 @@ pub(crate) use redundancy::{
     BADLY_DISTRIBUTED, DRAINING, HIGHEST, LEVELS, LOW, MISPLACED, NO_LIVE, Pending, UPKEEP,
     VERY_LOW,
 };
+pub(crate) use remembered::Guess;
 pub(crate) use under_construction::{OpenReported, Recovery};
 pub(crate) use view::{Context, Effect, View};
 
@@ -38,13 +42,28 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use by_storage::Holdings;
 use hadal_types::{BlockId, DigestKey, PARTITION_COUNT, mix, partition_of};
 use partition::CorruptReplica;
+use remembered::Remembered;
 use under_construction::Open;
+
+/// The number of lookups whose cache misses are overlapped.
+const PREFETCH_BATCH: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct BlockMap {
     partitions: Vec<Partition>,
+    /// Indexed by storage, and extended on demand.
+    holdings: Vec<Holdings>,
+    /// Stands in for the storages beyond the end of `holdings`.
+    no_holdings: Holdings,
+    /// Locations from the image that no digest has confirmed yet, by image index.
+    remembered: Vec<Remembered>,
+    /// Whether any partition has unsorted blocks.
+    is_staged: bool,
+    /// Whether the map has been updated since `remembered` was filled.
+    is_in_use: bool,
     /// The number of partitions currently taken out for sorting; see [`Self::take_sorting`].
     partitions_out: usize,
     /// Threads that help with large reports.
@@ -63,6 +82,11 @@ impl BlockMap {
             partitions: (0..PARTITION_COUNT)
                 .map(|index| Partition::new(index, key))
                 .collect(),
+            holdings: Vec::new(),
+            no_holdings: Holdings::default(),
+            remembered: Vec::new(),
+            is_staged: false,
+            is_in_use: false,
             partitions_out: 0,
             helpers: None,
             totals: Counters::default(),
@@ -80,17 +104,16 @@ impl BlockMap {
         view: &View<'_>,
         f: impl FnOnce(&mut Partition, &mut Context<'_>) -> R,
     ) -> (R, Vec<Effect>) {
-        assert!(
-            self.partitions_out == 0,
-            "partitions are still being sorted"
-        );
+        self.finish_loading(view.status);
         let mut out = core::mem::take(&mut self.effects);
         let partition = &mut self.partitions[at];
         let before = partition.counters;
-        partition.unstage();
         let effects = &mut out;
         let result = f(partition, &mut Context { view, effects });
         self.totals.replace(before, partition.counters);
+        if !partition.changes.is_empty() {
+            self.index_changes([at]);
+        }
         (result, out)
     }
 
@@ -104,13 +127,17 @@ impl BlockMap {
         self.queued = self.queued.strict_add_signed(change);
     }
 
-    /// Drops a DataNode's queued reports.
-    pub(crate) fn forget_queued(&mut self, nodes: &Registry, node: u32) {
-        let mut dropped = 0;
-        for partition in &mut self.partitions {
-            dropped += partition.forget_queued(|storage| nodes.node_of(storage) == node);
+    /// Loads the entries for `keys` into the processor's cache.
+    pub(crate) fn prefetch(&self, keys: &[u64]) {
+        let near = |key: &u64| self.partitions[partition_at(*key)].table.neighborhood(*key);
+        for batch in keys.chunks(PREFETCH_BATCH) {
+            prefetch(batch.iter().map(near));
         }
-        self.queued -= dropped as u64;
+    }
+
+    /// Returns the number of entries that have been looked up or iterated over.
+    pub(crate) fn visits(&self) -> u64 {
+        self.partitions.iter().map(|it| it.table.visits()).sum()
     }
 
     pub(crate) fn totals(&self) -> Counters {
@@ -194,4 +221,23 @@ impl BlockMap {
 /// Returns the partition that a key belongs to.
 pub(crate) fn partition_at(key: u64) -> usize {
     (key >> 56) as usize
+}
+
+/// Reads up to [`PREFETCH_BATCH`] short runs of entries. The blocks of a storage or a directory are
+/// scattered, so each lookup would wait for memory several times. These reads do not depend on each
+/// other, which lets the processor overlap them.
+fn prefetch<'a>(runs: impl Iterator<Item = &'a [Entry]>) {
+    let mut batch = [&[][..]; PREFETCH_BATCH];
+    let mut count = 0;
+    for run in runs {
+        batch[count] = run;
+        count += 1;
+    }
+    let mut sum = 0;
+    for run in batch[..count].iter().filter(|run| !run.is_empty()) {
+        for at in [0, 2, 3, 4, 6] {
+            sum ^= run[at.min(run.len() - 1)].key;
+        }
+    }
+    core::hint::black_box(sum);
 }

@@ -5,10 +5,9 @@ mod digest;
 mod session;
 
 use crate::api::BlockEvent;
-use crate::datanodes::{NODE_STORAGES_MAX, Registry};
+use crate::datanodes::NODE_STORAGES_MAX;
 use crate::editor::Editor;
-use crate::map::{MergeTally, View, entries_below, key_at};
-use crate::status::Status;
+use crate::map::{MergeTally, Reported, View, entries_below, key_at, partition_keys};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -80,11 +79,11 @@ impl Reports {
 
     pub(crate) fn offer_slot(
         &mut self,
-        status: &Status,
-        nodes: &Registry,
+        editor: &Editor<'_>,
         node: u32,
         heartbeat: &Heartbeat,
     ) -> Option<StorageUuid> {
+        let nodes = &*editor.nodes;
         for wanted in heartbeat.wants_report.iter().take(NODE_STORAGES_MAX) {
             let Some(storage) = nodes.find_storage(node, *wanted) else {
                 continue;
@@ -94,19 +93,33 @@ impl Reports {
             if nodes.storage(storage).lost {
                 continue;
             }
-            let (slots, length) = (status.config().report_slots, status.config().report_slot_ms);
             // A DataNode that requests a slot is not sending a report, so any report it had started
             // was aborted.
             let entry = self.sessions_mut(storage);
             entry.session = None;
             entry.digest = None;
-            if self.admission.grant(status.now(), storage, slots, length) {
+            if self.grant_slot(editor, storage) {
                 let entry = self.sender_mut(node);
                 entry.recent_changes.start(entry.incremental);
                 return Some(*wanted);
             }
         }
         None
+    }
+
+    fn grant_slot(&mut self, editor: &Editor<'_>, storage: u32) -> bool {
+        let (config, claimed) = (editor.config(), editor.nodes.storage(storage).report.blocks);
+        let replicas = editor
+            .map()
+            .expected_count(editor.nodes, storage)
+            .max(claimed as usize);
+        self.admission.grant(
+            editor.now(),
+            storage,
+            replicas,
+            config.report_slots,
+            config.report_slot_ms,
+        )
     }
 
     /// Applies the next incremental report. A duplicate is acknowledged but not applied. A gap in
@@ -151,6 +164,7 @@ impl Reports {
                 if change.kind == ChangeKind::Received {
                     editor.nodes.note_received(storage);
                 }
+                editor.forget_remembered(storage, key);
                 editor.with(change.block.id, |partition, cx| {
                     partition.changed(storage, change, hint, cx);
                 });
@@ -284,7 +298,7 @@ impl Reports {
             let applied = sender.incremental;
             return Err(sequence_fault(&editor.view(), storage, includes, applied));
         }
-        self.admit_report(&editor.view(), storage)?;
+        self.admit_report(editor, storage)?;
         editor.nodes.set_has_unknown(storage, false);
         self.sessions_mut(storage).digest = None;
         Ok(ReportSession {
@@ -302,7 +316,8 @@ impl Reports {
     }
 
     /// Acquires a report slot for this storage and starts recording incremental changes.
-    fn admit_report(&mut self, view: &View<'_>, storage: u32) -> Result<(), Fault> {
+    fn admit_report(&mut self, editor: &Editor<'_>, storage: u32) -> Result<(), Fault> {
+        let view = &editor.view();
         if view.nodes.is_departing(storage) {
             let reason = "its previous replicas are still being removed";
             return Err(retry_fault(view, storage, reason.into()));
@@ -310,12 +325,12 @@ impl Reports {
         if view.nodes.storage(storage).lost && view.nodes.is_unreadable(storage) {
             return Err(retry_fault(view, storage, "its disk is hung".into()));
         }
-        let (slots, length) = (view.config.report_slots, view.config.report_slot_ms);
-        if !self.admission.grant(view.now, storage, slots, length) {
+        if !self.grant_slot(editor, storage) {
+            let slots = view.config.report_slots;
             return Err(Fault::new(
                 FaultClass::Busy,
                 format!(
-                    "{slots} block reports are already being processed; request a slot again later"
+                    "all {slots} block report slots (namenode.report_slots) are in use; request a slot again later"
                 ),
             )
             .with_value(view.config.heartbeat_interval_ms));
@@ -337,7 +352,7 @@ impl Reports {
         entry.last_report = Some(summary.report_id);
         entry.digest = None;
         if editor.nodes.note_reported(storage, is_current_epoch) {
-            editor.schedule.request_recheck();
+            editor.schedule.request_recheck(storage, 0);
         }
         let storages = &editor.nodes.node(node).storages;
         let busy = storages.iter().any(|storage| {
@@ -430,7 +445,16 @@ fn merge_part(
         at = to;
         lists.push(chunks);
     }
-    let tally = editor.merge_partitions(storage, session.partition, &lists, newer)?;
+    let reports: Vec<_> = (session.partition..)
+        .zip(&lists)
+        .map(|(at, chunks)| Reported {
+            storage,
+            chunks,
+            keys: partition_keys(at),
+            newer,
+        })
+        .collect();
+    let tally = editor.merge_partitions(&reports)?;
     session.summary.tally.add(tally);
     session.partition = end;
     if at < entries {

@@ -5,6 +5,7 @@ mod waiting;
 
 pub(crate) use waiting::{ListId, Space, Urgency, Wait};
 
+use alloc::collections::BTreeMap;
 use hadal_types::Tick;
 use waiting::WaitLists;
 
@@ -68,12 +69,12 @@ pub(crate) struct Schedule {
     pub(crate) waiting: WaitLists,
     /// Indexed by [`Timer`].
     timers: [Option<Tick>; 3],
-    /// The position (partition and key) of the scan that fills the replication queues, or `None` if
+    /// The position (see `scan_step`) of the scan that fills the replication queues, or `None` if
     /// the scan is finished.
     scan: Option<(usize, u64)>,
-    /// Set when a storage reports to this active NameNode or becomes readable again, which means
-    /// that postponed blocks must be rechecked.
-    recheck: bool,
+    /// The storages that have reported to this active NameNode or have become readable again, each
+    /// with the key from which the blocks that wait for it must be rechecked.
+    rechecks: BTreeMap<u32, u64>,
 }
 
 impl Schedule {
@@ -108,15 +109,15 @@ impl Schedule {
         self.scan = position;
     }
 
-    pub(crate) fn request_recheck(&mut self) {
-        self.recheck = true;
+    pub(crate) fn request_recheck(&mut self, storage: u32, from: u64) {
+        self.rechecks.insert(storage, from);
     }
 
     pub(crate) fn wants_recheck(&self) -> bool {
-        self.recheck
+        !self.rechecks.is_empty()
     }
 
-    pub(crate) fn take_recheck(&mut self) -> bool {
-        core::mem::take(&mut self.recheck)
+    pub(crate) fn take_recheck(&mut self) -> Option<(u32, u64)> {
+        self.rechecks.pop_first()
     }
 }

@@ -96,8 +96,11 @@ pub enum Section {
     /// Files appear in ID order, and files with no known replicas are omitted. Each record holds
     /// the file ID (as a delta from the previous ID in the chunk), followed by a storage count and
     /// the storage indices for each block. The namespace keeps changing while this section is
-    /// written, so the locations may be slightly newer than the image's txid. Striped files are
-    /// omitted.
+    /// written, so the locations may be slightly newer than the image's txid.
+    ///
+    /// Since format version 7, a record continues with the other members of each of the file's
+    /// groups: all but the first of a striped group, or the orphans and parity of a converted one.
+    /// Version 6 omits striped files.
     Locations = 8,
 }
 

@@ -180,6 +180,8 @@ fn namespace_metrics(
         Gauge "namenode_complete_blocks" = stats.total_blocks;
         /// Total number of blocks
         Gauge "namenode_blocks" = fs.blocks;
+        /// Block map entries looked up or scanned. An event should add only the blocks that it affects
+        Counter "namenode_block_visits" = stats.block_visits;
         /// Blocks with no valid replica
         Gauge "namenode_missing_blocks" = stats.missing;
         /// Blocks with fewer replicas than their replication factor

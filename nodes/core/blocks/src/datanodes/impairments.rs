@@ -72,7 +72,7 @@ impl Registry {
                 matches!(it, Impairment::HungVolume { storage, reads_hang: true, .. } if *storage == report.storage)
             });
             if !reads_hang && self.is_unreadable(storage) {
-                schedule.request_recheck();
+                schedule.request_recheck(storage, 0);
             }
             let since = &mut self.storage_mut(storage).unreadable_since;
             *since = reads_hang.then(|| since.unwrap_or(status.now()));

@@ -62,6 +62,7 @@ impl Registry {
         let storage = storage as u32;
         let owner = self.node(node).uuid;
         let remembered = self.remembered.remove(&(owner, report.storage));
+        self.sites.push((self.node(node).rack, report.storage_type));
         self.storages.push(Storage {
             uuid: report.storage,
             node,
@@ -199,6 +200,7 @@ impl Registry {
     /// Updates a storage's statistics from a heartbeat or registration. Call [`Self::reindex`]
     /// after the last storage.
     pub(crate) fn refresh_storage(&mut self, storage: u32, report: &StorageReport) {
+        self.sites[storage as usize].1 = report.storage_type;
         self.seen_types[report.storage_type as usize] = true;
         let entry = self.storage_mut(storage);
         entry.report = report.clone();

@@ -175,7 +175,7 @@ impl Registry {
     }
 
     pub(crate) fn type_of(&self, storage: u32) -> StorageType {
-        self.storage(storage).report.storage_type
+        self.sites[storage as usize].1
     }
 
     /// Returns whether any storage has had a type other than DISK.

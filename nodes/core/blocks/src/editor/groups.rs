@@ -3,10 +3,10 @@
 use super::Editor;
 use crate::api::BlockEvent;
 use crate::datanodes::Pipeline;
-use crate::group_table::{ConversionPhase, Indices, Kind};
+use crate::group_table::{ConversionPhase, Group, Indices, Kind};
 use crate::map::{Entry, MEMBER, PartitionCommand};
 use alloc::vec::Vec;
-use hadal_types::{Block, BlockId, InodeId, mix};
+use hadal_types::{Block, BlockId, InodeId, mix, unmix};
 
 impl Editor<'_> {
     /// Applies a command to the group that it concerns, if any. Returns `false` if the command
@@ -181,6 +181,7 @@ impl Editor<'_> {
                 self.apply_to_entry(PartitionCommand::SetReplication(block.id, replication));
             }
         }
+        self.update_flag(id);
         // An operator or an append may be waiting, so do not leave this to the periodic round.
         self.continue_soon(id);
     }
@@ -224,12 +225,63 @@ impl Editor<'_> {
                 self.announce_completion(id);
             }
         }
+        self.update_flag(id);
         if self.status.is_populated() {
             self.groups.request_review(id);
             if hint.is_some() {
                 self.groups.progress_mut(id).hint = hint;
             }
         }
+    }
+
+    /// Records whether the next active NameNode must review a group.
+    pub(crate) fn update_flag(&mut self, id: BlockId) {
+        if let Some(group) = self.groups.get(id)
+            && group.is_flagged == self.is_in_order(group)
+        {
+            self.groups.set_flag(id, !group.is_flagged);
+        }
+    }
+
+    /// Returns `true` only if a review of the group would find nothing to do.
+    fn is_in_order(&self, group: &Group) -> bool {
+        let (layout, nodes) = (&group.layout, &*self.nodes);
+        let parity = usize::from(layout.policy.parity());
+        if group.live.len() < layout.needed() + parity
+            || !group.relies_on_parity()
+            || group.is_converting()
+            || !group.is_verified()
+            || group.contradicting.is_some()
+            || group.has_corrupt
+            || group.is_badly_distributed
+            || group.is_spreading
+        {
+            return false;
+        }
+        let keys: Vec<u64> = layout.members().map(|(_, it)| mix(it.id)).collect();
+        self.map.prefetch(&keys);
+        let policy = self.map.entry(layout.member(0).id).and_then(|it| it.policy);
+        let wanted_type = policy.map(|it| it.for_groups().unwrap_or_default().types().0);
+        let mut places = Vec::with_capacity(keys.len());
+        for key in keys {
+            let entry = self.map.entry(unmix(key));
+            let Some(entry) = entry.filter(|it| it.is_plain() && it.count == 1) else {
+                return false;
+            };
+            let storage = entry.inline()[0];
+            if nodes.owner(storage).is_leaving()
+                || wanted_type.is_some_and(|it| it != nodes.type_of(storage))
+            {
+                return false;
+            }
+            places.push((nodes.rack_of(storage), nodes.node_of(storage)));
+        }
+        places.sort_unstable();
+        places.windows(2).all(|it| it[0] != it[1])
+            && (nodes.racks().len() == 1
+                || places
+                    .chunk_by(|a, b| a.0 == b.0)
+                    .all(|it| it.len() <= parity))
     }
 
     /// Reviews a group, and starts its next piece of work without waiting for the periodic round.

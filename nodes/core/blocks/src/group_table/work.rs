@@ -38,7 +38,7 @@ pub(crate) struct Job {
 
 impl Groups {
     pub(crate) fn review_all(&mut self) {
-        self.scan = self.table.keys().next().copied();
+        self.scan = self.flagged.first().copied();
     }
 
     pub(crate) fn has_reviews(&self, status: &Status) -> bool {
@@ -51,7 +51,7 @@ impl Groups {
 
     pub(crate) fn next_review(&mut self) -> Option<BlockId> {
         self.changed.pop_first().or_else(|| {
-            let (id, _) = self.table.range(self.scan.take()?..).next()?;
+            let id = self.flagged.range(self.scan.take()?..).next()?;
             self.scan = Some(id.internal(1));
             Some(*id)
         })

@@ -113,6 +113,7 @@ pub(super) fn review_group(editor: &mut Editor<'_>, id: BlockId) -> Option<(usiz
     editor.with_partition(partition_of(representative), |partition, _| {
         partition.enter_level(mix(representative), level);
     });
+    editor.update_flag(id);
     if level.is_none() {
         editor.groups.forget_progress(id);
     }

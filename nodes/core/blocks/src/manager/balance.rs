@@ -17,7 +17,7 @@ use hadal_types::DatanodeUuid;
 
 /// Maximum number of blocks per page.
 const PAGE_MAX: usize = 1_000;
-/// Maximum number of block map entries examined per page. This takes about a millisecond.
+/// Maximum number of index lookups per page. This takes about a millisecond.
 const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of the DataNode's blocks examined per page. This also takes about a millisecond.
 const CANDIDATES_MAX: usize = 5_000;
@@ -49,8 +49,11 @@ impl BlockManager {
                 break;
             }
             let partition = self.map.partition(partition_at(first));
-            let (keys, next) = partition.scan_storages(storages, first, &mut budget);
-            for key in keys {
+            let (keys, next) = self.map.scan_storages(storages, first, &mut budget);
+            for key in keys
+                .into_iter()
+                .filter(|key| partition.table().is_on(*key, storages))
+            {
                 let Some(replicas) = partition.movable(key, min_bytes, &view) else {
                     continue;
                 };

@@ -200,6 +200,7 @@ impl BlockManager {
             // A new fingerprint may reveal which parity is right.
             it.contradicting = None;
         });
+        self.editor().update_flag(group.id);
         if self.status.is_populated() {
             self.groups.request_review(group.id);
         }

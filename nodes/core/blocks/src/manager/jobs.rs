@@ -14,7 +14,7 @@ use hadal_types::Tick;
 const SCANS: [Job; 2] = [Job::Scan, Job::Postponed];
 /// The jobs that share the budget of a step. Each one that has work gets an equal part, so that
 /// none can starve another.
-const STEPS: [Job; 7] = [
+const STEPS: [Job; 8] = [
     Job::Round,
     Job::Replication,
     Job::Backlog,
@@ -22,6 +22,7 @@ const STEPS: [Job; 7] = [
     Job::Departures,
     Job::Recounts,
     Job::Checks,
+    Job::Sweeps,
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,7 @@ enum Job {
     Departures,
     Recounts,
     Checks,
+    Sweeps,
 }
 
 impl BlockManager {
@@ -80,6 +82,7 @@ impl BlockManager {
             Job::Departures => self.departures.len() > 0,
             Job::Recounts => self.decommission.recounts() > 0,
             Job::Checks => self.decommission.has_checks(),
+            Job::Sweeps => self.sweeps.has_work(),
         }
     }
 
@@ -112,6 +115,7 @@ impl BlockManager {
                     budget,
                 ),
                 Job::Checks => self.decommission.continue_checks(editor, budget),
+                Job::Sweeps => self.sweeps.step(editor, budget),
             }
         }
     }

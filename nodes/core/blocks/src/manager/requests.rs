@@ -5,6 +5,7 @@ use crate::api::BlockEvent;
 use crate::departures::DepartureKind;
 use crate::groups::{fingerprint_reported, group_processed};
 use crate::locations::group_for_decoding;
+use crate::map::ALL_KEYS;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -12,7 +13,7 @@ use core::net::SocketAddr;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{Heartbeat, Registration, Request, Response, StorageReport};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Block, DIGEST_LEAVES, DatanodeUuid, Planted, Tick, TxId, mix};
+use hadal_types::{Block, DatanodeUuid, Planted, Tick, TxId, mix};
 
 impl BlockManager {
     /// Handles a DatanodeProtocol call. Calls that create edits are handled by the namesystem, so
@@ -179,7 +180,7 @@ impl BlockManager {
         let storage = self.nodes.admit_storage(node, report)?;
         if self.nodes.type_of(storage) != report.storage_type {
             // The operator changed the type, so the replicas may now violate their policies.
-            self.editor().populate();
+            self.sweeps.reconsider(&editor!(self), storage);
         }
         self.nodes.refresh_storage(storage, report);
         match (report.failed, self.nodes.storage(storage).lost) {
@@ -237,7 +238,7 @@ impl BlockManager {
         };
         let (status, nodes) = (&self.status, &mut self.nodes);
         let commands = nodes.commands(status, node, heartbeat, committed, is_spare);
-        let report_slot = self.reports.offer_slot(status, nodes, node, heartbeat);
+        let report_slot = self.reports.offer_slot(&editor!(self), node, heartbeat);
         self.editor().check_safe_mode();
         Ok(Response::Heartbeat {
             claim,
@@ -281,7 +282,7 @@ impl BlockManager {
         let old_rack = known
             .filter(|_| was_alive)
             .map(|node| self.nodes.node(node).rack);
-        let node = self.nodes.enter(self.status.now(), origin, registration);
+        let node = self.enter(origin, registration);
         if old_rack != Some(self.nodes.node(node).rack) && self.nodes.racks().len() > 1 {
             // Groups that crowd a rack are not queued while they have nowhere better to go.
             self.groups.review_all();
@@ -290,7 +291,7 @@ impl BlockManager {
             .resume(node, self.status.epoch(), again, was_alive);
         self.reports.registered(node);
         let storages = self.nodes.node(node).storages.clone();
-        self.map.forget_queued(&self.nodes, node);
+        self.editor().forget_queued(node);
         if self.nodes.node(node).sending > 0 {
             // A node that has restarted has forgotten its transfers. Abandon them, or they would
             // count against its transfer limit until they timed out.
@@ -315,7 +316,8 @@ impl BlockManager {
         })?;
         if Planted::TrustRememberedLocations.is_on() {
             for storage in self.nodes.node(node).storages.clone() {
-                self.editor().confirm_leaves(storage, 0, DIGEST_LEAVES - 1);
+                let guesses = self.map.guesses(&self.nodes, storage, &[ALL_KEYS]);
+                self.editor().confirm(storage, &guesses);
             }
         }
         self.with_first_step(|this| {
@@ -335,6 +337,31 @@ impl BlockManager {
             keys: Vec::new(),
             format: self.status.upgrades().format_at(committed),
         })
+    }
+
+    /// Adds or updates a DataNode, and reconsiders the blocks that its rack affects.
+    fn enter(&mut self, origin: SocketAddr, registration: &Registration) -> u32 {
+        let old_rack = self
+            .nodes
+            .find(registration.uuid)
+            .map(|it| self.nodes.node(it).rack);
+        let (racks, had_multiple_racks) =
+            (self.nodes.racks().len(), self.nodes.has_multiple_racks());
+        let node = self.nodes.enter(self.status.now(), origin, registration);
+        let affected = if racks == 1 && self.nodes.racks().len() > 1 {
+            (0..self.nodes.storages().len() as u32).collect()
+        } else if old_rack != Some(self.nodes.node(node).rack) {
+            self.nodes.node(node).storages.clone()
+        } else {
+            Vec::new()
+        };
+        for storage in affected {
+            self.sweeps.reconsider(&editor!(self), storage);
+        }
+        if !had_multiple_racks && self.nodes.has_multiple_racks() {
+            self.editor().populate();
+        }
+        node
     }
 
     /// Removes the replicas of any previous DataNode that had the same name or storage as this one.

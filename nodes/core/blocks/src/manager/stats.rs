@@ -3,7 +3,9 @@
 use super::BlockManager;
 use crate::api::{BlockStats, StoredBlock};
 use crate::datanodes::{AdminState, Flag, Total};
-use crate::map::{BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP};
+use crate::map::{
+    ALL_KEYS, BADLY_DISTRIBUTED, Entry, HIGHEST, LEVELS, MISPLACED, Partition, UPKEEP,
+};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -145,6 +147,7 @@ impl BlockManager {
         stats.pending_replication = counts.pending_replication;
         stats.placement_probes = self.placement_probes();
         stats.postponed = counts.postponed;
+        stats.block_visits = self.block_visits();
         stats.pending_deletion = counts.pending_deletion;
         stats.pending_datanode_messages = counts.queued_reports;
         stats.live_datanodes = counts.live_datanodes;
@@ -157,12 +160,6 @@ impl BlockManager {
     #[must_use]
     pub fn datanode_report(&self, now: Tick) -> Vec<DatanodeStatus> {
         let mut slow = self.nodes.slow_nodes();
-        let mut replicas = alloc::vec![0_u64; self.nodes.storages().len()];
-        for partition in self.map.partitions().iter() {
-            for (sum, count) in replicas.iter_mut().zip(partition.table().counts()) {
-                *sum += u64::from(*count);
-            }
-        }
         let known = self.nodes.known();
         let mut report: Vec<DatanodeStatus> = known
             .map(|(at, node)| {
@@ -206,7 +203,11 @@ impl BlockManager {
                         Vec::new()
                     },
                     slow: slow.remove(&at).unwrap_or_default(),
-                    replicas: node.storages.iter().map(|at| replicas[*at as usize]).sum(),
+                    replicas: node
+                        .storages
+                        .iter()
+                        .map(|at| self.map.replica_count(*at) as u64)
+                        .sum(),
                 }
             })
             .collect();
@@ -263,6 +264,16 @@ impl BlockManager {
             }
             let table = partition.table();
             let entries: Box<dyn Iterator<Item = &Entry>> = match after {
+                // A lost group is listed under its first member, which may itself be intact.
+                _ if !self.groups.has_missing() => {
+                    let after = after.filter(|_| at == first).map(mix);
+                    Box::new(
+                        table
+                            .flagged(after.unwrap_or(0))
+                            .filter(move |it| Some(it.key) != after),
+                    )
+                }
+
                 Some(after) if at == first => Box::new(table.after(mix(after))),
                 _ => Box::new(table.iter()),
             };
@@ -297,7 +308,8 @@ impl BlockManager {
             .iter()
             .step_by(PARTITION_COUNT / SAMPLE_SIZE);
         let bytes: usize = sample.map(Partition::allocated).sum();
-        (bytes * PARTITION_COUNT / SAMPLE_SIZE + self.groups.allocated()) as u64
+        (bytes * PARTITION_COUNT / SAMPLE_SIZE + self.map.index_bytes() + self.groups.allocated())
+            as u64
     }
 
     /// Returns the counters for erasure coding. As with blocks, damage is counted only on an active
@@ -333,10 +345,8 @@ impl BlockManager {
         let storage = self.nodes.storage_of(datanode, storage)?;
         Some(
             self.map
-                .leaves_of(&self.nodes, storage)
-                .iter()
-                .copied()
-                .sum(),
+                .digests(&self.nodes, storage, 1, &[ALL_KEYS])
+                .get(0),
         )
     }
 
@@ -347,10 +357,19 @@ impl BlockManager {
         self.map.replica_lines(&self.nodes, block)
     }
 
-    /// Returns whether the digests match the block map. This scans the whole map and is intended
-    /// for tests.
+    /// Returns the number of times that a block's entry has been looked up or iterated over since
+    /// the image was loaded, which measures work independently of the machine.
+    #[must_use]
+    pub fn block_visits(&self) -> u64 {
+        self.map.visits()
+    }
+
+    /// Returns whether the digests, the index by storage and the flags match the block map. This
+    /// scans the whole map and is intended for tests.
     #[must_use]
     pub fn digests_are_consistent(&self) -> bool {
+        let (view, mut partitions) = (self.reader().view(), self.map.partitions().iter());
         self.map.digests_are_consistent()
+            && (self.sweeps.has_work() || partitions.all(|it| it.flags_are_consistent(&view)))
     }
 }

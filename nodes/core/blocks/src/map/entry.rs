@@ -21,6 +21,8 @@ const LEVEL_SHIFT: u8 = 2;
 const EXCESS: u8 = 0b0010_0000;
 const CORRUPT: u8 = 0b0100_0000;
 const PENDING: u8 = 0b1000_0000;
+/// The top bit of the first replica slot, since `bits` is full.
+const FLAGGED: u8 = 0b1000_0000;
 
 /// A block in the map. Data that few blocks need (excess, corrupt, pending and open replicas) lives
 /// in the partition's side tables. A flag in the entry marks the blocks that have such data, so
@@ -238,10 +240,20 @@ impl Entry {
     pub(crate) fn set_replica(&mut self, at: usize, storage: u32) {
         let [a, b, c, d] = storage.to_le_bytes();
         assert!(
-            d == 0,
-            "storage index {storage} does not fit in three bytes"
+            d == 0 && c < FLAGGED,
+            "storage index {storage} does not fit in 23 bits"
         );
-        self.replicas[at] = [a, b, c];
+        self.replicas[at] = [a, b, c | self.replicas[at][2] & FLAGGED];
+    }
+
+    /// Returns whether an active NameNode may have work to do for this block; see `flags.rs`.
+    pub(super) fn is_flagged(&self) -> bool {
+        self.replicas[0][2] & FLAGGED != 0
+    }
+
+    /// Only the table may call this, because it counts the flags.
+    pub(super) fn toggle_flag(&mut self) {
+        self.replicas[0][2] ^= FLAGGED;
     }
 
     pub(crate) fn matches(&self, block: &Block) -> bool {
@@ -271,5 +283,5 @@ impl Deref for Inline {
 }
 
 fn unpack([a, b, c]: [u8; 3]) -> u32 {
-    u32::from_le_bytes([a, b, c, 0])
+    u32::from_le_bytes([a, b, c & !FLAGGED, 0])
 }

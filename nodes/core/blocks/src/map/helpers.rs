@@ -1,15 +1,16 @@
 //! Compares large reports with the block map on several threads. The thread that owns the block map
 //! waits for the helpers to finish, so a partially applied report is never visible.
 
-use super::BlockMap;
-use super::merge::{MergeTally, Reported, Unsorted, partition_keys};
+use super::by_storage::Holdings;
+use super::merge::{MergeTally, Reported, Unsorted};
 use super::partition::{Counters, Partition};
 use super::view::{Context, Effect, View};
+use super::{BlockMap, partition_at};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use bytes::Bytes;
 use core::fmt::Debug;
+use hadal_types::Digest;
 
 /// Minimum number of replicas in a report before helper threads are used. Waking them costs about
 /// as much as comparing a few thousand replicas.
@@ -32,16 +33,18 @@ struct Merge<'p, 'r> {
     partition: &'p mut Partition,
     report: Reported<'r>,
     before: Counters,
+    added: Vec<(u64, Digest)>,
     effects: Vec<Effect>,
     outcome: Result<MergeTally, Unsorted>,
 }
 
 impl Merge<'_, '_> {
-    fn run(&mut self, view: &View<'_>) {
-        self.partition.unstage();
+    fn run(&mut self, view: &View<'_>, holdings: &Holdings) {
         let effects = &mut self.effects;
         let cx = &mut Context { view, effects };
-        self.outcome = self.partition.merge(self.report, cx);
+        self.outcome = self
+            .partition
+            .merge(self.report, holdings, &mut self.added, cx);
     }
 }
 
@@ -51,50 +54,54 @@ impl BlockMap {
         self.helpers = Some(helpers);
     }
 
-    /// Merges a storage's entries into consecutive partitions, starting at `first`. Returns each
-    /// partition's effects, which the caller must apply, its part of the report, and the outcome.
-    pub(crate) fn merge<'r>(
+    /// Merges parts of one storage's report into consecutive partitions. Returns each partition's
+    /// effects, which the caller must apply, and the outcome.
+    pub(crate) fn merge(
         &mut self,
         view: &View<'_>,
-        storage: u32,
-        first: usize,
-        entries: &'r [Vec<Bytes>],
-        newer: &'r [u64],
-    ) -> Vec<(Vec<Effect>, Reported<'r>, Result<MergeTally, Unsorted>)> {
-        assert!(
-            self.partitions_out == 0,
-            "partitions are still being sorted"
-        );
-        let merges = self.partitions[first..].iter_mut().zip(entries).enumerate();
+        reports: &[Reported<'_>],
+    ) -> Vec<(Vec<Effect>, Result<MergeTally, Unsorted>)> {
+        self.finish_loading(view.status);
+        let (Some(first), Some(last)) = (reports.first(), reports.last()) else {
+            return Vec::new();
+        };
+        let (storage, keys) = (first.storage, (first.keys.0, last.keys.1));
+        let partitions = partition_at(keys.0)..=partition_at(keys.1);
+        let replicas: u64 = reports.iter().map(Reported::replicas).sum();
+        self.forget_remembered(view.nodes, storage, keys);
+        self.deepen_sums(storage, replicas as usize);
+        let holdings = &self.holdings[storage as usize];
+        let merges = self.partitions[partitions.clone()].iter_mut().zip(reports);
         let mut merges: Vec<Merge<'_, '_>> = merges
-            .map(|(at, (partition, chunks))| Merge {
+            .map(|(partition, report)| Merge {
                 before: partition.counters,
                 partition,
-                report: Reported {
-                    storage,
-                    chunks,
-                    keys: partition_keys(first + at),
-                    newer,
-                },
+                report: *report,
+                added: Vec::new(),
                 effects: Vec::new(),
                 outcome: Ok(MergeTally::default()),
             })
             .collect();
-        let replicas: u64 = merges.iter().map(|merge| merge.report.replicas()).sum();
         match &self.helpers {
             Some(helpers) if replicas >= REPLICAS_MIN => {
                 let share = merges.len().div_ceil(helpers.count().max(1));
                 let pieces = merges.chunks_mut(share).map(|share| -> Piece<'_> {
-                    Box::new(move || share.iter_mut().for_each(|merge| merge.run(view)))
+                    Box::new(move || share.iter_mut().for_each(|merge| merge.run(view, holdings)))
                 });
                 helpers.run(pieces.collect());
             }
-            _ => merges.iter_mut().for_each(|merge| merge.run(view)),
+            _ => merges
+                .iter_mut()
+                .for_each(|merge| merge.run(view, holdings)),
         }
         let merged = merges.into_iter().map(|merge| {
             self.totals.replace(merge.before, merge.partition.counters);
-            (merge.effects, merge.report, merge.outcome)
+            self.holdings[storage as usize].add_all(&merge.added);
+            (merge.effects, merge.outcome)
         });
-        merged.collect()
+        let merged = merged.collect();
+        self.index_changes(partitions);
+        self.deepen_sums(storage, 0);
+        merged
     }
 }

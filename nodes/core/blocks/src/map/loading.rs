@@ -1,13 +1,16 @@
 //! Loads the blocks from an image, optionally on several threads. [`Staged`] collects the blocks
 //! for a subset of the files, and [`Sorting`] sorts the blocks in one partition. Neither type
-//! shares state with the map. Any partition that is not sorted up front is sorted on first use.
+//! shares state with the map. Whatever is not sorted up front is sorted on the map's first use.
 
 use super::BlockMap;
-use super::entry::{Entry, INLINE};
+use super::entry::{Entry, INLINE, MEMBER};
 use super::partition::{Counters, Partition};
+use super::remembered::Location;
 use crate::status::Status;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use hadal_proto::erasure::{BlockGroup, EcPolicy};
+use hadal_proto::storage::StoragePolicy;
 use hadal_types::{Block, BlockId, BlockState, DigestKey, InodeId, PARTITION_COUNT, mix};
 
 /// Unsorted entries for one partition.
@@ -55,13 +58,10 @@ impl Piece {
         added
     }
 
-    /// Returns the number of replica locations loaded from the image.
-    pub(crate) fn image_indices(&self) -> usize {
-        let image_indices = self
-            .entries
-            .iter()
-            .map(|entry| entry.image_indices().count());
-        image_indices.sum::<usize>() + self.overflow.len()
+    /// Iterates over the image indices of all locations.
+    pub(crate) fn image_indices(&self) -> impl Iterator<Item = u32> {
+        let inline = self.entries.iter().flat_map(Entry::image_indices);
+        inline.chain(self.overflow.iter().map(|it| it.1))
     }
 }
 
@@ -70,6 +70,9 @@ impl Piece {
 pub struct Staged {
     /// Indexed by partition.
     parts: Vec<StagedPart>,
+    /// The striped groups, and whether each is under construction.
+    pub(crate) striped: Vec<(Block, EcPolicy, bool)>,
+    policy: Option<StoragePolicy>,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +81,7 @@ struct StagedPart {
     counters: Counters,
     /// The keys of the open blocks.
     open: Vec<u64>,
-    newest: u64,
+    has_policies: bool,
 }
 
 impl Staged {
@@ -102,6 +105,8 @@ impl Staged {
         };
         Self {
             parts: (0..PARTITION_COUNT).map(|_| part()).collect(),
+            striped: Vec::new(),
+            policy: Some(StoragePolicy::default()),
         }
     }
 
@@ -123,7 +128,39 @@ impl Staged {
         if added.is_open {
             part.open.push(key);
         }
-        part.newest = part.newest.max(block.id.serial().0);
+        // A striped group's policy is in its first member.
+        if self.policy != Some(StoragePolicy::default())
+            && block.id.split().is_none_or(|(_, index)| index == 0)
+            && let Some(entry) = part.piece.entries.last_mut()
+        {
+            entry.policy = self.policy;
+            part.has_policies = true;
+        }
+    }
+
+    /// Sets the storage policy of the blocks that are added from now on. See
+    /// [`crate::BlockManager::set_storage_policy`].
+    pub fn set_policy(&mut self, policy: Option<StoragePolicy>) {
+        self.policy = policy;
+    }
+
+    /// Adds a block of a striped file. Use [`Self::remember`] for the locations of its members.
+    pub fn push_striped(&mut self, block: Block, policy: EcPolicy, inode: InodeId, open: bool) {
+        let layout = BlockGroup::striped(block, policy);
+        for member in (0..policy.width()).map(|index| layout.member(index)) {
+            // A complete group has no entries for its empty members, unless all of them are empty.
+            if open || block.length == 0 || member.length > 0 {
+                self.push(member, inode, MEMBER, open, &[]);
+            }
+        }
+        self.striped.push((block, policy, open));
+    }
+
+    /// Adds locations for a member of a group, whose entry may be created later.
+    pub fn remember(&mut self, block: BlockId, image_indices: &[u32]) {
+        let key = mix(block);
+        let overflow = &mut self.parts[(key >> 56) as usize].piece.overflow;
+        overflow.extend(image_indices.iter().map(|it| (key, *it)));
     }
 }
 
@@ -137,14 +174,16 @@ pub struct Sorting {
 #[derive(Debug)]
 pub struct Sorted {
     partition: Box<Partition>,
+    /// Each remembered location with its image index, by key.
+    locations: Vec<(Location, u32)>,
 }
 
 impl Sorting {
     /// Sorts the blocks.
     #[must_use]
     pub fn run(mut self) -> Sorted {
-        self.partition.unstage();
         Sorted {
+            locations: self.partition.unstage(),
             partition: self.partition,
         }
     }
@@ -181,17 +220,20 @@ impl BlockMap {
                 .open_piece()
                 .push(key, block, inode, replication, open, image_indices);
         let keys = added.is_open.then_some(key);
-        partition.note_staged(added.counters, keys, block.id);
+        partition.note_staged(added.counters, keys);
+        self.is_staged = true;
         self.totals.add(added.counters);
     }
 
     /// See [`crate::BlockManager::stage`].
     pub(crate) fn stage(&mut self, staged: Staged) {
         for (partition, part) in self.partitions.iter_mut().zip(staged.parts) {
-            if part.piece.entries.is_empty() {
+            if part.piece.entries.is_empty() && part.piece.overflow.is_empty() {
                 continue;
             }
-            partition.note_staged(part.counters, part.open, BlockId(part.newest));
+            partition.note_staged(part.counters, part.open);
+            partition.has_policies |= part.has_policies;
+            self.is_staged = true;
             partition.table.add_piece(part.piece);
             self.totals.add(part.counters);
         }
@@ -199,6 +241,10 @@ impl BlockMap {
 
     /// See [`crate::BlockManager::take_sorting`].
     pub(crate) fn take_sorting(&mut self, status: &Status) -> Vec<Sorting> {
+        if !core::mem::take(&mut self.is_staged) {
+            return Vec::new();
+        }
+        self.reserve_remembered();
         let key = DigestKey::new(status.info());
         let staged = self.partitions.iter_mut().enumerate();
         let sorting: Vec<Sorting> = staged
@@ -224,5 +270,52 @@ impl BlockMap {
         self.totals.add(partition.counters);
         let index = partition.index;
         self.partitions[index] = partition;
+        if self.is_in_use {
+            // The lists must not change once reports may have referred to their positions.
+            return;
+        }
+        for (location, image_index) in sorted.locations {
+            self.remembered[image_index as usize].keys.push(location);
+        }
+        if self.partitions_out == 0 {
+            // This is cheap, because the partitions usually return in order.
+            for list in &mut self.remembered {
+                list.keys.sort_by_key(|it| it.key);
+                list.keys.dedup_by_key(|it| it.key);
+            }
+        }
+    }
+
+    /// Sizes the lists exactly, because they add to the peak of the NameNode's memory use.
+    fn reserve_remembered(&mut self) {
+        let mut counts = alloc::vec![0; self.remembered.len()];
+        let all = self
+            .partitions
+            .iter()
+            .flat_map(|it| it.table.staged_locations());
+        all.map(|it| it as usize).for_each(|at| {
+            if counts.len() <= at {
+                counts.resize(at + 1, 0);
+            }
+            counts[at] += 1;
+        });
+        self.remembered.resize_with(counts.len(), Default::default);
+        for (list, count) in self.remembered.iter_mut().zip(counts) {
+            list.keys.reserve_exact(count);
+        }
+    }
+
+    /// Sorts any blocks that are still staged. Call this before changing the map.
+    pub(super) fn finish_loading(&mut self, status: &Status) {
+        assert!(
+            self.partitions_out == 0,
+            "partitions are still being sorted"
+        );
+        if self.is_staged {
+            for sorting in self.take_sorting(status) {
+                self.handle_sorted(sorting.run());
+            }
+        }
+        self.is_in_use = !self.remembered.is_empty();
     }
 }

@@ -1,15 +1,17 @@
 //! Merges a full report into a partition. Both are sorted by the same key, so a single pass is
 //! enough.
 
-use super::digests::Leaves;
-use super::entry::{Entry, INLINE};
-use super::partition::{Counters, Partition};
+use super::by_storage::Holdings;
+use super::entry::INLINE;
+use super::partition::Partition;
+use super::table::Slot;
 use super::view::{Context, Effect, View};
-use alloc::collections::BTreeMap;
+use super::{PREFETCH_BATCH, prefetch};
+use crate::datanodes::Standing;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_proto::datanode::ReportEntries;
-use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, mix};
+use hadal_types::{Block, BlockId, Digest, GenerationStamp, ReplicaState, mix};
 
 /// Counts to log when a report finishes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,69 +110,57 @@ impl Reported<'_> {
     }
 }
 
-/// Returns whether the table records a replica of this block on `storage`.
-pub(crate) fn has(entry: &Entry, storage: u32, spill: &BTreeMap<u64, Vec<u32>>) -> bool {
-    entry.inline().contains(&storage)
-        || (usize::from(entry.count) > INLINE
-            && spill
-                .get(&entry.key)
-                .is_some_and(|spilled| spilled.contains(&storage)))
-}
-
 /// Adds replicas for one storage without going through the general path, [`Partition::reported`].
 /// This works for COMPLETE blocks with no side table data, which covers nearly all blocks.
-struct FastPath {
+pub(super) struct FastPath<'a> {
     storage: u32,
-    node: u32,
-    /// The number of replicas that a block needs to count as safe.
-    min: usize,
-    /// Whether the fast path may be used at all.
-    allowed: bool,
-    counters: Counters,
-    added: u32,
+    /// All storages of the same DataNode.
+    siblings: &'a [u32],
 }
 
-impl FastPath {
-    fn new(storage: u32, view: &View<'_>, counters: Counters) -> Self {
+impl<'a> FastPath<'a> {
+    pub(super) fn new(storage: u32, view: &View<'a>) -> Self {
         Self {
             storage,
-            node: view.nodes.node_of(storage),
-            min: usize::from(view.config.min_replication),
-            allowed: true,
-            counters,
-            added: 0,
+            siblings: &view.nodes.owner(storage).storages,
         }
     }
 
-    /// Adds a replica that has the right generation stamp and length and is not yet in the entry.
+    /// Adds a replica that has the right generation stamp and length. The caller must index it.
     /// Returns `false` without changing anything if the general path is required.
-    fn add(&mut self, entry: &mut Entry, view: &View<'_>) -> bool {
-        let count = usize::from(entry.count);
-        let wanted = usize::from(entry.replication);
-        let is_eligible = self.allowed
-            && entry.is_plain()
-            && view.nodes.leaving() == 0
-            && count < INLINE
-            && count < wanted
-            && !entry
-                .inline()
-                .iter()
-                .any(|other| view.nodes.node_of(*other) == self.node);
-        if is_eligible {
-            entry.set_replica(count, self.storage);
-            entry.count += 1;
-            self.added += 1;
-            self.counters.missing -= u64::from(count == 0);
-            self.counters.safe += u64::from(count + 1 == self.min && !entry.is_empty());
-            self.counters.under -= u64::from(count + 1 == wanted);
+    pub(super) fn add(&self, partition: &mut Partition, slot: Slot, cx: &mut Context<'_>) -> bool {
+        let (entry, nodes) = (partition.table.at_mut(slot), cx.view.nodes);
+        let (count, wanted, others) = (usize::from(entry.count), entry.target(), entry.inline());
+        let is_eligible = entry.is_plain() && count < INLINE.min(wanted)
+  && !others.iter().any(|it| self.siblings.contains(it))
+  // Earlier reports that are waiting for edits must be applied first.
+  && !partition.queued.contains_key(&entry.key);
+        let counts = |it: &u32| nodes.owner(*it).standing(entry.key) == Standing::InService;
+        if !is_eligible
+            || (nodes.leaving() > 0 && !(counts(&self.storage) && others.iter().all(counts)))
+        {
+            return false;
         }
-        is_eligible
-    }
-
-    /// Writes the updated counts back to the partition.
-    fn finish(self, partition: &mut Partition) {
-        partition.counters = self.counters;
-        partition.table.counts[self.storage as usize] += self.added;
+        entry.set_replica(count, self.storage);
+        entry.count += 1;
+        if entry.is_member() {
+            cx.effects.push(Effect::MemberChanged {
+                block: entry.block().id,
+                hint: None,
+            });
+        } else {
+            let (counters, min) = (
+                &mut partition.counters,
+                usize::from(cx.view.config.min_replication),
+            );
+            counters.missing -= u64::from(count == 0);
+            counters.safe += u64::from(count + 1 == min && !entry.is_empty());
+            counters.under -= u64::from(count + 1 == wanted);
+        }
+        if count + 1 == wanted && partition.is_in_order(partition.table.at(slot), cx.view) {
+            partition.table.set_flag(slot, false);
+        }
+        true
     }
 }
 
@@ -180,42 +170,33 @@ impl Partition {
     ///
     /// A known replica costs one comparison, and a new replica costs one push. To detect missing
     /// replicas, this compares the number of known replicas in the report with the number of
-    /// replicas that the table records for the storage. If the counts match, the map does not have
-    /// to be searched, which keeps small reports cheap.
-    pub(crate) fn merge(
+    /// replicas in the storage's index. The caller must index the replicas in `added`, even if this
+    /// fails.
+    pub(super) fn merge(
         &mut self,
         report: Reported<'_>,
+        holdings: &Holdings,
+        added: &mut Vec<(u64, Digest)>,
         cx: &mut Context<'_>,
     ) -> Result<MergeTally, Unsorted> {
         let storage = report.storage;
-        self.forget_remembered(storage, report.keys, cx.view);
-        let mut tally = MergeTally::default();
         let mut slow_path: Vec<Block> = Vec::new();
-        let known = self.merge_sorted(report, cx.view, &mut slow_path, &mut tally)?;
-        let is_whole_partition = report.keys == partition_keys(self.index);
-        if !is_whole_partition
-            || u64::from(self.table.count(storage)) != known
-            || !report.newer.is_empty()
-        {
-            for key in self.missing_from(report) {
+        let known = self.merge_sorted(report, &mut slow_path, added, cx)?;
+        let mut tally = MergeTally {
+            replicas: report.replicas(),
+            added: added.len() as u64,
+            ..MergeTally::default()
+        };
+        if holdings.good.between(report.keys).count() != known {
+            for key in self.missing_from(report, holdings) {
                 self.change_block(key, |partition| {
                     partition.remove_replica(key, storage, cx);
                 });
                 tally.removed += 1;
             }
         }
-        if !self.corrupt.is_empty() {
-            let unlisted: Vec<u64> = self
-                .corrupt
-                .range(report.keys.0..=report.keys.1)
-                .filter(|(key, replicas)| {
-                    replicas.iter().any(|replica| replica.storage == storage)
-                        && !report.is_newer(**key)
-                        && !report.contains(**key)
-                })
-                .map(|(key, _)| *key)
-                .collect();
-            for key in unlisted {
+        for &key in holdings.others.range(report.keys.0..=report.keys.1) {
+            if self.corrupt.contains_key(&key) && !report.is_newer(key) && !report.contains(key) {
                 self.change_block(key, |partition| {
                     partition.drop_corrupt(key, |replica| replica.storage != storage);
                 });
@@ -234,129 +215,62 @@ impl Partition {
         Ok(tally)
     }
 
-    /// Walks the report and the table together. Returns how many of the listed replicas are now in
-    /// the table, and adds those that need the general path to `slow_path`.
+    /// Walks the report and the table together. Returns how many of the listed replicas were known,
+    /// and adds those that need the general path to `slow_path`.
     fn merge_sorted(
         &mut self,
         report: Reported<'_>,
-        view: &View<'_>,
         slow_path: &mut Vec<Block>,
-        tally: &mut MergeTally,
-    ) -> Result<u64, Unsorted> {
-        let storage = report.storage;
-        self.table.ensure_storages(storage as usize + 1);
-        // On a standby, earlier reports for a block may be waiting for edits. Disable the fast path
-        // in that case, because those reports must be applied first.
-        let mut fast = FastPath::new(storage, view, self.counters);
-        fast.allowed = view.active || self.queued.is_empty();
-        let mut known = 0u64;
+        added: &mut Vec<(u64, Digest)>,
+        cx: &mut Context<'_>,
+    ) -> Result<usize, Unsorted> {
+        let fast = FastPath::new(report.storage, cx.view);
+        // A dense report reads the table sequentially, which the processor prefetches by itself.
+        let is_sparse = report.replicas() * 8 < self.table.len() as u64;
+        let (mut known, mut previous) = (0, None);
         let (mut floor, ceiling) = report.keys;
-        let (mut bucket, mut at) = (usize::MAX, 0);
-        for chunk in report.chunks {
-            for raw in chunk.chunks_exact(ReportEntries::ENTRY_LEN) {
-                let block = entry_at(raw);
+        let chunks = report.chunks.iter();
+        for batch in chunks.flat_map(|it| it.chunks(PREFETCH_BATCH * ReportEntries::ENTRY_LEN)) {
+            let blocks = batch.chunks_exact(ReportEntries::ENTRY_LEN).map(entry_at);
+            if is_sparse {
+                prefetch(blocks.clone().map(|it| self.table.neighborhood(mix(it.id))));
+            }
+            for block in blocks {
                 let key = mix(block.id);
                 if key < floor || key > ceiling {
-                    fast.finish(self);
                     return Err(Unsorted { block: block.id });
                 }
                 // The next key must be greater. Saturate, because the largest possible key has no
                 // successor.
                 floor = key.saturating_add(1);
-                tally.replicas += 1;
                 if report.is_newer(key) {
                     continue;
                 }
-                let key_bucket = self.table.bucket_of(key);
-                if key_bucket != bucket {
-                    (bucket, at) = (key_bucket, 0);
-                }
-                let entries = &mut self.table.buckets[key_bucket];
-                while at < entries.len() && entries[at].key < key {
-                    at += 1;
-                }
-                let Some(entry) = entries.get_mut(at).filter(|entry| entry.key == key) else {
+                previous = self.table.find_after(previous, key);
+                let Some(slot) = previous else {
                     slow_path.push(block);
                     continue;
                 };
-                let has = has(entry, storage, &self.table.spill);
+                let entry = self.table.at(slot);
+                let is_known = self.table.contains(entry, report.storage);
+                known += usize::from(is_known);
                 if entry.is_complete() && entry.matches(&block) {
-                    if has {
-                        known += 1;
+                    if is_known {
                         continue;
                     }
-                    if fast.add(entry, view) {
-                        known += 1;
-                        self.digests.add(storage, key, &block);
-                        tally.added += 1;
+                    if fast.add(self, slot, cx) {
+                        added.push((key, self.digest_key.hash(&block)));
                         continue;
                     }
                 }
-                known += u64::from(has);
                 slow_path.push(block);
             }
         }
-        fast.finish(self);
         Ok(known)
     }
 
-    /// Adds replicas of the blocks in `keys`, as if [`Self::merge`] had processed a report that
-    /// lists them with their current generation stamps and lengths. `keys` must be sorted, and
-    /// `sums` holds their combined digests, if known. Returns the number of replicas added and the
-    /// keys that need the general path.
-    pub(super) fn merge_keys(
-        &mut self,
-        storage: u32,
-        keys: &[u64],
-        sums: Option<&Leaves>,
-        view: &View<'_>,
-    ) -> (u64, Vec<u64>) {
-        self.table.ensure_storages(storage as usize + 1);
-        let mut fast = FastPath::new(storage, view, self.counters);
-        fast.allowed = self.queued.is_empty();
-        let (mut added, mut slow_path) = (0, Vec::new());
-        let (mut bucket, mut at) = (usize::MAX, 0);
-        for key in keys {
-            let key_bucket = self.table.bucket_of(*key);
-            if key_bucket != bucket {
-                (bucket, at) = (key_bucket, 0);
-            }
-            let entries = &mut self.table.buckets[key_bucket];
-            while at < entries.len() && entries[at].key < *key {
-                at += 1;
-            }
-            let Some(entry) = entries.get_mut(at).filter(|entry| entry.key == *key) else {
-                continue;
-            };
-            if !has(entry, storage, &self.table.spill) && fast.add(entry, view) {
-                if sums.is_none() {
-                    let block = entry.block();
-                    self.digests.add(storage, *key, &block);
-                }
-                added += 1;
-            } else {
-                slow_path.push(*key);
-            }
-        }
-        fast.finish(self);
-        match sums {
-            Some(sums) if added == keys.len() as u64 => self.digests.add_leaves(storage, sums),
-            Some(_) => {
-                // Skip the keys in `slow_path`, because the general path adds their digests.
-                let mut others = slow_path.iter().peekable();
-                for entry in self.table.walk(keys) {
-                    if others.next_if(|other| **other == entry.key).is_none() {
-                        self.digests.add(storage, entry.key, &entry.block());
-                    }
-                }
-            }
-            None => {}
-        }
-        (added, slow_path)
-    }
-
     /// Returns the keys of replicas that are recorded for a storage but missing from its report.
-    fn missing_from(&self, report: Reported<'_>) -> Vec<u64> {
+    fn missing_from(&self, report: Reported<'_>, holdings: &Holdings) -> Vec<u64> {
         let mut listed = report
             .chunks
             .iter()
@@ -364,8 +278,10 @@ impl Partition {
             .map(|raw| mix(entry_at(raw).id))
             .peekable();
         let mut missing = Vec::new();
-        let (first, last) = report.keys;
-        for key in self.table.keys_between(report.storage, first, last) {
+        let mut prefixes: Vec<u32> = holdings.good.between(report.keys).collect();
+        prefixes.dedup();
+        let keys = |prefix| self.table.keys_with_prefix(prefix, report.storage);
+        for key in prefixes.into_iter().flat_map(keys) {
             while listed.next_if(|listed| *listed < key).is_some() {}
             if listed.peek() != Some(&key) && !report.is_newer(key) {
                 missing.push(key);

@@ -5,11 +5,11 @@
 //! rest of the block manager through a [`View`] and requests actions through [`Effect`]s.
 //! Partitions therefore share no state and could run on separate shards.
 
-use super::digests::PartitionDigests;
+use super::digests::Change;
 use super::entry::{Entry, MEMBER};
 use super::failed_copies::FailedCopies;
 use super::redundancy::{LEVELS, Levels, MISPLACED, Pending};
-use super::remembered::Remembered;
+use super::remembered::Location;
 use super::table::BlockTable;
 use super::under_construction::{ObsoleteReplicas, Open};
 use super::view::{Context, Effect, View};
@@ -23,6 +23,8 @@ use smallvec::SmallVec;
 
 /// Maximum number of reports queued per block. Beyond this limit, the oldest is dropped.
 const QUEUED_PER_BLOCK_MAX: usize = 64;
+/// Maximum number of blocks per partition that are examined for the safe mode message.
+const EXAMPLE_SEARCH_MAX: usize = 64;
 
 /// An edit's effect on one block.
 #[derive(Clone, Copy, Debug)]
@@ -149,10 +151,9 @@ pub(crate) struct Partition {
     /// Replicas that are still in the table but scheduled for deletion.
     pub(super) excess: BTreeMap<u64, SmallVec<[u32; 2]>>,
     pub(super) queued: BTreeMap<u64, Vec<QueuedReport>>,
-    /// Locations from the image that no digest has confirmed yet.
-    pub(super) remembered: Remembered,
-    /// Digests of what each storage is believed to hold.
-    pub(super) digests: PartitionDigests,
+    pub(super) digest_key: DigestKey,
+    /// The changes that have yet to be applied to the index by storage.
+    pub(super) changes: Vec<Change>,
     /// Blocks whose deletions are postponed until their content-stale storages report, or their
     /// unreadable storages recover.
     pub(super) postponed: BTreeSet<u64>,
@@ -177,8 +178,8 @@ impl Partition {
             corrupt: BTreeMap::new(),
             excess: BTreeMap::new(),
             queued: BTreeMap::new(),
-            remembered: Remembered::default(),
-            digests: PartitionDigests::new(key),
+            digest_key: key,
+            changes: Vec::new(),
             postponed: BTreeSet::new(),
             levels: Levels::default(),
             pending: BTreeMap::new(),
@@ -189,30 +190,23 @@ impl Partition {
     }
 
     /// Accounts for blocks that were loaded from the image but are not sorted yet. The arguments
-    /// are the blocks' counters, the keys of the open blocks, and the highest block ID.
-    pub(super) fn note_staged(
-        &mut self,
-        added: Counters,
-        open: impl IntoIterator<Item = u64>,
-        newest: BlockId,
-    ) {
+    /// are the blocks' counters and the keys of the open blocks.
+    pub(super) fn note_staged(&mut self, added: Counters, open: impl IntoIterator<Item = u64>) {
         self.counters.add(added);
         for key in open {
             self.open.insert(key, Open::default());
         }
-        self.remembered.note_loaded(newest);
     }
 
-    /// Sorts any blocks staged from the image into the table.
-    pub(super) fn unstage(&mut self) {
-        if !self.table.is_staged() {
-            return;
-        }
-        for duplicate in self.table.unstage(&mut self.remembered, &self.digests) {
+    /// Sorts the blocks staged from the image into the table, and returns their locations.
+    pub(super) fn unstage(&mut self) -> Vec<(Location, u32)> {
+        let mut locations = Vec::new();
+        for duplicate in self.table.unstage(&mut locations) {
             let needed = usize::from(duplicate.replication);
             self.counters
                 .subtract(Counters::of(&duplicate, 0, (0, needed), 1));
         }
+        locations
     }
 
     /// Adds a newly allocated block.
@@ -298,7 +292,7 @@ impl Partition {
         let entry = self.table.get(key);
         if entry.is_some_and(Entry::is_member) {
             self.counters.subtract(before);
-            return self.evaluate(key, cx);
+            return self.reconsider(key, cx);
         }
         let mut obsolete = ObsoleteReplicas::new();
         if let Some(entry) = entry
@@ -314,9 +308,7 @@ impl Partition {
         }
         let after = self.counters_of(key, cx.view);
         self.counters.replace(before, after);
-        if cx.view.populated {
-            self.evaluate(key, cx);
-        }
+        self.reconsider(key, cx);
         self.reevaluate_reports(obsolete, cx);
     }
 
@@ -425,30 +417,19 @@ impl Partition {
         }
     }
 
-    /// Drops the queued reports from storages that match the given predicate, and returns the
-    /// number dropped.
-    pub(super) fn forget_queued(&mut self, of: impl Fn(u32) -> bool) -> usize {
-        let keys: Vec<u64> = self
-            .queued
-            .iter()
-            .filter(|(_, reports)| reports.iter().any(|report| of(report.storage)))
-            .map(|(key, _)| *key)
-            .collect();
-        let mut dropped = 0;
-        for key in keys {
-            self.change_block(key, |partition| {
-                let Some(reports) = partition.queued.get_mut(&key) else {
-                    return;
-                };
-                let before = reports.len();
-                reports.retain(|report| !of(report.storage));
-                dropped += before - reports.len();
-                if reports.is_empty() {
-                    partition.queued.remove(&key);
-                }
-            });
+    /// Drops a block's queued reports from the given storages.
+    pub(crate) fn forget_queued(&mut self, key: u64, storages: &[u32], cx: &mut Context<'_>) {
+        let Some(reports) = self.queued.get_mut(&key) else {
+            return;
+        };
+        let before = reports.len();
+        reports.retain(|report| !storages.contains(&report.storage));
+        cx.effects.push(Effect::Dequeued {
+            count: before - reports.len(),
+        });
+        if reports.is_empty() {
+            self.queued.remove(&key);
         }
-        dropped
     }
 
     /// Queues a report until an edit changes its block. Reports from the same storage stay in
@@ -503,7 +484,8 @@ impl Partition {
 
     /// Returns examples of COMPLETE blocks below minimum replication, for the safe mode message.
     pub(crate) fn unsafe_blocks(&self, min: u16) -> impl Iterator<Item = (BlockId, InodeId)> {
-        let entries = (self.counters.safe < self.counters.complete).then(|| self.table.iter());
+        let entries = (self.counters.safe < self.counters.complete)
+            .then(|| self.table.flagged(0).take(EXAMPLE_SEARCH_MAX));
         entries
             .into_iter()
             .flatten()
@@ -524,7 +506,7 @@ impl Partition {
 
     /// Returns the size in bytes of everything but the small side tables.
     pub(crate) fn allocated(&self) -> usize {
-        self.table.allocated() + self.digests.allocated() + self.remembered.allocated()
+        self.table.allocated()
     }
 
     pub(crate) fn levels(&self) -> &[BTreeSet<u64>; LEVELS] {

@@ -4,7 +4,7 @@
 use super::entry::Entry;
 use super::partition::Partition;
 use super::view::{Context, Effect, View};
-use crate::schedule::Wait;
+use crate::schedule::{Budget, Wait};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
@@ -240,12 +240,11 @@ impl Partition {
     fn choose_excess(&mut self, key: u64, keep: usize, cx: &mut Context<'_>) {
         let mut candidates = self.in_service_replicas(key, cx.view);
         candidates.retain(|storage| cx.view.nodes.is_usable(*storage));
-        if candidates
+        if let Some(stale) = candidates
             .iter()
-            .any(|storage| cx.view.nodes.storage(*storage).content_stale)
+            .find(|it| cx.view.nodes.storage(**it).content_stale)
         {
-            self.postponed.insert(key);
-            return;
+            return self.postpone(key, *stale, cx);
         }
         let Some(policy) = self
             .table
@@ -340,48 +339,45 @@ impl Partition {
         expired.len()
     }
 
-    /// Drops all replication and deletion decisions on a role change, since the next active makes
-    /// its own.
-    pub(crate) fn forget_decisions(&mut self, cx: &mut Context<'_>) {
-        for key in self.excess.keys().copied().collect::<Vec<_>>() {
-            let before = self.counters_of(key, cx.view);
-            self.excess.remove(&key);
-            if let Some(entry) = self.table.get_mut(key) {
-                entry.set_excess(false);
-                if entry.is_member() {
-                    self.evaluate(key, cx);
-                }
-            }
-            let after = self.counters_of(key, cx.view);
-            self.counters.replace(before, after);
-        }
-        for key in self.pending.keys().copied().collect::<Vec<_>>() {
-            self.drop_pending(key, cx.effects);
-        }
-        for level in 0..LEVELS {
-            for key in core::mem::take(&mut self.levels.0[level]) {
+    /// Drops the replication and deletion decisions of a former active, since the next one makes
+    /// its own. Returns `false` if the budget ran out first.
+    pub(crate) fn forget_decisions(&mut self, budget: &mut Budget, cx: &mut Context<'_>) -> bool {
+        while !budget.is_spent() {
+            let queued =
+                || (0..LEVELS).find_map(|at| Some((at, *self.levels.0[at].iter().next()?)));
+            if let Some(&key) = self.excess.keys().next() {
+                let before = self.counters_of(key, cx.view);
+                self.excess.remove(&key);
                 if let Some(entry) = self.table.get_mut(key) {
-                    entry.set_level(None);
+                    entry.set_excess(false);
+                    if entry.is_member() {
+                        self.evaluate(key, cx);
+                    }
                 }
+                let after = self.counters_of(key, cx.view);
+                self.counters.replace(before, after);
+            } else if let Some(&key) = self.pending.keys().next() {
+                self.drop_pending(key, cx.effects);
+            } else if let Some((level, key)) = queued() {
+                self.leave_level(key);
+                self.levels.0[level].remove(&key);
+            } else if self.postponed.pop_first().is_none() && self.failed.pop_first().is_none() {
+                for replica in self.corrupt.values_mut().flatten() {
+                    budget.visit();
+                    replica.deleting = false;
+                }
+                return true;
             }
+            budget.spend(1);
         }
-        self.postponed.clear();
-        self.failed.clear();
-        for replica in self.corrupt.values_mut().flatten() {
-            replica.deleting = false;
-        }
+        false
+    }
+
+    /// Forgets the recoveries that this NameNode started, so that their results are rejected.
+    pub(crate) fn forget_recoveries(&mut self) {
         for open in self.open.values_mut() {
             open.recovery = None;
         }
-    }
-
-    /// Returns whether the scan that fills the replication queues must examine every block in this
-    /// partition.
-    fn needs_scan(&self, view: &View<'_>) -> bool {
-        self.counters.under + self.counters.over > 0
-            || !self.corrupt.is_empty()
-            || view.nodes.has_multiple_racks()
-            || self.may_violate_policies(view)
     }
 
     /// Handles a failed transfer from DataNode `source` and requeues the block. The failure is
@@ -414,53 +410,6 @@ impl Partition {
         let before = self.counters_of(key, cx.view);
         self.drop_excess(key, storage);
         self.block_changed(key, before, cx);
-    }
-
-    /// Evaluates up to `budget` blocks after key `after`. Returns their number and the last key, or
-    /// `None` if the partition is finished.
-    pub(crate) fn scan(
-        &mut self,
-        after: u64,
-        budget: usize,
-        cx: &mut Context<'_>,
-    ) -> Option<(usize, u64)> {
-        if after == 0 && !self.needs_scan(cx.view) {
-            return None;
-        }
-        let keys: Vec<u64> = self
-            .table
-            .after(after)
-            .take(budget)
-            .map(|entry| entry.key)
-            .collect();
-        // Groups have their own scan, which visits each group once.
-        for key in &keys {
-            if self.table.get(*key).is_some_and(|entry| !entry.is_member()) {
-                self.evaluate(*key, cx);
-            }
-        }
-        keys.last().map(|last| (keys.len(), *last))
-    }
-
-    /// Evaluates up to `budget` postponed blocks, and returns their number.
-    pub(crate) fn recheck(&mut self, budget: usize, cx: &mut Context<'_>) -> usize {
-        // Skip blocks that would only be postponed again.
-        let keys: Vec<u64> = self
-            .postponed
-            .iter()
-            .copied()
-            .filter(|key| {
-                self.live_replicas(*key).iter().all(|storage| {
-                    !cx.view.nodes.storage(*storage).content_stale
-                        && !cx.view.nodes.is_unreadable(*storage)
-                })
-            })
-            .take(budget)
-            .collect();
-        for key in &keys {
-            self.evaluate(*key, cx);
-        }
-        keys.len()
     }
 }
 

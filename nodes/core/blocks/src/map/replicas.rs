@@ -16,7 +16,6 @@ impl Partition {
         cx: &mut Context<'_>,
     ) {
         let key = mix(block.id);
-        self.forget_remembered(storage, (key, key), cx.view);
         let report = QueuedReport {
             storage,
             block,
@@ -89,7 +88,6 @@ impl Partition {
     /// Handles a DataNode's report that a replica was deleted.
     pub(super) fn deleted(&mut self, storage: u32, block: Block, cx: &mut Context<'_>) {
         let key = mix(block.id);
-        self.forget_remembered(storage, (key, key), cx.view);
         let future = cx.view.status.is_future(&block);
         if !cx.view.active && (future || self.is_queued(key, storage)) {
             let report = QueuedReport {
@@ -181,26 +179,11 @@ impl Partition {
         self.block_changed(key, before, cx);
     }
 
-    /// Drops a storage's non-FINALIZED corrupt replicas in the ranges whose digests matched. Any
-    /// that still exist are listed in the report and will be recorded again.
-    pub(crate) fn drop_open_corrupt(
-        &mut self,
-        storage: u32,
-        is_in_matching_leaf: impl Fn(u64) -> bool,
-    ) {
-        let mut keys = Vec::new();
-        for (key, replicas) in &self.corrupt {
-            if replicas.iter().any(|it| it.storage == storage)
-                && self.believed_replica(*key, storage).is_none()
-                && is_in_matching_leaf(*key)
-            {
-                keys.push(*key);
-            }
-        }
-        for key in keys {
-            self.change_block(key, |partition| {
-                partition.drop_corrupt(key, |it| it.storage != storage);
-            });
+    /// Drops a non-FINALIZED corrupt replica in a range whose digests matched. If it still exists,
+    /// it is listed in the report and will be recorded again.
+    pub(crate) fn drop_open_corrupt(&mut self, key: u64, storage: u32) {
+        if self.believed_replica(key, storage).is_none() {
+            self.drop_corrupt(key, |it| it.storage != storage);
         }
     }
 
@@ -250,21 +233,19 @@ impl Partition {
         let wanted = entry.target().max(minimum);
         let stamp = entry.stamp();
         let readable = self.readable(key, cx.view);
+        let (nodes, replicas) = (cx.view.nodes, self.live_replicas(key));
         if readable < live {
-            // Check again when the hung disk recovers.
-            self.postponed.insert(key);
+            // Check again when a hung disk recovers.
+            for hung in replicas.iter().filter(|it| nodes.is_unreadable(**it)) {
+                self.postpone(key, *hung, cx);
+            }
         }
         let has_min_replication = readable >= minimum;
         if readable == 0 || (readable < wanted && !has_min_replication) {
             return;
         }
-        if self
-            .live_replicas(key)
-            .iter()
-            .any(|storage| cx.view.nodes.storage(*storage).content_stale)
-        {
-            self.postponed.insert(key);
-            return;
+        if let Some(stale) = replicas.iter().find(|it| nodes.storage(**it).content_stale) {
+            return self.postpone(key, *stale, cx);
         }
         let Some(corrupt) = self.corrupt.get_mut(&key) else {
             return;

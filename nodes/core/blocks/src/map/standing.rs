@@ -122,10 +122,8 @@ impl Partition {
     pub(crate) fn recount(&mut self, keys: Vec<u64>, before: Counters, cx: &mut Context<'_>) {
         let after = self.sum_counters(&keys, cx.view);
         self.counters.replace(before, after);
-        if cx.view.populated {
-            for key in keys {
-                self.evaluate(key, cx);
-            }
+        for key in keys {
+            self.reconsider(key, cx);
         }
     }
 
@@ -140,9 +138,7 @@ impl Partition {
         };
         entry.policy = policy;
         self.has_policies = true;
-        if cx.view.populated {
-            self.evaluate(key, cx);
-        }
+        self.reconsider(key, cx);
     }
 
     pub(super) fn may_violate_policies(&self, view: &View<'_>) -> bool {

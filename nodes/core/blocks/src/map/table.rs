@@ -4,14 +4,13 @@
 //! A lookup reads a single bucket. A full report is sorted by the same key, so it can be compared
 //! with all buckets in one pass.
 
-use super::digests::PartitionDigests;
 use super::entry::{Entry, INLINE, REPLICAS_MAX};
 use super::loading::Piece;
-use super::merge::has;
-use super::remembered::Remembered;
+use super::prefixes::{first_key, prefix_of};
+use super::remembered::Location;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use smallvec::SmallVec;
+use core::cell::Cell;
 
 /// The number of buckets doubles when the average bucket size reaches this value.
 const BUCKET_MAX: usize = 64;
@@ -19,17 +18,49 @@ const BUCKET_MAX: usize = 64;
 /// capacity in each bucket.
 const BUCKET_STEP: usize = 4;
 
+/// Maximum number of bits that select a bucket. Keys with the same prefix must share a bucket.
+const BITS_MAX: u32 = 24;
+
+#[derive(Debug, Default)]
+struct Bucket {
+    entries: Vec<Entry>,
+    /// The number of flagged entries.
+    flagged: usize,
+}
+
+impl Bucket {
+    /// Creates a bucket with the given entries and capacity for a few more.
+    fn with(source: &[Entry]) -> Self {
+        let mut entries = Vec::with_capacity(source.len() + BUCKET_STEP);
+        entries.extend_from_slice(source);
+        Self {
+            entries,
+            flagged: source.iter().filter(|it| it.is_flagged()).count(),
+        }
+    }
+}
+
+/// The position of an entry, which is valid until an entry is inserted or removed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    bucket: usize,
+    at: usize,
+}
+
 #[derive(Debug)]
 pub(crate) struct BlockTable {
-    pub(super) buckets: Vec<Vec<Entry>>,
+    buckets: Vec<Bucket>,
     bits: u32,
+    /// The buckets from this one on have not been split since the table doubled, so each even
+    /// bucket still holds the entries of its odd neighbor.
+    unsplit: usize,
     len: usize,
+    /// The number of flagged entries.
+    flagged: usize,
+    /// The number of entries that have been looked up or iterated over.
+    visits: Cell<u64>,
     /// The replicas that do not fit inline in their block's entry.
-    pub(super) spill: BTreeMap<u64, Vec<u32>>,
-    /// The number of replicas in this table, indexed by storage. If the number of known replicas in
-    /// a storage's report equals this count, no replica is missing and the table does not need to
-    /// be searched.
-    pub(super) counts: Vec<u32>,
+    spill: BTreeMap<u64, Vec<u32>>,
     /// Unsorted entries loaded from an image. They are sorted when the table is first used, which
     /// is ten times faster than inserting them one by one.
     staged: Vec<Piece>,
@@ -38,11 +69,14 @@ pub(crate) struct BlockTable {
 impl BlockTable {
     pub(super) fn new() -> Self {
         Self {
-            buckets: alloc::vec![Vec::new()],
+            buckets: alloc::vec![Bucket::default()],
             bits: 0,
+            unsplit: 1,
+            flagged: 0,
+            visits: Cell::new(0),
             len: 0,
             spill: BTreeMap::new(),
-            counts: Vec::new(),
+
             staged: Vec::new(),
         }
     }
@@ -68,21 +102,17 @@ impl BlockTable {
     }
 
     pub(super) fn is_staged(&self) -> bool {
-        self.staged.iter().any(|piece| !piece.entries.is_empty())
+        !self.staged.is_empty()
     }
 
-    /// Returns the number of replica locations that the image supplied for the unsorted entries.
-    pub(super) fn staged_locations(&self) -> usize {
-        self.staged.iter().map(Piece::image_indices).sum()
+    /// Iterates over the image indices of all unsorted locations.
+    pub(super) fn staged_locations(&self) -> impl Iterator<Item = u32> {
+        self.staged.iter().flat_map(Piece::image_indices)
     }
 
     /// Sorts the staged entries into the table and moves the replica locations loaded from the
-    /// image to `remembered`. Returns the entries that were dropped as duplicates.
-    pub(super) fn unstage(
-        &mut self,
-        remembered: &mut Remembered,
-        digests: &PartitionDigests,
-    ) -> Vec<Entry> {
+    /// image to `locations`, by key. Returns the entries that were dropped as duplicates.
+    pub(super) fn unstage(&mut self, locations: &mut Vec<(Location, u32)>) -> Vec<Entry> {
         let staged = core::mem::take(&mut self.staged);
         let mut duplicates = Vec::new();
         if self.len > 0 {
@@ -93,84 +123,217 @@ impl BlockTable {
                 if self.get(entry.key).is_some() {
                     duplicates.push(entry);
                 } else {
+                    let key = entry.key;
                     self.insert(entry);
+                    if let Ok(slot) = self.find(key) {
+                        self.set_flag(slot, true);
+                    }
                 }
             }
             return duplicates;
         }
         let len: usize = staged.iter().map(|piece| piece.entries.len()).sum();
-        while len >= BUCKET_MAX << self.bits && self.bits < 40 {
+        while len >= BUCKET_MAX << self.bits && self.bits < BITS_MAX {
             self.bits += 1;
         }
-        // Keys are evenly distributed, so each bucket has only a few entries to sort.
-        let mut counts = alloc::vec![0usize; 1 << self.bits];
-        for entry in staged.iter().flat_map(|piece| &piece.entries) {
-            counts[self.bucket_of(entry.key)] += 1;
+        self.unsplit = 1 << self.bits;
+        // Keys are evenly distributed, so a counting sort on six more bits leaves little to do.
+        let shift = 64 - self.bits - 6;
+        let cell_of = |entry: &Entry| (entry.key << 8 >> shift) as usize;
+        let entries = || staged.iter().flat_map(|piece| &piece.entries);
+        let mut ends = alloc::vec![0_u32; 64 << self.bits];
+        entries().for_each(|entry| ends[cell_of(entry)] += 1);
+        let mut total = 0;
+        for end in &mut ends {
+            total += core::mem::replace(end, total);
         }
-        let mut buckets: Vec<Vec<Entry>> = counts
-            .into_iter()
-            .map(|count| Vec::with_capacity(count + BUCKET_STEP / 2))
+        let mut order: Vec<Option<&Entry>> = alloc::vec![None; len];
+        for entry in entries() {
+            let end = &mut ends[cell_of(entry)];
+            order[*end as usize] = Some(entry);
+            *end += 1;
+        }
+        let mut overflow: Vec<_> = staged
+            .iter()
+            .flat_map(|piece| &piece.overflow)
+            .copied()
             .collect();
-        let mut overflow = Vec::new();
-        for piece in staged {
-            overflow.extend(piece.overflow);
-            for entry in piece.entries {
-                buckets[self.bucket_of(entry.key)].push(entry);
-            }
-        }
-        let mut image_indices = !overflow.is_empty();
-        for bucket in &mut buckets {
-            bucket.sort_unstable_by_key(|entry| entry.key);
-            bucket.dedup_by(|second, first| {
-                let same = second.key == first.key;
-                if same {
-                    duplicates.push(second.clone());
+        overflow.sort_unstable();
+        locations.reserve(INLINE * len + overflow.len());
+        let mut overflow = overflow.into_iter().peekable();
+        self.buckets = Vec::with_capacity(1 << self.bits);
+        let mut start = 0;
+        for end in ends.chunks(64).map(|it| it[63] as usize) {
+            let mut entries: Vec<Entry> = Vec::with_capacity(end - start + BUCKET_STEP / 2);
+            for &entry in order[start..end].iter().flatten() {
+                match entries.iter().rposition(|it| it.key <= entry.key) {
+                    Some(at) if entries[at].key == entry.key => duplicates.push(entry.clone()),
+                    before => entries.insert(before.map_or(0, |at| at + 1), entry.clone()),
                 }
-                same
+            }
+            for (at, entry) in entries.iter_mut().enumerate() {
+                let hint = at as u8;
+                while let Some((key, image_index)) = overflow.next_if(|it| it.0 <= entry.key) {
+                    locations.push((Location { key, hint }, image_index));
+                }
+                locations.extend(entry.image_indices().map(|it| {
+                    (
+                        Location {
+                            key: entry.key,
+                            hint,
+                        },
+                        it,
+                    )
+                }));
+                entry.clear_image_indices();
+                // The block has no replicas yet.
+                entry.toggle_flag();
+            }
+            self.len += entries.len();
+            self.buckets.push(Bucket {
+                flagged: entries.len(),
+                entries,
             });
-            self.len += bucket.len();
-            image_indices |= bucket
-                .iter()
-                .any(|entry| entry.image_indices().next().is_some());
+            start = end;
         }
-        if image_indices {
-            overflow.sort_unstable();
-            let inline = buckets.iter().flatten().flat_map(Entry::image_indices);
-            remembered
-                .reserve_lists(inline.chain(overflow.iter().map(|(_, image_index)| *image_index)));
-            let mut overflow = overflow.into_iter().peekable();
-            for entry in buckets.iter().flatten() {
-                let mut entry_indices: SmallVec<[u32; 8]> = entry.image_indices().collect();
-                while let Some((_, image_index)) = overflow.next_if(|(key, _)| *key == entry.key) {
-                    entry_indices.push(image_index);
-                }
-                if !entry_indices.is_empty() {
-                    let closed = entry.is_complete();
-                    let digest = closed.then(|| digests.hash(&entry.block()));
-                    remembered.fill(entry.key, &entry_indices, digest);
-                }
-            }
-        }
-        for entry in buckets.iter_mut().flatten() {
-            entry.clear_image_indices();
-        }
-        self.buckets = buckets;
+        self.flagged = self.len;
+        locations.extend(overflow.map(|(key, it)| (Location { key, hint: 0 }, it)));
         duplicates
     }
 
     /// Returns the size of the buckets in bytes, including spare capacity.
     pub(crate) fn allocated(&self) -> usize {
-        self.buckets.capacity() * size_of::<Vec<Entry>>()
+        self.buckets.capacity() * size_of::<Bucket>()
             + self
                 .buckets
                 .iter()
-                .map(|bucket| bucket.capacity() * size_of::<Entry>())
+                .map(|bucket| bucket.entries.capacity() * size_of::<Entry>())
                 .sum::<usize>()
     }
 
-    /// Returns a key's bucket, which is selected by the bits that follow the eight partition bits.
-    pub(super) fn bucket_of(&self, key: u64) -> usize {
-        ((key << 8).checked_shr(64 - self.bits).unwrap_or(0)) as usize
+    pub(super) fn visits(&self) -> u64 {
+        self.visits.get()
+    }
+
+    fn visit(&self) {
+        self.visits.set(self.visits.get() + 1);
+    }
+
+    /// Returns a key's bucket, and how many of the bits after the eight partition bits select it.
+    #[inline]
+    fn bucket_of(&self, key: u64) -> (usize, u32) {
+        let bucket = (key << 8 >> 32 << self.bits >> 32) as usize;
+        if bucket < self.unsplit {
+            (bucket, self.bits)
+        } else {
+            (bucket & !1, self.bits - 1)
+        }
+    }
+
+    /// Returns the slot that a key would have if the keys in its bucket were spaced evenly.
+    #[inline]
+    fn estimate(&self, key: u64) -> Slot {
+        let (bucket, bits) = self.bucket_of(key);
+        let fraction = key << 8 << bits >> 32;
+        Slot {
+            bucket,
+            at: ((fraction * self.buckets[bucket].entries.len() as u64) >> 32) as usize,
+        }
+    }
+
+    /// Returns the slot that a remembered block has unless its bucket has changed.
+    #[inline]
+    pub(super) fn hinted(&self, location: Location) -> Slot {
+        Slot {
+            bucket: self.bucket_of(location.key).0,
+            at: location.hint.into(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn try_at(&self, slot: Slot) -> Option<&Entry> {
+        self.buckets[slot.bucket].entries.get(slot.at)
+    }
+
+    /// Returns the entries that a search for `key` is likely to read.
+    pub(super) fn neighborhood(&self, key: u64) -> &[Entry] {
+        let Slot { bucket, at } = self.estimate(key);
+        let entries = &self.buckets[bucket].entries;
+        &entries[at.saturating_sub(3)..entries.len().min(at + 4)]
+    }
+
+    /// Returns where a key is, or where it would be inserted. Starting from an estimate reads fewer
+    /// cache lines than a binary search.
+    pub(super) fn find(&self, key: u64) -> Result<Slot, Slot> {
+        self.find_from(self.estimate(key), key)
+    }
+
+    /// Like [`Self::find`], but starts at any position in the key's bucket.
+    #[inline]
+    pub(super) fn find_from(&self, start: Slot, key: u64) -> Result<Slot, Slot> {
+        self.visit();
+        if self.try_at(start).is_some_and(|it| it.key == key) {
+            return Ok(start);
+        }
+        let entries = &self.buckets[start.bucket].entries;
+        let (bucket, mut at) = (start.bucket, start.at.min(entries.len()));
+        while at > 0 && entries[at - 1].key >= key {
+            at -= 1;
+        }
+        while entries.get(at).is_some_and(|it| it.key < key) {
+            at += 1;
+        }
+        match entries.get(at) {
+            Some(entry) if entry.key == key => Ok(Slot { bucket, at }),
+            _ => Err(Slot { bucket, at }),
+        }
+    }
+
+    /// Like [`Self::find`], but faster if the key directly follows the entry at `previous`.
+    pub(super) fn find_after(&self, previous: Option<Slot>, key: u64) -> Option<Slot> {
+        if let Some(Slot { bucket, at }) = previous
+            && self.buckets[bucket]
+                .entries
+                .get(at + 1)
+                .is_some_and(|it| it.key == key)
+        {
+            self.visit();
+            return Some(Slot { bucket, at: at + 1 });
+        }
+        self.find(key).ok()
+    }
+
+    pub(super) fn at(&self, slot: Slot) -> &Entry {
+        &self.buckets[slot.bucket].entries[slot.at]
+    }
+
+    pub(super) fn at_mut(&mut self, slot: Slot) -> &mut Entry {
+        &mut self.buckets[slot.bucket].entries[slot.at]
+    }
+
+    pub(super) fn set_flag(&mut self, slot: Slot, is_flagged: bool) {
+        let bucket = &mut self.buckets[slot.bucket];
+        if bucket.entries[slot.at].is_flagged() != is_flagged {
+            bucket.entries[slot.at].toggle_flag();
+            let change = if is_flagged { 1 } else { -1 };
+            bucket.flagged = bucket.flagged.strict_add_signed(change);
+            self.flagged = self.flagged.strict_add_signed(change);
+        }
+    }
+
+    /// Iterates over the flagged entries from key `from` on, which is 0 or in this partition.
+    pub(crate) fn flagged(&self, from: u64) -> impl Iterator<Item = &Entry> {
+        let first = if self.flagged == 0 {
+            self.buckets.len()
+        } else {
+            self.estimate(from).bucket
+        };
+        self.buckets[first..]
+            .iter()
+            .filter(|it| it.flagged > 0)
+            .flat_map(|it| &it.entries)
+            .filter(move |entry| entry.is_flagged() && entry.key >= from)
+            .inspect(|_| self.visit())
     }
 
     pub(crate) fn get(&self, key: u64) -> Option<&Entry> {
@@ -178,131 +341,110 @@ impl BlockTable {
         if let Some(entry) = staged.find(|entry| entry.key == key) {
             return Some(entry);
         }
-        let bucket = &self.buckets[self.bucket_of(key)];
-        bucket
-            .binary_search_by_key(&key, |entry| entry.key)
-            .ok()
-            .map(|at| &bucket[at])
+        Some(self.at(self.find(key).ok()?))
     }
 
-    /// Returns the entries for `keys`, skipping any that do not exist. `keys` must be sorted,
-    /// because this makes a single pass over the buckets.
-    pub(super) fn walk<'a>(&'a self, keys: &'a [u64]) -> impl Iterator<Item = &'a Entry> {
-        let (mut bucket, mut at) = (usize::MAX, 0);
-        keys.iter().filter_map(move |key| {
-            let key_bucket = self.bucket_of(*key);
-            if key_bucket != bucket {
-                (bucket, at) = (key_bucket, 0);
-            }
-            let entries = &self.buckets[key_bucket];
-            while at < entries.len() && entries[at].key < *key {
-                at += 1;
-            }
-            entries.get(at).filter(|entry| entry.key == *key)
-        })
+    /// Returns the keys with this prefix whose blocks have a replica on `storage`.
+    pub(super) fn keys_with_prefix(&self, prefix: u32, storage: u32) -> impl Iterator<Item = u64> {
+        let (Ok(slot) | Err(slot)) = self.find(first_key(prefix));
+        self.buckets[slot.bucket].entries[slot.at..]
+            .iter()
+            .take_while(move |entry| prefix_of(entry.key) == prefix)
+            .filter(move |entry| self.contains(entry, storage))
+            .map(|entry| entry.key)
     }
 
     pub(crate) fn get_mut(&mut self, key: u64) -> Option<&mut Entry> {
-        let at = self.bucket_of(key);
-        let bucket = &mut self.buckets[at];
-        match bucket.binary_search_by_key(&key, |entry| entry.key) {
-            Ok(at) => Some(&mut bucket[at]),
-            Err(_) => None,
-        }
+        let slot = self.find(key).ok()?;
+        Some(self.at_mut(slot))
     }
 
     /// Adds an entry. Returns `false` without changing anything if the key already exists.
     pub(crate) fn insert(&mut self, entry: Entry) -> bool {
-        if self.len >= BUCKET_MAX << self.bits && self.bits < 40 {
-            self.grow();
+        self.grow();
+        let Err(slot) = self.find(entry.key) else {
+            return false;
+        };
+        let bucket = &mut self.buckets[slot.bucket].entries;
+        if bucket.len() == bucket.capacity() {
+            bucket.reserve_exact(BUCKET_STEP);
         }
-        let at = self.bucket_of(entry.key);
-        let bucket = &mut self.buckets[at];
-        match bucket.binary_search_by_key(&entry.key, |entry| entry.key) {
-            Ok(_) => false,
-            Err(at) => {
-                if bucket.len() == bucket.capacity() {
-                    bucket.reserve_exact(BUCKET_STEP);
-                }
-                bucket.insert(at, entry);
-                self.len += 1;
-                true
-            }
-        }
+        bucket.insert(slot.at, entry);
+        self.len += 1;
+        true
     }
 
+    /// Doubles the table if it is full. Each call splits at most one bucket, so that no edit has to
+    /// wait until a whole partition has been copied.
     fn grow(&mut self) {
-        let mut buckets = Vec::with_capacity(self.buckets.len() * 2);
-        for bucket in core::mem::take(&mut self.buckets) {
+        if let Some([low, high, ..]) = self.buckets.get_mut(self.unsplit..) {
             // The next key bit splits a sorted bucket into two sorted halves.
-            let bit = 1u64 << (64 - 8 - 1 - self.bits);
-            let at = bucket.partition_point(|entry| entry.key & bit == 0);
+            let bit = 1u64 << (64 - 8 - self.bits);
+            let at = low.entries.partition_point(|entry| entry.key & bit == 0);
             // Copy both halves, because many allocators do not release memory when a vector shrinks
             // in place.
-            buckets.push(bucket_with_spare_capacity(&bucket[..at]));
-            buckets.push(bucket_with_spare_capacity(&bucket[at..]));
+            *high = Bucket::with(&low.entries[at..]);
+            *low = Bucket::with(&low.entries[..at]);
+            self.unsplit += 2;
+        } else if self.len >= BUCKET_MAX << self.bits && self.bits < BITS_MAX {
+            let old = core::mem::take(&mut self.buckets).into_iter();
+            self.buckets = old.flat_map(|it| [it, Bucket::default()]).collect();
+            self.bits += 1;
+            self.unsplit = 0;
         }
-        self.buckets = buckets;
-        self.bits += 1;
     }
 
     /// Removes an entry and returns it along with its replicas.
     pub(crate) fn remove(&mut self, key: u64) -> Option<(Entry, Vec<u32>)> {
         let replicas = self.replicas(key);
-        let at = self.bucket_of(key);
-        let bucket = &mut self.buckets[at];
-        let at = bucket.binary_search_by_key(&key, |entry| entry.key).ok()?;
-        let entry = bucket.remove(at);
+        let slot = self.find(key).ok()?;
+        self.set_flag(slot, false);
+        let bucket = &mut self.buckets[slot.bucket].entries;
+        let entry = bucket.remove(slot.at);
         if bucket.capacity() > bucket.len() + 8 * BUCKET_STEP {
             bucket.shrink_to(bucket.len() + BUCKET_STEP);
         }
         self.len -= 1;
         self.spill.remove(&key);
-        for storage in &replicas {
-            self.counts[*storage as usize] -= 1;
-        }
+
         Some((entry, replicas))
-    }
-
-    /// Returns the number of replicas that a storage has in this partition.
-    pub(crate) fn count(&self, storage: u32) -> u32 {
-        self.counts.get(storage as usize).copied().unwrap_or(0)
-    }
-
-    /// Returns [`Self::count`] for every storage, by index. Trailing storages may be omitted.
-    pub(crate) fn counts(&self) -> &[u32] {
-        &self.counts
-    }
-
-    /// Grows `counts` to cover all storage indices below `storages`.
-    pub(super) fn ensure_storages(&mut self, storages: usize) {
-        if self.counts.len() < storages {
-            self.counts.resize(storages, 0);
-        }
     }
 
     /// Returns all of a block's replicas in order of arrival.
     pub(crate) fn replicas(&self, key: u64) -> Vec<u32> {
-        let Some(entry) = self.get(key) else {
-            return Vec::new();
-        };
-        let mut all = entry.inline().to_vec();
-        if usize::from(entry.count) > INLINE
-            && let Some(overflow) = self.spill.get(&key)
-        {
-            all.extend_from_slice(overflow);
-        }
-        all
+        self.get(key)
+            .map_or_else(Vec::new, |entry| self.replicas_of(entry).collect())
     }
 
+    pub(crate) fn replicas_of(&self, entry: &Entry) -> impl Iterator<Item = u32> + Clone {
+        let inline = entry.inline();
+        (0..inline.len())
+            .map(move |at| inline[at])
+            .chain(self.spilled(entry).iter().copied())
+    }
+
+    fn spilled(&self, entry: &Entry) -> &[u32] {
+        if usize::from(entry.count) > INLINE {
+            &self.spill[&entry.key]
+        } else {
+            &[]
+        }
+    }
+
+    /// Returns whether a block has a good replica on any of `storages`.
+    pub(crate) fn is_on(&self, key: u64, storages: &[u32]) -> bool {
+        self.get(key)
+            .is_some_and(|entry| self.replicas_of(entry).any(|it| storages.contains(&it)))
+    }
+
+    #[inline]
     pub(crate) fn contains(&self, entry: &Entry, storage: u32) -> bool {
-        has(entry, storage, &self.spill)
+        entry.inline().contains(&storage) || self.spilled(entry).contains(&storage)
     }
 
     /// Adds a replica, which must not already be present. Returns `false` if the block is unknown
     /// or has the maximum number of replicas.
     pub(super) fn add_replica(&mut self, key: u64, storage: u32) -> bool {
-        self.ensure_storages(storage as usize + 1);
         let Some(entry) = self.get_mut(key) else {
             return false;
         };
@@ -316,7 +458,6 @@ impl BlockTable {
         } else {
             self.spill.entry(key).or_default().push(storage);
         }
-        self.counts[storage as usize] += 1;
         true
     }
 
@@ -338,29 +479,25 @@ impl BlockTable {
                 entry.set_replica(at, *storage);
             }
         }
-        self.counts[storage as usize] -= 1;
         true
     }
 
     /// Iterates over the entries in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.buckets.iter().flatten()
+        self.buckets
+            .iter()
+            .flat_map(|it| &it.entries)
+            .inspect(|_| self.visit())
     }
 
     /// Iterates over the entries with keys greater than `key`, in key order.
     pub(crate) fn after(&self, key: u64) -> impl Iterator<Item = &Entry> {
-        self.buckets[self.bucket_of(key)..]
+        self.buckets[self.estimate(key).bucket..]
             .iter()
-            .flatten()
+            .flat_map(|it| &it.entries)
+            .inspect(|_| self.visit())
             .filter(move |entry| entry.key > key)
     }
-}
-
-/// Creates a bucket with the given entries and capacity for a few more.
-fn bucket_with_spare_capacity(entries: &[Entry]) -> Vec<Entry> {
-    let mut bucket = Vec::with_capacity(entries.len() + BUCKET_STEP);
-    bucket.extend_from_slice(entries);
-    bucket
 }
 
 #[cfg(test)]
@@ -431,8 +568,6 @@ mod tests {
         }
         assert_eq!(table.replicas(key), [2]);
         assert!(table.spill.is_empty());
-        assert_eq!(table.counts, [0, 0, 1, 0, 0, 0]);
         assert_eq!(table.remove(key).unwrap().1, [2]);
-        assert_eq!(table.count(2), 0);
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Open {
     /// Replicas whose reported generation stamp is older than the block's. Either the DataNode
     /// missed the stamp update, or its report of the new stamp is still in flight. These replicas
     /// are not relied on until [`Partition::make_complete`] determines which case applies.
-    outdated: SmallVec<[OpenReported; 1]>,
+    pub(super) outdated: SmallVec<[OpenReported; 1]>,
     pub(crate) recovery: Option<Recovery>,
 }
 

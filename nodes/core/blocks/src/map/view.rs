@@ -71,6 +71,8 @@ pub(crate) enum Effect {
     MemberChanged { block: BlockId, hint: Option<u32> },
     /// A block in a replication queue is new there or has changed, so the scheduler must see it.
     Enqueued { list: ListId, key: u64 },
+    /// A block was postponed until this storage reports or is readable again.
+    Postponed { storage: u32, key: u64 },
     /// A transfer has delivered a replica.
     Copied,
     /// A report was queued.

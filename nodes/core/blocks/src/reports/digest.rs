@@ -2,11 +2,13 @@
 //! tree for a storage. If the root differs from the NameNode's own digest, the NameNode requests
 //! the inner nodes, then their leaves, and finally the replicas in the leaves that differ. Those
 //! replicas are merged in the same way as a full report, so the outcome is the same.
+//!
+//! Each round blocks other calls, so a large storage is asked for a few nodes or leaves at a time.
 
 use super::session::{DigestSession, Summary};
 use super::{Reports, apply_open_replicas, retry_fault, sequence_fault};
 use crate::editor::Editor;
-use crate::map::{MergeTally, Reported, entries_below};
+use crate::map::{ALL_KEYS, MergeTally, Reported, entries_below};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
@@ -16,12 +18,18 @@ use hadal_proto::datanode::{
 };
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{
-    DIGEST_FAN_OUT, DIGEST_LEAVES, Digest, PARTITION_COUNT, Planted, TxId, digest_leaf,
-    digest_leaf_keys, partition_of, unmix,
+    DIGEST_FAN_OUT, DIGEST_LEAVES, Digest, Planted, TxId, digest_leaf, digest_leaf_keys, unmix,
 };
 
 /// Maximum number of leaves to request. Beyond this, a full report is cheaper.
 const LEAVES_MAX: usize = DIGEST_LEAVES / 2;
+/// The approximate number of replicas per round after startup, when each may be an excess replica
+/// or an orphan.
+const ROUND_REPLICAS: usize = 4_096;
+/// The same limit during startup, when nearly every replica takes the fast path.
+const STARTUP_ROUND_REPLICAS: usize = REPORT_PART_MAX;
+/// During startup, a storage with up to this many remembered locations is confirmed by its root.
+const STARTUP_ROOT_REPLICAS: usize = 1 << 19;
 
 impl Reports {
     /// Handles one round of a digest report. The digests are compared only if they reflect exactly
@@ -44,7 +52,7 @@ impl Reports {
         }
         check_round(&report.round)?;
         let ask = if !editor.config().digest_reports {
-            self.admit_report(&editor.view(), storage)?;
+            self.admit_report(editor, storage)?;
             Some(DigestRequest::Full)
         } else if self.sessions_mut(storage).last_report == Some(report.report_id) {
             None
@@ -83,7 +91,7 @@ impl Reports {
                 applied,
             ));
         }
-        self.admit_report(&editor.view(), storage)?;
+        self.admit_report(editor, storage)?;
         let mut session = self.digest_session(editor, storage, report)?;
         session.summary.acknowledged = session.summary.acknowledged.min(report.acknowledged);
         let ask = self.compare_round(editor, node, storage, &mut session, report)?;
@@ -124,6 +132,7 @@ impl Reports {
                             ..MergeTally::default()
                         },
                     },
+                    nodes: BTreeSet::new(),
                     awaited: BTreeSet::new(),
                     merged: BTreeSet::new(),
                 })
@@ -146,53 +155,52 @@ impl Reports {
         session: &mut DigestSession,
         report: &DigestReport,
     ) -> Result<Option<DigestRequest>, Fault> {
-        let tally = &mut session.summary.tally;
-        Ok(match &report.round {
-            DigestRound::Root { digest, .. } => {
-                let leaves = editor.map().expected_leaves(editor.nodes, storage);
-                let known = leaves.iter().copied().sum::<Digest>();
-                if known == *digest {
-                    tally.added += editor.confirm_leaves(storage, 0, DIGEST_LEAVES - 1);
-                    None
-                } else if leaves.iter().all(|leaf| *leaf == Digest::default()) {
-                    Some(DigestRequest::Full)
-                } else if Planted::TrustAnyDigest.is_on() {
-                    None
+        match &report.round {
+            DigestRound::Root { digest, replicas } => {
+                let (map, nodes) = (editor.map(), &*editor.nodes);
+                let remembered = map.remembered_count(nodes, storage);
+                let expected = map.expected_count(nodes, storage);
+                let limit = if is_starting(editor) {
+                    STARTUP_ROOT_REPLICAS
                 } else {
-                    Some(DigestRequest::Nodes)
+                    2 * ROUND_REPLICAS
+                };
+                if remembered > limit {
+                    session.nodes = (0..DIGEST_FAN_OUT as u16).collect();
+                } else if remembered > 0
+                    && *replicas as usize > expected + nodes.node(node).deletions.len()
+                {
+                    // The roots cannot match, so do not look up the remembered blocks twice.
+                    return Ok(Some(DigestRequest::Nodes));
+                } else if compare(editor, storage, session, 1, &[ALL_KEYS], [(0, digest)])
+                    .is_empty()
+                {
+                    return Ok(None);
+                } else if expected == 0 {
+                    session.awaited = (0..DIGEST_LEAVES as u16).collect();
+                } else {
+                    return Ok((!Planted::TrustAnyDigest.is_on()).then_some(DigestRequest::Nodes));
                 }
             }
             DigestRound::Nodes { digests } => {
-                let leaves = editor.map().expected_leaves(editor.nodes, storage);
-                let mut of = Vec::new();
-                for ((leaves, digest), node) in
-                    leaves.chunks(DIGEST_FAN_OUT).zip(digests).zip(0u16..)
-                {
-                    if leaves.iter().copied().sum::<Digest>() == *digest {
-                        let first = usize::from(node) * DIGEST_FAN_OUT;
-                        let last = first + DIGEST_FAN_OUT - 1;
-                        tally.added += editor.confirm_leaves(storage, first, last);
-                    } else {
-                        of.push(node);
-                    }
-                }
-                (!of.is_empty()).then_some(DigestRequest::Leaves { of })
+                let received = (0..).zip(digests);
+                session.nodes = compare(
+                    editor,
+                    storage,
+                    session,
+                    DIGEST_FAN_OUT,
+                    &[ALL_KEYS],
+                    received,
+                );
             }
             DigestRound::Leaves { of, digests } => {
-                let leaves = editor.map().expected_leaves(editor.nodes, storage);
+                let ranges: Vec<_> = of.iter().map(|it| node_keys(*it)).collect();
                 let received = of.iter().zip(digests.chunks(DIGEST_FAN_OUT));
                 let received = received
                     .flat_map(|(node, digests)| (node * DIGEST_FAN_OUT as u16..).zip(digests));
-                session.awaited = BTreeSet::new();
-                for (leaf, digest) in received {
-                    let at = usize::from(leaf);
-                    if leaves[at] == *digest {
-                        tally.added += editor.confirm_leaves(storage, at, at);
-                    } else {
-                        session.awaited.insert(leaf);
-                    }
-                }
-                next_leaves(session)
+                let differing = compare(editor, storage, session, DIGEST_LEAVES, &ranges, received);
+                session.awaited.extend(differing);
+                session.nodes.retain(|it| !of.contains(it));
             }
             DigestRound::Replicas { leaves, finalized } => {
                 let newer = self
@@ -200,9 +208,9 @@ impl Reports {
                     .recent_changes
                     .keys(storage, report.includes);
                 self.merge_leaves(editor, storage, session, leaves, finalized, &newer)?;
-                next_leaves(session)
             }
-        })
+        }
+        Ok(next_request(editor, storage, session))
     }
 
     /// Merges the replicas listed for the given leaves.
@@ -234,17 +242,13 @@ impl Reports {
                 keys,
                 newer,
             };
-            let merged = editor.with_partition(partition_of(unmix(keys.0)), |partition, cx| {
-                partition.merge(reported, cx)
-            });
-            match merged {
+            match editor.merge_partitions(&[reported]) {
                 Ok(tally) => {
                     // The replica count was already sent with the root.
                     session.summary.tally.add(MergeTally {
                         replicas: 0,
                         ..tally
                     });
-                    editor.confirm_deletions(reported);
                     session.merged.insert(*leaf);
                 }
                 Err(unsorted) => {
@@ -253,7 +257,7 @@ impl Reports {
                         FaultClass::BadRequest,
                         format!(
                             "{} is out of order in leaf {leaf} of storage {}: entries must be sorted by key",
-                            unsorted.block,
+                            unsorted,
                             editor.nodes.storage(storage).uuid
                         ),
                     ));
@@ -271,10 +275,10 @@ fn forget_unlisted(editor: &mut Editor<'_>, storage: u32, session: &DigestSessio
     let is_in_matching_leaf = |key: u64| {
         !session.merged.contains(&(digest_leaf(key) as u16)) && newer.binary_search(&key).is_err()
     };
-    for at in 0..PARTITION_COUNT {
-        if !editor.map().partition(at).corrupt().is_empty() {
-            editor.with_partition(at, |partition, _| {
-                partition.drop_open_corrupt(storage, is_in_matching_leaf);
+    for key in editor.map().other_keys(storage) {
+        if !editor.map().corrupt(unmix(key)).is_empty() && is_in_matching_leaf(key) {
+            editor.with(unmix(key), |partition, _| {
+                partition.drop_open_corrupt(key, storage)
             });
         }
     }
@@ -299,14 +303,83 @@ fn forget_unlisted(editor: &mut Editor<'_>, storage: u32, session: &DigestSessio
     }
 }
 
-fn next_leaves(session: &DigestSession) -> Option<DigestRequest> {
-    match session.awaited.len() {
-        0 => None,
-        n if n > LEAVES_MAX => Some(DigestRequest::Full),
-        _ => Some(DigestRequest::Replicas {
-            leaves: session.awaited.iter().copied().collect(),
-        }),
+/// Compares `received` digests, which cover `ranges` at the level that has `width` digests.
+/// Confirms the remembered locations under those that match, and returns those that differ.
+fn compare<'a>(
+    editor: &mut Editor<'_>,
+    storage: u32,
+    session: &mut DigestSession,
+    width: usize,
+    ranges: &[(u64, u64)],
+    received: impl IntoIterator<Item = (u16, &'a Digest)>,
+) -> BTreeSet<u16> {
+    let mut expected = editor.map().digests(editor.nodes, storage, width, ranges);
+    let mut guesses = editor.map().guesses(editor.nodes, storage, ranges);
+    for guess in &guesses {
+        expected.add(guess.key, guess.digest);
     }
+    let (mut has_matched, mut differing) = (alloc::vec![false; width], BTreeSet::new());
+    for (at, digest) in received {
+        if expected.get(at.into()) == *digest {
+            has_matched[usize::from(at)] = true;
+        } else {
+            differing.insert(at);
+        }
+    }
+    guesses.retain(|it| has_matched[expected.position(it.key)]);
+    session.summary.tally.added += guesses.len() as u64;
+    editor.confirm(storage, &guesses);
+    differing
+}
+
+/// Returns the first and last keys under an inner node.
+fn node_keys(node: u16) -> (u64, u64) {
+    let first = usize::from(node) * DIGEST_FAN_OUT;
+    (
+        digest_leaf_keys(first).0,
+        digest_leaf_keys(first + DIGEST_FAN_OUT - 1).1,
+    )
+}
+
+fn is_starting(editor: &Editor<'_>) -> bool {
+    editor.status().safe_mode().is_startup()
+}
+
+/// Returns the next request in a report that its root has not settled.
+fn next_request(
+    editor: &Editor<'_>,
+    storage: u32,
+    session: &mut DigestSession,
+) -> Option<DigestRequest> {
+    let limit = if is_starting(editor) {
+        STARTUP_ROUND_REPLICAS
+    } else {
+        ROUND_REPLICAS
+    };
+    let batch = |all: &BTreeSet<u16>, width: usize, replicas: usize| {
+        let count = width * limit / replicas.max(1);
+        all.iter().copied().take(count.max(1)).collect()
+    };
+    if !session.nodes.is_empty() {
+        let remembered = editor.map().remembered_count(editor.nodes, storage);
+        return Some(DigestRequest::Leaves {
+            of: batch(&session.nodes, DIGEST_FAN_OUT, remembered),
+        });
+    }
+    if session.awaited.is_empty() && session.merged.is_empty() {
+        // Everything matched after all, but only a list of replicas carries the open ones.
+        session.awaited.insert(0);
+    }
+    let replicas = editor
+        .map()
+        .replica_count(storage)
+        .max(session.summary.tally.replicas as usize);
+    if session.awaited.len() > LEAVES_MAX && (is_starting(editor) || replicas <= limit) {
+        return Some(DigestRequest::Full);
+    }
+    (!session.awaited.is_empty()).then(|| DigestRequest::Replicas {
+        leaves: batch(&session.awaited, DIGEST_LEAVES, replicas),
+    })
 }
 
 /// Rejects a malformed round before it is processed.

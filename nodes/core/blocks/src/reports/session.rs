@@ -2,14 +2,17 @@
 //! report at a time.
 
 use crate::map::MergeTally;
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use hadal_proto::datanode::REPORT_PART_MAX;
 use hadal_types::{Epoch, Tick};
 
 /// Maximum number of incremental changes recorded while a full report may be in progress. If more
 /// changes arrive, the report must be regenerated.
 const RECENT_CHANGES_MAX: usize = 16_384;
+/// The number of small storages that can share a report slot.
+const SLOT_PARTS: usize = 64;
 
 /// What a full or digest report has amounted to so far.
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +42,8 @@ pub(super) struct ReportSession {
 #[derive(Debug)]
 pub(super) struct DigestSession {
     pub(super) summary: Summary,
+    /// Inner nodes that may differ and whose leaves have not arrived yet.
+    pub(super) nodes: BTreeSet<u16>,
     /// Leaves that differ and whose replicas have not arrived yet.
     pub(super) awaited: BTreeSet<u16>,
     /// Leaves that differed and were merged.
@@ -103,34 +108,53 @@ impl RecentChanges {
 /// Limits how many full reports are processed at a time. After a NameNode restart, all DataNodes
 /// try to report at once. Without a limit, the NameNode would slow down so much that the DataNodes
 /// would time out and resend everything.
+///
+/// A small storage takes only part of a slot. Its report is mostly round trips, so tens of
+/// thousands of such reports would take minutes if only a few were in flight.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    granted: Vec<(u32, Tick)>,
+    /// The parts of a slot that each storage holds, and when they were granted or renewed.
+    granted: BTreeMap<u32, (usize, Tick)>,
+    /// The sum of the granted parts.
+    used: usize,
+    /// No grant is older than this.
+    oldest: Tick,
 }
 
 impl Admission {
-    /// Grants or renews a storage's slot. Returns `false` if all `slots` are taken. An unused slot
-    /// expires after `expiry_ms`.
-    pub(super) fn grant(&mut self, now: Tick, storage: u32, slots: usize, expiry_ms: u64) -> bool {
-        self.granted
-            .retain(|(_, since)| now.ms_since(*since) < expiry_ms);
-        if let Some(slot) = self.granted.iter_mut().find(|(owner, _)| *owner == storage) {
-            slot.1 = now;
-            return true;
+    /// Grants or renews the slot of a storage with about `replicas` replicas. Returns `false` if all
+    /// `slots` are taken. An unused slot expires after `expiry_ms`.
+    pub(super) fn grant(
+        &mut self,
+        now: Tick,
+        storage: u32,
+        replicas: usize,
+        slots: usize,
+        expiry_ms: u64,
+    ) -> bool {
+        if now.ms_since(self.oldest) >= expiry_ms {
+            self.granted
+                .retain(|_, (_, since)| now.ms_since(*since) < expiry_ms);
+            self.used = self.granted.values().map(|it| it.0).sum();
+            self.oldest = self.granted.values().map(|it| it.1).min().unwrap_or(now);
         }
-        if self.granted.len() >= slots.max(1) {
+        // Any free part is enough, or small storages could starve a large one.
+        if !self.has(storage) && self.used / SLOT_PARTS >= slots.max(1) {
             return false;
         }
-        self.granted.push((storage, now));
+        self.release(storage);
+        let parts = (replicas.clamp(1, REPORT_PART_MAX) * SLOT_PARTS).div_ceil(REPORT_PART_MAX);
+        self.granted.insert(storage, (parts, now));
+        self.used += parts;
         true
     }
 
     pub(super) fn has(&self, storage: u32) -> bool {
-        self.granted.iter().any(|(owner, _)| *owner == storage)
+        self.granted.contains_key(&storage)
     }
 
     pub(super) fn release(&mut self, storage: u32) {
-        self.granted.retain(|(owner, _)| *owner != storage);
+        self.used -= self.granted.remove(&storage).map_or(0, |it| it.0);
     }
 }
 
@@ -142,19 +166,25 @@ mod tests {
     fn slots_are_bounded_and_reusable() {
         let mut admission = Admission::default();
         let now = Tick::from_ms(0);
-        assert!(admission.grant(now, 1, 2, 100));
-        assert!(admission.grant(now, 2, 2, 100));
-        assert!(!admission.grant(now, 3, 2, 100));
+        assert!(admission.grant(now, 1, usize::MAX, 2, 100));
+        assert!(admission.grant(now, 2, usize::MAX, 2, 100));
+        assert!(!admission.grant(now, 3, usize::MAX, 2, 100));
         assert!(
-            admission.grant(now.after_ms(60), 1, 2, 100),
+            admission.grant(now.after_ms(60), 1, usize::MAX, 2, 100),
             "storage 1 should be able to renew its slot"
         );
         assert!(
-            admission.grant(now.after_ms(100), 3, 2, 100),
+            admission.grant(now.after_ms(100), 3, usize::MAX, 2, 100),
             "the slot of storage 2 should have expired"
         );
         admission.release(1);
         assert!(!admission.has(1) && admission.has(3));
+        let small = (10..200).filter(|it| admission.grant(now.after_ms(100), *it, 2_500, 2, 100));
+        assert_eq!(
+            small.count(),
+            32,
+            "small storages should share the free slot"
+        );
     }
 
     #[test]

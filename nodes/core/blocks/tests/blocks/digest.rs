@@ -84,7 +84,11 @@ fn reply(disk: &Disk, ask: Option<&DigestRequest>) -> DigestRound {
         },
         Some(DigestRequest::Replicas { leaves }) => {
             let mut listed = finalized(disk);
-            listed.retain(|it| leaves.contains(&(digest_leaf(mix(it.id)) as u16)));
+            listed.retain(|it| {
+                leaves
+                    .binary_search(&(digest_leaf(mix(it.id)) as u16))
+                    .is_ok()
+            });
             DigestRound::Replicas {
                 leaves: leaves.clone(),
                 finalized: World::packed(&listed),
@@ -398,7 +402,9 @@ fn active_with(blocks: u64) -> (World, Disk) {
         .map(|it| (it.0.id.0, it))
         .collect();
     let cost = digest(&mut w, 0, &disk);
-    assert_eq!(cost.rounds, ["Root", "Full"], "first contact");
+    // After startup, a large storage is listed in several rounds.
+    let listing = if blocks > 4_096 { "Replicas" } else { "Full" };
+    assert_eq!(cost.rounds[..2], ["Root", listing], "first contact");
     (w, disk)
 }
 

@@ -713,3 +713,20 @@ fn datanode_with_a_foreign_replica_is_not_offered_as_a_decoder() {
     w.received(decoder, replica);
     assert!(!w.locations(replica.id).contains(&w.dns[decoder].name));
 }
+
+#[test]
+fn failover_reviews_only_the_groups_that_need_work() {
+    let mut w = World::active(config(), &["/a", "/a", "/b", "/b", "/c", "/a"]);
+    let group = w.verified_on(&[0, 1, 2, 3, 4]);
+    let before = w.m.block_visits();
+    w.m.become_active(w.now, Epoch(8));
+    w.run_due();
+    assert_eq!(w.m.block_visits(), before);
+
+    w.m.become_standby(w.now, HaState::Standby);
+    w.received(5, group.member(4));
+    w.deleted(4, group.member(4));
+    w.m.become_active(w.now, Epoch(9));
+    w.run_due();
+    assert_eq!(w.m.group_stats().badly_distributed, 1);
+}

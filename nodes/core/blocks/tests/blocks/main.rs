@@ -2,6 +2,7 @@
 
 mod balance;
 mod barrier;
+mod costs;
 mod datanodes;
 mod decommission;
 mod digest;

@@ -48,6 +48,13 @@ pub(crate) struct Dn {
     pub(crate) adopted: Option<AdoptedReplicas>,
 }
 
+/// Every test ends by checking the index by storage and the flags.
+impl Drop for World {
+    fn drop(&mut self) {
+        assert!(std::thread::panicking() || self.m.digests_are_consistent());
+    }
+}
+
 pub(crate) struct World {
     pub(crate) m: BlockManager,
     pub(crate) dns: Vec<Dn>,
@@ -186,7 +193,8 @@ impl World {
                 used: 200 * GB - dn.remaining,
                 remaining: dn.remaining,
                 pool_used: 0,
-                blocks: 0,
+                // Large enough for a report to take a whole slot.
+                blocks: 1_000_000,
                 sync_us: dn.sync_us,
                 storage_type: dn.types.get(at).copied().unwrap_or_default(),
             })

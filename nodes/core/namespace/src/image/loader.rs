@@ -2,7 +2,7 @@
 
 use super::records::Reader;
 use super::work::{
-    ChunkDone, ChunkWork, Directories, Done, FileBlocks, FileRange, Inodes, Work, invalid_entry,
+    ChunkDone, ChunkWork, Directories, Done, FileRange, Inodes, Work, invalid_entry,
 };
 use super::{ImageError, Section, features, locations};
 use crate::inode::children::{self, Children};
@@ -15,7 +15,7 @@ use crate::tree::{Counts, NO_PARENT, Tree};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_blocks::BlockManager;
+use hadal_blocks::{BlockManager, Staged};
 use hadal_types::{
     BlockId, DatanodeUuid, FormatRange, FormatVersion, GenerationStamp, InodeId, StorageUuid, TxId,
 };
@@ -27,7 +27,7 @@ const RANGE_CHUNKS: usize = 4;
 /// A namespace decoded from an image, ready for [`Loaded::install`].
 pub struct Loaded {
     pub(crate) state: State,
-    pub(crate) blocks: Vec<FileBlocks>,
+    pub(crate) blocks: Vec<Staged>,
     /// The storages that the indices in `blocks` refer to.
     pub(crate) storages: Vec<(DatanodeUuid, StorageUuid)>,
 }
@@ -44,7 +44,7 @@ impl Loaded {
         self.state.announce_format(blocks);
         blocks.remember_storages(self.storages);
         for staged in self.blocks {
-            staged.add_to(blocks);
+            blocks.stage(staged);
         }
         // No file lists the orphans.
         for converted in self.state.tree.groups.all() {
@@ -112,7 +112,7 @@ pub struct ImageLoader {
     /// Location chunks for the remaining files, and their total size in bytes.
     pending: Vec<Bytes>,
     pending_bytes: usize,
-    blocks: Vec<FileBlocks>,
+    blocks: Vec<Staged>,
     ended: bool,
 }
 
@@ -417,6 +417,11 @@ impl ImageLoader {
             to,
             chunks: core::mem::take(&mut self.pending),
             storages: self.storages.len(),
+            // `finish` rejects an image without a header.
+            version: self
+                .header
+                .as_ref()
+                .map_or(FormatVersion::V6, |it| it.format.version),
             estimated_blocks: usize::try_from(estimated_blocks).unwrap_or(0),
         };
         self.work(Work::Blocks(range))

@@ -4,12 +4,14 @@
 
 use super::records::{self, Reader};
 use super::{ImageError, Section};
+use crate::inode::page::InodeRef;
 use crate::radix::PAGE_IDS;
 use crate::state::View;
+use crate::tree::Tree;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use hadal_blocks::{BlockManager, REPLICAS_MAX};
-use hadal_types::{DatanodeUuid, InodeId, StorageUuid};
+use hadal_types::{BlockId, DatanodeUuid, FormatVersion, InodeId, StorageUuid};
 use smallvec::SmallVec;
 
 /// Maximum number of storages in an image.
@@ -35,6 +37,32 @@ pub(crate) fn read_storage(
 /// Returns the ID of the first file in a chunk. The chunk must not be empty.
 pub(crate) fn first_file(chunk: &[u8]) -> Result<u64, ImageError> {
     Reader::new(Section::Locations, chunk).number()
+}
+
+/// Returns the members of a file's groups that are not among its own blocks, in the order in which
+/// their locations follow those of the blocks.
+pub(super) fn other_members(
+    tree: &Tree,
+    id: InodeId,
+    inode: InodeRef<'_>,
+    version: FormatVersion,
+) -> Vec<BlockId> {
+    let mut members = Vec::new();
+    if version < FormatVersion::V7 {
+        return members;
+    }
+    if let Some(policy) = inode.extras().ec_policy() {
+        // The first member has the ID of its group.
+        for group in tree.owned_blocks(id) {
+            members.extend((1..policy.width()).map(|index| group.id.internal(index)));
+        }
+    }
+    for converted in tree.groups_of(id) {
+        let policy = converted.group.policy;
+        members.extend(converted.orphans().map(|it| it.id));
+        members.extend((policy.data()..policy.width()).map(|index| converted.id().internal(index)));
+    }
+    members
 }
 
 /// Reads location chunks in lockstep with a walk over the files in the tree.
@@ -162,55 +190,68 @@ impl LocationSource {
             }
             return Some((Section::Storages, out.into()));
         }
-        let (mut previous_id, mut budget, mut ended) = (0, CHUNK_VISITS, true);
-        let mut record = Vec::new();
-        'pages: while let Some((base, page)) = self.view.tree.next_page(self.next) {
+        let (tree, version) = (&self.view.tree, self.view.format.version);
+        let (mut previous_id, mut visits) = (0, 0);
+        let (mut files, mut ids) = (Vec::new(), Vec::new());
+        while visits < CHUNK_VISITS && out.len() < CHUNK_BYTES {
+            let Some((base, page)) = tree.next_page(self.next) else {
+                return (!out.is_empty()).then(|| (Section::Locations, out.into()));
+            };
+            // Collect the blocks of a whole page, so that they can be prefetched together.
+            ids.clear();
+            let first = core::mem::replace(&mut self.next, base + PAGE_IDS);
             for (slot, inode) in page.inodes() {
-                let id = base + u64::from(slot);
-                if id < self.next {
-                    continue;
-                }
-                if budget == 0 || out.len() >= CHUNK_BYTES {
-                    ended = false;
-                    break 'pages;
-                }
-                self.next = id + 1;
-                budget = budget.saturating_sub(1);
-                let is_replicated = inode.extras().ec_policy().is_none();
-                let Some(file) = inode.file().filter(|_| is_replicated) else {
+                let id = InodeId(base + u64::from(slot));
+                let Some(file) = inode.file().filter(|_| id.0 >= first) else {
                     continue;
                 };
-                record.clear();
-                let mut location_count = 0;
-                for block in file
-                    .blocks
-                    .iter()
-                    .chain(self.view.tree.retained_blocks(InodeId(id)))
-                {
-                    budget = budget.saturating_sub(1);
-                    let mut block_locations: SmallVec<[u32; 4]> = SmallVec::new();
-                    blocks.for_each_replica(block.id, |storage| {
-                        let index = self
-                            .storage_indices
-                            .get(storage as usize)
-                            .copied()
-                            .flatten();
-                        block_locations.extend(index);
-                    });
-                    location_count += block_locations.len();
-                    records::put(&mut record, block_locations.len() as u64);
-                    for index in block_locations {
-                        records::put(&mut record, u64::from(index));
-                    }
+                if ids.len() >= CHUNK_VISITS {
+                    self.next = id.0;
+                    break;
                 }
-                if location_count > 0 {
-                    records::put(&mut out, id - previous_id);
-                    previous_id = id;
-                    out.extend_from_slice(&record);
+                if version >= FormatVersion::V7 || inode.extras().ec_policy().is_none() {
+                    let start = ids.len();
+                    ids.extend(
+                        file.blocks
+                            .iter()
+                            .chain(tree.retained_blocks(id))
+                            .map(|it| it.id),
+                    );
+                    ids.extend(other_members(tree, id, inode, version));
+                    files.push((id.0, start..ids.len()));
                 }
             }
-            self.next = base + PAGE_IDS;
+            visits += PAGE_IDS as usize + ids.len();
+            blocks.prefetch(ids.iter().copied());
+            for (id, range) in files.drain(..) {
+                let start = out.len();
+                records::put(&mut out, id - previous_id);
+                if self.put_locations(&mut out, blocks, &ids[range]) > 0 {
+                    previous_id = id;
+                } else {
+                    out.truncate(start);
+                }
+            }
         }
-        (!ended || !out.is_empty()).then(|| (Section::Locations, out.into()))
+        Some((Section::Locations, out.into()))
+    }
+
+    /// Appends the locations of each block, and returns their total number.
+    fn put_locations(&self, out: &mut Vec<u8>, blocks: &BlockManager, ids: &[BlockId]) -> usize {
+        let mut count = 0;
+        for id in ids {
+            let mut locations: SmallVec<[u32; 4]> = SmallVec::new();
+            blocks.for_each_replica(*id, |storage| {
+                if let Some(Some(index)) = self.storage_indices.get(storage as usize) {
+                    locations.push(*index);
+                }
+            });
+            count += locations.len();
+            records::put(out, locations.len() as u64);
+            for index in locations {
+                records::put(out, u64::from(index));
+            }
+        }
+        count
     }
 }

@@ -1,7 +1,7 @@
 //! The parts of image loading that need only one chunk and can run on any core.
 //! [`super::ImageLoader`] merges the results.
 
-use super::locations::LocationCursor;
+use super::locations::{LocationCursor, other_members};
 use super::records::Reader;
 use super::{ENTRIES_PER_RECORD, ImageError, Section};
 use crate::inode::page::{InodePage, PageBuilder};
@@ -9,12 +9,12 @@ use crate::inode::striping::is_valid_id;
 use crate::inode::{Body, children};
 use crate::radix::{PAGE_IDS, slot};
 use crate::tree::{Counts, Tree};
+use crate::walk::policy::PolicyCache;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use hadal_blocks::{BlockManager, Staged};
-use hadal_proto::erasure::EcPolicy;
-use hadal_types::{Block, InodeId};
+use hadal_blocks::Staged;
+use hadal_types::{FormatVersion, InodeId};
 
 /// A unit of image loading work. It shares no mutable state, so it can run on any thread.
 pub struct ChunkWork(pub(super) Work);
@@ -38,7 +38,7 @@ pub(super) enum Work {
 pub(super) enum Done {
     Inodes(Inodes),
     Directories(Directories),
-    Blocks(FileBlocks),
+    Blocks(Staged),
 }
 
 impl ChunkWork {
@@ -218,29 +218,14 @@ pub(super) struct FileRange {
     pub(super) chunks: Vec<Bytes>,
     /// Number of storages in the image.
     pub(super) storages: usize,
+    pub(super) version: FormatVersion,
     /// Estimated number of blocks, used to preallocate memory.
     pub(super) estimated_blocks: usize,
 }
 
-/// The blocks of a [`FileRange`], ready to be added to the block map.
-pub(crate) struct FileBlocks {
-    replicated: Staged,
-    /// Each group with its policy, its file, and whether it is under construction.
-    striped: Vec<(Block, EcPolicy, InodeId, bool)>,
-}
-
-impl FileBlocks {
-    pub(crate) fn add_to(self, blocks: &mut BlockManager) {
-        blocks.stage(self.replicated);
-        for (block, policy, inode, is_open) in self.striped {
-            blocks.load_striped(block, policy, inode, is_open);
-        }
-    }
-}
-
 impl FileRange {
-    fn blocks(self) -> Result<FileBlocks, ImageError> {
-        let mut striped = Vec::new();
+    fn blocks(self) -> Result<Staged, ImageError> {
+        let mut policies = PolicyCache::default();
         let mut staged = Staged::with_room(self.estimated_blocks);
         let mut locations = LocationCursor::new(&self.chunks, self.storages)?;
         let (mut next, mut storage_indices) = (self.from, Vec::new());
@@ -258,6 +243,9 @@ impl FileRange {
                 };
                 let has_locations = locations.is_at_file(id)?;
                 storage_indices.clear();
+                if self.tree.has_storage_policies() {
+                    staged.set_policy(policies.of_file(&self.tree, InodeId(id), inode));
+                }
                 let policy = inode.extras().ec_policy();
                 let replication = self.tree.replication_of(InodeId(id), file);
                 let blocks = file
@@ -281,21 +269,23 @@ impl FileRange {
                         && (block.length == 0
                             || !self.tree.counters.is_between_blocks(InodeId(id)));
                     if let Some(policy) = policy {
-                        striped.push((block, policy, InodeId(id), is_open));
+                        staged.push_striped(block, policy, InodeId(id), is_open);
+                        staged.remember(block.id, &storage_indices);
                     } else {
                         staged.push(block, InodeId(id), replication, is_open, &storage_indices);
                     }
                 }
                 if has_locations {
+                    for member in other_members(&self.tree, InodeId(id), inode, self.version) {
+                        locations.next_block(&mut storage_indices)?;
+                        staged.remember(member, &storage_indices);
+                    }
                     locations.advance()?;
                 }
             }
             next = base + PAGE_IDS;
         }
         locations.end()?;
-        Ok(FileBlocks {
-            replicated: staged,
-            striped,
-        })
+        Ok(staged)
     }
 }

@@ -111,7 +111,7 @@ impl Tree {
     }
 
     /// Iterates over an inode and those that it inherits from, nearest first.
-    fn lineage(&self, id: InodeId) -> impl Iterator<Item = (InodeId, InodeRef<'_>)> {
+    pub(crate) fn lineage(&self, id: InodeId) -> impl Iterator<Item = (InodeId, InodeRef<'_>)> {
         let find = |id| Some((InodeId(id), self.inode(id)?));
         core::iter::successors(find(id.0), move |(_, inode)| find(inode.parent()))
             .take(PATH_DEPTH_MAX + 1)

@@ -2,13 +2,15 @@
 //! the replicas.
 //!
 //! One edit can change the policy of millions of files, so the work runs in short steps on the live
-//! tree. Nothing is journaled. Every NameNode derives the work from the edits that it applies, and
-//! visits all files after loading an image, unless the cluster has neither policies nor tiers.
+//! tree. Nothing is journaled. Every NameNode derives the work from the edits that it applies. If an
+//! image has policies, its blocks get them while they are loaded. Otherwise, all files are visited
+//! once a tier appears.
 
+use crate::inode::page::InodeRef;
 use crate::radix::PAGE_IDS;
 use crate::tree::Tree;
 use crate::tree::effect::Effect;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use hadal_blocks::BlockManager;
@@ -46,7 +48,7 @@ pub struct PolicyWalk {
     needs_sweep: bool,
     /// Whether some blocks have had no policy set since the image was loaded.
     pub has_unknown_policies: bool,
-    /// Whether the sweep after loading was skipped, and no tier has appeared since.
+    /// Whether the image had no policies, and no tier has appeared since.
     awaits_tiers: bool,
     next_step: Tick,
 }
@@ -55,8 +57,6 @@ impl PolicyWalk {
     /// Creates the walk for a tree that has just been loaded or formatted.
     pub fn new(tree: &Tree) -> Self {
         Self {
-            needs_sweep: tree.has_storage_policies(),
-            has_unknown_policies: tree.has_storage_policies(),
             awaits_tiers: !tree.has_storage_policies(),
             ..Self::default()
         }
@@ -188,8 +188,8 @@ impl PolicyWalk {
         }
         let after = core::mem::take(&mut visit.last_name);
         let entries: Vec<_> = tree
-            .children_after(inode, &after)
-            .1
+            .child_ids_after(inode, &after)
+            .map(|child| tree.expect(child))
             .take(STEP / 10)
             .collect();
         let children: Vec<InodeId> = if let Some(last) = entries.last() {
@@ -244,6 +244,45 @@ impl PolicyWalk {
         }
         if !self.has_unknown_policies {
             blocks.pause_moves(false);
+        }
+    }
+}
+
+/// Computes [`placement_policy`] for many files of an unchanging tree.
+#[derive(Default)]
+pub(crate) struct PolicyCache {
+    /// The policy that each directory passes on, or `None` if its files may count as deleted.
+    inherited: BTreeMap<u64, Option<StoragePolicy>>,
+}
+
+impl PolicyCache {
+    pub(crate) fn of_file(
+        &mut self,
+        tree: &Tree,
+        id: InodeId,
+        inode: InodeRef<'_>,
+    ) -> Option<StoragePolicy> {
+        let inherited = *self.inherited.entry(inode.parent()).or_insert_with(|| {
+            let parent = InodeId(inode.parent());
+            // The loader has not checked yet that every parent exists.
+            let mut last = None;
+            for (id, _) in tree.lineage(parent) {
+                if tree.expect(id).is_named(trash::ROOT_NAME) || tree.snapshots.has_fixed_charge(id)
+                {
+                    return None;
+                }
+                last = Some(id);
+            }
+            (last == Some(InodeId::ROOT)).then(|| tree.storage_policy(parent).unwrap_or_default())
+        });
+        match inherited {
+            Some(policy) if !tree.snapshots.has_fixed_charge(id) => {
+                let policy = inode.extras().storage_policy.or(Some(policy));
+                debug_assert_eq!(policy, placement_policy(tree, id));
+                policy
+            }
+            _ if tree.lineage(id).last()?.0 == InodeId::ROOT => placement_policy(tree, id),
+            _ => None,
         }
     }
 }

@@ -639,3 +639,16 @@ fn blocks_that_were_never_written_do_not_prolong_safe_mode() {
         assert!(leaves_safe_mode(world, &blocks));
     }
 }
+
+#[test]
+fn image_has_the_locations_of_parity_and_orphans() {
+    let mut cluster = Cluster::new();
+    cluster.write_encoded("/f", &[BLOCK; 4]);
+    assert_eq!(cluster.world.ok(truncate("/f", 3 * BLOCK)), YES);
+    let mut members = Vec::new();
+    for (_, group, _) in cluster.world.ns.view().converted_groups() {
+        members.extend(group.members().map(|it| it.1));
+    }
+    assert_eq!(members.len(), 6);
+    crate::locations::assert_confirmed_after_restart(&cluster.world, &cluster.nodes, &members);
+}

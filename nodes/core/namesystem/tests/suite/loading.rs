@@ -239,8 +239,8 @@ fn parallel_load_matches_sequential_load() {
         assert_eq!(of(&sequential), of(&parallel));
     }
     // A storage's digest report confirms exactly the closed blocks that the image lists for that
-    // storage.
-    let mut world = World::active(parallel, 9);
+    // storage. Stay in startup safe mode, where even a large storage needs only one call.
+    let mut world = World::standby(parallel);
     let is_closed = |world: &World, block: &Block| {
         let stored = world.ns.blocks().stored(block.id);
         stored.is_some_and(|stored| stored.block == *block)

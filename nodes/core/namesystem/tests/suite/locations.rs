@@ -4,6 +4,7 @@ use crate::datanode::{BLOCK, Node, assert_in_sync, cluster, locate, written};
 use crate::support::{World, config};
 use hadal_blocks::BlockConfig;
 use hadal_namesystem::{ImageError, ImageSource, Loaded, LocationSource, Namesystem, Section};
+use hadal_proto::client::Request;
 use hadal_proto::datanode::{ChangeKind, DigestReport, DigestRound, Request as FromNode};
 use hadal_types::{Block, DatanodeUuid, DigestKey, DigestTree, StorageUuid};
 
@@ -61,6 +62,57 @@ pub(crate) fn root_digest_report(id: u128, world: &World, blocks: &[Block]) -> F
             open: Vec::new(),
         },
     }
+}
+
+/// Restarts from an image, and checks that one digest from each DataNode confirms all of `replicas`.
+pub(crate) fn assert_confirmed_after_restart(
+    old: &World,
+    nodes: &[Node],
+    replicas: &[Block],
+) -> World {
+    let mut ns = Namesystem::load(
+        config(),
+        BlockConfig::default(),
+        1,
+        load(&image(&old.ns)).unwrap(),
+    );
+    ns.start(old.now);
+    let mut world = World::active(ns, 9);
+    let holders = |world: &World, block: &Block| world.ns.blocks().holders_of(block.id);
+    for id in nodes.iter().map(|it| it.id) {
+        let mut held = replicas.to_vec();
+        held.retain(|it| holders(old, it).contains(&DatanodeUuid(id)));
+        let node = Node::register_without_report(id, &mut world);
+        let root = root_digest_report(id, &world, &held);
+        assert_in_sync(node.ask(&mut world, root));
+    }
+    assert!(replicas.iter().all(|it| !holders(&world, it).is_empty()));
+    assert_eq!(
+        world.ns.blocks().stats().blocks,
+        old.ns.blocks().stats().blocks
+    );
+    world
+}
+
+#[test]
+fn blocks_get_their_storage_policies_while_they_are_loaded() {
+    let (mut old, mut nodes) = cluster();
+    let paths = [
+        "/user/a/cold",
+        "/user/a/own",
+        "/user/a/.Trash/Current/f",
+        "/hot",
+    ];
+    let blocks = paths.map(|path| written(&mut old, &mut nodes, path, &[7]).1[0]);
+    for (path, policy) in [("/user", "COLD"), ("/user/a/own", "HOT")] {
+        old.ok(Request::SetStoragePolicy {
+            path: path.into(),
+            policy: policy.into(),
+        });
+    }
+    let mut world = assert_confirmed_after_restart(&old, &nodes, &blocks);
+    (0..40).for_each(|_| world.advance(1_000));
+    assert_eq!(world.ns.blocks().misplaced_blocks(), 1);
 }
 
 /// A saved location is not returned to readers until the DataNode's digest report confirms it.

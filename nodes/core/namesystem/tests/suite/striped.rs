@@ -235,3 +235,20 @@ fn striped_file_ignores_policies_that_mix_storage_types() {
         assert_eq!((used.storage_type, used.consumed), (storage_type, 5 * CELL));
     }
 }
+
+#[test]
+fn image_has_the_locations_of_members() {
+    let (mut world, mut nodes) = cluster();
+    let mut members = Vec::new();
+    for (path, length) in [("/d/short", 100), ("/d/full", STRIPE)] {
+        let writer = Writer::create(&mut world, path);
+        writer.close(&mut world, &mut nodes, length);
+        members.extend(
+            BlockGroup::striped(with_length(writer.block, length), POLICY)
+                .members()
+                .map(|it| it.1),
+        );
+    }
+    let next = crate::locations::assert_confirmed_after_restart(&world, &nodes, &members);
+    assert_eq!(next.ns.blocks().stats().safe, 2);
+}
