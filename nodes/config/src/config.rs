@@ -291,19 +291,19 @@ section! {
         #[hadoop("dfs.namenode.maintenance.replication.min", Number)]
         pub maintenance_min_replication: u16 = 1,
         /// Whether this NameNode writes checkpoints while it is a standby. If no standby does, the
-        /// journal grows without limit. Observers never write checkpoints
+        /// active NameNode writes them. Observers never write checkpoints
         /// (`dfs.ha.standby.checkpoints`).
         pub standby_checkpoints: bool = true,
-        /// A standby writes a checkpoint after this many edits.
+        /// A checkpoint is due after this many edits.
         #[hadoop("dfs.namenode.checkpoint.txns", Number)]
         pub checkpoint_txns: u64 = 1_000_000,
-        /// A standby writes a checkpoint after this long, if there have been any edits.
+        /// A checkpoint is due after this long, if there have been any edits.
         #[hadoop("dfs.namenode.checkpoint.period", Seconds)]
         pub checkpoint_period: Duration = Duration(3_600_000),
-        /// How often a standby checks whether it needs to write a checkpoint.
+        /// How often a NameNode checks whether a checkpoint is due.
         #[hadoop("dfs.namenode.checkpoint.check.period", Seconds)]
         pub checkpoint_check_period: Duration = Duration(60_000),
-        /// Bandwidth limit for fsimages, in bytes per second. It applies when a standby writes a
+        /// Bandwidth limit for fsimages, in bytes per second. It applies when a NameNode writes a
         /// checkpoint and when an fsimage is sent to another node. 0 means no limit.
         #[hadoop("dfs.image.transfer.bandwidthPerSec", Bytes)]
         pub image_transfer_rate: Size = Size(64 << 20),

@@ -14,8 +14,8 @@ use hadal_config::config::{Config, Member};
 use hadal_env::{LookupPool, Net};
 use hadal_import::takeover;
 use hadal_namenode::{
-    Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, NamenodeConfig, Refreshes,
-    Start, StartFrontEnd, Threads,
+    Arrival, HaSettings, JournalKeeper, JournalnodePeer, LeaseKeeper, MemoryUse, NamenodeConfig,
+    Refreshes, Start, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig, TokenConfig};
 use hadal_proto::xattr::{XATTR_SIZE_MAX, XATTRS_MAX};
@@ -218,6 +218,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         hosts,
         batches_in_flight: section.batches_in_flight.max(1),
         software: env!("CARGO_PKG_VERSION").into(),
+        memory: Arc::new(memory_use),
         images_retained: section.images_retained.max(1),
         extra_edits_retained: section.extra_edits_retained,
         checkpoint: CheckpointConfig {
@@ -232,6 +233,23 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         audit: None,
         helpers: None,
         slow_call_ms: section.slow_call.0,
+    })
+}
+
+fn memory_use() -> Option<MemoryUse> {
+    let bytes = |path: &str, label: &str| {
+        let text = std::fs::read_to_string(path).ok()?;
+        let value = text.lines().find_map(|line| line.strip_prefix(label))?;
+        let kib: u64 = value.split_whitespace().next()?.parse().ok()?;
+        Some(kib << 10)
+    };
+    let resident = bytes("/proc/self/status", "VmRSS:")?;
+    let allowed = (Resources::available().memory_bytes as u64).saturating_sub(resident);
+    // systemd's `ProcSubset=pid` hides this file.
+    let on_host = bytes("/proc/meminfo", "MemAvailable:");
+    Some(MemoryUse {
+        resident,
+        available: on_host.map_or(allowed, |it| it.min(allowed)),
     })
 }
 

@@ -136,6 +136,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
         refreshes: Default::default(),
         batches_in_flight: 4,
         software: "simulated".into(),
+        memory: Arc::new(|| None),
         images_retained: 2,
         extra_edits_retained: 1_000_000,
         checkpoint: CheckpointConfig::default(),

@@ -1,10 +1,12 @@
 //! High availability tests that run the real daemons in virtual time. They cover elections, manual
 //! role changes, checkpoints, and misbehaving callers, peers and JournalNodes.
 
+mod active_checkpoints;
 mod background_steps;
 mod calls;
 mod checkpoints;
 mod cluster;
+mod demotion;
 mod election;
 mod feed;
 mod import;

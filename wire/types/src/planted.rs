@@ -88,6 +88,10 @@ faults! {
     SkipCommitBarrier,
     /// Responses to reads are sent before the edits that the reads observed are committed.
     SkipReadBarrier,
+    /// A deposed NameNode assumes that the journal has its own edits under their txids.
+    TrustUnconfirmedEdits,
+    /// An active NameNode saves an image without waiting for its edits to commit.
+    ImageBeforeCommit,
     /// A retried call is executed again.
     ForgetRetries,
     /// Replies treat every directory as one that the caller may list.

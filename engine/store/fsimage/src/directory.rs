@@ -177,6 +177,20 @@ pub async fn newest_read<D: Disk, T>(
     }
 }
 
+/// Removes what failed or interrupted checkpoints have left behind. No checkpoint may be running.
+/// Transfers and rollback images are not affected.
+///
+/// # Errors
+/// Returns an error if the disk fails.
+pub async fn remove_unfinished<D: Disk>(disk: &D, directory: &Path) -> Result<(), ImageError> {
+    for entry in disk.read_dir(directory).await? {
+        if parse_unfinished_txid(&entry.name).is_some_and(|txid| entry.name == ckpt_name(txid)) {
+            disk.remove_file(&directory.join(entry.name)).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Keeps the newest `keep` images (HDFS keeps 2) and removes the rest. Also removes unfinished
 /// files whose txid is at or below the newest image's txid. A checkpoint in progress has a higher
 /// txid, so its file is never removed.

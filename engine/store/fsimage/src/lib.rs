@@ -38,8 +38,8 @@ mod writer;
 
 pub use copy::ImageCopy;
 pub use directory::{
-    ImageFile, Loaded, image_name, list, list_rollback, newest, newest_read, retain,
-    retain_rollback, rollback_ckpt_name, rollback_image_name,
+    ImageFile, Loaded, image_name, list, list_rollback, newest, newest_read, remove_unfinished,
+    retain, retain_rollback, rollback_ckpt_name, rollback_image_name,
 };
 pub use error::{ImageError, Skipped};
 pub use format::{

@@ -4,6 +4,7 @@ use crate::directory::{ckpt_name, image_name, rollback_ckpt_name, rollback_image
 use crate::format::{
     BLOCK_LEN, CHUNK_HEAD_LEN, Footer, Header, chunk_head, content_digest, encode_table,
 };
+use crate::reader::Image;
 use crate::{CHUNK_LEN, Digest, ImageError, ImageInfo, SECTIONS_MAX, SectionId, SectionInfo};
 use bytes::Bytes;
 use hadal_env::{ALIGN, Disk, DiskError, File, OpenOptions};
@@ -288,21 +289,39 @@ impl<D: Disk> ImageWriter<D> {
     /// # Errors
     /// Returns an error if the disk fails. If only the last step failed, the image may still have
     /// been published; see [`crate::list`].
-    pub async fn finish(self) -> Result<ImageInfo, ImageError> {
-        let finished = self.finish_unless(&|| false).await?;
-        Ok(finished.expect("the stop condition is never true"))
+    pub async fn finish(mut self) -> Result<ImageInfo, ImageError> {
+        let info = self.write_footer().await?;
+        self.sink.publish(&self.name).await?;
+        Ok(info)
     }
 
-    /// Like [`ImageWriter::finish`], but can be canceled, so that a failover does not have to wait
-    /// for the image. If `stop` returns true before the image is published, this removes the file
-    /// and returns `None`.
+    /// Like [`ImageWriter::finish`], but first reads the file back with [`Image::verify_paced`].
+    /// If `stop` returns true before the image is published, this removes the file and returns
+    /// `None`.
     ///
     /// # Errors
-    /// See [`ImageWriter::finish`].
-    pub async fn finish_unless(
+    /// See [`ImageWriter::finish`] and [`Image::verify`].
+    pub async fn finish_verified(
         mut self,
         stop: &dyn Fn() -> bool,
+        pace: impl AsyncFnMut(u64),
     ) -> Result<Option<ImageInfo>, ImageError> {
+        let info = self.write_footer().await?;
+        if !stop() {
+            let (sink, id) = (&self.sink, self.namespace.namespace_id);
+            sink.file.sync_data().await?;
+            let image = Image::open_path(&sink.disk, &sink.path, self.txid, id).await?;
+            image.verify_paced(pace).await?;
+        }
+        if stop() {
+            self.sink.abort().await?;
+            return Ok(None);
+        }
+        self.sink.publish(&self.name).await?;
+        Ok(Some(info))
+    }
+
+    async fn write_footer(&mut self) -> Result<ImageInfo, ImageError> {
         self.end_section();
         let table = encode_table(&self.sections);
         let table_offset = self.sink.length();
@@ -314,10 +333,6 @@ impl<D: Disk> ImageWriter<D> {
                 .expect("the padding is shorter than a block")
         ]);
         self.sink.flush_all().await?;
-        if stop() {
-            self.sink.abort().await?;
-            return Ok(None);
-        }
         let footer = Footer {
             version: self.version,
             txid: self.txid,
@@ -330,20 +345,15 @@ impl<D: Disk> ImageWriter<D> {
         };
         self.sink.put(&footer.encode());
         self.sink.flush_all().await?;
-        if stop() {
-            self.sink.abort().await?;
-            return Ok(None);
-        }
-        self.sink.publish(&self.name).await?;
-        Ok(Some(ImageInfo {
-            namespace: self.namespace,
+        Ok(ImageInfo {
+            namespace: self.namespace.clone(),
             version: self.version,
             txid: self.txid,
             length: footer.length,
             file_digest: footer.file_digest,
             content_digest: footer.content_digest,
-            sections: self.sections,
-        }))
+            sections: self.sections.clone(),
+        })
     }
 
     /// Aborts the image and removes the unfinished file.

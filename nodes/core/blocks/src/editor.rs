@@ -328,10 +328,15 @@ impl<'a> Editor<'a> {
 
     pub(crate) fn advance_safe_mode(&mut self, progress: Progress) {
         // The extension lets late DataNodes report before their replicas are replaced. After an
-        // import, it would be most of the downtime, so skip it if there is nothing to wait for.
-        let skips_extension = self.status.import_is(ImportPhase::Open)
-            && progress.is_complete(self.reader().totals().under, self.status.config())
-            && self.nodes.unreported() == 0;
+        // import or a reload, it would be most of the downtime, so skip it if there is nothing to
+        // wait for.
+        let is_complete = self
+            .status
+            .safe_mode()
+            .has_expected_datanodes(progress.live)
+            || (self.status.import_is(ImportPhase::Open)
+                && progress.is_complete(self.reader().totals().under, self.status.config()));
+        let skips_extension = is_complete && self.nodes.unreported() == 0;
         if self.status.advance_safe_mode(progress, skips_extension) {
             self.events.push(BlockEvent::LeftSafeMode {
                 safe: progress.safe,

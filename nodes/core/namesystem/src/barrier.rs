@@ -12,6 +12,32 @@ use hadal_proto::codec::put_versioned;
 use hadal_proto::edit::Edit;
 use hadal_types::{FormatVersion, TxId};
 
+/// A closed batch of encoded edits.
+struct Batch {
+    first: TxId,
+    buffer: Bytes,
+    /// Each edit's end offset in `buffer`.
+    ends: Vec<usize>,
+}
+
+impl Batch {
+    fn last(&self) -> TxId {
+        TxId(self.first.0 + self.ends.len() as u64 - 1)
+    }
+
+    fn record(&self, txid: TxId) -> Bytes {
+        let index = (txid.0 - self.first.0) as usize;
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        self.buffer.slice(start..self.ends[index])
+    }
+
+    fn output_from(&self, first: TxId) -> Output {
+        let txids = (first.0..=self.last().0).map(TxId);
+        let records = txids.map(|txid| self.record(txid)).collect();
+        Output::Edits { first, records }
+    }
+}
+
 /// Edits on their way to the journal, and the responses that are waiting for them.
 #[derive(Default)]
 pub(crate) struct Barrier {
@@ -24,8 +50,8 @@ pub(crate) struct Barrier {
     first: TxId,
     buffer: Vec<u8>,
     ends: Vec<usize>,
-    /// The last txid and the size in bytes of each closed batch that is not fully committed.
-    batches: VecDeque<(TxId, usize)>,
+    /// The closed batches that are not fully committed. They outlive the active role.
+    batches: VecDeque<Batch>,
     /// The sum of the sizes in `batches`.
     batch_bytes: usize,
     /// Responses that are waiting for a commit. Each entry holds the last txid that the call could
@@ -78,26 +104,30 @@ impl Barrier {
         if self.ends.is_empty() {
             return None;
         }
-        let last = TxId(self.first.0 + self.ends.len() as u64 - 1);
-        self.batches.push_back((last, self.buffer.len()));
         self.batch_bytes += self.buffer.len();
-        // The batch takes ownership of the buffer. The new buffer starts with room for a few edits.
-        let buffer = core::mem::replace(&mut self.buffer, Vec::with_capacity(1024));
-        let buffer = Bytes::from(buffer);
-        let mut start = 0;
-        let records = self
-            .ends
-            .drain(..)
-            .map(|end| {
-                let record = buffer.slice(start..end);
-                start = end;
-                record
-            })
-            .collect();
-        Some(Output::Edits {
+        // The batch takes ownership of the buffers. The new ones start with room for a few edits.
+        let batch = Batch {
             first: self.first,
-            records,
-        })
+            buffer: core::mem::replace(&mut self.buffer, Vec::with_capacity(1024)).into(),
+            ends: core::mem::replace(&mut self.ends, Vec::with_capacity(16)),
+        };
+        let output = batch.output_from(batch.first);
+        self.batches.push_back(batch);
+        Some(output)
+    }
+
+    /// Returns the first edit that is not known to be committed, if its batch is closed.
+    pub(crate) fn first_uncommitted(&self) -> Option<Bytes> {
+        Some(self.batches.front()?.record(self.committed.next()))
+    }
+
+    /// Queues the uncommitted edits of an earlier term for the journal again.
+    pub(crate) fn resubmit(&mut self) {
+        debug_assert!(self.journal.is_empty() && self.ends.is_empty());
+        for batch in &self.batches {
+            let first = batch.first.max(self.committed.next());
+            self.journal.push_back(batch.output_from(first));
+        }
     }
 
     /// Ends the journal segment after the edits added so far.
@@ -157,10 +187,10 @@ impl Barrier {
     /// waiting for them.
     pub(crate) fn commit(&mut self, txid: TxId) {
         self.committed = self.committed.max(txid);
-        while let Some((last, bytes)) = self.batches.front()
-            && *last <= self.committed
+        while let Some(batch) = self.batches.front()
+            && batch.last() <= self.committed
         {
-            self.batch_bytes -= bytes;
+            self.batch_bytes -= batch.buffer.len();
             self.batches.pop_front();
         }
         while let Some((observed_txid, ..)) = self.awaiting_commit.front()
@@ -183,14 +213,11 @@ impl Barrier {
         core::mem::take(&mut self.held_count)
     }
 
-    /// Drops the edits that have not been passed to the driver, and returns the waiting responses
-    /// so that the caller can fail them.
+    /// Stops passing edits to the driver, and returns the waiting responses so that the caller can
+    /// fail them.
     pub(crate) fn abandon(&mut self) -> impl Iterator<Item = (u64, Answer)> + use<> {
         self.journal.clear();
-        self.buffer.clear();
-        self.ends.clear();
-        self.batches.clear();
-        self.batch_bytes = 0;
+        self.take_batch();
         core::mem::take(&mut self.awaiting_commit)
             .into_iter()
             .map(|(_, ticket, answer)| (ticket, answer))

@@ -15,6 +15,9 @@
 //! the *primary checkpointer*. A standby becomes primary when an upload succeeds, and steps down
 //! when an upload is rejected. The other standbys also save images, but upload only if they have
 //! neither uploaded nor received an image during the quiet period.
+//!
+//! The active NameNode saves and uploads an image itself if one is due and no standby delivers it
+//! in time. It judges standbys only by their images, so the reason does not matter.
 
 use alloc::vec::Vec;
 use hadal_types::{Tick, TxId};
@@ -23,6 +26,13 @@ use hadal_types::{Tick, TxId};
 const CHECK_MIN_MS: u64 = 1_000;
 /// Maximum number of times the backoff doubles.
 const BACKOFF_MAX: u32 = 10;
+/// How long the active waits for a standby's image, in multiples of the time to send it. Writing,
+/// sending and verifying it take about half of that.
+const GRACE_TRANSFERS: u64 = 8;
+/// How many checks the active waits in addition, so that a standby can retry once.
+const GRACE_CHECKS: u64 = 3;
+/// The shortest time that the active waits for a standby's image.
+const GRACE_MIN_MS: u64 = 10_000;
 
 /// Checkpoint settings. The defaults match HDFS.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -127,6 +137,11 @@ pub struct Checkpointer {
     /// When an image was last received from another NameNode.
     received_at: Option<Tick>,
     primary: bool,
+    is_active: bool,
+    /// When a check first found that a checkpoint is due.
+    due_since: Option<Tick>,
+    /// See [`Self::set_transfer_ms`].
+    transfer_ms: u64,
     targets: Vec<Target>,
     work: Option<Work>,
     next_check: Tick,
@@ -136,8 +151,8 @@ pub struct Checkpointer {
 }
 
 impl Checkpointer {
-    /// Creates a policy that stays idle until [`Self::handle_standby`] is called. `targets` is the
-    /// number of other NameNodes.
+    /// Creates a policy that stays idle until it has a role. `targets` is the number of other
+    /// NameNodes.
     #[must_use]
     pub fn new(config: CheckpointConfig, targets: usize) -> Self {
         let target = Target {
@@ -152,6 +167,9 @@ impl Checkpointer {
             upload_at: Tick::default(),
             received_at: None,
             primary: false,
+            is_active: false,
+            due_since: None,
+            transfer_ms: 0,
             targets: alloc::vec![target; targets],
             work: None,
             next_check: Tick::NEVER,
@@ -164,8 +182,25 @@ impl Checkpointer {
     /// Handles a transition to standby. `image` is the newest image on disk. Restarts all timers,
     /// so no checkpoint starts immediately.
     pub fn handle_standby(&mut self, now: Tick, image: TxId) {
-        self.image = self.image.max(image);
-        self.image_at = now;
+        self.start_role(now, image, false);
+    }
+
+    /// Like [`Self::handle_standby`], but for a transition to active.
+    pub fn handle_active(&mut self, now: Tick, image: TxId) {
+        self.start_role(now, image, true);
+        // The failover is over.
+        self.prevented_until = now;
+    }
+
+    /// Sets about how long it would take to send an image of the current namespace.
+    pub fn set_transfer_ms(&mut self, ms: u64) {
+        self.transfer_ms = ms;
+    }
+
+    fn start_role(&mut self, now: Tick, image: TxId, is_active: bool) {
+        self.note_image(now, image);
+        self.is_active = is_active;
+        self.next_check = Tick::NEVER;
         self.upload_at = now;
         self.primary = false;
         self.work = None;
@@ -175,12 +210,12 @@ impl Checkpointer {
             target.not_before = now;
             target.failures = 0;
         }
-        if self.config.enabled {
+        if self.config.enabled || is_active {
             self.schedule_check(now);
         }
     }
 
-    /// Handles a transition out of standby. The policy issues no further commands, and the driver
+    /// Handles the end of either role. The policy issues no further commands, and the driver
     /// should cancel any work in progress.
     pub fn handle_role_ended(&mut self) {
         self.next_check = Tick::NEVER;
@@ -213,8 +248,31 @@ impl Checkpointer {
         if edits == 0 || !due {
             return None;
         }
+        let due_since = *self.due_since.get_or_insert(now);
+        if now.ms_since(due_since) < self.grace_ms(edits) {
+            return None;
+        }
         self.work = Some(Work::Saving);
         Some(CheckpointCommand::Save)
+    }
+
+    /// Returns how long to leave a checkpoint that is due to the standbys.
+    fn grace_ms(&self, edits: u64) -> u64 {
+        if !self.is_active || self.targets.is_empty() {
+            return 0;
+        }
+        let idle_ms = if self.targets.len() > 1 {
+            self.quiet_ms()
+        } else if edits < self.config.txns {
+            // A standby's period starts over when it restarts.
+            self.config.period_ms
+        } else {
+            0
+        };
+        idle_ms
+            .saturating_add(self.check_ms().saturating_mul(GRACE_CHECKS))
+            .saturating_add(self.transfer_ms.saturating_mul(GRACE_TRANSFERS))
+            .max(GRACE_MIN_MS)
     }
 
     /// Returns when [`Self::poll_command`] should be called next if no other event occurs.
@@ -251,7 +309,7 @@ impl Checkpointer {
     /// Returns whether this NameNode is the primary checkpointer, which uploads its images.
     #[must_use]
     pub fn is_primary(&self) -> bool {
-        self.primary || self.targets.len() == 1
+        self.primary || self.is_active || self.targets.len() == 1
     }
 
     fn due_uploads(&self, now: Tick) -> Option<Vec<usize>> {
@@ -279,6 +337,7 @@ impl Checkpointer {
     pub fn note_image(&mut self, now: Tick, txid: TxId) {
         self.image = self.image.max(txid);
         self.image_at = now;
+        self.due_since = None;
     }
 
     /// Records that the requested image could not be saved.

@@ -19,7 +19,8 @@
 //!    waiting for those edits. Without a JournalNode quorum, serve reads with
 //!    [`Namesystem::read_committed`].
 //! 5. [`Namesystem::become_standby`] may be called at any time. If it returns `true`, drop the
-//!    namespace and reload it from the image and the journal.
+//!    namespace and reload it from the image and the journal. Otherwise, pass the journal's edits
+//!    to [`Namesystem::confirm`] while [`Namesystem::has_unconfirmed_edits`] holds.
 //! 6. To write a checkpoint, take a [`Namesystem::view`] and run [`ImageSource`] on any thread.
 //!    Then run [`LocationSource`] one chunk at a time.
 //! 7. The reply to `GetEvents` has an empty page, which the driver fills from the journal.

@@ -46,6 +46,8 @@ pub(crate) struct EditLog {
     pub(crate) rollback_view: Option<View>,
     /// The last edit that began or ended an upgrade.
     pub(crate) last_upgrade_edit: TxId,
+    /// The last edit that must not be written again in a later epoch.
+    pub(crate) last_epoch_bound_edit: TxId,
 }
 
 impl EditLog {
@@ -57,6 +59,7 @@ impl EditLog {
             committed_view: None,
             rollback_view: None,
             last_upgrade_edit: TxId(0),
+            last_epoch_bound_edit: TxId(0),
         }
     }
 
@@ -64,6 +67,15 @@ impl EditLog {
         if let EditOp::StartUpgrade | EditOp::FinishUpgrade { .. } | EditOp::RollBack { .. } = op {
             self.rollback_view = matches!(op, EditOp::StartUpgrade).then(|| state.view());
             self.last_upgrade_edit = state.counters().txid;
+        }
+        // A verdict on the metadata's age is valid only if the journal accepts it in the same
+        // epoch. A rollback image records the journal's digest, which covers the epoch.
+        if let EditOp::StaleMetadata { .. }
+        | EditOp::KeepOlder { .. }
+        | EditOp::RollBack { .. }
+        | EditOp::StartUpgrade = op
+        {
+            self.last_epoch_bound_edit = state.counters().txid;
         }
         if let Some(committed_view) = &mut self.committed_view {
             committed_view.edited(state, op);

@@ -68,6 +68,15 @@ pub struct Refreshes {
     pub hosts_changed: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
+/// A measurement of the process's memory, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MemoryUse {
+    /// The resident set size.
+    pub resident: u64,
+    /// How much more the host and the control group allow.
+    pub available: u64,
+}
+
 /// Settings for a NameNode.
 #[derive(Clone)]
 pub struct NamenodeConfig {
@@ -117,10 +126,12 @@ pub struct NamenodeConfig {
     /// The number of extra edits to keep in the journal, counting back from the oldest retained
     /// image (HDFS: 1,000,000).
     pub extra_edits_retained: u64,
-    /// Controls when a standby saves images.
+    /// Measures the process's memory while an image is saved, if possible. Must not block.
+    pub memory: Arc<dyn Fn() -> Option<MemoryUse> + Send + Sync>,
+    /// Controls when images are saved.
     pub checkpoint: CheckpointConfig,
-    /// The maximum rate in bytes per second at which a standby writes an image or a NameNode sends
-    /// one. 0 means no limit.
+    /// The maximum rate in bytes per second at which a NameNode writes a checkpoint or sends an
+    /// image. 0 means no limit.
     pub image_bytes_per_second: u64,
     /// The directory for human-readable output, such as that of `dfsadmin -metasave`.
     pub log_dir: PathBuf,

@@ -106,6 +106,13 @@ pub enum RunError {
         /// The last txid of the recovered log.
         end: u64,
     },
+    /// Another NameNode replaced an edit that this one had applied. The role loop handles this by
+    /// reloading the namespace.
+    #[error("another NameNode has replaced edit {txid}, which this NameNode had applied")]
+    Diverged {
+        /// The first txid that differs.
+        txid: u64,
+    },
     /// An image has invalid contents.
     #[error("cannot load the image at txid {txid}: {description}")]
     BrokenImage {

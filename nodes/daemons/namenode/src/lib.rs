@@ -49,7 +49,8 @@ pub use calls::log::CallNotes;
 pub use calls::log::ClientPeer;
 pub use checkpoint::{ImageContents, read_image};
 pub use config::{
-    GroupLookup, HaSettings, HostLookup, JournalnodePeer, NamenodeConfig, NamenodePeer, Refreshes,
+    GroupLookup, HaSettings, HostLookup, JournalnodePeer, MemoryUse, NamenodeConfig, NamenodePeer,
+    Refreshes,
 };
 pub use election::lease_keeper::LeaseKeeper;
 pub use error::{

@@ -440,7 +440,7 @@ fn journal_addresses(
         }
         (Journal::Local, [only]) => {
             let address = with_port(&only.address, JOURNALNODE_PORT);
-            output.warn(SHARED_EDITS, format!("Hadal keeps edits on JournalNodes, so run one at {address}, alongside the NameNode. There is no Secondary NameNode: add a standby, or run `hadal dfsadmin -saveNamespace` regularly"));
+            output.warn(SHARED_EDITS, format!("Hadal keeps edits on JournalNodes, so run one at {address}, alongside the NameNode. There is no Secondary NameNode: the NameNode saves its own checkpoints"));
             vec![address]
         }
         (Journal::Local, _) => {

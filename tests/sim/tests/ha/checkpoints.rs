@@ -73,6 +73,10 @@ fn observer_saves_no_images_and_a_new_standby_waits_one_period() {
         cluster.until("the role changes", |cluster| cluster.state(1) == Some(to));
     };
     transition(HaState::Observer);
+    // Keep out the images that the active saves for lack of a standby.
+    cluster
+        .world
+        .cut(cluster.namenodes[0], cluster.namenodes[1]);
     let before = cluster.images(1);
     cluster.mkdirs("/a");
     cluster.world.run_for(Duration::from_millis(3 * PERIOD_MS));

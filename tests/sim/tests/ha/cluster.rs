@@ -175,6 +175,48 @@ impl Cluster {
         (0..self.namenodes.len()).find(|nn| self.state(*nn) == Some(HaState::Active))
     }
 
+    /// Waits for a NameNode to become active, and returns it.
+    pub(crate) fn elected(&self) -> usize {
+        self.until("a NameNode is active", |it| it.active().is_some());
+        self.active().expect("a NameNode is active")
+    }
+
+    /// Returns how often the daemons have counted an event.
+    pub(crate) fn count(&self, event: &str) -> u64 {
+        self.world.counters().get(event)
+    }
+
+    /// Has a NameNode apply `count` calls to `mkdirs` below `/open`, which must be world-writable.
+    /// Ten are more batches than can be in flight. The client dies, so it never retries them.
+    pub(crate) fn send_edits(&self, nn: usize, count: usize) {
+        let name = format!("doomed{}", self.world.now().as_millis());
+        let (node, dfs) = self.client(&name, &[nn], 1_000);
+        for number in 0..count {
+            let (dfs, path) = (dfs.clone(), format!("/open/{number}"));
+            self.begin(node, async move { dfs.mkdirs(&path, 0o755, true).await });
+            self.world.run_for(Duration::from_millis(5));
+        }
+        self.world.run_for(Duration::from_millis(10));
+        self.world.crash(node, Crash::Process);
+        let stats = self.stats(nn);
+        assert!(stats.last_applied > stats.committed, "no edit is in flight");
+    }
+
+    /// Cuts a NameNode off from the JournalNodes.
+    pub(crate) fn cut_journal(&self, nn: usize) {
+        for jn in &self.journalnodes {
+            self.world.cut(self.namenodes[nn], *jn);
+        }
+    }
+
+    /// Asserts that the first two NameNodes arrive at the same namespace.
+    pub(crate) fn assert_converges(&self) {
+        self.until("the namespaces are identical", |it| {
+            let digest = |nn| it.send_admin(nn, Request::NamespaceDigest).ok();
+            digest(0).is_some() && digest(0) == digest(1)
+        });
+    }
+
     /// Creates a world-writable directory.
     pub(crate) fn mkdirs_world_writable(&self, path: &str) {
         let (dfs, path) = (self.dfs.clone(), path.to_owned());

@@ -81,6 +81,8 @@ fn promotion_cancels_save_and_leaves_directory_usable() {
     assert_eq!(cluster.make_active(0), Ok(()));
     let standby = cluster.namenodes[1];
     cluster.world.disk_of(standby).set_slow(400_000);
+    // Keep out the image that the active saves when it tires of waiting.
+    cluster.world.cut(cluster.namenodes[0], standby);
     write(&cluster, "a");
     cluster.until("the standby starts saving an image", |cluster| {
         !cluster.files(standby, "fsimage.ckpt").is_empty()

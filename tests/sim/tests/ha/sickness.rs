@@ -152,13 +152,15 @@ fn new_client_gets_past_a_namenode_that_cannot_serve() {
             world.cut(sick, *jn);
         }
         if is_loading {
-            // An uncommitted edit forces a reload, which then hangs.
+            // An edit that the successor replaces forces a reload, which then hangs.
             world.disk_of(sick).hang("/", Hang::Everything);
             let (node, dfs) = cluster.client("early", &[active], 1_000);
             cluster.begin(
                 node,
                 async move { dfs.mkdirs("/open/lost", 0o755, true).await },
             );
+            world.run_for(Duration::from_secs(5));
+            world.heal();
         }
         world.run_for(Duration::from_secs(30));
         assert_eq!(cluster.state(active) != Some(HaState::Standby), is_loading);

@@ -101,6 +101,23 @@ impl BlockManager {
         )
     }
 
+    /// Returns how many DataNodes a reloaded namespace should wait for, or `None` if this NameNode
+    /// is still starting or has lost touch with most of them.
+    #[must_use]
+    pub fn datanodes_to_expect(&self) -> Option<u64> {
+        if self.status.safe_mode().is_startup() {
+            return self.status.safe_mode().expected_datanodes;
+        }
+        let responsive = self.responsive_datanodes();
+        (2 * responsive > self.reader().progress().live).then_some(responsive)
+    }
+
+    /// Skips the safe mode extension once `count` DataNodes have reported all of their storages.
+    /// `count` comes from [`Self::datanodes_to_expect`] of the block manager that this one replaces.
+    pub fn expect_datanodes(&mut self, count: Option<u64>) {
+        self.status.safe_mode_mut().expected_datanodes = count;
+    }
+
     /// Enters safe mode manually. Only [`Self::leave_safe_mode`] can end it.
     pub fn enter_safe_mode(&mut self, now: Tick) {
         self.status.advance(now);

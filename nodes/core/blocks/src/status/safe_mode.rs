@@ -44,6 +44,8 @@ pub(crate) struct SafeMode {
     manual: bool,
     /// Whether startup ends as soon as the thresholds are met.
     pub(super) skips_extension: bool,
+    /// How many DataNodes are known to be running, if this startup is a reload.
+    pub(crate) expected_datanodes: Option<u64>,
 }
 
 impl SafeMode {
@@ -52,6 +54,7 @@ impl SafeMode {
             phase: Phase::Loading,
             manual: false,
             skips_extension: false,
+            expected_datanodes: None,
         }
     }
 
@@ -68,6 +71,13 @@ impl SafeMode {
     /// manually.
     pub(crate) fn ends_automatically(&self) -> bool {
         self.is_startup() && !self.manual
+    }
+
+    /// Returns whether the DataNodes from before a reload are back. Among thousands, a few may have
+    /// failed in the meantime.
+    pub(crate) fn has_expected_datanodes(&self, live: u64) -> bool {
+        self.expected_datanodes
+            .is_some_and(|count| live >= count - count / 1_000)
     }
 
     pub(crate) fn start(&mut self) {

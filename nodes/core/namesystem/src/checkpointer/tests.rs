@@ -326,3 +326,33 @@ fn a_failed_save_backs_off() {
     }
     assert!(times.len() > 15 && times.len() < 40, "{}", times.len());
 }
+
+#[test]
+fn active_checkpoints_once_the_standbys_have_had_their_chance() {
+    for (targets, minutes) in [(0, 60), (1, 123), (2, 153)] {
+        let mut policy = policy(targets);
+        policy.handle_active(at(0), TxId(0));
+        let interval = minutes * MINUTE;
+        let (saved, attempts) = simulate(&mut policy, 0, 2 * interval, |_| Published);
+        assert_eq!(saved, [interval, 2 * interval]);
+        assert_eq!(attempts.len(), 2 * targets);
+    }
+}
+
+/// Edits arrive so fast that each of the standby's large images is overdue when it arrives.
+#[test]
+fn active_leaves_checkpoints_to_a_slow_standby_until_it_stops() {
+    let mut policy = policy(1);
+    policy.handle_active(at(0), TxId(0));
+    policy.set_transfer_ms(MINUTE);
+    let applied = |minute: u64| TxId(minute * 2_000_000);
+    let first_save = (1..100).find(|&minute| {
+        if minute % 6 == 0 && minute <= 60 {
+            policy.handle_received(at(minute * MINUTE), applied(minute - 5));
+        }
+        policy
+            .poll_command(at(minute * MINUTE), applied(minute))
+            .is_some()
+    });
+    assert_eq!(first_save, Some(71));
+}

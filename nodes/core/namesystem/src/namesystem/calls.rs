@@ -217,7 +217,12 @@ impl Namesystem {
         self.parked.walks.invalidate_checks();
     }
 
+    /// Returns why no more replies can wait for a commit.
     fn overloaded(&self) -> Option<Fault> {
+        if self.has_unconfirmed_edits() {
+            // The commit may never come.
+            return self.reader().require_active().err();
+        }
         (self.barrier.awaiting_commit() >= self.config.awaiting_commit_max).then(|| {
             Fault::new(
                 FaultClass::Busy,

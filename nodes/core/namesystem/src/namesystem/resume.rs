@@ -200,6 +200,7 @@ impl Namesystem {
     pub(super) fn can_serve_as_standby(&self, call: &ClientCall) -> bool {
         call.from_standby
             && call.request.is_standby_read()
+            && !self.has_unconfirmed_edits()
             && matches!(self.role.ha, HaState::Standby | HaState::Observer)
     }
 

@@ -10,20 +10,30 @@ use hadal_namespace::state::committed_view::CommittedView;
 use hadal_proto::client::Response;
 use hadal_proto::edit::EditOp;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{Epoch, HaState, Tick, TxId};
+use hadal_types::{Epoch, HaState, Planted, Tick, TxId};
 
 impl Namesystem {
     /// Becomes active and emits the `StartSegment` edit. The driver must already have claimed
     /// `epoch` on a majority of JournalNodes and replayed every edit before `next_txid`.
     ///
+    /// Edits that are still unconfirmed are emitted again first. The journal ends where they begin,
+    /// so the result is the same as if recovery had found them.
+    ///
     /// # Panics
-    /// Panics if `next_txid` does not follow the last applied edit.
+    /// Panics if `next_txid` does not follow the last committed edit, or if
+    /// [`Self::become_standby`] has asked for a reload.
     pub fn become_active(&mut self, now: Tick, wall_ms: u64, epoch: Epoch, next_txid: TxId) {
         assert_eq!(
             next_txid,
-            self.applied().next(),
+            self.committed().next(),
             "the journal tail must be applied before becoming active"
         );
+        assert!(!self.needs_reload(), "the namespace must be reloaded");
+        if self.has_unconfirmed_edits() {
+            self.barrier.resubmit();
+        } else {
+            self.log.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
+        }
         self.parked
             .change_role(HaState::Active, &self.config.name, &mut self.barrier);
         self.role.ha = HaState::Active;
@@ -38,7 +48,6 @@ impl Namesystem {
             .pause_moves(self.backlog.policy_walk.has_unknown_policies);
 
         self.blocks.become_active(now, epoch);
-        self.log.committed_view = self.config.alone.then(|| CommittedView::new(&self.state));
         self.transaction(now, wall_ms)
             .internal_edit(EditOp::StartSegment { epoch });
         self.has_caught_up = true;
@@ -49,15 +58,14 @@ impl Namesystem {
         self.drain_block_events();
     }
 
-    /// Becomes standby. Pending calls fail with a retriable fault, and edits not yet sent to the
-    /// journal are dropped.
+    /// Becomes standby. Pending calls fail with a retriable fault. Edits that are not known to be
+    /// committed become [unconfirmed](Self::has_unconfirmed_edits).
     ///
-    /// Returns `true` if some applied edits are not known to be committed. The next active NameNode
-    /// may or may not have those edits, so the driver must drop this state and reload it from the
-    /// image and the journal.
+    /// Returns `true` if one of them is valid only in the epoch that has ended. The driver must
+    /// then drop this state and reload it from the image and the journal.
     #[must_use]
     pub fn become_standby(&mut self, now: Tick) -> bool {
-        let dirty = self.applied() > self.committed();
+        let dirty = self.needs_reload();
         let mut count = self.barrier.forget_held();
         for (ticket, answer) in self.barrier.abandon() {
             count += 1;
@@ -87,10 +95,56 @@ impl Namesystem {
         };
         self.role.epoch = Epoch(0);
         self.backlog.step_down();
-        self.log.committed_view = None;
+        self.release_committed_view();
         self.blocks.become_standby(now, self.role.ha);
         self.drain_block_events();
         dirty
+    }
+
+    fn needs_reload(&self) -> bool {
+        self.committed() < self.log.last_epoch_bound_edit
+    }
+
+    /// While edits are unconfirmed, the next term could not rebuild the committed view.
+    fn release_committed_view(&mut self) {
+        if !self.has_unconfirmed_edits() {
+            self.log.committed_view = None;
+        }
+    }
+
+    /// Returns whether this NameNode applied edits as the active that have not been seen in the
+    /// journal yet. Until they have, it reveals nothing of the namespace, and the driver passes the
+    /// journal's edits to [`Self::confirm`] instead of [`Self::replay`].
+    #[must_use]
+    pub fn has_unconfirmed_edits(&self) -> bool {
+        !self.role.is_active() && self.applied() > self.committed()
+    }
+
+    /// Compares the first unconfirmed edit with the journal's committed `record` for `txid`.
+    /// Returns `false` if they differ, in which case the driver must reload the namespace.
+    ///
+    /// # Panics
+    /// Panics if `txid` is not that of the first unconfirmed edit.
+    #[must_use]
+    pub fn confirm(&mut self, txid: TxId, record: &[u8]) -> bool {
+        assert!(self.has_unconfirmed_edits(), "no edit is unconfirmed");
+        assert_eq!(
+            txid,
+            self.committed().next(),
+            "edits are confirmed in order"
+        );
+        let is_same = self.barrier.first_uncommitted().as_deref() == Some(record)
+            || Planted::TrustUnconfirmedEdits.is_on();
+        if is_same {
+            self.handle_committed(txid);
+            self.release_committed_view();
+        }
+        is_same
+    }
+
+    /// See [`hadal_blocks::BlockManager::expect_datanodes`].
+    pub fn expect_datanodes(&mut self, count: Option<u64>) {
+        self.blocks.expect_datanodes(count);
     }
 
     /// Returns the fault for calls whose edits were in flight when this NameNode stopped being

@@ -146,10 +146,10 @@ fn burst_of_edits_forms_one_batch() {
     assert_eq!(world.ns.poll_output(), None);
 }
 
-/// A NameNode that steps down with uncommitted edits fails the waiting calls and must be reloaded.
-/// If all edits are committed, its state remains valid.
+/// A NameNode that steps down with uncommitted edits fails the waiting calls and serves nothing
+/// until the journal confirms the edits.
 #[test]
-fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
+fn step_down_fails_pending_calls_and_hides_unconfirmed_edits() {
     let mut world = World::new();
     world.mkdirs("/a");
     assert!(
@@ -161,7 +161,8 @@ fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
 
     world.auto_commit = false;
     let ticket = world.send(&root(), 8, 1, mkdirs("/b"));
-    assert!(world.ns.become_standby(world.now));
+    assert!(!world.ns.become_standby(world.now));
+    assert!(world.ns.has_unconfirmed_edits());
     world.pump();
     let fault = world.answer(ticket).unwrap().unwrap_err();
     assert_eq!(fault.class, FaultClass::Retry);
@@ -169,7 +170,15 @@ fn step_down_fails_pending_calls_and_reports_if_reload_is_needed() {
     assert!(world.events.contains(&Event::RepliesFailed { count: 1 }));
     // State that may have diverged from the journal is not served.
     let fault = world.exchange(&root(), 1, 2, info("/b")).unwrap_err();
-    assert_eq!(fault.class, FaultClass::Retry);
+    assert_eq!(fault.class, FaultClass::Standby);
+    let mut read = client_call(1, 3, info("/b"));
+    read.from_standby = true;
+    world.submit(&root(), 99, read);
+    world.pump();
+    assert_eq!(
+        world.answer(99).unwrap().unwrap_err().class,
+        FaultClass::Standby
+    );
 }
 
 /// A driver that sends replies from other threads can hold them back itself. In that mode, client
@@ -205,7 +214,8 @@ fn driver_held_replies_carry_the_txid_to_wait_for() {
         world.ns.waits_for_commits(),
         "the admin reply must wait at the barrier"
     );
-    assert!(world.ns.become_standby(world.now));
+    assert!(!world.ns.become_standby(world.now));
+    assert!(world.ns.has_unconfirmed_edits());
     world.pump();
     assert!(world.events.contains(&Event::RepliesFailed { count: 2 }));
 }

@@ -81,16 +81,29 @@ fn no_write_takes_effect_while_standby() {
             match rng.below(20) {
                 0 if active => {
                     let committed = world.ns.committed();
-                    let dirty = world.ns.become_standby(world.now);
+                    assert!(!world.ns.become_standby(world.now));
                     world.pump();
-                    assert_eq!(dirty, world.ns.applied() > committed);
-                    if dirty {
+                    assert_eq!(
+                        world.ns.has_unconfirmed_edits(),
+                        world.ns.applied() > committed
+                    );
+                    if world.ns.has_unconfirmed_edits() {
                         // Recovery keeps all committed edits and an arbitrary prefix of the rest.
                         let rest = world.ns.applied().0 - committed.0;
                         let end = TxId(committed.0 + rng.below(rest + 1));
                         world.journal.retain(|(txid, _)| *txid <= end);
-                        world.ns = world.replayed();
-                        reloaded += 1;
+                        let version = world.ns.view().format_version();
+                        for (txid, edit) in world.journal.iter().filter(|it| it.0 > committed) {
+                            let mut record = Vec::new();
+                            hadal_proto::codec::put_versioned(&mut record, edit, version);
+                            assert!(!world.ns.confirm(*txid, &record[1..]));
+                            assert!(world.ns.confirm(*txid, &record));
+                        }
+                        // Without a reload, the next term writes the remainder again.
+                        if rng.chance(1, 2) {
+                            world.ns = world.replayed();
+                            reloaded += 1;
+                        }
                     }
                     active = false;
                 }
@@ -151,6 +164,9 @@ fn no_write_takes_effect_while_standby() {
             "{} acknowledged, {rejected} rejected, {dropped} dropped, {reloaded} reloads",
             acknowledged.len()
         );
+        if !active {
+            world.activate(epoch + 1);
+        }
         let edits = world.journal.iter();
         let journaled: BTreeSet<_> = edits.map(|(_, edit)| edit.call).collect();
         for call in &acknowledged {

@@ -81,7 +81,7 @@ impl World {
     }
 
     pub(crate) fn activate(&mut self, epoch: u64) {
-        let next = self.ns.applied().next();
+        let next = self.ns.committed().next();
         self.ns
             .become_active(self.now, self.wall_ms, Epoch(epoch), next);
         self.ns.handle_admin(

@@ -7,32 +7,39 @@
 //! belong to the same log as the image.
 
 pub(crate) mod checkpointer;
+mod memory;
 pub(crate) mod refetch;
+mod source;
 pub(crate) mod upgrade;
 
 use crate::error::RunError;
 use crate::images::images_dir;
 use crate::images::loading::{ImageLoading, namesystem_of};
 use crate::images::saving::ImageSaving;
-use crate::images::transfer::{Pace, stopped};
+use crate::images::transfer::stopped;
 use crate::node::Node;
 use bytes::{Buf, BytesMut};
-use hadal_env::{Compute, Disk, Env};
-use hadal_namesystem::{
-    ImageSource, Loaded, LocationSource, Namesystem, NamesystemConfig, Section, View,
-};
+use futures_util::future::{Either, select};
+use hadal_env::{Compute, Disk, Env, within};
+use hadal_namesystem::{ImageSource, Loaded, Namesystem, NamesystemConfig, Section, View};
 use hadal_proto::qjournal::LogDigest;
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::{FormatRange, NamespaceInfo, TxId};
+use hadal_types::{FormatRange, NamespaceInfo, Planted, TxId};
+use source::Source;
+use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
-use store_fsimage::{Image, ImageError, ImageWriter, SectionId, newest_read, retain};
+use store_fsimage::{
+    Image, ImageError, ImageWriter, SectionId, newest_read, remove_unfinished, retain,
+};
 
 /// The section that holds the journal's running digest.
 const LOG_SECTION: SectionId = SectionId(0);
 /// The maximum accepted chunk size. The namesystem produces chunks of about 256 KiB.
 const CHUNK_MAX: usize = 64 << 20;
+/// How long an operator's save waits for a checkpoint to finish or to be canceled.
+const BUSY_TIMEOUT_MS: u64 = 10_000;
 
 /// Loads the newest readable image, or an empty namespace if there is none. Also returns the
 /// journal's running digest at that point.
@@ -215,18 +222,24 @@ pub(crate) async fn ensure_image<E: Env>(node: &Rc<Node<E>>) -> Result<(), Fault
     Ok(())
 }
 
-async fn save_unless_busy<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
+/// Runs `save` unless another image is being saved.
+async fn exclusively<E: Env>(
+    node: &Node<E>,
+    save: impl Future<Output = Result<Saved, Fault>>,
+) -> Result<Saved, Fault> {
     if node.images.saving.replace(true) {
         return Err(
             Fault::new(FaultClass::Busy, "an image is already being saved").with_value(1000),
         );
     }
-    let saved = save(node).await;
+    let saved = save.await;
     node.images.saving.set(false);
     saved
 }
 
-async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
+async fn save_unless_busy<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
+    let is_idle = || !node.images.saving.get();
+    within(&node.env, BUSY_TIMEOUT_MS, stopped(&node.env, &is_idle)).await;
     let rejection = {
         let slot = node.namesystem.borrow();
         match slot.as_ref() {
@@ -244,17 +257,13 @@ async fn save<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
     if let Some(fault) = rejection {
         return Err(fault);
     }
-    let (view, digest) = node.view_with_digest().ok_or_else(|| {
-        Fault::new(
-            FaultClass::Retry,
-            "edits are waiting to be written to the journal; try again",
-        )
-        .with_value(100)
-    })?;
-    let txid = view.txid();
-    let losses = node.edit_log.losses();
-    node.until_committed(txid, losses).await?;
-    match write(node, view, digest, 0, &|| false).await? {
+    save_now(node).await
+}
+
+/// Saves an image of all applied edits at full speed, once they are committed.
+pub(crate) async fn save_now<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
+    let save = async { write(node, &capture(node)?, 0, &|| false).await };
+    match exclusively(node, save).await? {
         Saved::Published(txid) => Ok(txid),
         Saved::Cancelled => unreachable!("`stop` is always false"),
     }
@@ -269,113 +278,129 @@ pub(crate) enum Saved {
     Cancelled,
 }
 
-/// Checkpoints a standby by saving an image of all applied edits, which are already committed.
+/// Saves an image of all applied edits, once they are committed, while calls and edits continue.
 ///
-/// `stop` is checked between chunks, so that a checkpoint never delays a promotion. Disk writes are
-/// never interrupted, because an aborted write could be mistaken for a disk failure. The write is
-/// throttled (`namenode.image_transfer_rate`) to leave CPU and disk capacity for other processes on
-/// the machine.
-pub(crate) async fn save_standby<E: Env>(
+/// The write is throttled (`namenode.image_transfer_rate`) to leave CPU and disk capacity for other
+/// work. It fails rather than exhaust the disk or the memory, and is canceled once `stop` holds.
+pub(crate) async fn save_in_background<E: Env>(
     node: &Rc<Node<E>>,
     stop: &dyn Fn() -> bool,
 ) -> Result<Saved, Fault> {
-    if node.images.saving.replace(true) {
-        return Err(Fault::new(
-            FaultClass::Busy,
-            "an image is already being saved",
-        ));
-    }
-    let saved = match node.view_with_digest() {
-        Some((view, digest)) if !stop() => {
-            let rate = node.images.checkpoint_rate(view.image_bytes());
-            write(node, view, digest, rate, stop).await
+    let save = async {
+        let disk = node.env.disk();
+        remove_unfinished(disk, &node.images.dir)
+            .await
+            .map_err(disk_fault)?;
+        // The sender of an interrupted upload may be gone for good, and the space may be needed.
+        if let Some(partial) = node.images.partial.take()
+            && let Err(error) = partial.copy.abort().await
+        {
+            tracing::debug!("cannot remove the partially received image: {error}");
         }
-        _ => Ok(Saved::Cancelled),
+        let free = disk
+            .space(&node.images.dir)
+            .await
+            .map_err(disk_fault)?
+            .available;
+        if stop() {
+            return Ok(Saved::Cancelled);
+        }
+        // A restart from a newer image would not replay the edit that starts the upgrade.
+        if node.upgrade.snapshot.borrow().is_some() {
+            return Err(Fault::new(
+                FaultClass::Busy,
+                "the rollback image must be saved first",
+            ));
+        }
+        let source = capture(node)?;
+        // A JournalNode may share the disk, and filling it would stop all edits.
+        let needed = source.image_bytes + source.image_bytes / 4;
+        if free < needed {
+            let dir = node.images.dir.display();
+            return Err(disk_fault(format!(
+                "the image needs about {needed} bytes, but {dir} has only {free}; free up space"
+            )));
+        }
+        let rate = node.images.checkpoint_rate(source.image_bytes);
+        match write(node, &source, rate, &|| {
+            stop() || source.memory.is_exhausted()
+        })
+        .await?
+        {
+            Saved::Cancelled if source.memory.is_exhausted() => Err(Fault::new(
+                FaultClass::Busy,
+                "the namespace changed so much during the checkpoint that memory ran low; give this NameNode more memory",
+            )),
+            saved => Ok(saved),
+        }
     };
-    node.images.saving.set(false);
-    saved
+    exclusively(node, save).await
+}
+
+fn disk_fault(error: impl ToString) -> Fault {
+    Fault::new(FaultClass::DiskFailed, error.to_string())
+}
+
+/// Captures the namespace as of the last applied edit.
+fn capture<E: Env>(node: &Rc<Node<E>>) -> Result<Source<'_, E>, Fault> {
+    let (view, digest) = node.view_with_digest().ok_or_else(|| {
+        Fault::new(
+            FaultClass::Retry,
+            "edits are waiting to be written to the journal; try again",
+        )
+        .with_value(100)
+    })?;
+    Ok(Source::new(node, view, digest))
 }
 
 async fn write<E: Env>(
     node: &Rc<Node<E>>,
-    view: View,
-    digest: LogDigest,
+    source: &Source<'_, E>,
     bytes_per_second: u64,
     stop: &dyn Fn() -> bool,
 ) -> Result<Saved, Fault> {
-    let txid = view.txid();
-    let last = view.clone();
-    let written = write_image(node, view, digest, bytes_per_second, stop).await;
-    // This view holds the last reference to everything that was deleted after it was taken. Freeing
-    // that data can be slow, so do it on another core.
-    drop(node.env.compute(move || drop(last)));
-    let written = written.map_err(|error| Fault::new(FaultClass::DiskFailed, error.to_string()))?;
-    if matches!(written, Saved::Published(_)) {
+    let (disk, dir, txid) = (node.env.disk(), &node.images.dir, source.txid);
+    if !Planted::ImageBeforeCommit.is_on() {
+        node.until_committed(txid, source.losses).await?;
+    }
+    // A role can come back, but a released view cannot.
+    let has_stopped = Cell::new(false);
+    let stop = || {
+        has_stopped.set(has_stopped.get() || stop());
+        has_stopped.get()
+    };
+    let writing = pin!(async {
+        let writer =
+            ImageWriter::create(disk, dir, &node.images.info, txid, source.version).await?;
+        source.fill(writer, bytes_per_second, &stop).await
+    });
+    let written = match select(writing, pin!(stopped(&node.env, &stop))).await {
+        Either::Left((written, _)) => written,
+        // An aborted write could be mistaken for a disk failure, so let it finish. The disk may be
+        // hung, though, so give the memory back now.
+        Either::Right(((), writing)) => {
+            source.release();
+            writing.await
+        }
+    };
+    source.release();
+    if written.is_err()
+        && let Err(error) = remove_unfinished(disk, dir).await
+    {
+        tracing::debug!("cannot remove the partial image: {error}");
+    }
+    let saved = written.map_err(disk_fault)?;
+    if let Saved::Published(txid) = saved {
+        let oldest = retain(disk, dir, node.images.retained)
+            .await
+            .map_err(disk_fault)?;
+        node.images.oldest_kept.set(oldest);
         node.images.saved(txid);
         if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
             namesystem.set_last_checkpoint(txid);
         }
     }
-    Ok(written)
-}
-
-async fn write_image<E: Env>(
-    node: &Rc<Node<E>>,
-    view: View,
-    digest: LogDigest,
-    bytes_per_second: u64,
-    stop: &dyn Fn() -> bool,
-) -> Result<Saved, ImageError> {
-    let (disk, dir) = (node.env.disk(), images_dir(&node.config.dir));
-    let (info, txid) = (&node.config.namesystem.info, view.txid());
-    let writer = ImageWriter::create(disk, &dir, info, txid, view.format_version()).await?;
-    let saved = fill(node, writer, view, digest, bytes_per_second, stop).await?;
-    if matches!(saved, Saved::Published(_)) {
-        let oldest = retain(disk, &dir, node.config.images_retained).await?;
-        node.images.oldest_kept.set(oldest);
-    }
     Ok(saved)
-}
-
-/// Writes the contents of an image and publishes it.
-pub(crate) async fn fill<E: Env>(
-    node: &Rc<Node<E>>,
-    mut writer: ImageWriter<E::Disk>,
-    view: View,
-    digest: LogDigest,
-    bytes_per_second: u64,
-    stop: &dyn Fn() -> bool,
-) -> Result<Saved, ImageError> {
-    let (env, txid) = (&node.env, view.txid());
-    writer.section(LOG_SECTION, false);
-    writer
-        .write(bytes::Bytes::copy_from_slice(&digest.0))
-        .await?;
-    let mut chunks = Chunks {
-        saving: ImageSaving::new(env.clone(), ImageSource::new(view.clone())),
-        locations: None,
-        view,
-    };
-    let mut stopped = pin!(stopped(env, stop));
-    let mut pace = Pace::new(env.now(), bytes_per_second);
-    let mut current = None;
-    while let Some((section, chunk)) = chunks.next(node).await {
-        let charged_bytes = pace.piece_bytes().max(chunk.len() as u64);
-        let paced = pace.after(env, charged_bytes, &mut stopped).await;
-        if paced.is_none() || stop() {
-            writer.abort().await?;
-            return Ok(Saved::Cancelled);
-        }
-        write_chunk(&mut writer, &mut current, section, chunk).await?;
-        // The calls above may all complete immediately, so yield to let other tasks run between
-        // chunks.
-        env.yield_now().await;
-    }
-    let Some(info) = writer.finish_unless(stop).await? else {
-        return Ok(Saved::Cancelled);
-    };
-    tracing::info!("image {txid} saved: {} bytes", info.length);
-    Ok(Saved::Published(txid))
 }
 
 /// Appends a chunk, and first starts its section unless that is the `current` one.
@@ -417,28 +442,4 @@ pub(crate) async fn write_first_image<E: Env>(
     }
     writer.finish().await?;
     Ok(())
-}
-
-/// Produces all chunks of an image: first the namespace as of the view, then the current block
-/// locations.
-struct Chunks<E: Env> {
-    saving: ImageSaving<E>,
-    locations: Option<LocationSource>,
-    view: View,
-}
-
-impl<E: Env> Chunks<E> {
-    async fn next(&mut self, node: &Node<E>) -> Option<(Section, bytes::Bytes)> {
-        if let Some(chunk) = self.saving.next().await {
-            return Some(chunk);
-        }
-        // If the namespace is being reloaded, finish the image without the locations. DataNodes
-        // report them anyway.
-        let slot = node.namesystem.borrow();
-        let namesystem = slot.as_ref()?;
-        let view = &self.view;
-        self.locations
-            .get_or_insert_with(|| LocationSource::new(view.clone(), namesystem.blocks()))
-            .next_chunk(namesystem.blocks())
-    }
 }

@@ -24,7 +24,7 @@ pub(crate) async fn run<E: Env>(node: Rc<Node<E>>) {
         node.env
             .sleep_until(node.env.now().after_ms(pause_ms))
             .await;
-        let applied = node.namesystem.borrow().as_ref().map(Namesystem::applied);
+        let applied = node.namesystem.borrow().as_ref().map(Namesystem::committed);
         let images = &node.images;
         let Some(applied) = applied.filter(|_| node.edit_log.missing().is_some()) else {
             pause_ms = POLL_MS;

@@ -3,7 +3,8 @@
 //! Each NameNode writes its own rollback image from the namespace as it was at the start of the
 //! upgrade, so a rollback does not depend on any particular NameNode.
 
-use super::{Saved, fill};
+use super::Saved;
+use super::source::Source;
 use crate::identity;
 use crate::images::fetch::{Description, describe};
 use crate::images::images_dir;
@@ -70,8 +71,11 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
         losses,
     } = snapshot;
     let txid = view.txid();
-    if node.upgrade.committed.get() != Some((txid, losses)) {
-        if let Err(fault) = node.until_committed(txid, losses).await {
+    let is_committed = || node.upgrade.committed.get() == Some((txid, losses));
+    if !is_committed() {
+        if let Err(fault) = node.until_committed(txid, losses).await
+            && !is_committed()
+        {
             tracing::warn!("cannot use the namespace at txid {txid} as a rollback image: {fault}");
             return drop_snapshot(node, txid, losses);
         }
@@ -89,7 +93,8 @@ async fn write<E: Env>(node: &Rc<Node<E>>, snapshot: Snapshot) {
             return Ok(Saved::Published(txid));
         }
         let writer = ImageWriter::create_rollback(disk, &dir, info, txid, version).await?;
-        fill(node, writer, view, digest, rate, &|| false).await
+        let source = Source::new(node, view, digest);
+        source.fill(writer, rate, &|| false).await
     };
     match written.await {
         Ok(Saved::Published(_)) => {

@@ -21,8 +21,10 @@ use store_fsimage::{Image, ImageCopy, image_name, list_rollback, newest, rollbac
 pub(crate) const SERVING_MAX: usize = 2;
 /// How long a client should wait before retrying when `SERVING_MAX` is reached.
 const BUSY_MS: u64 = 5_000;
-/// The number of attempts to fetch an image. Each attempt resumes where the previous one stopped.
+/// How many attempts in a row may make no progress. Each resumes where the previous one stopped.
 const ATTEMPTS: u32 = 10;
+/// How long to wait for other fetches to finish, each of which can take minutes.
+const QUEUE_TIMEOUT_MS: u64 = 600_000;
 /// The delay between attempts.
 const RETRY_MS: u64 = 500;
 /// The longest delay that a busy NameNode may request.
@@ -263,8 +265,11 @@ async fn fetch<E: Env>(
     let mut partial: Option<(ImageOffer, ImageCopy<E::Disk>)> = None;
     let mut reason = String::new();
     let mut pause_ms = RETRY_MS;
-    for attempt in 0..ATTEMPTS {
-        if attempt > 0 {
+    let queue_deadline = env.now().after_ms(QUEUE_TIMEOUT_MS);
+    let (mut attempts, mut furthest) = (0, 0);
+    while attempts < ATTEMPTS {
+        attempts += 1;
+        if !reason.is_empty() {
             let pause_ms = std::mem::replace(&mut pause_ms, RETRY_MS);
             env.sleep_until(env.now().after_ms(pause_ms)).await;
         }
@@ -284,11 +289,19 @@ async fn fetch<E: Env>(
             Err(error) => {
                 if let CallError::Fault(fault) = &error {
                     pause_ms = fault.value.clamp(RETRY_MS, PAUSE_MAX_MS);
+                    if fault.class == FaultClass::Busy && env.now() < queue_deadline {
+                        attempts = 0;
+                    }
                 }
                 reason = error.to_string();
             }
         }
         tracing::warn!("failed to fetch an image from {}: {reason}", from.name);
+        if let Some((_, copy)) = &partial
+            && copy.offset() > furthest
+        {
+            (attempts, furthest) = (0, copy.offset());
+        }
     }
     if let Some((_, copy)) = partial.take() {
         let _ = copy.abort().await;

@@ -18,7 +18,8 @@ const IN_FLIGHT_PER_CORE: usize = 2;
 /// An [`ImageLoader`] whose work runs on other cores.
 pub struct ImageLoading<C> {
     compute: C,
-    loader: ImageLoader,
+    /// `None` while another core has it.
+    loader: Option<ImageLoader>,
     /// The section that the previous chunk belonged to.
     section: Section,
     in_flight: FuturesOrdered<LocalBoxFuture<'static, ChunkDone>>,
@@ -30,7 +31,7 @@ impl<C: Compute> ImageLoading<C> {
     pub fn new(compute: C, config: &NamesystemConfig) -> Self {
         Self {
             compute,
-            loader: config.image_loader(),
+            loader: Some(config.image_loader()),
             section: Section::Header,
             in_flight: FuturesOrdered::new(),
         }
@@ -41,11 +42,15 @@ impl<C: Compute> ImageLoading<C> {
     /// # Errors
     /// Returns an [`ImageError`] if this chunk or an earlier one is invalid.
     pub async fn feed(&mut self, section: Section, chunk: Bytes) -> Result<(), ImageError> {
-        if section != self.section {
+        let work = if section == self.section {
+            self.loader().begin(section, chunk)
+        } else {
             self.drain_to(0).await?;
             self.section = section;
-        }
-        match self.loader.begin(section, chunk)? {
+            self.offload(move |loader| loader.begin(section, chunk))
+                .await
+        };
+        match work? {
             Some(work) => self.push(work).await,
             None => Ok(()),
         }
@@ -58,11 +63,30 @@ impl<C: Compute> ImageLoading<C> {
     /// each other.
     pub async fn finish(mut self) -> Result<Loaded, ImageError> {
         self.drain_to(0).await?;
-        for work in self.loader.end()? {
+        for work in self.offload(ImageLoader::end).await? {
             self.push(work).await?;
         }
         self.drain_to(0).await?;
-        self.loader.finish()
+        let loader = self.loader.take().expect("no step is running");
+        self.compute.compute(move || loader.finish()).await
+    }
+
+    fn loader(&mut self) -> &mut ImageLoader {
+        self.loader.as_mut().expect("no step is running")
+    }
+
+    /// Runs a step that ends a section on another core, because it may visit every directory.
+    async fn offload<T: Send + 'static>(
+        &mut self,
+        step: impl FnOnce(&mut ImageLoader) -> T + Send + 'static,
+    ) -> T {
+        let mut loader = self.loader.take().expect("no step is running");
+        let (result, loader) = self
+            .compute
+            .compute(move || (step(&mut loader), loader))
+            .await;
+        self.loader = Some(loader);
+        result
     }
 
     async fn push(&mut self, work: ChunkWork) -> Result<(), ImageError> {
@@ -76,7 +100,7 @@ impl<C: Compute> ImageLoading<C> {
     async fn drain_to(&mut self, limit: usize) -> Result<(), ImageError> {
         while self.in_flight.len() > limit {
             let done = self.in_flight.next().await.expect("work is in flight");
-            self.loader.take(done)?;
+            self.loader().take(done)?;
         }
         Ok(())
     }
@@ -90,7 +114,8 @@ pub async fn namesystem_of<C: Compute>(
     seed: u64,
     image: Loaded,
 ) -> Namesystem {
-    let mut namesystem = Namesystem::load(config, blocks, seed, image);
+    let loading = compute.compute(move || Namesystem::load(config, blocks, seed, image));
+    let mut namesystem = loading.await;
     let mut in_flight = FuturesOrdered::new();
     for sorting in namesystem.take_sorting() {
         in_flight.push_back(compute.compute(move || sorting.run()));

@@ -103,6 +103,17 @@ impl<E: Env> Images<E> {
         checkpoint_rate(length, self.period_ms, self.bytes_per_second)
     }
 
+    /// Estimates how long it takes to send a checkpoint image of this length, in milliseconds.
+    pub(crate) fn transfer_ms(&self, length: u64) -> u64 {
+        // A higher limit, or none, does not make the disks any faster.
+        const RATE_MAX: u64 = 64 << 20;
+        let rate = match self.checkpoint_rate(length) {
+            0 => RATE_MAX,
+            rate => rate.min(RATE_MAX),
+        };
+        length.saturating_mul(1_000) / rate
+    }
+
     /// Records that the namespace is loaded. `image` is the txid of the image it was loaded from,
     /// or 0 if there was none.
     pub(crate) fn loaded(&self, image: TxId) {

@@ -48,6 +48,16 @@ impl Upgrade {
         upgrade.is_some_and(|upgrade| self.image.get() == Some(upgrade.txid))
     }
 
+    /// Records that the edits up to `txid` are committed, just before `losses` changes.
+    pub(crate) fn note_committed(&self, txid: TxId, losses: u64) {
+        if let Some(snapshot) = &*self.snapshot.borrow()
+            && snapshot.losses == losses
+            && snapshot.view.txid() <= txid
+        {
+            self.committed.set(Some((snapshot.view.txid(), losses)));
+        }
+    }
+
     /// Schedules this view to be written as a rollback image.
     pub(crate) fn save(&self, view: View, digest: LogDigest, losses: u64) {
         *self.snapshot.borrow_mut() = Some(Snapshot {

@@ -75,6 +75,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
         login_problem: Arc::new(|| None),
         batches_in_flight: 4,
         software: String::new(),
+        memory: Arc::new(|| None),
         images_retained: 2,
         extra_edits_retained: 1_000_000,
         checkpoint: CheckpointConfig::default(),

@@ -43,9 +43,9 @@ pub(crate) struct EditLog<E: Env> {
     pub(crate) committed: Notify,
     /// The number of tasks waiting on `committed`.
     watchers: Cell<usize>,
-    /// The number of times the in-memory namespace has been discarded. Each time, the uncommitted
-    /// edits are lost and their txids are reused, so a txid is only meaningful together with this
-    /// count.
+    /// The number of times that the namespace was discarded, or the active role ended with
+    /// uncommitted edits. Their txids may be reused or get another digest, so a txid is only
+    /// meaningful together with this count.
     losses: Cell<u64>,
 }
 
@@ -202,8 +202,7 @@ impl<E: Env> EditLog<E> {
         self.losses.get()
     }
 
-    /// Records that the in-memory namespace was discarded, along with edits that may not have been
-    /// committed.
+    /// Records that the edits that are not known to be committed may be lost.
     pub(crate) fn note_loss(&self) {
         self.losses.set(self.losses.get() + 1);
         self.committed.notify();

@@ -33,6 +33,8 @@ struct WriterState {
     batches_max: usize,
     /// The journal's running digest after the last framed edit.
     digest: LogDigest,
+    /// The journal's running digest after the last committed edit.
+    committed_digest: LogDigest,
     /// Outputs for the keeper to execute, in order.
     outputs: VecDeque<Output>,
 }
@@ -92,6 +94,7 @@ impl SharedWriter {
                 in_flight: VecDeque::new(),
                 batches_max,
                 digest: LogDigest::default(),
+                committed_digest: LogDigest::default(),
                 outputs: VecDeque::new(),
             })),
             front: Arc::default(),
@@ -143,29 +146,25 @@ impl SharedWriter {
         });
     }
 
-    /// Stops writing. Commit notifications that the namespace has not consumed yet are dropped, so
-    /// it treats those edits as uncommitted.
+    /// Stops writing. The next [`Self::take_committed`] returns the last commit of this term.
     pub(crate) fn resign(&self) {
-        self.change(|state| {
-            state.writer.resign();
-            state.route_outputs(&self.front);
-            lock(&self.front.inbox).committed = None;
-        });
+        self.update(Writer::resign);
     }
 
     /// Sets the running digest at the end of the journal, which the next batch continues from.
     pub(crate) fn start_log(&self, digest: LogDigest) {
         let mut state = self.lock();
         state.digest = digest;
+        state.committed_digest = digest;
         lock(&self.front.edits).clear();
         lock(&self.front.traces).clear();
         state.edits.clear();
         state.in_flight.clear();
     }
 
-    /// Returns the journal's running digest after the last edit passed to the writer.
-    pub(crate) fn digest(&self) -> LogDigest {
-        self.lock().digest
+    /// Returns the journal's running digest after the last committed edit.
+    pub(crate) fn committed_digest(&self) -> LogDigest {
+        self.lock().committed_digest
     }
 
     /// Submits edits, starting at txid `first`.
@@ -296,8 +295,8 @@ impl WriterState {
         );
         match appended {
             Ok(()) => self.in_flight.push_back(batch.last()),
-            // The active role was lost. An event notifies the role loop, which discards the
-            // in-memory namespace that contains these edits.
+            // The active role was lost. An event notifies the role loop, and the namespace has its
+            // own copy of these edits.
             Err(AppendError::NotWriting) => return false,
             Err(error) => unreachable!("`can_append` was checked above: {error}"),
         }
@@ -310,6 +309,7 @@ impl WriterState {
         while let Some(output) = self.writer.poll_output() {
             match output {
                 Output::Event(Event::Committed { mark }) => {
+                    self.committed_digest = mark.digest;
                     while self
                         .in_flight
                         .front()

@@ -111,14 +111,6 @@ impl<E: Env> Node<E> {
         namesystem.state() != HaState::Active || self.may_serve(namesystem)
     }
 
-    /// Drops the namespace so that it can be reloaded.
-    pub(crate) fn discard_namespace(&self) {
-        let dropped = self.namesystem.borrow_mut().take();
-        // Freeing millions of inodes is slow, so do it on another core.
-        drop(self.env.compute(move || drop(dropped)));
-        self.edit_log.note_loss();
-    }
-
     /// Reads a configuration file on another thread, since the file system that holds it may hang.
     async fn read_file<T: Send + 'static>(
         &self,
@@ -195,9 +187,9 @@ impl<E: Env> Node<E> {
         watch
     }
 
-    /// Waits until all edits up to `txid` are committed. `losses` is the number of times the
-    /// in-memory namespace had been discarded when `txid` was applied. If that count has changed,
-    /// those edits may have been lost and their txids reused, so reaching `txid` proves nothing.
+    /// Waits until all edits up to `txid` are committed. `losses` is [`EditLog::losses`] as of when
+    /// `txid` was applied. If that count has changed, those edits may have been lost and their
+    /// txids reused, so reaching `txid` proves nothing.
     pub(crate) async fn until_committed(&self, txid: TxId, losses: u64) -> Result<(), Fault> {
         let _watch = self.watch_commits();
         loop {
@@ -205,7 +197,7 @@ impl<E: Env> Node<E> {
             if self.edit_log.losses() != losses {
                 return Err(Fault::new(
                     FaultClass::Retry,
-                    "uncommitted edits were discarded when the NameNode lost the active role; try again",
+                    "uncommitted edits may have been discarded when the NameNode lost the active role; try again",
                 ));
             }
             let reached = self

@@ -98,16 +98,19 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns a view of all applied edits and the journal's running digest at its last txid.
-    /// Returns `None` while edits are waiting for the writer, since the digest does not cover them
-    /// yet.
+    /// Returns `None` while edits are unconfirmed or waiting for the writer, since no digest covers
+    /// them yet.
     pub(crate) fn view_with_digest(self: &Rc<Self>) -> Option<(View, LogDigest)> {
-        self.turn();
-        let digest = self
-            .edit_log
-            .writer
-            .digest_after_submitted(self.env.now())?;
-        let view = self.namesystem.borrow().as_ref().map(Namesystem::view)?;
-        Some((view, digest))
+        self.execute_outputs();
+        self.kick();
+        let (slot, journal) = (self.namesystem.borrow(), &self.edit_log.writer);
+        let namesystem = slot.as_ref()?;
+        if namesystem.committed() == namesystem.applied() {
+            return Some((namesystem.view(), journal.committed_digest()));
+        }
+        journal.digest_after_submitted(self.env.now())?;
+        let end = journal.read(|writer| writer.appended().filter(|_| writer.is_writing()))?;
+        (end.txid == namesystem.applied()).then(|| (namesystem.view(), end.digest))
     }
 }
 

@@ -12,7 +12,7 @@ use hadal_proto::edit::Edit;
 use hadal_proto::qjournal::{CommitMark, Edits, LogDigest, Records, Request, Response};
 use hadal_proto::{Fault, FaultClass, decode_versioned};
 use hadal_qjournal::reader::{Output, ReadError, Reader, Until};
-use hadal_types::TxId;
+use hadal_types::{Tick, TxId};
 use std::rc::Rc;
 
 /// The journal is considered to have a gap after this many consecutive passes find no new edit.
@@ -27,7 +27,17 @@ const RESPONSE_TIMEOUT_MS: u64 = 1_000;
 /// no new edit, because the response may be large and the network slow.
 const TIMEOUT_DOUBLINGS: u32 = 3;
 
-/// Applies all edits after the last applied one, up to `end`.
+/// How long edits are applied before other tasks get a turn. One response can hold tens of
+/// thousands of edits.
+const APPLY_SLICE_MS: u64 = 4;
+/// The most edits in one slice, which also makes the simulator slice, where work takes no time.
+const APPLY_SLICE_EDITS: usize = if cfg!(debug_assertions) {
+    64
+} else {
+    usize::MAX
+};
+
+/// Applies all edits after [`position`], up to `end`.
 pub(crate) async fn catch_up<E: Env>(
     node: &Rc<Node<E>>,
     digest: &mut LogDigest,
@@ -35,7 +45,7 @@ pub(crate) async fn catch_up<E: Env>(
 ) -> Result<(), RunError> {
     let mut passes = 0;
     loop {
-        let before = applied(node);
+        let before = position(node);
         if before > end.txid {
             return Err(RunError::JournalBehind {
                 applied: before.0,
@@ -52,7 +62,7 @@ pub(crate) async fn catch_up<E: Env>(
                 panic!("the applied log differs from the recovered log: {error}")
             }
         };
-        if applied(node) > before {
+        if position(node) > before {
             passes = 0;
             continue;
         }
@@ -81,7 +91,7 @@ async fn run_pass<E: Env>(
     let mut reader = Reader::new(
         names.map(|peer| peer.name.clone()).collect(),
         node.config.namesystem.info.history(),
-        applied(node),
+        position(node),
         Some(*digest),
         Until::End(end),
         log_digest,
@@ -91,7 +101,7 @@ async fn run_pass<E: Env>(
         while let Some(output) = reader.poll_output() {
             match output {
                 Output::Call { jn, request } => calls.push(ask(node, jn, request, limit_ms)),
-                Output::Edits(edits) => apply(node, edits, digest)?,
+                Output::Edits(edits) => apply(node, edits, digest).await?,
                 Output::Done(_) => return Ok(Ok(())),
                 Output::Failed(error) => return Ok(Err(error)),
             }
@@ -102,12 +112,12 @@ async fn run_pass<E: Env>(
     }
 }
 
-/// Returns the txid of the last edit applied on this NameNode.
-pub(crate) fn applied<E: Env>(node: &Rc<Node<E>>) -> TxId {
+/// Returns the txid of the last edit that both this NameNode and the journal are known to have.
+pub(crate) fn position<E: Env>(node: &Rc<Node<E>>) -> TxId {
     node.namesystem
         .borrow()
         .as_ref()
-        .map_or(TxId(0), hadal_namesystem::Namesystem::applied)
+        .map_or(TxId(0), hadal_namesystem::Namesystem::committed)
 }
 
 async fn ask<E: Env>(
@@ -130,26 +140,48 @@ async fn ask<E: Env>(
     (jn, response.unwrap_or_else(timed_out))
 }
 
-/// Applies verified edits that follow the last applied one.
-pub(crate) fn apply<E: Env>(
+/// Applies verified edits that follow [`position`]. `digest` matches the position at every `await`,
+/// so the future may be dropped.
+pub(crate) async fn apply<E: Env>(
     node: &Rc<Node<E>>,
     edits: Edits,
     digest: &mut LogDigest,
 ) -> Result<(), RunError> {
-    let all = edits.records.clone();
-    let mut records = Records::new(edits.records);
-    while let Some(record) = records.next() {
-        let record = record.expect("the records have been verified");
-        if let Some(view) = apply_record(node, record.txid, record.op)? {
-            let applied_records = all.slice(..all.len() - records.remaining());
-            let verified = log_digest(edits.digest_before, edits.first, &applied_records);
-            let (_, digest) = verified.expect("the records have been verified");
-            node.upgrade.save(view, digest, node.edit_log.losses());
+    let mut rest = edits.records;
+    while !rest.is_empty() {
+        let (first, deadline) = (
+            position(node).next(),
+            node.env.now().after_ms(APPLY_SLICE_MS),
+        );
+        let mut records = Records::new(rest.clone());
+        let mut rollback_view = None;
+        for record in records.by_ref().take(APPLY_SLICE_EDITS) {
+            let (record, now) = (
+                record.expect("the records have been verified"),
+                node.env.now(),
+            );
+            rollback_view = apply_record(node, now, record.txid, record.op)?;
+            if rollback_view.is_some() || now >= deadline {
+                break;
+            }
+        }
+        let applied = rest.split_to(rest.len() - records.remaining());
+        *digest = if rest.is_empty() {
+            edits.digest_end
+        } else {
+            let verified = log_digest(*digest, first, &applied);
+            verified.expect("the records have been verified").1
+        };
+        // Any image saved from this point on records this digest.
+        node.edit_log.writer.start_log(*digest);
+        if let Some(view) = rollback_view {
+            node.upgrade.save(view, *digest, node.edit_log.losses());
+        }
+        if !rest.is_empty() {
+            node.kick();
+            node.env.yield_now().await;
         }
     }
-    *digest = edits.digest_end;
-    // Any image saved from this point on records this digest.
-    node.edit_log.writer.start_log(*digest);
     Ok(())
 }
 
@@ -157,18 +189,26 @@ pub(crate) fn apply<E: Env>(
 /// rollback would restore.
 fn apply_record<E: Env>(
     node: &Rc<Node<E>>,
+    now: Tick,
     txid: TxId,
     op: Bytes,
 ) -> Result<Option<View>, RunError> {
+    let mut slot = node.namesystem.borrow_mut();
+    let namesystem = slot
+        .as_mut()
+        .expect("the namespace is loaded before the journal is replayed");
+    if namesystem.has_unconfirmed_edits() {
+        if !namesystem.confirm(txid, &op) {
+            return Err(RunError::Diverged { txid: txid.0 });
+        }
+        node.env.count_event("edits confirmed after a demotion");
+        return Ok(None);
+    }
     let edit: Edit =
         decode_versioned(op, node.env.net().formats()).map_err(|source| RunError::Edit {
             txid: txid.0,
             source,
         })?;
-    let mut slot = node.namesystem.borrow_mut();
-    let namesystem = slot
-        .as_mut()
-        .expect("the namespace is loaded before the journal is replayed");
-    namesystem.replay(node.env.now(), txid, &edit);
+    namesystem.replay(now, txid, &edit);
     Ok(namesystem.take_rollback_view())
 }

@@ -30,44 +30,89 @@ const HINT_MS: u64 = 2_000;
 /// The interval between checks of why the journal is stalled.
 const STALL_CHECK_MS: u64 = 1_000;
 
-/// How long a demotion waits for the last edits to reach a shared directory.
+/// How long a demotion waits for the last edits to reach the journal.
 const DRAIN_TIMEOUT_MS: u64 = 3_000;
+
+/// How long a NameNode that has lost the lease waits for its last edits. If they reach the journal
+/// before a successor claims it, the namespace need not be reloaded.
+const LAST_EDITS_TIMEOUT_MS: u64 = 50;
 
 /// The state of the in-memory namespace when a role ends.
 enum NamespaceState {
-    /// All applied edits are committed, so the NameNode continues as a standby from this state.
-    Clean,
-    /// Some applied edits may not be committed, and the next active NameNode may write different
-    /// edits with the same txids. The tree must be dropped and reloaded.
-    Dirty,
-    /// The next edit has been purged from the journal. The tree must be reloaded from a newer
-    /// image.
-    Outdated,
+    /// The NameNode continues as a standby from this state, possibly with unconfirmed edits.
+    Usable,
+    /// The journal does not continue this state, so it must be dropped and reloaded.
+    Unusable(String),
 }
 
 /// Cycles between following and serving forever. Returns only on error.
 pub(crate) async fn run_roles<E: Env>(node: &Rc<Node<E>>) -> Result<(), RunError> {
+    let mut datanodes = None;
     loop {
-        // Do not run for election while loading.
-        let ready = |ready| {
-            let mut controller = node.role.controller.update();
-            controller.handle_ready(node.env.now(), ready);
-        };
-        ready(false);
-        let mut digest = load(node).await?;
-        ready(true);
+        let mut digest = load(node, datanodes).await?;
+        node.role
+            .controller
+            .update()
+            .handle_ready(node.env.now(), true);
         node.env.notify_ready();
-        while let NamespaceState::Clean = follow_then_serve(node, &mut digest).await? {}
-        node.discard_namespace();
+        let reason = loop {
+            match follow_then_serve(node, &mut digest).await {
+                Ok(NamespaceState::Usable) => {}
+                Ok(NamespaceState::Unusable(reason)) => break reason,
+                Err(diverged @ RunError::Diverged { .. }) => break diverged.to_string(),
+                Err(error) => return Err(error),
+            }
+        };
+        datanodes = discard_namespace(node, &reason).await;
     }
 }
 
+/// Withdraws from any election and frees the namespace. Returns how many DataNodes the next
+/// namespace can expect.
+async fn discard_namespace<E: Env>(node: &Rc<Node<E>>, reason: &str) -> Option<u64> {
+    tracing::warn!("reloading the namespace: {reason}");
+    node.env.count_event("namespace reloads");
+    // A lease that was just won must not be held while loading, nor acted on afterward.
+    node.role
+        .controller
+        .update()
+        .handle_ready(node.env.now(), false);
+    claim_failed(node, reason);
+    abandon_claim(node);
+    node.turn();
+    while node.role.take_role_command().is_some() {}
+
+    let namesystem = node.namesystem.take().expect("the namespace is loaded");
+    node.edit_log.note_loss();
+    node.edit_log.set_missing(None);
+    node.calls.fail_clients(&node.starting());
+    node.turn();
+    while !node.calls.awaiting_role.is_empty() {
+        node.env.yield_now().await;
+        node.turn();
+    }
+    let datanodes = namesystem.blocks().datanodes_to_expect();
+    // Freeing millions of inodes is slow, so do it on another core. Wait for it, because the host
+    // may not have room for two namespaces.
+    node.env.compute(move || drop(namesystem)).await;
+    datanodes
+}
+
 /// Loads the newest image, or an empty namespace. Returns the journal's running digest at the
-/// image's txid.
-pub(crate) async fn load<E: Env>(node: &Rc<Node<E>>) -> Result<LogDigest, RunError> {
+/// image's txid. See [`Namesystem::expect_datanodes`] for `datanodes`.
+pub(crate) async fn load<E: Env>(
+    node: &Rc<Node<E>>,
+    datanodes: Option<u64>,
+) -> Result<LogDigest, RunError> {
     let (mut namesystem, digest) = checkpoint::load(node).await?;
     let now = node.env.now();
-    namesystem.begin(now);
+    namesystem.expect_datanodes(datanodes);
+    // This visits every group and open file.
+    let begun = node.env.compute(move || {
+        namesystem.begin(now);
+        namesystem
+    });
+    let mut namesystem = begun.await;
     if node.config.ha.not_become_active_in_safe_mode {
         // Safe mode normally starts counting blocks once the standby has caught up with the
         // journal. If all NameNodes restart, none of them can catch up until one becomes active and
@@ -104,14 +149,11 @@ async fn follow_then_serve<E: Env>(
     let followed = follow_until_claim(node, digest).await;
     node.edit_log.note_tail_stopped();
     if let ControlFlow::Break(()) = followed? {
-        tracing::warn!("reloading the namespace from the fetched image");
-        node.edit_log.set_missing(None);
-        node.calls.fail_clients(&node.starting());
-        return Ok(NamespaceState::Outdated);
+        return Ok(NamespaceState::Unusable("it fetched a newer image".into()));
     }
     let lease_won = node.env.now();
     let Some((epoch, end)) = claim(node).await else {
-        return Ok(NamespaceState::Clean);
+        return Ok(NamespaceState::Usable);
     };
     let claimed = node.env.now();
     let stop_reason = {
@@ -127,7 +169,7 @@ async fn follow_then_serve<E: Env>(
             )) if !node.config.peers.is_empty() => {
                 tracing::error!("cannot become active in epoch {epoch}: {mismatch}");
                 claim_failed(node, &mismatch.to_string());
-                return Ok(NamespaceState::Clean);
+                return Ok(NamespaceState::Usable);
             }
             Either::Left((Err(error), _)) => return Err(error),
             Either::Right((reason, _)) => Some(reason),
@@ -136,16 +178,14 @@ async fn follow_then_serve<E: Env>(
     if let Some(reason) = stop_reason {
         tracing::warn!("abandoned the claim of epoch {epoch} while catching up: {reason}");
         abandon_claim(node);
-        return Ok(NamespaceState::Clean);
+        return Ok(NamespaceState::Usable);
     }
     if !start_serving(node, epoch, end) {
         return Ok(leave(node));
     }
     note_promotion(node, epoch, lease_won, claimed);
     let tree = serve_as_active(node).await;
-    if let NamespaceState::Clean = tree {
-        *digest = node.edit_log.writer.digest();
-    }
+    *digest = node.edit_log.writer.committed_digest();
     Ok(tree)
 }
 
@@ -257,6 +297,11 @@ fn start_serving<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, end: CommitMark) -> b
     let namesystem = slot
         .as_mut()
         .expect("the namespace is loaded before serving");
+    if namesystem.has_unconfirmed_edits() {
+        let (first, last) = (end.txid.next(), namesystem.applied());
+        tracing::info!("writing edits {first} to {last} again, which never reached the journal");
+        node.env.count_event("terms that rewrote edits");
+    }
     namesystem.become_active(now, node.env.wall_ms(), epoch, end.txid.next());
     node.edit_log.segment.set(end.txid.next());
     if !node.config.peers.is_empty() {
@@ -290,11 +335,13 @@ fn note_promotion<E: Env>(node: &Rc<Node<E>>, epoch: Epoch, lease_won: Tick, cla
 
 /// The reason this NameNode is leaving the active role.
 enum LeaveReason {
-    /// The journal or the lease was lost.
+    /// The journal accepts no more edits from this writer.
     Lost(String),
+    /// The controller has given up the lease, or the lease has lapsed.
+    SteppedDown(StepDownReason),
     /// The role is being handed over to another NameNode.
     Handover { to: String, reason: String },
-    /// An operator demoted this NameNode, and the journal is a shared directory.
+    /// An operator demoted this NameNode.
     Demoted,
     /// DataNodes have seen a higher epoch and ignore this one, so the journal must be claimed again
     /// with an epoch above theirs.
@@ -323,6 +370,13 @@ async fn serve_as_active<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
         LeaveReason::EpochTooLow => {
             tracing::info!("claiming the journal again with an epoch that DataNodes will accept");
             true
+        }
+        LeaveReason::SteppedDown(reason) => {
+            tracing::error!("lost the active role: {reason}");
+            // The lease guards serving. Writing is guarded by the epoch alone.
+            let deadline = node.env.now().after_ms(LAST_EDITS_TIMEOUT_MS);
+            drive(node, until(&node.env, deadline, all_committed(node))).await;
+            false
         }
         LeaveReason::Lost(reason) => {
             tracing::error!("lost the active role: {reason}");
@@ -360,14 +414,8 @@ async fn wait_for_leave_reason<E: Env>(node: &Rc<Node<E>>) -> LeaveReason {
             }
         };
         match next {
-            // With a shared directory, this is how a planned failover begins. There is no lease
-            // that could expire while the last edits are written.
-            RoleCommand::StepDown(StepDownReason::Ordered)
-                if node.edit_log.directory().is_some() =>
-            {
-                return LeaveReason::Demoted;
-            }
-            RoleCommand::StepDown(reason) => return LeaveReason::Lost(reason.to_string()),
+            RoleCommand::StepDown(StepDownReason::Ordered) => return LeaveReason::Demoted,
+            RoleCommand::StepDown(reason) => return LeaveReason::SteppedDown(reason),
             RoleCommand::Handover { to, reason } => return LeaveReason::Handover { to, reason },
             // This NameNode is already active, and only the commands above can make it a standby.
             RoleCommand::Claim | RoleCommand::Follow(_) => {}
@@ -439,7 +487,7 @@ fn handle_event<E: Env>(node: &Rc<Node<E>>, event: Event) -> Option<String> {
 
 /// Gives up the active role because the journal is stalled, unless the JournalNodes' own disks are
 /// to blame. In that case, the other NameNodes would also be unable to write, and stepping down
-/// would force a reload of the namespace.
+/// would only interrupt reads.
 async fn resolve_stall<E: Env>(node: Rc<Node<E>>) {
     let (env, edit_log) = (&node.env, &node.edit_log);
     let epoch = || node.role.controller.read().serving_epoch();
@@ -504,13 +552,20 @@ async fn all_committed<E: Env>(node: &Rc<Node<E>>) {
 /// namespace has left the active role.
 fn leave<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     node.edit_log.set_silent(None);
-    node.note_commits();
     node.edit_log.resign();
-    let dirty = node
-        .namesystem
-        .borrow_mut()
-        .as_mut()
-        .is_some_and(|namesystem| namesystem.become_standby(node.env.now()));
+    // The namespace's committed txid must match the writer's committed digest.
+    node.note_commits();
+    let mut slot = node.namesystem.borrow_mut();
+    let namesystem = slot.as_mut().expect("the namespace is loaded");
+    let dirty = namesystem.become_standby(node.env.now());
+    if namesystem.has_unconfirmed_edits() {
+        let (committed, last) = (namesystem.committed(), namesystem.applied());
+        tracing::warn!("edits {} to {last} may not be committed", committed.next());
+        node.upgrade
+            .note_committed(committed, node.edit_log.losses());
+        node.edit_log.note_loss();
+    }
+    drop(slot);
     let now = node.env.now();
     let mut controller = node.role.controller.update();
     controller.handle_ready(now, !dirty);
@@ -520,10 +575,9 @@ fn leave<E: Env>(node: &Rc<Node<E>>) -> NamespaceState {
     node.turn();
     fail_held(node);
     if dirty {
-        tracing::warn!("some applied edits may not be committed: reloading the namespace");
-        NamespaceState::Dirty
+        NamespaceState::Unusable("an uncommitted edit cannot outlive its epoch".into())
     } else {
-        NamespaceState::Clean
+        NamespaceState::Usable
     }
 }
 

@@ -2,7 +2,7 @@
 //! committed edits it returns. Uncommitted edits are never applied, because a recovery may replace
 //! them.
 
-use super::catch_up::{applied, apply};
+use super::catch_up::{apply, position};
 use crate::error::RunError;
 use crate::node::Node;
 use hadal_env::{Env, until};
@@ -33,7 +33,7 @@ pub(crate) async fn follow<E: Env>(
         log_digest,
     );
     let position = CommitMark {
-        txid: applied(node),
+        txid: position(node),
         digest: *digest,
     };
     let mut tail = Tail::new(config, position);
@@ -55,7 +55,7 @@ pub(crate) async fn follow<E: Env>(
                     });
                 }
                 Output::Edits(edits) => {
-                    apply(node, edits, digest)?;
+                    apply(node, edits, digest).await?;
                     node.kick();
                 }
                 Output::Missing { from, asked } => node.edit_log.set_missing(Some(format!(

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hadal_env::{Disk, Env, Expect, Net, until, within};
 use hadal_proto::qjournal::{Call, Manifest, QjournalProtocol, Request, Response};
-use hadal_quic::CallClient;
+use hadal_quic::{CallClient, CallError};
 use hadal_types::{NamespaceInfo, Role, Tick, TxId};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,6 +18,9 @@ use store_fsimage::{image_name, list};
 
 /// The timeout for a response from a NameNode or JournalNode.
 const RESPONSE_TIMEOUT_MS: u64 = 15_000;
+
+/// How long to wait for a NameNode that responds, but is still loading its namespace.
+const LOADING_TIMEOUT_MS: u64 = 1_800_000;
 
 /// The interval between requests to a NameNode that is still starting.
 const RETRY_MS: u64 = 100;
@@ -136,17 +139,24 @@ async fn find_peer<'a, E: Env>(
 }
 
 /// Queries another NameNode for its description. Retries until `deadline` while that NameNode is
-/// starting or unreachable, because a script may start both at once.
+/// unreachable, and longer while it is starting, because a script may start both at once.
 async fn describe_when_started<E: Env>(
     env: &E,
     peer: &NamenodePeer,
-    deadline: Tick,
+    mut deadline: Tick,
 ) -> Result<Description, String> {
     let mut reason = "no response".to_owned();
+    let limit = env.now().after_ms(LOADING_TIMEOUT_MS);
     loop {
         match until(env, deadline, describe(env, peer)).await {
             Some(Ok(description)) => return Ok(description),
             Some(Err(error)) => {
+                if let CallError::Fault(fault) = &error {
+                    deadline = limit.min(env.now().after_ms(RESPONSE_TIMEOUT_MS));
+                    if fault.is_retriable() && reason != error.to_string() {
+                        tracing::info!("waiting for {}: {error}", peer.name);
+                    }
+                }
                 reason = error.to_string();
                 let retry_at = env.now().after_ms(RETRY_MS);
                 if !error.is_retriable() || retry_at >= deadline {

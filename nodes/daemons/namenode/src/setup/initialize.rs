@@ -86,9 +86,9 @@ pub(crate) async fn begin_journal<E: Env>(
         node.images.loaded(view.txid());
         LogDigest::default()
     } else {
-        load(&node).await?
+        load(&node, None).await?
     };
-    let behind = crate::role::catch_up::applied(&node);
+    let behind = crate::role::catch_up::position(&node);
     let failed = |reason: &str| InitializeError::JournalNotStarted {
         txid: behind.0,
         reason: reason.to_owned(),

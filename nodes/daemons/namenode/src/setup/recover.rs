@@ -6,12 +6,12 @@
 //! (HDFS can also skip individual edits.)
 
 use super::initialize::initialize_shared_edits;
-use crate::checkpoint::{self, Saved};
+use crate::checkpoint;
 use crate::config::NamenodeConfig;
 use crate::error::{RecoverError, RunError};
 use crate::identity;
 use crate::images::rollback::require_finished;
-use crate::role::catch_up::{applied, catch_up};
+use crate::role::catch_up::{catch_up, position};
 use crate::role::{claim, drive, load};
 use crate::start::assemble;
 use hadal_env::Env;
@@ -90,8 +90,8 @@ async fn read<E: Env>(
     let (node, keepers) = assemble(env.clone(), standalone_config, identity.clone(), starts);
     keepers.start(&node, None, None)?;
     let info = identity.info;
-    let mut digest = load(&node).await?;
-    let image = applied(&node);
+    let mut digest = load(&node, None).await?;
+    let image = position(&node);
     let Some((_, end)) = claim(&node).await else {
         return Err(RecoverError::NotClaimed);
     };
@@ -106,19 +106,17 @@ async fn read<E: Env>(
         Err(error) => return Err(error.into()),
     };
     let damage = Damage {
-        applied: applied(&node),
-        dropped: (applied(&node).next(), end.txid),
+        applied: position(&node),
+        dropped: (position(&node).next(), end.txid),
         reason,
     };
     if !confirm(&damage) {
         return Ok(ReadOutcome::Done(Recovered::Declined(damage)));
     }
     if damage.applied > image {
-        match checkpoint::save_standby(&node, &|| false).await {
-            Ok(Saved::Published(_)) => {}
-            Ok(Saved::Cancelled) => unreachable!("the save is never canceled"),
-            Err(fault) => return Err(RecoverError::NotSaved(fault)),
-        }
+        checkpoint::save_now(&node)
+            .await
+            .map_err(RecoverError::NotSaved)?;
     }
     Ok(ReadOutcome::Begin(info, damage))
 }
