@@ -5,6 +5,7 @@ use crate::code;
 use crate::connection_counts::CountedConnection;
 use crate::credentials::{Credentials, seconds};
 use crate::driver::{Connection, Inbound, ReadError, WriteError};
+use crate::limit::Limit;
 use crate::login::renewals::Renewals;
 use crate::path_stats::PathStats;
 use crate::tls;
@@ -15,6 +16,7 @@ use quinn::{ConnectionError, Dir, StreamId, VarInt};
 use rustls_pki_types::CertificateDer;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -25,6 +27,14 @@ const CRYPTO_ERRORS: std::ops::Range<u64> = 0x100..0x200;
 /// connection's streams. With a smaller window, a few unread streams could stall all the others,
 /// and pipelines that cross the same DataNodes in different orders could deadlock.
 const NODE_WINDOW: u64 = 1 << 40;
+
+static OPEN: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns the number of QUIC connections that this process holds, in both directions.
+#[must_use]
+pub fn open_connections() -> usize {
+    OPEN.load(Ordering::Relaxed)
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkConn(Arc<ConnectionInner>);
@@ -46,8 +56,14 @@ pub(crate) struct ConnectionInner {
     refusal_limit: Arc<LogLimit>,
     /// The sent and lost packet counts as of the last [`Self::sample`].
     sampled: Mutex<(u64, u64)>,
-    /// Counts this connection toward the per-user connection limit until it is dropped.
-    _counted: Option<CountedConnection<Principal>>,
+    /// If a user dialed: the entry in that user's connection count, and the limit on streams.
+    user_limits: Option<(CountedConnection<Principal>, Limit)>,
+}
+
+impl Drop for ConnectionInner {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl std::fmt::Debug for ConnectionInner {
@@ -214,7 +230,7 @@ impl NetworkConn {
         accepted_by: Arc<Credentials>,
         version: FormatVersion,
         refusal_limit: Arc<LogLimit>,
-        counted: Option<CountedConnection<Principal>>,
+        user_limits: Option<(CountedConnection<Principal>, Limit)>,
     ) -> Self {
         if !is_user(&peer.principal) {
             connection.update(|proto| proto.set_receive_window(var_int(NODE_WINDOW)));
@@ -222,6 +238,7 @@ impl NetworkConn {
         let renewals = peer
             .is_login
             .then(|| Box::new(Mutex::new(Renewals::new(&connection, peer.not_after_s))));
+        OPEN.fetch_add(1, Ordering::Relaxed);
         Self(Arc::new(ConnectionInner {
             addr: connection.inspect(|proto| proto.remote_address()),
             connection,
@@ -232,7 +249,7 @@ impl NetworkConn {
             accepted_by: Mutex::new(accepted_by),
             refusal_limit,
             sampled: Mutex::default(),
-            _counted: counted,
+            user_limits,
         }))
     }
 
@@ -295,10 +312,18 @@ impl Conn for NetworkConn {
     }
 
     async fn accept(&self) -> Result<(NetworkSend, NetworkRecv), NetError> {
-        match self.0.connection.accept(Dir::Bi).await {
-            Ok(id) => Ok(self.streams(id)),
-            Err(error) => Err(self.0.lost(&error)),
+        let inner = &*self.0;
+        let accepted = inner.connection.accept(Dir::Bi).await;
+        let id = accepted.map_err(|error| inner.lost(&error))?;
+        if let Some((_, streams)) = &inner.user_limits
+            && inner.connection.is_at_stream_limit()
+        {
+            streams.record_hit(format_args!(
+                "further streams of {} must wait",
+                inner.principal
+            ));
         }
+        Ok(self.streams(id))
     }
 
     fn close(&self, code: u64, reason: &str) {

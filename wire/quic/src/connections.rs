@@ -38,10 +38,10 @@ impl Connections {
     }
 
     fn snapshot(&self) -> Vec<Weak<ConnectionInner>> {
-        self.tracked
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        let mut tracked = self.tracked.lock().unwrap_or_else(PoisonError::into_inner);
+        // A weak reference keeps its allocation, and with it a page that could be returned.
+        tracked.retain(|connection| connection.strong_count() > 0);
+        tracked.clone()
     }
 
     pub(crate) fn paths(&self) -> BTreeMap<Principal, PathStats> {

@@ -13,6 +13,7 @@
 //! These modules implement the real network:
 //! * [`transport`]: [`hadal_env::Net`] on top of quinn's state machines. It always uses mutual TLS
 //!   1.3 and never uses 0-RTT.
+//! * [`Limit`]: a limit on connections, with its metrics and its log line.
 //! * [`host`]: this host's resolver, routes and address families.
 //! * [`identity`]: this process's certificates, which may change at runtime.
 //! * [`pki`]: the cluster CA that issues, renews and revokes certificates.
@@ -41,6 +42,7 @@ pub mod identity;
 pub mod in_process;
 mod incoming;
 mod lane;
+mod limit;
 mod listen;
 pub mod login;
 mod options;
@@ -66,13 +68,15 @@ pub use append::{
 };
 pub use cached_stream::CachedStream;
 pub use calls::{CallClient, CallError};
+pub use conn::open_connections;
 pub use connection_counts::{ConnectionCounts, CountedConnection};
 pub use identity::{Identity, IdentityError, WeakIdentity};
 pub use incoming::{Incoming, accept, admit, refused_streams};
+pub use limit::{Limit, LimitUsage};
 pub use login::{AttestationError, LoginKey};
 pub use path_stats::PathStats;
 pub use pki::{ClusterCa, IssuedCertificate, PkiError, Validity};
-pub use pool::{ConnectionPool, OpenedPipeline};
+pub use pool::{ConnectionPool, OpenedPipeline, PEER_EVICTION_PERIOD_MS};
 pub use read::{ReadResponder, open_read};
 pub use relay::{Relayed, Requests};
 pub use renewal::holders;

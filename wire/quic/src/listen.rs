@@ -5,33 +5,22 @@ use crate::conn::{NetworkConn, classify, is_user, var_int};
 use crate::driver::{Connection, Listener};
 use crate::lane;
 use crate::options::PathKind;
+use crate::relay::yield_now;
 use crate::route::QuicConn;
 use crate::tls;
 use crate::transport::{GREETING, PortState, verified_peer};
 use hadal_env::{NetErrorKind, uptime};
 use hadal_types::Role;
-use quinn::{ConnectionError, Dir, VarInt};
+use quinn::{ConnectionError, Dir};
 use quinn_proto::Incoming;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-/// A guard that counts one in-progress handshake.
-struct HalfOpen(Arc<PortState>);
-
-impl HalfOpen {
-    fn new(shared: &Arc<PortState>) -> Self {
-        shared.half_open.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(shared))
-    }
-}
-
-impl Drop for HalfOpen {
-    fn drop(&mut self) {
-        self.0.half_open.fetch_sub(1, Ordering::Relaxed);
-    }
-}
+/// How many attempts are handled before the thread's other tasks run. Each can take a key exchange
+/// and a signature, so thousands at once would stall the established connections.
+const ATTEMPTS_PER_TURN: usize = 16;
 
 /// Accepts connection attempts until the endpoint closes, running each handshake in its own task.
 pub(crate) async fn accept_all(
@@ -40,27 +29,52 @@ pub(crate) async fn accept_all(
     accepted_tx: async_channel::Sender<QuicConn>,
 ) {
     let options = &shared.options;
-    while let Some(incoming) = listener.next().await {
-        let half_open = shared.half_open.load(Ordering::Relaxed);
-        if half_open >= options.refuse_above {
-            listener.refuse(incoming);
+    // A dialer last resends its attempt after 70% of the timeout, and still needs time to finish.
+    let max_wait = Duration::from_millis(options.handshake_timeout_ms.into()) / 6;
+    let mut handled = 0;
+    while let Some((incoming, arrived)) = listener.next().await {
+        let (addr, handshakes) = (incoming.remote_address(), &shared.handshakes);
+        let queued = listener.queued();
+        if queued + 1 == handshakes.max() {
+            handshakes.record_hit("ignoring new connections");
+        }
+        if queued >= ATTEMPTS_PER_TURN && shared.runtime.now() > arrived + max_wait {
+            // Under overload, spend CPU time only on handshakes that can still finish in time.
+            log(
+                &shared,
+                addr,
+                "postponed a handshake, because this thread is overloaded",
+            );
+            listener.ignore(incoming);
             continue;
         }
-        if half_open >= options.retry_above && !incoming.remote_address_validated() {
+        if handshakes.used() >= options.retry_above.min(handshakes.max() / 2)
+            && !incoming.remote_address_validated()
+        {
             // Require address validation. A peer with a spoofed address never receives the retry
             // token, so it cannot continue the handshake.
             listener.retry(incoming);
-            continue;
+        } else if let Some(permit) = handshakes.try_acquire(addr) {
+            let (listener, accepted_tx) = (listener.clone(), accepted_tx.clone());
+            let port = Arc::clone(&shared);
+            shared.runtime.spawn(Box::pin(async move {
+                if let Some(conn) = receive(&listener, incoming, &port).await {
+                    // This fails only if the accepting side is gone, in which case the connection
+                    // is closed.
+                    accepted_tx.send(conn).await.ok();
+                }
+                drop(permit);
+            }));
+        } else {
+            listener.refuse(incoming);
         }
-        let counted = HalfOpen::new(&shared);
-        let (listener, accepted_tx) = (listener.clone(), accepted_tx.clone());
-        shared.runtime.spawn(Box::pin(async move {
-            if let Some(conn) = receive(&listener, incoming, &counted.0).await {
-                // This fails only if the accepting side is gone, in which case the connection is
-                // closed.
-                accepted_tx.send(conn).await.ok();
-            }
-        }));
+        handled += 1;
+        // Emptying the socket comes first. A queue there delays every connection, and once it is
+        // long enough, every handshake times out after its CPU time has been spent.
+        if handled == ATTEMPTS_PER_TURN || listener.is_backlogged() {
+            handled = 0;
+            yield_now().await;
+        }
     }
 }
 
@@ -106,15 +120,15 @@ async fn receive(listener: &Listener, incoming: Incoming, shared: &PortState) ->
                     "{} already has {max_connections} connections to this node, the maximum allowed by cluster.user_connections",
                     peer.principal
                 );
-                log(shared, addr, format_args!("rejected peer: {reason}"));
+                let limit = &shared.user_connection_limit;
+                limit.record_hit(format_args!("refused {} at {addr}", peer.principal));
                 connection.close(var_int(code::CLOSED), &reason);
                 return Ok(None);
             }
         }
-        if is_node && options.node_streams > options.concurrent_streams {
-            let streams = VarInt::from_u32(options.node_streams);
-            connection.update(|proto| proto.set_max_concurrent_streams(Dir::Bi, streams));
-        }
+        let node_streams = if is_node { options.node_streams } else { 0 };
+        connection.allow_streams(options.concurrent_streams.max(node_streams));
+        let counted = counted.map(|counted| (counted, shared.user_stream_limit.clone()));
         greet(&connection).await?;
         let accepted_by = Arc::clone(&configs.credentials);
         let limit = Arc::clone(&shared.refusal_limit);

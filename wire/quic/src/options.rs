@@ -39,6 +39,10 @@ const REORDERING_PACKETS: u32 = 128;
 /// How long a path stays at the minimum MTU after a burst of losses that looked like a black hole.
 const BLACK_HOLE_COOLDOWN: Duration = Duration::from_secs(1);
 
+/// How many streams a peer may open at first. quinn allocates about 85 bytes for every stream that
+/// is merely allowed, so the driver raises the limit only when the peer approaches it.
+const INITIAL_STREAMS: u32 = 16;
+
 /// The kind of network between two peers, which determines their connection's settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PathKind {
@@ -115,7 +119,8 @@ pub struct TransportOptions {
     /// The size of the socket's receive buffer, in bytes. An endpoint lowers this value to what the
     /// kernel granted, and shrinks its windows and its loopback datagrams to fit.
     pub socket_buffer: usize,
-    /// The maximum number of streams that a peer may have open on a connection.
+    /// The maximum number of streams that a peer may have open on a connection. The peer is
+    /// granted them gradually, as it sends on those that it has.
     pub concurrent_streams: u32,
     /// The stream limit for peers that are nodes. It applies only if it is higher than
     /// `concurrent_streams`. This lets an endpoint that only serves calls keep `concurrent_streams`
@@ -127,7 +132,8 @@ pub struct TransportOptions {
     /// When this many incoming handshakes are in progress, new peers must first validate their
     /// address (QUIC's Retry), so that datagrams with spoofed addresses use no memory.
     pub retry_above: usize,
-    /// When this many incoming handshakes are in progress, new ones are refused.
+    /// When this many incoming handshakes are in progress, new ones are refused. As many again
+    /// can wait to be started.
     pub refuse_above: usize,
     /// The maximum number of established connections waiting for [`hadal_env::Net::accept`].
     /// Connections beyond this limit count as in-progress handshakes.
@@ -148,10 +154,10 @@ impl Default for TransportOptions {
             send_window: 8 << 20,
             socket_buffer: usize::MAX,
             concurrent_streams: 4096,
-            node_streams: 4096,
+            node_streams: 1 << 17,
             user_connections: 10_000,
             retry_above: 64,
-            refuse_above: 1024,
+            refuse_above: 4096,
             backlog: 256,
         }
     }
@@ -274,7 +280,9 @@ impl TransportOptions {
             .receive_window(VarInt::from_u32(self.user_window))
             .packet_threshold(REORDERING_PACKETS)
             .send_window(send_window)
-            .max_concurrent_bidi_streams(VarInt::from_u32(self.concurrent_streams))
+            .max_concurrent_bidi_streams(VarInt::from_u32(
+                self.concurrent_streams.min(INITIAL_STREAMS),
+            ))
             .max_concurrent_uni_streams(VarInt::from_u32(1))
             .max_idle_timeout(Some(IdleTimeout::from(idle_timeout)))
             .datagram_receive_buffer_size(None);

@@ -16,6 +16,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// instead, because the node may have come back in the meantime.
 const SHARED_DIAL_WINDOW_MS: u64 = 500;
 
+/// How often a DataNode calls [`ConnectionPool::evict_unused`]. A connection to another DataNode
+/// therefore closes after one or two such periods without a new stream.
+pub const PEER_EVICTION_PERIOD_MS: u64 = 15_000;
+
 type ConnOf<R> = <<R as Runtime>::Net as Net>::Conn;
 type Peers<R, A> = BTreeMap<Address, Peer<ConnOf<R>, A>>;
 
@@ -234,7 +238,8 @@ impl<R: Runtime, A: Default + Clone> ConnectionPool<R, A> {
     }
 
     /// Evicts the connections that nobody has requested since the previous call. Each one closes
-    /// once its streams have ended.
+    /// once its streams have ended and its callers have dropped it, so eviction fails no call. The
+    /// listening side could not do this safely, because a new stream may already be on its way.
     pub fn evict_unused(&self) {
         self.peers().retain(|_, it| std::mem::take(&mut it.is_used));
     }

@@ -55,10 +55,8 @@ impl<T> Relayed<T> {
     }
 }
 
-/// Yields once, so that the tasks reading other streams on this thread can run. All of these tasks
-/// then relay their bursts at about the same time, and the handling thread wakes up once instead of
-/// once per stream.
-async fn yield_to_other_readers() {
+/// Lets the other tasks on this thread run, on any runtime.
+pub(crate) async fn yield_now() {
     let mut yielded = false;
     poll_fn(|context| {
         if mem::replace(&mut yielded, true) {
@@ -82,7 +80,9 @@ impl<P: Protocol, C: Conn> CallRequests<P, C> {
         let reading = async move {
             while let Some(first) = self.next().await {
                 let mut burst = vec![first];
-                yield_to_other_readers().await;
+                // The tasks that read other streams then relay their bursts at about the same time,
+                // and the handling thread wakes up once instead of once per stream.
+                yield_now().await;
                 while burst.len() < BURST
                     && self.read_bytes < BURST_BYTES
                     && let Some(Some(next)) = self.next().now_or_never()

@@ -14,6 +14,7 @@ use crate::driver::{Connection, Endpoint, ReadError};
 use crate::host;
 use crate::identity::Identity;
 use crate::lane::{self, Lane};
+use crate::limit::Limit;
 use crate::listen::accept_all;
 use crate::login::renewals;
 use crate::options::{LONG_ROUND_TRIP, PathKind};
@@ -29,7 +30,6 @@ use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
@@ -150,8 +150,10 @@ pub(crate) struct PortState {
     pub(crate) identity: Identity,
     pub(crate) options: TransportOptions,
     configs: RwLock<Arc<Configs>>,
-    /// The number of incoming handshakes in progress.
-    pub(crate) half_open: AtomicUsize,
+    /// Counts the incoming handshakes in progress.
+    pub(crate) handshakes: Limit,
+    pub(crate) user_connection_limit: Limit,
+    pub(crate) user_stream_limit: Limit,
     /// The connection count for each user. Nodes are not counted.
     pub(crate) user_connections: ConnectionCounts<Principal>,
     /// Rate-limits the log lines about rejected requests from connected peers.
@@ -166,7 +168,9 @@ impl PortState {
         runtime: Arc<dyn Runtime>,
         identity: &Identity,
         options: &TransportOptions,
+        listens: bool,
     ) -> Result<Arc<Self>, TransportError> {
+        let publish = |limit: Limit| if listens { limit.published() } else { limit };
         options.check()?;
         let configs = Configs::new(identity.credentials(), options)?;
         Ok(Arc::new(Self {
@@ -174,7 +178,21 @@ impl PortState {
             identity: identity.clone(),
             options: options.clone(),
             configs: RwLock::new(Arc::new(configs)),
-            half_open: AtomicUsize::new(0),
+            handshakes: publish(Limit::new(
+                "quic_handshakes",
+                "cluster.handshakes_max",
+                options.refuse_above,
+            )),
+            user_connection_limit: publish(Limit::uncounted(
+                "user_connections",
+                "cluster.user_connections",
+                options.user_connections,
+            )),
+            user_stream_limit: publish(Limit::uncounted(
+                "user_streams",
+                "cluster.user_streams",
+                options.concurrent_streams as usize,
+            )),
             user_connections: ConnectionCounts::default(),
             refusal_limit: Arc::default(),
             handshake_log_limit: LogLimit::default(),
@@ -260,7 +278,7 @@ impl QuicNet {
         listen: bool,
         seed: Option<[u8; 32]>,
     ) -> Result<Self, TransportError> {
-        let shared = PortState::new(runtime, identity, options)?;
+        let shared = PortState::new(runtime, identity, options, listen)?;
         Self::open(socket, shared, Lane::ONLY, listen, seed)
     }
 
@@ -282,7 +300,7 @@ impl QuicNet {
     ) -> Result<Vec<LaneSocket>, TransportError> {
         let count = u8::try_from(sockets.len()).ok().and_then(NonZeroU8::new);
         let count = count.expect("a port must have between 1 and 255 sockets");
-        let shared = PortState::new(runtime, identity, &options.fitted_to(&sockets[0])?)?;
+        let shared = PortState::new(runtime, identity, &options.fitted_to(&sockets[0])?, true)?;
         let lanes = sockets
             .into_iter()
             .zip(0..=u8::MAX)
@@ -346,7 +364,7 @@ impl QuicNet {
         Ok(Self(Arc::new(Inner {
             endpoint: Arc::clone(&self.0.endpoint),
             local_addr: self.0.local_addr,
-            shared: PortState::new(Arc::clone(runtime), identity, options)?,
+            shared: PortState::new(Arc::clone(runtime), identity, options, false)?,
             accepted: self.0.accepted.clone(),
         })))
     }
@@ -373,7 +391,7 @@ impl QuicNet {
     /// The number of incoming handshakes in progress.
     #[must_use]
     pub fn half_open(&self) -> usize {
-        self.0.shared.half_open.load(Ordering::Relaxed)
+        self.0.shared.handshakes.used()
     }
 }
 
@@ -535,6 +553,7 @@ async fn dial(
     connection.stop(&mut greeting, var_int(code::DROPPED));
     match read {
         Ok(Some(_)) if *first[0] == [GREETING] => {
+            connection.allow_streams(shared.options.concurrent_streams);
             let accepted_by = Arc::clone(&configs.credentials);
             let limit = Arc::clone(&shared.refusal_limit);
             let conn = NetworkConn::new(connection, peer, accepted_by, version, limit, None);

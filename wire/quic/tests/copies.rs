@@ -1,12 +1,13 @@
 //! Checks that the transport makes only the copies listed in `nodes/architecture/network.md`.
-//! Every copy needs a destination buffer, so this test counts allocated bytes and must run in its
-//! own process.
+//! Also checks what an idle connection costs. These tests count allocated bytes, so they must run in
+//! their own process.
 
 #[allow(dead_code, reason = "the other tests use the rest")]
 #[path = "quic/common.rs"]
 mod common;
 
 use bytes::Bytes;
+use hadal_env::{Expect, Net};
 use hadal_proto::ProtocolId;
 use hadal_proto::frame::FrameKind;
 use hadal_quic::transport::SAFE_MTU;
@@ -17,6 +18,8 @@ use std::alloc::System;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 const FRAME_BYTES: usize = 1 << 20;
 const FRAMES: usize = 8;
@@ -31,6 +34,7 @@ async fn count_copies(work: impl Future<Output = ()>) -> usize {
 
 #[tokio::test]
 async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
+    let _turn = ONE_AT_A_TIME.lock().await;
     let options = TransportOptions {
         mtu: Some(SAFE_MTU),
         ..common::long_timeouts()
@@ -63,4 +67,38 @@ async fn payload_is_copied_once_per_link_and_once_before_forwarding() {
         }
     });
     assert_eq!(second_link.await, 2);
+}
+
+#[tokio::test]
+async fn idle_connections_are_small_and_closed_ones_are_freed() {
+    const CONNECTIONS: usize = 100;
+    let _turn = ONE_AT_A_TIME.lock().await;
+    let cluster = common::Cluster::new();
+    let identity = cluster.identity(Role::Datanode, "dn1");
+    let [listening, dialing] = [true, false].map(|listens| common::endpoint(&identity, listens));
+    let expect = Expect::role(Role::Datanode);
+    let region = Region::new(ALLOCATOR);
+    let bytes_per_end = || {
+        let change = region.change();
+        change
+            .bytes_allocated
+            .saturating_sub(change.bytes_deallocated)
+            / (2 * CONNECTIONS)
+    };
+    let mut ends = Vec::new();
+    for _ in 0..CONNECTIONS {
+        ends.push(
+            dialing
+                .connect(listening.local_addr(), &expect)
+                .await
+                .unwrap(),
+        );
+        ends.push(listening.accept().await.unwrap());
+    }
+    let open = bytes_per_end();
+    drop(ends);
+    futures_util::join!(listening.wait_idle(), dialing.wait_idle());
+    let closed = bytes_per_end();
+    println!("{open} bytes per open end, {closed} per closed end");
+    assert!(open < 40 << 10 && closed < 3 << 10);
 }

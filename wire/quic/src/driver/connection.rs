@@ -15,6 +15,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 use tokio::sync::Notify;
 
+/// The factor by which a peer's stream limit grows once the peer uses half of it.
+const STREAMS_GROWTH: u64 = 4;
+
 /// The reason a stream no longer accepts data.
 pub(crate) enum WriteError {
     /// The receiver stopped the stream with this code.
@@ -52,9 +55,27 @@ pub(super) struct ConnectionState {
     /// The connection's deadline in the endpoint's timer set. It may be earlier than necessary.
     pub(super) timer: Option<Instant>,
     is_established: bool,
+    /// How far the peer's stream limit may grow.
+    streams_max: u32,
     error: Option<ConnectionError>,
     readers: BTreeMap<StreamId, Waker>,
     writers: BTreeMap<StreamId, Waker>,
+}
+
+impl ConnectionState {
+    /// Raises the peer's stream limit if it is getting close. The caller must then schedule the
+    /// connection.
+    fn grant_streams(&mut self) {
+        let granted = self.proto.max_concurrent_streams(Dir::Bi);
+        let max = u64::from(self.streams_max);
+        if granted < max && 2 * self.proto.streams().remote_open_streams(Dir::Bi) >= granted {
+            let next = STREAMS_GROWTH * granted;
+            // quinn does not announce a small increase, so the last step must not be one.
+            let next = if 2 * next > max { max } else { next };
+            self.proto
+                .set_max_concurrent_streams(Dir::Bi, VarInt::from_u32(next as u32));
+        }
+    }
 }
 
 impl SharedConnection {
@@ -83,7 +104,11 @@ impl SharedConnection {
                 Event::Stream(StreamEvent::Writable { id } | StreamEvent::Stopped { id, .. }) => {
                     wake(state.writers.remove(&id));
                 }
-                Event::Stream(StreamEvent::Opened { .. } | StreamEvent::Available { .. }) => {
+                Event::Stream(StreamEvent::Opened { .. }) => {
+                    state.grant_streams();
+                    self.streams_changed.notify_waiters();
+                }
+                Event::Stream(StreamEvent::Available { .. }) => {
                     self.streams_changed.notify_waiters();
                 }
                 Event::Stream(StreamEvent::Finished { .. })
@@ -135,6 +160,7 @@ impl Connection {
                 is_queued: false,
                 timer: None,
                 is_established: false,
+                streams_max: 0,
                 error: None,
                 readers: BTreeMap::new(),
                 writers: BTreeMap::new(),
@@ -158,6 +184,20 @@ impl Connection {
         let result = change(&mut state.proto);
         self.shared.schedule(state);
         result
+    }
+
+    /// Lets the peer's stream limit grow up to `max`.
+    pub(crate) fn allow_streams(&self, max: u32) {
+        let state = &mut *self.shared.lock();
+        state.streams_max = max;
+        state.grant_streams();
+        self.shared.schedule(state);
+    }
+
+    /// Returns whether the peer must close a stream before it can open another.
+    pub(crate) fn is_at_stream_limit(&self) -> bool {
+        let state = &mut *self.shared.lock();
+        state.proto.streams().remote_open_streams(Dir::Bi) >= state.streams_max.into()
     }
 
     async fn wait_for<T>(

@@ -13,6 +13,7 @@ use quinn_proto::{
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// A handle to an endpoint. Dropping it stops the endpoint from listening. The endpoint task then
 /// exits when its last connection ends.
@@ -130,9 +131,9 @@ fn add(
 pub(crate) struct Listener(Arc<SharedEndpoint>);
 
 impl Listener {
-    /// Returns the next connection attempt, or `None` once the endpoint is closed. The caller must
-    /// pass the attempt to one of the other methods, which free its buffers.
-    pub(crate) async fn next(&self) -> Option<proto::Incoming> {
+    /// Returns the next connection attempt and its arrival time, or `None` once the endpoint is
+    /// closed. The caller must pass the attempt to one of the other methods, which free its buffers.
+    pub(crate) async fn next(&self) -> Option<(proto::Incoming, Instant)> {
         loop {
             let changed = self.0.attempts_changed.notified();
             {
@@ -170,6 +171,21 @@ impl Listener {
                 Err(error.cause)
             }
         }
+    }
+
+    /// Returns the number of attempts that are waiting for [`Self::next`].
+    pub(crate) fn queued(&self) -> usize {
+        lock(&self.0.table).attempts.len()
+    }
+
+    /// Returns whether datagrams are arriving faster than the endpoint reads them.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        lock(&self.0.table).is_backlogged
+    }
+
+    /// Drops an attempt without a response. A peer that is still waiting sends it again.
+    pub(crate) fn ignore(&self, attempt: proto::Incoming) {
+        lock(&self.0.table).proto.ignore(attempt);
     }
 
     pub(crate) fn refuse(&self, attempt: proto::Incoming) {

@@ -58,12 +58,12 @@ impl Sender {
     }
 
     /// Calls `build` to write the next batch of datagrams, each up to `mtu` bytes. `build` receives
-    /// the maximum number of datagrams. Returns whether it produced a batch.
+    /// the maximum number of datagrams. Returns the size of the batch in bytes, if there is one.
     pub(super) fn fill(
         &mut self,
         mtu: u16,
         build: impl FnOnce(usize, &mut Vec<u8>) -> Option<Transmit>,
-    ) -> bool {
+    ) -> Option<usize> {
         assert!(
             self.unsent.is_none(),
             "the previous batch must be flushed first"
@@ -71,7 +71,7 @@ impl Sender {
         let segments = (MAX_SEND_BYTES / usize::from(mtu)).min(self.socket.max_transmit_segments());
         self.buffer.clear();
         self.unsent = build(segments.max(1), &mut self.buffer);
-        self.unsent.is_some()
+        self.unsent.as_ref().map(|batch| batch.size)
     }
 
     /// Hands the batch to the kernel.

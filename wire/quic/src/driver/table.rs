@@ -7,6 +7,7 @@ use quinn::{AsyncUdpSocket, Runtime};
 use quinn_proto::{self as proto, ConnectionHandle};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 use tokio::sync::Notify;
 
 pub(super) struct SharedEndpoint {
@@ -31,6 +32,7 @@ impl SharedEndpoint {
                 proto,
                 connections: BTreeMap::new(),
                 attempts: VecDeque::new(),
+                is_backlogged: false,
                 is_closed: false,
                 is_orphaned: false,
                 is_flush_awaited: false,
@@ -48,8 +50,10 @@ pub(super) struct ConnectionTable {
     /// Routes datagrams to connections.
     pub(super) proto: proto::Endpoint,
     pub(super) connections: BTreeMap<ConnectionHandle, Arc<SharedConnection>>,
-    /// Pending connection attempts, bounded by `ServerConfig::max_incoming`.
-    pub(super) attempts: VecDeque<proto::Incoming>,
+    /// Pending connection attempts and their arrival times, bounded by `ServerConfig::max_incoming`.
+    pub(super) attempts: VecDeque<(proto::Incoming, Instant)>,
+    /// Whether the last turn left datagrams in the socket.
+    pub(super) is_backlogged: bool,
     /// Whether the endpoint has stopped accepting new connections.
     pub(super) is_closed: bool,
     /// Whether the endpoint's handle has been dropped.

@@ -19,14 +19,21 @@ use std::time::Instant;
 
 /// The number of batches that one connection may send before yielding to the next.
 const BATCHES_PER_CONNECTION: usize = 4;
-/// The total number of batches that may be sent before yielding to the thread's other tasks.
-const BATCHES_PER_TURN: usize = 16;
+/// The number of bytes that may be sent before yielding to the thread's other tasks.
+const SEND_BYTES_PER_TURN: usize = 960 << 10;
+/// Serving a connection counts as at least this many bytes. A turn can then answer as many
+/// heartbeats as it can receive.
+const SERVE_COST_BYTES: usize = SEND_BYTES_PER_TURN / 128;
+/// The timers of connections that were opened together also expire together.
+const TIMERS_PER_TURN: usize = 128;
 
 /// The maximum number of receive calls, and of bytes received, per turn. Everything received in one
 /// turn is covered by a single acknowledgment. This reduces ACK traffic as much as QUIC's ACK
 /// frequency extension would.
 const RECEIVES_PER_TURN: usize = 32;
 const RECEIVE_BYTES_PER_TURN: usize = 512 << 10;
+/// A datagram for a handshake counts as this many bytes, because it can require checking signatures.
+const HANDSHAKE_COST_BYTES: usize = 16 << 10;
 
 struct Task {
     endpoint: Arc<SharedEndpoint>,
@@ -63,6 +70,7 @@ impl Task {
         // send, so acknowledgments can piggyback on their responses.
         let can_send = self.send(cx, table)?.is_ready();
         let has_more = self.receive(cx, table)?.is_ready();
+        table.is_backlogged = has_more;
         self.fire_timers(table);
         if table.is_flush_awaited && can_send && endpoint.run_queue.is_empty() {
             table.is_flush_awaited = false;
@@ -95,6 +103,7 @@ impl Task {
         Poll::Ready(Ok(()))
     }
 
+    /// Makes one receive call, and returns its cost in bytes.
     fn receive_once(
         &mut self,
         cx: &mut Context<'_>,
@@ -102,7 +111,8 @@ impl Task {
     ) -> Poll<io::Result<usize>> {
         let endpoint = &*self.endpoint;
         let (mut now, mut response) = (None, Vec::new());
-        self.receiver.poll_receive(cx, |meta, ecn, datagram| {
+        let mut handshakes = 0;
+        let received = self.receiver.poll_receive(cx, |meta, ecn, datagram| {
             let now = *now.get_or_insert_with(|| endpoint.runtime.now());
             response.clear();
             match table
@@ -112,6 +122,7 @@ impl Task {
                 Some(DatagramEvent::ConnectionEvent(handle, event)) => {
                     let connection = &table.connections[&handle];
                     let state = &mut *connection.lock();
+                    handshakes += usize::from(state.proto.is_handshaking());
                     // Do not pass events to a drained connection. The endpoint has already been
                     // told to remove it, so if a malformed packet revived it, its timer would
                     // outlive its table entry.
@@ -125,7 +136,7 @@ impl Task {
                     table.refuse(attempt, &*endpoint.socket);
                 }
                 Some(DatagramEvent::NewConnection(attempt)) => {
-                    table.attempts.push_back(attempt);
+                    table.attempts.push_back((attempt, now));
                     endpoint.attempts_changed.notify_waiters();
                 }
                 Some(DatagramEvent::Response(transmit)) => {
@@ -133,14 +144,18 @@ impl Task {
                 }
                 None => {}
             }
-        })
+        });
+        received.map_ok(|bytes| bytes + handshakes * HANDSHAKE_COST_BYTES)
     }
 
     fn fire_timers(&mut self, table: &ConnectionTable) {
         let now = self.endpoint.runtime.now();
+        let mut budget = TIMERS_PER_TURN;
         while let Some(&(deadline, handle)) = self.timers.first()
             && deadline <= now
+            && budget > 0
         {
+            budget -= 1;
             self.timers.pop_first();
             let Some(connection) = table.connections.get(&handle) else {
                 continue;
@@ -155,7 +170,7 @@ impl Task {
 
     /// Sends data for queued connections. Returns `Pending` if the socket is full.
     fn send(&mut self, cx: &mut Context<'_>, table: &mut ConnectionTable) -> Poll<io::Result<()>> {
-        let mut budget = BATCHES_PER_TURN;
+        let mut budget = SEND_BYTES_PER_TURN;
         while self.sender.poll_flush(cx)?.is_ready() {
             let next = (budget > 0).then(|| self.endpoint.run_queue.pop());
             let Some(handle) = next.flatten() else {
@@ -163,14 +178,14 @@ impl Task {
             };
             // The connection may have drained since it was queued.
             if let Some(connection) = table.connections.get(&handle).cloned() {
-                let batches = self.serve(cx, table, handle, &connection)?;
-                budget = budget.saturating_sub(batches);
+                let bytes = self.serve(cx, table, handle, &connection)?;
+                budget = budget.saturating_sub(bytes.max(SERVE_COST_BYTES));
             }
         }
         Poll::Pending
     }
 
-    /// Sends one connection's pending data and sets its timer. Returns the number of batches sent.
+    /// Sends one connection's pending data and sets its timer. Returns the number of bytes sent.
     fn serve(
         &mut self,
         cx: &mut Context<'_>,
@@ -178,7 +193,7 @@ impl Task {
         handle: ConnectionHandle,
         connection: &SharedConnection,
     ) -> io::Result<usize> {
-        let mut batches = 0;
+        let (mut batches, mut bytes) = (0, 0);
         loop {
             let mut state = connection.lock();
             while let Some(event) = state.proto.poll_endpoint_events() {
@@ -191,26 +206,30 @@ impl Task {
                 }
             }
             let (now, mtu) = (self.endpoint.runtime.now(), state.proto.current_mtu());
-            let has_batch = self.sender.fill(mtu, |segments, buffer| {
+            let batch = self.sender.fill(mtu, |segments, buffer| {
                 state.proto.poll_transmit(now, segments, buffer)
             });
-            if state.proto.is_drained() && table.connections.contains_key(&handle) && !has_batch {
+            if state.proto.is_drained()
+                && table.connections.contains_key(&handle)
+                && batch.is_none()
+            {
                 // The connection drained during this send. Loop again to notify the endpoint.
                 continue;
             }
-            if !has_batch {
+            let Some(batch_bytes) = batch else {
                 state.is_queued = false;
                 connection.dispatch_events(&mut state);
                 self.set_timer(handle, &mut state);
-                return Ok(batches);
-            }
+                return Ok(bytes);
+            };
             // Release the lock, so that writers on other threads do not wait for the system call.
             drop(state);
             batches += 1;
+            bytes += batch_bytes;
             if self.sender.poll_flush(cx)?.is_pending() || batches == BATCHES_PER_CONNECTION {
                 self.set_timer(handle, &mut connection.lock());
                 self.endpoint.run_queue.push(handle);
-                return Ok(batches);
+                return Ok(bytes);
             }
         }
     }
@@ -270,7 +289,7 @@ impl Drop for Task {
         for connection in std::mem::take(&mut table.connections).into_values() {
             connection.terminate(&mut connection.lock(), reason.clone());
         }
-        while let Some(attempt) = table.attempts.pop_front() {
+        while let Some((attempt, _)) = table.attempts.pop_front() {
             table.proto.ignore(attempt);
         }
         self.endpoint.attempts_changed.notify_waiters();

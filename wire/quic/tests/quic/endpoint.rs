@@ -4,7 +4,7 @@ use crate::common::{Cluster, Echo, endpoint, endpoint_with, long_timeouts, pair_
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use hadal_env::{Conn, Expect, Net, NetErrorKind};
+use hadal_env::{Conn, Expect, Net, NetErrorKind, SendStream};
 use hadal_proto::frame::FrameKind;
 use hadal_proto::{Protocol, ProtocolId};
 use hadal_quic::{
@@ -64,14 +64,17 @@ async fn both_sides_agree_on_a_version() {
 async fn users_have_lower_stream_limit_than_nodes() {
     let options = TransportOptions {
         concurrent_streams: 2,
-        node_streams: 5,
+        node_streams: 530,
         ..long_timeouts()
     };
-    for (role, max_streams) in [(Role::Client, 2), (Role::Admin, 2), (Role::Datanode, 5)] {
+    for (role, max_streams) in [(Role::Client, 2), (Role::Admin, 2), (Role::Datanode, 530)] {
         let pair = pair_with(role, &options).await;
         let mut streams = Vec::new();
         for _ in 0..max_streams {
-            streams.push(pair.dialer.open().await.unwrap());
+            let (mut send, recv) = pair.dialer.open().await.unwrap();
+            // The limit grows only as the listener learns of the streams.
+            send.write_chunk(Bytes::from_static(b"x")).await.unwrap();
+            streams.push((send, recv));
         }
         assert!(pair.dialer.open().now_or_never().is_none(), "{role}");
     }
@@ -186,6 +189,41 @@ async fn connect_as(cluster: &Cluster, addr: SocketAddr, name: &str) -> hadal_qu
         .connect(addr, &Expect::role(Role::Namenode))
         .await
         .unwrap()
+}
+
+/// Runs on one thread, so the number of handshakes between two polls measures a stall.
+#[tokio::test]
+async fn burst_of_handshakes_completes_without_stalling_other_tasks() {
+    const PEERS: usize = 100;
+    let cluster = Cluster::new();
+    let options = TransportOptions {
+        retry_above: PEERS,
+        ..long_timeouts()
+    };
+    let listening = endpoint_with(&cluster.identity(Role::Namenode, "nn1"), true, &options);
+    let identity = cluster.identity(Role::Datanode, "dn1");
+    let dialing = endpoint(&identity, false);
+    let (addr, expect) = (listening.local_addr(), Expect::role(Role::Namenode));
+    let observer = tokio::spawn(async move {
+        let (mut accepted, mut started, mut longest_run) = (Vec::new(), 0, 0);
+        std::future::poll_fn(|cx| {
+            accepted.extend(std::iter::from_fn(|| listening.accept().now_or_never()));
+            let before = std::mem::replace(&mut started, accepted.len() + listening.half_open());
+            longest_run = longest_run.max(started - before);
+            cx.waker().wake_by_ref();
+            match accepted.len() {
+                PEERS => std::task::Poll::Ready(()),
+                _ => std::task::Poll::Pending,
+            }
+        })
+        .await;
+        (accepted, longest_run)
+    });
+    let dials = (0..PEERS).map(|_| dialing.connect(addr, &expect));
+    let dialed = join_all(dials).await;
+    assert!(dialed.iter().all(Result::is_ok));
+    let (_accepted, longest_run) = observer.await.unwrap();
+    assert!(longest_run <= 16, "{longest_run} handshakes in a row");
 }
 
 /// A stalled handshake does not delay later ones.
