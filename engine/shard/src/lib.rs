@@ -14,6 +14,7 @@
 //!
 //! No other crate in the workspace uses tokio-uring, and only `hadal_gssapi` also uses `unsafe`.
 
+mod allocator;
 mod backend;
 mod cgroup;
 mod clock;

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UdpSocket;
 
-/// The maximum number of connections waiting to be accepted. The kernel caps this at
-/// `net.core.somaxconn`.
-const BACKLOG: i32 = 4096;
+/// The maximum number of connections waiting to be accepted. The kernel lowers this to
+/// `net.core.somaxconn`, which is therefore the only setting.
+const BACKLOG: i32 = i32::MAX;
 /// How often TCP checks whether a silent peer still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// If a send blocks for longer than this, the pages being sent may have been evicted from the

@@ -1,6 +1,6 @@
 //! Detects and logs stuck shards. As long as no shard is stuck, it also pings systemd's watchdog.
 
-use crate::{Cores, systemd};
+use crate::{Cores, allocator, systemd};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
@@ -126,6 +126,8 @@ fn watch_all() {
             continue;
         }
         check_all(Instant::now());
+        // On this thread, unmapping gigabytes delays no call.
+        allocator::release_free_pages();
     }
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 use futures_util::future::{join, join_all};
 use hadal_env::{Conn, Expect, within};
-use hadal_quic::ConnectionPool;
+use hadal_quic::{ConnectionPool, PEER_EVICTION_PERIOD_MS};
 
 fn pool_and_peer(scene: &Scene) -> (ConnectionPool<SimEnv>, SocketAddr, Expect) {
     let pool = ConnectionPool::new(scene.env.clone(), 8);
@@ -78,5 +78,28 @@ fn next_caller_takes_over_abandoned_dial() {
         };
         let ((), second_dial) = join(abandoned_dial, pool.connect(address, &expect)).await;
         assert!(second_dial.is_ok());
+    });
+}
+
+#[test]
+fn datanodes_close_idle_connections_without_breaking_pipelines() {
+    Cluster::start(95, 3).run(|scene| async move {
+        let mut file = scene.create("/open", Some(3)).await;
+        for round in 0..8 {
+            file.write_all(b"x").await.expect("write the file");
+            file.hflush().await.expect("flush the file");
+            assert_eq!(file.pipeline_nodes().len(), 3);
+            scene.wait(round * PEER_EVICTION_PERIOD_MS / 3).await;
+            scene.make(&format!("/short{round}"), b"x").await;
+        }
+        file.close().await.expect("close the file");
+        scene.wait(2 * PEER_EVICTION_PERIOD_MS + 1_000).await;
+        let (world, nodes) = (scene.env.world(), &scene.datanodes);
+        let open = (0..3).map(|at| world.reset_connections(nodes[at], nodes[(at + 1) % 3]));
+        let open: usize = open.sum();
+        assert!(
+            open <= 3,
+            "{open} connections, but each node needs only one for its probes"
+        );
     });
 }

@@ -6,7 +6,7 @@ use crate::shard::pools::Pools;
 use crate::transfer::{calls, read, receive};
 use hadal_env::{Conn, Env, Net};
 use hadal_proto::{FaultClass, ProtocolId};
-use hadal_quic::{Incoming, admit};
+use hadal_quic::{Incoming, PEER_EVICTION_PERIOD_MS, admit};
 use hadal_types::Principal;
 use std::rc::Rc;
 
@@ -17,11 +17,26 @@ pub(crate) async fn accept_connections<E: Env>(
     service: Option<Rc<BlockPoolService<E>>>,
 ) {
     let env = pools.first().env.clone();
+    env.spawn("datanode idle peers", close_idle_connections(pools.clone()));
     while let Some(conn) = env.net().accept().await {
         env.spawn(
             "datanode connection",
             serve_connection(pools.clone(), service.clone(), conn),
         );
+    }
+}
+
+/// Closes the connections that this thread dialed and no longer uses. Over time, every shard talks
+/// to every other DataNode, and keepalives would hold all of those connections open.
+async fn close_idle_connections<E: Env>(pools: Pools<E>) {
+    let env = &pools.first().env;
+    loop {
+        env.sleep_until(env.now().after_ms(PEER_EVICTION_PERIOD_MS))
+            .await;
+        for shard in pools.iter() {
+            shard.peers.evict_unused();
+            shard.pausing_peers.evict_unused();
+        }
     }
 }
 

@@ -359,6 +359,9 @@ impl<E: Env> Shard<E> {
             let message = format!(
                 "{name} has {open} open block streams, and the limit is {limit} (datanode.streams_max)"
             );
+            if let Some(suppressed) = self.may_log() {
+                tracing::warn!("refused a stream: {message}{suppressed}");
+            }
             Fault::new(FaultClass::Busy, message).with_value(100)
         })
     }
