@@ -126,6 +126,12 @@ section! {
         /// Maximum number of connections that one user can have open to a NameNode or to each
         /// DataNode thread. The limit does not apply to cluster nodes.
         pub user_connections: u32 = 10_000,
+        /// Maximum number of streams on a user's QUIC connection. Further streams wait. A DataNode
+        /// allows `datanode.streams_max` more, for blocks.
+        pub user_streams: u32 = 64,
+        /// Maximum number of QUIC handshakes in progress on one port. Further peers are refused,
+        /// and try again.
+        pub handshakes_max: u32 = 4096,
         /// A connection is considered lost if nothing is received for this long. Idle connections
         /// send a keepalive after a third of this time.
         pub connection_timeout: Duration = Duration(10_000),
@@ -488,6 +494,21 @@ section! {
         /// over TCP.
         #[hadoop("dfs.domain.socket.path", Text)]
         pub domain_socket: String = "/run/hadal/dn._PORT".into(),
+        /// Maximum number of Hadoop RPC connections to a NameNode. Above seven eighths of this,
+        /// idle connections are closed, and hosts that have many get no more. The open file limit
+        /// also applies, and is the only limit if this is 0.
+        #[hadoop("ipc.server.max.connections", Number)]
+        pub namenode_connections_max: u32 = 100_000,
+        /// Maximum number of unfinished Kerberos and token logins on a NameNode's RPC port. Beyond
+        /// this, the host with the most loses its oldest one.
+        pub logins_max: u32 = 16_384,
+        /// Maximum number of TCP connections from Hadoop clients to a DataNode. One host can use
+        /// half of them, and an eighth can be idle. The short-circuit socket allows a quarter as
+        /// many. The open file limit also applies, and is the only limit if this is 0.
+        pub datanode_connections_max: u32 = 16_384,
+        /// Maximum number of WebHDFS connections that a node serves at once. As many again can wait
+        /// for their turn, and as many again can use the web UI, metrics and health checks.
+        pub http_connections_max: u32 = 4096,
     }
 }
 

@@ -276,6 +276,10 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     };
     let transport = TransportOptions {
         pause_timeout_ms: pause_timeout_ms(section.stream_timeout.0),
+        // Leave it to `streams_max` to refuse a block stream, so that the client gets an error.
+        concurrent_streams: section
+            .streams_max
+            .saturating_add(config.cluster.user_streams),
         ..transport(&config.cluster)
     };
     let bind = bind::datanode_bind_address(&config);

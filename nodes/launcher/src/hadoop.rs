@@ -1,6 +1,7 @@
 //! Sets up the front ends for Hadoop clients. They run on a node's shards and listen on the TCP
 //! port with the same number as the node's UDP port.
 
+use crate::descriptors::DescriptorBudget;
 use crate::security::{NodeSecurity, ciphers, protections};
 use crate::{groups, host_names};
 use anyhow::{Context, Result};
@@ -14,6 +15,7 @@ use hadal_hadoop_datanode::{DomainSocket, SuperuserCheck};
 use hadal_namenode::{GroupLookup, LocalCalls};
 use hadal_quic::{Identity, QuicNet};
 use hadal_shard::{ShardEnv, ShardListener};
+use hadal_types::Role;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +40,15 @@ pub(crate) fn namenode_front_ends(
     if !config.hadoop.enabled {
         return Ok(Vec::new());
     }
+    log_short_backlog();
+    let budget = DescriptorBudget::of(config, Role::Namenode);
     let options = hadal_hadoop_namenode::Options {
+        connections_max: budget.fit(config.hadoop.namenode_connections_max),
+        // Clients without credentials must leave descriptors for the others.
+        logins_max: budget
+            .fit(config.hadoop.logins_max)
+            .min(budget.clients.max() / 3),
+        descriptors: budget.clients.clone(),
         block_token_identifiers: config.security.kerberos || config.security.encrypt_data_transfer,
         encrypt_data_transfer: config.security.encrypt_data_transfer,
         host_name: host_names::for_address(&member.address),
@@ -81,7 +91,12 @@ pub(crate) fn datanode_front_ends(
         return Ok(Vec::new());
     }
     let port = config.datanode.address.port();
+    let budget = DescriptorBudget::of(config, Role::Datanode);
+    let connections_max = budget.fit(config.hadoop.datanode_connections_max);
     let options = hadal_hadoop_datanode::Options {
+        connections_max,
+        waiting_max: connections_max.div_ceil(8),
+        descriptors: budget.clients.clone(),
         access: access(&config.hadoop),
         is_stopping: crate::process::is_stopping,
         is_superuser: superuser_check(config),
@@ -145,6 +160,19 @@ fn domain_socket(path: &Path) -> Option<DomainSocket> {
         ),
     }
     bound.ok()
+}
+
+/// After a failover, all clients connect at once, and the kernel silently drops those that do not
+/// fit in the listener's backlog.
+fn log_short_backlog() {
+    const RECOMMENDED: u32 = 16_384;
+    if let Ok(text) = std::fs::read_to_string("/proc/sys/net/core/somaxconn")
+        && let Ok(length @ ..RECOMMENDED) = text.trim().parse()
+    {
+        tracing::info!(
+            "{length} TCP connections can wait to be accepted; if more clients than that fail over at once, raise the sysctl net.core.somaxconn"
+        );
+    }
 }
 
 fn listen(config: &Config, port: u16) -> Result<ShardListener> {

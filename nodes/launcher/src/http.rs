@@ -1,6 +1,7 @@
 //! Configures a node's HTTP server for WebHDFS, the web UI and metrics. They use in-process
 //! connections to their own node ([`Identity::in_process`]) and ordinary ones to other nodes.
 
+use crate::descriptors::DescriptorBudget;
 use crate::hadoop::{access, cannot_listen, superuser_check};
 use crate::security::NodeSecurity;
 use crate::{host_names, https};
@@ -8,7 +9,7 @@ use anyhow::{Context, Result};
 use hadal_client_core::{ClientOptions, NamenodeAddress};
 use hadal_config::config::{Config, Member};
 use hadal_hadoop::access::Access;
-use hadal_http::{Kerberos, Server};
+use hadal_http::{ConnectionLimits, Kerberos, Server};
 use hadal_quic::Identity;
 use hadal_webhdfs::DataPath;
 use std::net::SocketAddr;
@@ -213,7 +214,18 @@ fn bind(
         open_metrics: config.security.open_metrics,
     });
     let address = SocketAddr::new(config.hadoop.listen, port);
-    Server::bind(address, https::for_node(config, identity)?, kerberos)
-        .with_context(|| cannot_listen(address))
-        .context(CANNOT_SERVE)
+    let budget = DescriptorBudget::of(config, identity.principal().role);
+    let limits = ConnectionLimits {
+        control: budget.http_control,
+        data: config.hadoop.http_connections_max.max(1) as usize,
+        descriptors: budget.clients.clone(),
+    };
+    Server::bind(
+        address,
+        https::for_node(config, identity)?,
+        kerberos,
+        limits,
+    )
+    .with_context(|| cannot_listen(address))
+    .context(CANNOT_SERVE)
 }

@@ -8,6 +8,7 @@ mod audit;
 mod bind;
 mod data_dirs;
 mod datanode;
+mod descriptors;
 mod domain_socket;
 pub mod groups;
 mod hadoop;

@@ -2,6 +2,7 @@
 //! shutting down.
 
 use crate::NodeArgs;
+use crate::descriptors::raise_open_file_limit;
 use anyhow::{Context, Result, bail};
 use hadal_config::config::{Cluster, Config, DiskBackend, Member};
 use hadal_env::{Address, Net};
@@ -10,7 +11,6 @@ use hadal_shard::{
     IoBackend, Shard, ShardEnv, ShardHandle, ShardOptions, exit_within, run_on_this_thread, udp,
 };
 use hadal_types::Role;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -124,20 +124,18 @@ pub fn transport(cluster: &Cluster) -> TransportOptions {
         idle_timeout_ms,
         keep_alive_ms: idle_timeout_ms / 3,
         user_connections: cluster.user_connections as usize,
+        refuse_above: cluster.handshakes_max.max(1) as usize,
         ..TransportOptions::default()
     }
 }
 
-/// Maximum number of streams a user may open per connection to an RPC-only node. A client needs
-/// just one.
-const USER_STREAMS_MAX: u32 = 64;
 /// Maximum number of unread bytes across all of a user connection's streams.
 const USER_WINDOW: u32 = 8 << 20;
 
 /// Returns the transport settings for an RPC-only node, that is, a NameNode or a JournalNode.
 pub(crate) fn rpc_transport(cluster: &Cluster) -> TransportOptions {
     TransportOptions {
-        concurrent_streams: USER_STREAMS_MAX,
+        concurrent_streams: cluster.user_streams.max(1),
         user_window: USER_WINDOW,
         ..transport(cluster)
     }
@@ -242,16 +240,6 @@ fn log_small_buffers(bound: &udp::Bound) {
             bound.send_buffer_bytes,
             udp::BUFFER_BYTES
         );
-    }
-}
-
-/// Raises the open file limit to the hard limit. Every client connection uses a descriptor, and a
-/// shell's default limit is far too low.
-fn raise_open_file_limit() {
-    let raised = getrlimit(Resource::RLIMIT_NOFILE)
-        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
-    if let Err(error) = raised {
-        tracing::warn!("cannot raise the open file limit: {error}");
     }
 }
 

@@ -10,7 +10,7 @@ use hadal_proto::erasure::GroupStats;
 use hadal_proto::import::{ImportPhase, ImportSummary};
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
-use hadal_quic::{Identity, PathStats};
+use hadal_quic::{Identity, Limit, PathStats};
 use hadal_types::HaState;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
@@ -28,6 +28,7 @@ pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Respon
     let mut local = Registry::with_prefix("hadal");
     local.register_collector(Box::new(node));
     local.register_collector(Box::new(transport));
+    local.register_collector(Box::new(ConnectionMetrics));
     local.register_collector(Box::new(LogMetrics(hadal_trace::log_status())));
     let help = "How this node performs disk I/O: `io_uring` or `threads`. The log explains a fallback to threads";
     let backend = hadal_shard::IoBackend::current().name();
@@ -508,6 +509,32 @@ impl Collector for TransportMetrics {
             Counter "peer_sent_packets" by "peer" = self.by_peer(|path| path.sent_packets as f64);
             /// Packets lost on the way to another node
             Counter "peer_lost_packets" by "peer" = self.by_peer(|path| path.lost_packets as f64);
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct ConnectionMetrics;
+
+impl Collector for ConnectionMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut encoder;
+        let limits = Limit::all_published();
+        metrics! { out;
+            /// QUIC connections, both incoming and outgoing
+            Gauge "quic_connections" = hadal_quic::open_connections();
+            /// Current usage of each limit on connections, handshakes or descriptors
+            Gauge "connection_limit_used" by "limit" =
+                limits.iter().filter_map(|(name, it)| Some((*name, it.used? as f64)));
+            /// Effective value of each limit. The open file limit can make it lower than its
+            /// setting
+            Gauge "connection_limit" by "limit" =
+                limits.iter().map(|(name, it)| (*name, it.max as f64));
+            /// Times that a limit refused, disconnected or delayed a peer. The log names the
+            /// setting to raise
+            Counter "connection_limit_hits" by "limit" =
+                limits.iter().map(|(name, it)| (*name, it.hits as f64));
         }
         Ok(())
     }

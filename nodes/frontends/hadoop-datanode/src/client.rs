@@ -99,7 +99,11 @@ impl<E: Sockets> Client<E> {
         tokio::select! {
             biased;
             outcome = wait => Some(outcome),
-            () = idle_slot.evicted() => None,
+            () = idle_slot.evicted() => {
+                let host = self.stream.peer_addr().ip();
+                shared.idle_limit.record_hit(format_args!("closed a connection from {host}"));
+                None
+            }
         }
     }
 

@@ -11,16 +11,55 @@ use hadal_env::Sockets;
 use hadal_hadoop::transfer::{BaseHeaderProto, Operation, PACKET_LEN_MAX};
 use hadal_proto::client::BlockToken;
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::CountedConnection;
+use hadal_quic::{ConnectionCounts, CountedConnection, Limit};
 use hadal_types::{Block, BlockId, BlockPoolId, LogLimit, Tick};
 use std::fmt::Display;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 use store_replica::{Borrower, Loan};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-/// Counts a connection against the global and per-host limits until dropped.
-pub(crate) type Admission = (CountedConnection<()>, CountedConnection<IpAddr>);
+/// What an operator must raise to get more connections of any kind.
+const SETTING: &str = "hadoop.datanode_connections_max and the open file limit";
+
+/// Counts a connection against its [`ListenerLimits`] until dropped.
+pub(crate) type Admission<K = IpAddr> = ([OwnedSemaphorePermit; 2], CountedConnection<K>);
+
+/// The limits of one listener. `K` identifies the owner of a connection: a host or a local user.
+pub(crate) struct ListenerLimits<K> {
+    connections: Limit,
+    descriptors: Limit,
+    owners: ConnectionCounts<K>,
+    owner_max: usize,
+}
+
+impl<K: Clone + Eq + Hash + Display> ListenerLimits<K> {
+    pub(crate) fn new(name: &'static str, max: usize, owner_max: usize, options: &Options) -> Self {
+        Self {
+            connections: Limit::new(name, SETTING, max).published(),
+            descriptors: options.descriptors.clone(),
+            owners: ConnectionCounts::default(),
+            owner_max,
+        }
+    }
+
+    /// Admits a connection, or records why it was refused.
+    pub(crate) fn admit(&self, owner: &K) -> Option<Admission<K>> {
+        let permits = [
+            self.connections.try_acquire(owner)?,
+            self.descriptors.try_acquire(owner)?,
+        ];
+        let counted = self.owners.admit(owner.clone(), self.owner_max);
+        if counted.is_none() {
+            self.connections.record_hit(format_args!(
+                "refused {owner}, which has used its share of {}",
+                self.owner_max
+            ));
+        }
+        Some((permits, counted?))
+    }
+}
 
 /// Work for the shard that owns a block. `D` is a detached connection.
 pub(crate) enum Job<D> {
@@ -53,6 +92,8 @@ pub(crate) struct ServerContext<D> {
     pub(crate) waiting: Arc<PendingConnections>,
     /// Idle connections that have completed a handshake. Anonymous clients cannot evict them.
     pub(crate) logged_in: Arc<PendingConnections>,
+    /// Records evictions from `waiting` and `logged_in`.
+    pub(crate) idle_limit: Limit,
     /// Permits for large packets, one per KiB.
     pub(crate) large_packets: Arc<Semaphore>,
     /// Job queues, indexed by shard.
@@ -67,6 +108,8 @@ impl<D> ServerContext<D> {
         Self {
             waiting: PendingConnections::new(options.waiting_max),
             logged_in: PendingConnections::new(options.waiting_max),
+            idle_limit: Limit::uncounted("hadoop_idle_connections", SETTING, options.waiting_max)
+                .published(),
             large_packets: Arc::new(Semaphore::new(large_packets >> 10)),
             log_limit: LogLimit::default(),
             inboxes,

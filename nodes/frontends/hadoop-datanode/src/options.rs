@@ -4,6 +4,7 @@ use hadal_auth::{LoginLog, WeakCipher};
 use hadal_env::LookupPool;
 use hadal_hadoop::access::Access;
 use hadal_hadoop::transfer::sasl::SaslPolicy;
+use hadal_quic::Limit;
 use std::sync::Arc;
 
 /// Returns whether a user is a superuser, or an error message if the lookup fails. May block.
@@ -53,6 +54,8 @@ pub struct Options {
     pub next_operation_ms: u64,
     /// Maximum number of connections. A single host may use up to half of them.
     pub connections_max: usize,
+    /// The file descriptors that clients may use, for connections and short-circuit reads.
+    pub descriptors: Limit,
     /// Maximum number of idle connections. Beyond this limit, the busiest hosts lose their oldest
     /// ones. Connections that have completed a SASL handshake are counted separately.
     pub waiting_max: usize,
@@ -81,6 +84,7 @@ impl Default for Options {
             first_operation_ms: 60_000,
             next_operation_ms: 4_000,
             connections_max: 16_384,
+            descriptors: Limit::descriptors(usize::MAX),
             waiting_max: 1024,
             large_packets: 256 << 20,
         }

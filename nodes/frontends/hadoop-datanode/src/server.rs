@@ -1,7 +1,7 @@
 //! Starts the front end on each shard and accepts connections.
 
 use crate::client::{Client, Input};
-use crate::front_end::{FrontEnd, Job, ServerContext};
+use crate::front_end::{FrontEnd, Job, ListenerLimits, ServerContext};
 use crate::operations;
 use crate::options::Options;
 use crate::protected::Security;
@@ -9,7 +9,6 @@ use async_channel::Receiver;
 use hadal_datanode::{Access, LocalShard};
 use hadal_env::{Sockets, TcpStream, next_connection};
 use hadal_hadoop::access::{Refusal, may_connect};
-use hadal_quic::ConnectionCounts;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -71,8 +70,9 @@ impl<E: Sockets> FrontEnd<E> {
     pub fn listen(self: &Rc<Self>, listener: E::Listener) {
         let this = Rc::clone(self);
         self.env().spawn("hadoop listener", async move {
-            let (all, hosts) = (ConnectionCounts::default(), ConnectionCounts::default());
-            let limit = this.options().connections_max;
+            let max = this.options().connections_max;
+            let limits =
+                ListenerLimits::new("hadoop_connections", max, max.div_ceil(2), this.options());
             loop {
                 let stream = next_connection(this.env(), &listener).await;
                 let host = stream.peer_addr().ip();
@@ -80,10 +80,7 @@ impl<E: Sockets> FrontEnd<E> {
                     this.log(Refusal::Address(host));
                     continue;
                 }
-                let Some(admission) = all.admit((), limit).zip(hosts.admit(host, limit / 2)) else {
-                    this.log(format_args!(
-                        "rejected a client from {host}: too many connections"
-                    ));
+                let Some(admission) = limits.admit(&host) else {
                     continue;
                 };
                 let client = Client {

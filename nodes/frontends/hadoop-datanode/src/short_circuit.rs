@@ -5,7 +5,7 @@
 
 mod lease;
 
-use crate::front_end::{FrontEnd, Job};
+use crate::front_end::{FrontEnd, Job, ListenerLimits};
 use bytes::BytesMut;
 use hadal_env::{ACCEPT_PAUSE_MS, Sockets, within};
 use hadal_hadoop::transfer::short_circuit::{
@@ -14,7 +14,6 @@ use hadal_hadoop::transfer::short_circuit::{
 };
 use hadal_hadoop::transfer::{BlockOpResponseProto, Operation, Status, take_operation};
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::ConnectionCounts;
 use hadal_shard::SharedWords;
 use lease::{Lease, Slot, new_segment};
 use prost::Message;
@@ -34,10 +33,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-/// Maximum number of connections, in total and per local user. Clients beyond these limits read
-/// over TCP.
-const CONNECTIONS_MAX: usize = 4096;
-const CONNECTIONS_PER_USER_MAX: usize = 1024;
 /// Memory budget for the files of all open leases, in KiB. Here, a lease represents a replica that
 /// a client has open.
 const LEASES_KIB_MAX: usize = 1 << 20;
@@ -136,7 +131,11 @@ impl<E: Sockets> Registry<E> {
 
     async fn accept(self: Rc<Self>, listener: UnixListener) {
         let env = self.front_end.env();
-        let (all, users) = (ConnectionCounts::default(), ConnectionCounts::default());
+        // Clients beyond these limits read over TCP.
+        let options = self.front_end.options();
+        let max = options.connections_max.div_ceil(4);
+        let limits =
+            ListenerLimits::new("short_circuit_connections", max, max.div_ceil(4), options);
         loop {
             let accepted = listener
                 .accept()
@@ -150,15 +149,9 @@ impl<E: Sockets> Registry<E> {
                     continue;
                 }
             };
-            let admission = all
-                .admit((), CONNECTIONS_MAX)
-                .zip(users.admit(user, CONNECTIONS_PER_USER_MAX));
-            if admission.is_none() {
-                self.front_end.log(format_args!(
-                    "too many short-circuit connections: refusing uid {user}"
-                ));
+            let Some(admission) = limits.admit(&format!("uid {user}")) else {
                 continue;
-            }
+            };
             let this = Rc::clone(&self);
             env.spawn("short-circuit connection", async move {
                 if let Err(error) = this.serve(&mut stream).await {
@@ -346,14 +339,23 @@ impl<E: Sockets> Registry<E> {
         let kib = (lease::memory_for(&loan) >> 10).max(LEASE_KIB_MIN);
         let permit =
             Arc::clone(&self.memory).try_acquire_many_owned(u32::try_from(kib).unwrap_or(u32::MAX));
-        let permit = permit.map_err(|_| {
-            retry_fault("too many replicas are open for short-circuit reads".into())
-        })?;
+        let too_many = || retry_fault("too many replicas are open for short-circuit reads".into());
+        let descriptors = &self.front_end.options().descriptors;
+        let descriptor = || {
+            descriptors
+                .try_acquire("a short-circuit read")
+                .ok_or_else(too_many)
+        };
+        let permits = [
+            permit.map_err(|_| too_many())?,
+            descriptor()?,
+            descriptor()?,
+        ];
         let opening = Arc::clone(&lease);
         let files = self
             .front_end
             .env()
-            .blocking(move || opening.open(&loan, permit))
+            .blocking(move || opening.open(&loan, permits))
             .await;
         let files = files.map_err(|error| retry_fault(format!("cannot open {block}: {error}")))?;
         match request.slot_id {

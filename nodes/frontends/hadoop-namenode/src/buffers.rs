@@ -5,7 +5,9 @@ use bytes::BytesMut;
 use hadal_hadoop::rpc::sasl::Channel;
 use std::sync::atomic::Ordering;
 
-/// Minimum free space for a read.
+/// Minimum free space for a read between requests. It fits a typical call.
+const IDLE_READ_SPACE: usize = 512;
+/// Minimum free space for a read in the middle of a request.
 const MIN_READ_SPACE: usize = 2 << 10;
 /// Buffer usage is rounded down to a multiple of this size, so that ordinary small calls never have
 /// to update the shared counter.
@@ -67,7 +69,9 @@ impl<'a, D> Buffers<'a, D> {
     /// Makes room for a read. The buffer grows as bytes arrive, regardless of the length that the
     /// client declares.
     pub(crate) fn reserve_input(&mut self) {
-        if self.input.capacity() - self.input.len() < MIN_READ_SPACE {
+        if self.input.is_empty() {
+            self.input.reserve(IDLE_READ_SPACE);
+        } else if self.input.capacity() - self.input.len() < MIN_READ_SPACE {
             self.input.reserve(self.input.len().max(4 * MIN_READ_SPACE));
         }
     }

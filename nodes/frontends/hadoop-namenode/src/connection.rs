@@ -5,7 +5,7 @@
 
 use crate::answer::{CallResult, Failure};
 use crate::buffers::Buffers;
-use crate::front_end::{FrontEnd, Slot};
+use crate::front_end::{FrontEnd, Slot, TOO_MANY_CONNECTIONS};
 use crate::login::log_in;
 use crate::rpc_call::{RpcCall, Session};
 use bytes::BytesMut;
@@ -21,6 +21,7 @@ use hadal_hadoop::rpc::{
 };
 use std::io;
 use std::pin::pin;
+use std::rc::Rc;
 use thiserror::Error;
 
 /// No new calls start once the total weight of a client's running calls reaches this limit.
@@ -31,11 +32,11 @@ const LARGE_RESPONSE_WEIGHT: u32 = 16;
 pub(crate) const HANDSHAKE_MS: u64 = 30_000;
 /// Maximum number of bytes a client may send before identifying itself.
 const HANDSHAKE_BYTES: usize = 64 << 10;
-/// When the server has many connections, clients that have been idle this long are disconnected.
+/// When the server is nearly full, clients that have been idle this long are disconnected.
 /// Java clients disconnect on their own after 10 s.
 const IDLE_MS: u64 = 20_000;
 /// How often timeouts are checked. A periodic check is used because setting a timer for each call
-/// would cost more than serving a short call.
+/// would cost more than serving a short call. The checks stop while a connection is idle.
 const TICK_MS: u64 = 1_000;
 /// After a client is rejected, the connection stays open and discards input, because the client may
 /// keep sending before it reads the error. These constants limit how long the connection stays open
@@ -66,7 +67,7 @@ pub(crate) enum ClientError {
 
 /// Serves a client until it disconnects.
 pub(crate) async fn serve<E: Sockets>(
-    front_end: &FrontEnd<E>,
+    front_end: &Rc<FrontEnd<E>>,
     stream: &E::Stream,
     mut slot: Slot,
 ) -> Result<(), ClientError> {
@@ -138,6 +139,20 @@ pub(crate) async fn serve<E: Sockets>(
     Err(error)
 }
 
+/// Tells a client to try again later.
+pub(crate) async fn refuse<E: Sockets>(env: &E, stream: E::Stream) {
+    let (mut output, code) = (BytesMut::new(), RpcErrorCode::FatalUnauthorized);
+    put_fatal(
+        &mut output,
+        code,
+        exception::RETRIABLE,
+        TOO_MANY_CONNECTIONS,
+    );
+    if write_all(env, &stream, output, LINGER_MS).await.is_ok() {
+        linger(env, &stream, LINGER_BYTES, LINGER_MS).await;
+    }
+}
+
 /// Identifies the client by the name that it sends, when Kerberos is off.
 async fn handshake<E: Sockets>(
     front_end: &FrontEnd<E>,
@@ -203,7 +218,7 @@ pub(crate) async fn read_more<D>(
 }
 
 async fn serve_calls<E: Sockets>(
-    front_end: &FrontEnd<E>,
+    front_end: &Rc<FrontEnd<E>>,
     stream: &E::Stream,
     buffers: &mut Buffers<'_, E::Detached>,
     session: &Session,
@@ -212,7 +227,9 @@ async fn serve_calls<E: Sockets>(
     let next_tick = || env.sleep_until(env.now().after_ms(TICK_MS));
     let mut tick = pin!(next_tick());
     let mut calls = FuturesUnordered::new();
-    let (mut running, mut idle_ms) = (0, 0);
+    let mut running = 0;
+    // Takes the place of `tick` while there are no calls and no buffered bytes.
+    let mut idle = None;
     let mut token_watch = session
         .token
         .clone()
@@ -233,7 +250,8 @@ async fn serve_calls<E: Sockets>(
                 Some(Frame::Call(call)) => {
                     buffers.note_progress();
                     running += weight(&call);
-                    calls.push(run(front_end, session, call));
+                    // Boxed, because even an empty set allocates room for one of its futures.
+                    calls.push(Box::pin(run(front_end, session, call)));
                 }
                 Some(Frame::Context(_) | Frame::Sasl(_)) => {
                     return Err(ClientError::DuplicateContext);
@@ -243,6 +261,10 @@ async fn serve_calls<E: Sockets>(
         if wants_input {
             buffers.reserve_input();
         }
+        if (running > 0 || !buffers.is_empty()) && idle.take().is_some() {
+            tick.set(next_tick());
+        }
+        let is_idle = idle.is_some();
         let has_output = buffers.output_len() > 0;
         tokio::select! {
             biased;
@@ -251,16 +273,15 @@ async fn serve_calls<E: Sockets>(
             }
             // Poll finished calls before writing, so that their responses go out together.
             Some(finished) = calls.next() => {
-                (running, idle_ms) = (running - weight(&finished.call), 0);
+                running -= weight(&finished.call);
                 finished.put(front_end, session, buffers.responses());
             }
             sent = send(stream, &mut buffers.channel, &mut buffers.output), if has_output => {
                 sent?;
                 buffers.note_progress();
             }
-            () = &mut tick => {
+            () = &mut tick, if !is_idle => {
                 tick.set(next_tick());
-                idle_ms += TICK_MS;
                 if running >= WEIGHT_MAX && !has_output {
                     // The client is waiting for the NameNode, so this delay is not the client's
                     // fault.
@@ -268,8 +289,11 @@ async fn serve_calls<E: Sockets>(
                 } else if buffers.is_overdue_after(TICK_MS) {
                     return Err(ClientError::Slow);
                 }
-                if idle_ms > IDLE_MS && running == 0 && buffers.is_empty() && front_end.shared.is_crowded() {
-                    return Ok(());
+                if running == 0 && buffers.is_empty() {
+                    idle = Some(Box::pin(async {
+                        env.sleep_until(env.now().after_ms(IDLE_MS)).await;
+                        front_end.shared.room_needed().await;
+                    }));
                 }
             }
             read = stream.read(&mut buffers.input), if wants_input => {
@@ -277,6 +301,8 @@ async fn serve_calls<E: Sockets>(
                     return Ok(());
                 }
             }
+            // This comes last, so that a call that has already arrived keeps the connection open.
+            Some(()) = OptionFuture::from(idle.as_mut()) => return Ok(()),
         }
     }
 }

@@ -14,8 +14,10 @@ use hadal_hadoop::hdfs::CarriesBlocks;
 use hadal_proto::client::{ProxiedUser, Request, Response};
 use hadal_proto::delegation::{DelegationToken, KeySecret, TokenHolder};
 use hadal_proto::{Fault, FaultClass};
+use std::rc::Rc;
+use tokio::sync::watch;
 
-/// How often a connection checks whether its token may have become invalid.
+/// How often a shard checks whether a token may have become invalid.
 const WATCH_MS: u64 = 1_000;
 
 /// A token that was valid when it was looked up.
@@ -82,7 +84,35 @@ impl ValidToken {
 
     /// Completes when the token has been cancelled or has expired, or when this NameNode can no
     /// longer tell. Returns the fault to close the connection with.
-    pub(crate) async fn ended<E: Sockets>(mut self, front_end: &FrontEnd<E>) -> Fault {
+    pub(crate) async fn ended<E: Sockets>(self, front_end: &Rc<FrontEnd<E>>) -> Fault {
+        let mut rx = self.subscribe(front_end);
+        let ended = rx.wait_for(Option::is_some).await;
+        let fault = ended.ok().and_then(|fault| fault.clone());
+        fault.unwrap_or_else(|| Fault::new(FaultClass::Retry, "the NameNode is stopping"))
+    }
+
+    /// All tasks of a job have the same token, so their connections share one watcher. Otherwise,
+    /// each canceled token would cost the namespace thread a lookup for every connection.
+    fn subscribe<E: Sockets>(self, front_end: &Rc<FrontEnd<E>>) -> watch::Receiver<Option<Fault>> {
+        let mut watches = front_end.token_watches.borrow_mut();
+        if let Some(tx) = watches.get(&self.identifier) {
+            return tx.subscribe();
+        }
+        let (tx, rx) = watch::channel(None);
+        let (identifier, this) = (self.identifier.clone(), Rc::clone(front_end));
+        watches.insert(identifier.clone(), tx.clone());
+        front_end.env.spawn("hadoop token watch", async move {
+            tokio::select! {
+                biased;
+                () = tx.closed() => {}
+                fault = self.poll_until_ended(&this) => drop(tx.send(Some(fault))),
+            }
+            this.token_watches.borrow_mut().remove(&identifier);
+        });
+        rx
+    }
+
+    async fn poll_until_ended<E: Sockets>(mut self, front_end: &FrontEnd<E>) -> Fault {
         let env = &front_end.env;
         loop {
             env.sleep_until(env.now().after_ms(WATCH_MS)).await;

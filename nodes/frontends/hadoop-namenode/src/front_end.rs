@@ -2,18 +2,29 @@
 
 use crate::options::Options;
 use async_channel::Sender;
+use bytes::Bytes;
 use hadal_auth::{PendingConnection, PendingConnections};
 use hadal_env::Sockets;
 use hadal_hadoop::client::DIFF_REPORTS_MAX;
 use hadal_namenode::LocalCalls;
 use hadal_proto::{Fault, FaultClass};
-use hadal_quic::{ConnectionCounts, CountedConnection};
+use hadal_quic::{ConnectionCounts, CountedConnection, Limit};
 use hadal_types::{BlockPoolId, LogLimit};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+
+pub(crate) const TOO_MANY_CONNECTIONS: &str =
+    "the NameNode has too many connections; its log names the limit to raise";
+/// How many refused clients are answered at once. Their descriptors come from the node's reserve.
+const REFUSALS_MAX: usize = 32;
+
+/// A connection on its way to a shard, with the permit for its file descriptor.
+pub(crate) type NewConnection<D> = (D, Slot, OwnedSemaphorePermit);
 
 /// Counts a connection against the limits until it is dropped.
 pub(crate) struct Admission {
@@ -45,8 +56,11 @@ pub(crate) struct ServerContext<D> {
     pub(crate) options: Options,
     /// The block pool ID, cached on first use. It never changes.
     pub(crate) pool: OnceLock<BlockPoolId>,
-    /// One permit per connection.
-    pub(crate) connections: Arc<Semaphore>,
+    connections: Limit,
+    /// Wakes the connection that has been idle the longest.
+    room_needed: Notify,
+    pub(crate) refusals: Arc<Semaphore>,
+    pub(crate) login_limit: Limit,
     /// Connection counts per address. Hadoop clients can claim any user name, so limits can only be
     /// enforced by address.
     pub(crate) hosts: ConnectionCounts<IpAddr>,
@@ -56,15 +70,28 @@ pub(crate) struct ServerContext<D> {
     /// One permit per snapshot diff report that is being collected.
     pub(crate) diff_reports: Semaphore,
     /// Queues of new connections, indexed by shard.
-    pub(crate) inboxes: Vec<Sender<(D, Slot)>>,
+    pub(crate) inboxes: Vec<Sender<NewConnection<D>>>,
     log_limit: LogLimit,
 }
 
 impl<D> ServerContext<D> {
-    pub(crate) fn new(options: Options, inboxes: Vec<Sender<(D, Slot)>>) -> Self {
+    pub(crate) fn new(options: Options, inboxes: Vec<Sender<NewConnection<D>>>) -> Self {
         Self {
             pool: OnceLock::new(),
-            connections: Arc::new(Semaphore::new(options.connections_max)),
+            connections: Limit::new(
+                "hadoop_connections",
+                "hadoop.namenode_connections_max and the open file limit",
+                options.connections_max,
+            )
+            .published(),
+            room_needed: Notify::new(),
+            refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
+            login_limit: Limit::uncounted(
+                "hadoop_logins",
+                "hadoop.logins_max and the open file limit",
+                options.logins_max,
+            )
+            .published(),
             hosts: ConnectionCounts::default(),
             logins: PendingConnections::new(options.logins_max),
             buffered: AtomicUsize::new(0),
@@ -75,22 +102,21 @@ impl<D> ServerContext<D> {
         }
     }
 
-    /// Waits until there is room for another connection.
-    pub(crate) async fn connection_permit(&self) -> OwnedSemaphorePermit {
-        let permit = Arc::clone(&self.connections).acquire_owned().await;
-        permit.expect("the semaphore is never closed")
-    }
-
-    /// Admits a connection, unless its host has too many.
-    pub(crate) fn admit(
-        &self,
-        permit: OwnedSemaphorePermit,
-        host: IpAddr,
-    ) -> Result<Admission, Fault> {
-        let limit = self.connections_per_host_max();
-        let Some(host_slot) = self.hosts.admit(host, limit) else {
-            let message = format!("host {host} has reached the limit of {limit} connections");
-            return Err(Fault::new(FaultClass::Busy, message));
+    /// Admits a connection, unless the server or the client's host has too many.
+    pub(crate) fn admit(&self, host: IpAddr) -> Result<Admission, Fault> {
+        let busy = || Fault::new(FaultClass::Busy, TOO_MANY_CONNECTIONS);
+        // A gateway may use most of the connections, but the last ones are kept for other hosts.
+        let host_max = if is_nearly_full(&self.connections) {
+            self.connections.max().div_ceil(64)
+        } else {
+            usize::MAX
+        };
+        let permit = self.connections.try_acquire(host).ok_or_else(busy)?;
+        let Some(host_slot) = self.hosts.admit(host, host_max) else {
+            self.connections.record_hit(format_args!(
+                "refused {host}, to keep the last connections for hosts with fewer than {host_max}"
+            ));
+            return Err(busy());
         };
         Ok(Admission {
             _permit: permit,
@@ -98,19 +124,25 @@ impl<D> ServerContext<D> {
         })
     }
 
-    /// Returns whether there are so many connections that idle clients should be disconnected.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.connections.available_permits() < self.options.connections_max / 2
+    fn is_crowded(&self) -> bool {
+        is_nearly_full(&self.connections) || is_nearly_full(&self.options.descriptors)
     }
 
-    /// Returns the per-host connection limit. This is normally the server-wide limit, but drops to
-    /// a quarter of that limit when [`Self::is_crowded`] is true.
-    fn connections_per_host_max(&self) -> usize {
+    /// Closes one idle connection if the server is nearly full.
+    pub(crate) fn make_room(&self) {
         if self.is_crowded() {
-            (self.options.connections_max / 4).max(1)
-        } else {
-            self.options.connections_max
+            self.room_needed.notify_one();
         }
+    }
+
+    /// Completes when the calling connection, which is idle, should close. Hadoop RPC cannot
+    /// announce that to the client, so it happens only if the alternative is to refuse others.
+    pub(crate) async fn room_needed(&self) {
+        while !self.is_crowded() {
+            self.room_needed.notified().await;
+        }
+        self.connections
+            .record_hit("closed an idle connection to make room");
     }
 
     pub(crate) fn is_over_memory_budget(&self) -> bool {
@@ -118,11 +150,17 @@ impl<D> ServerContext<D> {
     }
 }
 
+fn is_nearly_full(limit: &Limit) -> bool {
+    limit.used() >= limit.max() - limit.max() / 8
+}
+
 /// The front end on one shard.
 pub struct FrontEnd<E: Sockets> {
     pub(crate) env: E,
     pub(crate) namenode: LocalCalls,
     pub(crate) shared: Arc<ServerContext<E::Detached>>,
+    /// For each delegation token in use, by identifier: the channel that announces its end.
+    pub(crate) token_watches: RefCell<BTreeMap<Bytes, watch::Sender<Option<Fault>>>>,
 }
 
 impl<E: Sockets> FrontEnd<E> {

@@ -41,7 +41,11 @@ pub(crate) async fn log_in<E: Sockets>(
     };
     let outcome = tokio::select! {
         biased;
-        () = slot.evicted() => Err(ClientError::Evicted),
+        () = slot.evicted() => {
+            let (limit, host) = (&front_end.shared.login_limit, stream.peer_addr().ip());
+            limit.record_hit(format_args!("closed a connection from {host}"));
+            Err(ClientError::Evicted)
+        }
         outcome = within(&front_end.env, HANDSHAKE_MS, attempt.run(buffers)) => {
             outcome.unwrap_or(Err(ClientError::Slow))
         }
@@ -91,11 +95,7 @@ impl<E: Sockets> Attempt<'_, E> {
             let log = &front_end.options().login_log;
             log.weak_cipher(front_end.env.now(), address, cipher, "RPC");
         }
-        let permit = front_end.shared.connection_permit().await;
-        let admission = front_end
-            .shared
-            .admit(permit, address)
-            .map_err(SaslError::from)?;
+        let admission = front_end.shared.admit(address).map_err(SaslError::from)?;
         Ok(Some((session, admission)))
     }
 

@@ -6,6 +6,7 @@ use hadal_env::{LookupPool, Resolver};
 use hadal_hadoop::access::Access;
 use hadal_hadoop::rpc::sasl::Policy;
 use hadal_namenode::GroupLookup;
+use hadal_quic::Limit;
 use std::sync::Arc;
 
 /// How clients authenticate.
@@ -47,8 +48,10 @@ pub struct Options {
     pub block_token_identifiers: bool,
     /// Whether clients are told to encrypt block transfers. Requires `block_token_identifiers`.
     pub encrypt_data_transfer: bool,
-    /// Maximum number of connections. Additional connections wait to be accepted.
+    /// Maximum number of connections. Additional connections get a retriable error.
     pub connections_max: usize,
+    /// The file descriptors that clients may use. Each connection takes one.
+    pub descriptors: Limit,
     /// The timeout, in ms, for a client that stops reading responses or stalls in the middle of a
     /// request.
     pub client_timeout_ms: u64,
@@ -69,14 +72,15 @@ impl Default for Options {
             access: Access::default(),
             kerberos: None,
             login_log: LoginLog::default(),
-            logins_max: 4096,
+            logins_max: 16_384,
             groups: Arc::new(|_| Ok(Vec::new())),
             group_threads: LookupPool::inline(),
             dns_threads: LookupPool::inline(),
             resolver: Resolver::default(),
             block_token_identifiers: false,
             encrypt_data_transfer: false,
-            connections_max: 10_000,
+            connections_max: 100_000,
+            descriptors: Limit::descriptors(usize::MAX),
             client_timeout_ms: 60_000,
             buffered_max: 256 << 20,
             login_issuer: None,

@@ -1,13 +1,15 @@
 //! Starts the front end on each network shard and distributes new connections among the shards.
 
 use crate::connection;
-use crate::front_end::{FrontEnd, ServerContext, Slot};
+use crate::front_end::{FrontEnd, NewConnection, ServerContext, Slot};
 use crate::options::Options;
 use async_channel::Receiver;
 use hadal_env::{Sockets, TcpStream, next_connection};
 use hadal_namenode::LocalCalls;
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum number of new connections queued per shard.
 const INBOX_MAX: usize = 1024;
@@ -16,7 +18,7 @@ const INBOX_MAX: usize = 1024;
 /// [`Sockets::Detached`].
 pub struct Server<D> {
     shared: Arc<ServerContext<D>>,
-    inbox: Receiver<(D, Slot)>,
+    inbox: Receiver<NewConnection<D>>,
 }
 
 impl<D: 'static> Server<D> {
@@ -42,12 +44,13 @@ impl<D: 'static> Server<D> {
             env,
             namenode,
             shared,
+            token_watches: RefCell::default(),
         });
         let running = Rc::clone(&front_end);
         front_end.env.spawn("hadoop connections", async move {
-            while let Ok((socket, slot)) = inbox.recv().await {
+            while let Ok((socket, slot, descriptor)) = inbox.recv().await {
                 match running.env.attach(socket) {
-                    Ok(stream) => running.serve(stream, slot),
+                    Ok(stream) => running.serve(stream, slot, descriptor),
                     Err(error) => running.log(format_args!(
                         "cannot take over a connection from another shard: {error}"
                     )),
@@ -64,10 +67,10 @@ impl<E: Sockets> FrontEnd<E> {
         let this = Rc::clone(self);
         self.env.spawn("hadoop listener", async move {
             for inbox in this.shared.inboxes.iter().cycle() {
-                let (stream, slot) = this.admit_next(&listener).await;
+                let (stream, slot, descriptor) = this.admit_next(&listener).await;
                 match this.env.detach(stream) {
                     // Shards only stop when the process exits.
-                    Ok(socket) => drop(inbox.send((socket, slot)).await),
+                    Ok(socket) => drop(inbox.send((socket, slot, descriptor)).await),
                     Err(error) => this.log(format_args!(
                         "cannot move a connection to another shard: {error}"
                     )),
@@ -76,38 +79,47 @@ impl<E: Sockets> FrontEnd<E> {
         });
     }
 
-    async fn admit_next(&self, listener: &E::Listener) -> (E::Stream, Slot) {
+    async fn admit_next(&self, listener: &E::Listener) -> NewConnection<E::Stream> {
         let shared = &self.shared;
-        if shared.options.kerberos.is_some() {
-            // The connection limits apply after the login, so that clients without credentials
-            // cannot use them up.
-            let stream = next_connection(&self.env, listener).await;
-            let login = shared.logins.enter(stream.peer_addr().ip());
-            return (stream, Slot::Pending(login));
-        }
         loop {
-            let permit = shared.connection_permit().await;
             let stream = next_connection(&self.env, listener).await;
-            match shared.admit(permit, stream.peer_addr().ip()) {
-                Ok(admission) => {
-                    return (
-                        stream,
-                        Slot::Admitted {
-                            _admission: admission,
-                        },
-                    );
-                }
-                Err(fault) => self.log(format_args!("rejected a client: {}", fault.message)),
+            let host = stream.peer_addr().ip();
+            shared.make_room();
+            let Some(descriptor) = shared.options.descriptors.try_acquire(host) else {
+                self.refuse(stream);
+                continue;
+            };
+            if shared.options.kerberos.is_some() {
+                // The connection limits apply after the login, so that clients without credentials
+                // cannot use them up.
+                return (stream, Slot::Pending(shared.logins.enter(host)), descriptor);
             }
+            if let Ok(_admission) = shared.admit(host) {
+                return (stream, Slot::Admitted { _admission }, descriptor);
+            }
+            self.refuse(stream);
         }
     }
 
-    fn serve(self: &Rc<Self>, stream: E::Stream, slot: Slot) {
+    /// Closes a connection that there is no room for. Except in a flood, the client is told why.
+    fn refuse(&self, stream: E::Stream) {
+        let Ok(permit) = Arc::clone(&self.shared.refusals).try_acquire_owned() else {
+            return;
+        };
+        let env = self.env.clone();
+        self.env.spawn("hadoop refusal", async move {
+            connection::refuse(&env, stream).await;
+            drop(permit);
+        });
+    }
+
+    fn serve(self: &Rc<Self>, stream: E::Stream, slot: Slot, descriptor: OwnedSemaphorePermit) {
         let this = Rc::clone(self);
         self.env.spawn("hadoop connection", async move {
             if let Err(error) = connection::serve(&this, &stream, slot).await {
                 tracing::debug!("connection from {} closed: {error}", stream.peer_addr());
             }
+            drop((stream, descriptor));
         });
     }
 }

@@ -13,6 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hadal_auth::PendingConnection;
 use hadal_hadoop::access::Origin;
+use hadal_quic::Limit;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -72,7 +73,7 @@ impl Connection {
     pub(crate) async fn run(
         self: Arc<Self>,
         stream: TcpStream,
-        login: Option<PendingConnection>,
+        login: Option<(PendingConnection, Limit)>,
     ) -> io::Result<()> {
         tokio::select! {
             biased;
@@ -82,14 +83,15 @@ impl Connection {
     }
 
     /// Waits until a request is accepted, or the connection must make room for another one.
-    async fn is_evicted(&self, login: Option<PendingConnection>) -> bool {
-        let Some(mut login) = login else {
+    async fn is_evicted(&self, login: Option<(PendingConnection, Limit)>) -> bool {
+        let Some((mut login, limit)) = login else {
             return false;
         };
         tokio::select! {
             biased;
             () = self.accepted.notified() => false,
             () = login.evicted() => {
+                limit.record_hit(format_args!("closed a connection from {}", self.origin.address));
                 self.log_refusal("too many connections have not logged in");
                 true
             }

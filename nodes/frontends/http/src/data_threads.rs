@@ -11,35 +11,37 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use hadal_hadoop::exception::RETRIABLE;
+use hadal_quic::Limit;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
+use tokio::sync::{Notify, OwnedSemaphorePermit, SetOnce};
 use tokio::time::timeout;
 
-/// Maximum number of connections on the data threads. As many again can wait for their turn.
-pub(crate) const DATA_CONNECTIONS_MAX: usize = if cfg!(test) { 8 } else { 4096 };
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The threads that serve data routes, and the limits on their connections.
 #[derive(Clone)]
 pub(crate) struct DataThreads {
     runtime: Handle,
-    waiting: Arc<Semaphore>,
-    serving: Arc<Semaphore>,
+    waiting: Limit,
+    serving: Limit,
+    descriptors: Limit,
 }
 
 impl DataThreads {
-    pub(crate) fn new(runtime: Handle) -> Self {
+    pub(crate) fn new(runtime: Handle, max: usize, descriptors: Limit) -> Self {
+        let limit = |name| Limit::new(name, "hadoop.http_connections_max", max).published();
         Self {
             runtime,
-            waiting: Arc::new(Semaphore::new(DATA_CONNECTIONS_MAX)),
-            serving: Arc::new(Semaphore::new(DATA_CONNECTIONS_MAX)),
+            waiting: limit("webhdfs_waiting_connections"),
+            serving: limit("webhdfs_connections"),
+            descriptors,
         }
     }
 }
@@ -50,6 +52,8 @@ pub(crate) struct Placement {
     /// A connection counts toward one limit at a time: the control thread's, the queue's, or the
     /// data threads'. Data connections therefore never keep a health check from being accepted.
     permit: Mutex<OwnedSemaphorePermit>,
+    /// Set once the connection counts toward the data threads' limit.
+    descriptor: OnceLock<OwnedSemaphorePermit>,
     must_move: Notify,
     has_moved: SetOnce<()>,
 }
@@ -60,6 +64,7 @@ impl Placement {
         Arc::new(Self {
             threads,
             permit: Mutex::new(permit),
+            descriptor: OnceLock::new(),
             must_move: Notify::new(),
             has_moved: SetOnce::new(),
         })
@@ -80,14 +85,16 @@ impl Placement {
 
     /// Completes on a data thread, or returns `None` if there is no room.
     async fn move_to_data_threads(&self) -> Option<()> {
-        let held = || self.permit.lock().unwrap_or_else(PoisonError::into_inner);
-        if Arc::ptr_eq(held().semaphore(), &self.threads.serving) {
+        const CLIENT: &str = "a WebHDFS client";
+        if self.descriptor.get().is_some() {
             return Some(());
         }
-        let hold = |permit| *held() = permit;
-        hold(Arc::clone(&self.threads.waiting).try_acquire_owned().ok()?);
-        let turn = Arc::clone(&self.threads.serving).acquire_owned();
-        hold(timeout(QUEUE_TIMEOUT, turn).await.ok()?.ok()?);
+        let descriptor = self.threads.descriptors.try_acquire(CLIENT)?;
+        let hold = |permit| *self.permit.lock().unwrap_or_else(PoisonError::into_inner) = permit;
+        hold(self.threads.waiting.try_acquire(CLIENT)?);
+        let turn = self.threads.serving.acquire(CLIENT);
+        hold(timeout(QUEUE_TIMEOUT, turn).await.ok()?);
+        self.descriptor.get_or_init(|| descriptor);
         self.leave_control_thread().await;
         Some(())
     }

@@ -43,5 +43,5 @@ pub use authentication::{Authenticated, Authenticator, Credential, Kerberos, wal
 pub use grant::GRANT;
 pub use hosts::Hosts;
 pub use reverse_dns::ReverseDns;
-pub use server::Server;
+pub use server::{ConnectionLimits, Server};
 pub use tls::Https;

@@ -9,6 +9,7 @@ use hadal_auth::PendingConnections;
 use hadal_client_core::ClientError;
 use hadal_env::Compute;
 use hadal_hadoop::access::Origin;
+use hadal_quic::Limit;
 use hadal_shard::Cores;
 use rustix::net::sockopt;
 use std::io;
@@ -17,16 +18,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
-use tokio::sync::Semaphore;
 
-/// Maximum number of connections on the control thread. Additional connections wait to be accepted.
-const CONNECTIONS_MAX: usize = if cfg!(test) { 12 } else { 4096 };
-/// With HTTPS or Kerberos, the maximum number of connections that have not had a request accepted
-/// yet. This is well below [`CONNECTIONS_MAX`], so anonymous clients cannot fill the server.
-pub(crate) const PENDING_MAX: usize = if cfg!(test) { 8 } else { 1024 };
-/// Length of the kernel's queue of connections that wait to be accepted. The default of 128
-/// overflows when a job's tasks connect at once, and each dropped attempt costs a second or more.
-const BACKLOG: i32 = 4096;
+/// Length of the kernel's queue of connections that wait to be accepted, which the kernel lowers to
+/// `net.core.somaxconn`. The default of 128 overflows when a job's tasks connect at once, and each
+/// dropped attempt costs a second or more.
+const BACKLOG: i32 = i32::MAX;
 /// A client that reads nothing for this long is disconnected.
 const STALL_TIMEOUT_MS: u32 = 300_000;
 /// How long to back off after an error that is not specific to one client, such as too many open
@@ -35,6 +31,17 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 type Routes = Result<Router, ClientError>;
 type DataRoutes = dyn FnOnce(Option<Arc<Authenticator>>) -> Routes + Send;
+
+/// How many connections a server allows.
+pub struct ConnectionLimits {
+    /// The maximum on the control thread. Additional connections wait to be accepted.
+    pub control: usize,
+    /// The maximum on the data threads. As many again can wait for their turn.
+    pub data: usize,
+    /// The file descriptors that data connections share with other front ends. The control thread
+    /// does not depend on them, so that an overloaded node can still be monitored.
+    pub descriptors: Limit,
+}
 
 /// A node's HTTP server, before it starts.
 ///
@@ -45,6 +52,7 @@ pub struct Server {
     listener: std::net::TcpListener,
     https: Option<Https>,
     kerberos: Option<Kerberos>,
+    limits: ConnectionLimits,
     control: Box<dyn FnOnce() -> Routes + Send>,
     data: Option<Box<DataRoutes>>,
 }
@@ -58,6 +66,7 @@ impl Server {
         address: SocketAddr,
         https: Option<Https>,
         kerberos: Option<Kerberos>,
+        limits: ConnectionLimits,
     ) -> io::Result<Self> {
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -68,6 +77,7 @@ impl Server {
             listener,
             https,
             kerberos,
+            limits,
             control: Box::new(|| Ok(Router::new())),
             data: None,
         })
@@ -134,8 +144,13 @@ impl Server {
                 authenticator,
             };
             let listener = TcpListener::from_std(self.listener)?;
+            let threads = DataThreads::new(
+                data.handle().clone(),
+                self.limits.data,
+                self.limits.descriptors,
+            );
             started();
-            accept_connections(listener, site, DataThreads::new(data.handle().clone())).await
+            accept_connections(listener, site, threads, self.limits.control).await
         })
     }
 }
@@ -154,13 +169,20 @@ fn data_runtime(name: &str) -> io::Result<Runtime> {
 }
 
 /// Spawns a task for each connection.
-async fn accept_connections(listener: TcpListener, site: Site, threads: DataThreads) -> ! {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+async fn accept_connections(
+    listener: TcpListener,
+    site: Site,
+    threads: DataThreads,
+    max: usize,
+) -> ! {
+    let setting = "hadoop.http_connections_max and the open file limit";
+    let permits = Limit::new("http_connections", setting, max).published();
+    // Connections that have not had a request accepted yet must not be able to fill the server.
+    let logins = Limit::uncounted("http_logins", setting, max - max / 3).published();
     let is_secure = site.https.is_some() || site.authenticator.is_some();
-    let pending = is_secure.then(|| PendingConnections::new(PENDING_MAX));
+    let pending = is_secure.then(|| PendingConnections::new(logins.max()));
     loop {
-        let permit = Arc::clone(&permits).acquire_owned().await;
-        let permit = permit.expect("the semaphore is never closed");
+        let permit = permits.acquire("new HTTP clients").await;
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -178,7 +200,9 @@ async fn accept_connections(listener: TcpListener, site: Site, threads: DataThre
             continue;
         };
         let origin = Origin::from_addresses(peer.ip(), local.ip());
-        let login = pending.as_ref().map(|it| it.enter(origin.address));
+        let login = pending
+            .as_ref()
+            .map(|it| (it.enter(origin.address), logins.clone()));
         let placement = Placement::new(threads.clone(), permit);
         let connection = Connection::new(site.clone(), origin, Arc::clone(&placement));
         let serving = async move { connection.run(stream, login).await.unwrap_or_else(log) };

@@ -102,7 +102,13 @@ async fn rejected_requests_never_reach_a_namenode() {
         };
         let namenode_routes = namenode(options.clone(), local_namenode, DataPath::default());
         for routes in [namenode_routes.unwrap(), datanode(vec![options]).unwrap()] {
-            let mut server = Server::bind((Ipv4Addr::LOCALHOST, 0).into(), None, None).unwrap();
+            let limits = hadal_http::ConnectionLimits {
+                control: 4096,
+                data: 4096,
+                descriptors: hadal_quic::Limit::descriptors(usize::MAX),
+            };
+            let mut server =
+                Server::bind((Ipv4Addr::LOCALHOST, 0).into(), None, None, limits).unwrap();
             server.data_routes(|_| Ok(routes));
             let server = server.start("nn1").unwrap();
             let all = OPERATIONS.into_iter();

@@ -18,6 +18,9 @@ const IRRELEVANT: &[&str] = &[
     "user.name",
 ];
 
+/// The kernel's default limit on a listener's backlog, since Linux 5.4.
+const DEFAULT_SOMAXCONN: u32 = 4096;
+
 pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
     // The trash is off by default in HDFS, and clients obey the NameNode if it is on there.
     output.set("namenode.trash_interval", Duration(0));
@@ -53,6 +56,15 @@ pub(super) fn translate(site: &Properties, output: &mut Output) -> Result<()> {
         Some(..0) => output.set("datanode.scan_rate", Size(0)),
         Some(hours @ 1..) => output.set("datanode.scan_period", Duration(hours as u64 * HOUR_MS)),
         Some(0) | None => {}
+    }
+    for key in [
+        "ipc.server.listen.queue.size",
+        "hadoop.http.socket.backlog.size",
+    ] {
+        let length = site.raw(key).and_then(|text| text.parse::<u32>().ok());
+        if let Some(length) = length.filter(|length| *length > DEFAULT_SOMAXCONN) {
+            output.warn(key, format!("Hadal uses the longest queue that the kernel allows. Check that the sysctl net.core.somaxconn is at least {length}"));
+        }
     }
     if site.raw("dfs.client.use.datanode.hostname") == Some("true") {
         output.warn("dfs.client.use.datanode.hostname", "clients will reach DataNodes by IP address. Behind a NAT, set datanode.address to each host's external name");

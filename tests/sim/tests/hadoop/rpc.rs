@@ -9,7 +9,7 @@ use hadal_hadoop::client::{
 use hadal_hadoop::exception;
 use hadal_hadoop_namenode::Options;
 use hadal_proto::admin;
-use hadal_quic::CallClient;
+use hadal_quic::{CallClient, Limit};
 use hadal_types::Role;
 use sim::daemons::{namenode_address, namenode_name};
 use sim::hadoop::{CLIENT_PROTOCOL, Connection};
@@ -287,6 +287,37 @@ fn idle_connections_are_evicted_at_connection_limit() {
         }
         scene.env.world().sleep(Duration::from_secs(40)).await;
         assert!(scene.is_served().await);
+    });
+}
+
+#[test]
+fn full_server_answers_new_clients_and_closes_idle_ones_only_as_needed() {
+    let descriptors = Limit::descriptors(16);
+    let options = Options {
+        descriptors: descriptors.clone(),
+        ..Options::default()
+    };
+    run_with(0, options, async move |scene| {
+        let wait = |seconds| scene.env.world().sleep(Duration::from_secs(seconds));
+        let mut idle = Vec::new();
+        while descriptors.used() < 16 {
+            idle.push(scene.connect_as(namenode_address(0), "ann").await);
+            wait(1).await;
+        }
+        let mut refused = scene.connect_as(namenode_address(0), "bob").await;
+        let response = refused.read_to_end().await.unwrap();
+        assert!(String::from_utf8_lossy(&response).contains(exception::RETRIABLE));
+        wait(120).await;
+        assert_eq!(descriptors.used(), 13);
+        // From now on, each newcomer displaces one idle connection.
+        for _ in 0..8 {
+            idle.push(scene.connect_as(namenode_address(0), "bob").await);
+            wait(1).await;
+        }
+        assert_eq!(descriptors.used(), 14);
+        drop(idle);
+        wait(1).await;
+        assert_eq!(descriptors.used(), 0);
     });
 }
 

@@ -31,7 +31,8 @@ pub(super) struct Lease {
     /// A copy of the data, for a replica that is not stored in its own file.
     copy: OnceLock<File>,
     is_recalled: AtomicBool,
-    memory: OnceLock<OwnedSemaphorePermit>,
+    /// Covers the memory and the descriptors of the two files.
+    permits: OnceLock<[OwnedSemaphorePermit; 3]>,
 }
 
 /// Returns the size in bytes of the in-memory files needed to share this replica with a client.
@@ -71,13 +72,17 @@ impl Lease {
             checksums: memory_file("hadal-checksums")?,
             copy: OnceLock::new(),
             is_recalled: AtomicBool::new(false),
-            memory: OnceLock::new(),
+            permits: OnceLock::new(),
         })
     }
 
     /// Returns read-only descriptors for the data and the checksums. This call blocks.
-    pub(super) fn open(&self, loan: &Loan, memory: OwnedSemaphorePermit) -> io::Result<[File; 2]> {
-        self.memory.get_or_init(|| memory);
+    pub(super) fn open(
+        &self,
+        loan: &Loan,
+        permits: [OwnedSemaphorePermit; 3],
+    ) -> io::Result<[File; 2]> {
+        self.permits.get_or_init(|| permits);
         let data = match &loan.data {
             LentData::File(path) => File::open(path)?,
             LentData::Copy(bytes) => {

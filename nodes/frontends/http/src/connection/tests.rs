@@ -3,8 +3,7 @@
 use super::*;
 use crate::authentication::{Authenticated, Kerberos, wall_ms};
 use crate::cookie::Session;
-use crate::data_threads::DATA_CONNECTIONS_MAX;
-use crate::server::{self, PENDING_MAX, data_thread_count};
+use crate::server::{self, ConnectionLimits, data_thread_count};
 use axum::Extension;
 use axum::routing::{MethodRouter, get};
 use futures_util::StreamExt;
@@ -25,6 +24,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+
+const CONTROL_CONNECTIONS_MAX: usize = 12;
+const DATA_CONNECTIONS_MAX: usize = 8;
 
 struct Server {
     ca: ClusterCa,
@@ -90,7 +92,13 @@ impl Server {
             .fallback(user_name);
         let current = identity.clone();
         let https = Https::new(move || current.certified_key());
-        let mut server = server::Server::bind(any_port, Some(https), Some(kerberos)).unwrap();
+        let limits = ConnectionLimits {
+            control: CONTROL_CONNECTIONS_MAX,
+            data: DATA_CONNECTIONS_MAX,
+            descriptors: Limit::descriptors(usize::MAX),
+        };
+        let mut server =
+            server::Server::bind(any_port, Some(https), Some(kerberos), limits).unwrap();
         let (tx, mut rx) = mpsc::channel(1);
         server.control_routes(|| Ok(routes));
         server.data_routes(move |authenticator| {
@@ -282,7 +290,7 @@ async fn user_certificate_cannot_impersonate_a_server() {
 async fn silent_connections_make_room_for_users() {
     let mut server = Server::start(Role::Namenode, false);
     let mut silent = Vec::new();
-    for _ in 0..4 * PENDING_MAX {
+    for _ in 0..3 * CONTROL_CONNECTIONS_MAX {
         silent.push(TcpStream::connect(server.address).await.unwrap());
     }
     assert_eq!(server.send("GET /", &server.cookie()).await.0, 200);
