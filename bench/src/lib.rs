@@ -32,6 +32,7 @@ pub mod growth;
 pub mod hdfs;
 mod hosted;
 mod hosts;
+pub mod idle_peers;
 pub mod image;
 pub mod journal_driver;
 pub mod large_cluster;

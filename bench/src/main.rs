@@ -8,8 +8,8 @@ use hadal_bench::report::{BenchmarkResult, Document};
 use hadal_bench::settings::{Settings, normalize};
 use hadal_bench::{
     backends, background, block_report, compare, cores, curves, disk, edits, failover, fairness,
-    flush, goals, hdfs, image, memory, namespace, network, pipeline, quic, recovery, replicas,
-    restart, small_files, snapshots,
+    flush, goals, hdfs, idle_peers, image, memory, namespace, network, pipeline, quic, recovery,
+    replicas, restart, small_files, snapshots,
 };
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -49,6 +49,8 @@ enum Benchmark {
     SmallFiles,
     /// DataNode memory per replica, and restart time.
     Replicas,
+    /// Memory and CPU time of an idle DataNode that has talked to 1,000 peers.
+    IdlePeers,
     /// First and repeated block reports.
     BlockReport,
     /// Saving and loading the namespace.
@@ -171,6 +173,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
         Benchmark::Namespace => namespace::run(settings),
         Benchmark::SmallFiles => small_files::run(settings),
         Benchmark::Replicas => replicas::run(settings),
+        Benchmark::IdlePeers => idle_peers::run(settings),
         Benchmark::BlockReport => block_report::run(settings),
         Benchmark::Image => image::run(settings),
         Benchmark::Restart => restart::run(settings),
@@ -186,7 +189,7 @@ fn measure(benchmark: Benchmark, settings: &Settings) -> Result<BenchmarkResult>
 }
 
 /// The benchmarks that `all` runs, starting with the hardware limits.
-const ALL: [Benchmark; 18] = [
+const ALL: [Benchmark; 19] = [
     Benchmark::Disk,
     Benchmark::Quic,
     Benchmark::Edits,
@@ -198,6 +201,7 @@ const ALL: [Benchmark; 18] = [
     Benchmark::Restart,
     Benchmark::Memory,
     Benchmark::Replicas,
+    Benchmark::IdlePeers,
     Benchmark::Failover,
     Benchmark::Fairness,
     Benchmark::Snapshots,

@@ -52,7 +52,7 @@ pub struct Settings {
     /// Blocks per storage to measure, one value per row (block-report), or in total (large-cluster).
     #[arg(long, global = true, value_delimiter = ',')]
     pub blocks: Vec<usize>,
-    /// Number of reporting DataNodes (block-report, import, large-cluster).
+    /// Number of DataNodes (block-report, idle-peers, import, large-cluster).
     #[arg(long, global = true)]
     pub datanodes: Option<usize>,
     /// Number of repeated reports per DataNode (block-report).

@@ -70,7 +70,7 @@ impl Cluster {
         self.identity(Role::Client, USER)
     }
 
-    fn identity(&self, role: Role, name: &str) -> Result<Identity> {
+    pub(crate) fn identity(&self, role: Role, name: &str) -> Result<Identity> {
         issue(&ClusterCa::load(&self.config.tls.dir)?, role, name)
     }
 
