@@ -44,6 +44,7 @@ use core::future::{Future, poll_fn, ready};
 use core::net::IpAddr;
 use core::pin::Pin;
 use core::task::Poll;
+use core::time::Duration;
 use hadal_types::Tick;
 use std::sync::Arc;
 
@@ -124,6 +125,10 @@ pub trait LocalFile: Send + Sync {
     fn bypass_cache(&self, bypass: bool);
 }
 
+/// Receives the CPU time of a pass over a shard's ready tasks, and the elapsed time of the work in
+/// that pass, by name. See [`Env::observe_passes`].
+pub type PassObserver = Box<dyn FnMut(Duration, &[(&'static str, Duration)])>;
+
 /// Everything a daemon's shard needs: a [`Runtime`], tasks, other cores for pure work, and a disk.
 pub trait Env: Runtime + Compute {
     /// The disk implementation.
@@ -149,6 +154,15 @@ pub trait Env: Runtime + Compute {
             Poll::Pending
         })
     }
+
+    /// Starts to measure this shard's passes. In a pass, every task that was ready at its start
+    /// runs, so its CPU time shows how long work has to wait for the shard. Passes shorter than a
+    /// millisecond are combined. Does nothing in the simulator, where computing takes no time.
+    fn observe_passes(&self, _observer: PassObserver) {}
+
+    /// Tells the [`PassObserver`] what the current task does from now until it suspends. By
+    /// default, work has the name of its task.
+    fn name_work(&self, _name: &'static str) {}
 
     /// Notifies the service manager that this node is ready to serve. Does nothing in the
     /// simulator.

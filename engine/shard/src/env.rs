@@ -1,8 +1,9 @@
 //! Bundles a shard's clock, randomness, network, disk and tasks.
 
 use crate::panic::{spawn_guarded, stop_process};
+use crate::passes;
 use crate::{Cores, ShardClock, ShardDisk, systemd, watchdog};
-use hadal_env::{Clock, Compute, Env, Net, Random, Runtime};
+use hadal_env::{Clock, Compute, Env, Net, PassObserver, Random, Runtime};
 use hadal_types::Tick;
 use std::future::Future;
 
@@ -93,6 +94,14 @@ impl<N: Net> Env for ShardEnv<N> {
     /// quinn's tasks.
     async fn yield_now(&self) {
         tokio::task::yield_now().await;
+    }
+
+    fn observe_passes(&self, observer: PassObserver) {
+        passes::observe(Some(observer));
+    }
+
+    fn name_work(&self, name: &'static str) {
+        passes::switch_to(Some(name));
     }
 
     fn notify_ready(&self) {

@@ -27,6 +27,7 @@ mod file;
 mod gentle;
 mod page_cache;
 mod panic;
+mod passes;
 mod pool;
 mod region;
 mod resources;

@@ -5,6 +5,7 @@
 //! which the runtime would otherwise swallow. The second is a guard around each
 //! [`hadal_env::Env::spawn`] task, which still works if the hook is later replaced.
 
+use crate::passes;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use std::any::Any;
@@ -128,7 +129,7 @@ async fn guard_task(name: &'static str, task: LocalBoxFuture<'static, ()>) {
     let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
     let result = std::future::poll_fn(|cx| {
         let outer = TASK.replace(name);
-        let poll = task.as_mut().poll(cx);
+        let poll = passes::poll_task(name, || task.as_mut().poll(cx));
         TASK.set(outer);
         poll
     })

@@ -1,12 +1,14 @@
 //! Starts and runs a shard's thread.
 
 use crate::panic::ShardMark;
+use crate::passes;
 use crate::{Cores, IoBackend, Pool, Resources, ShardClock, ShardDisk, ShardEnv, StartError};
 use crate::{backend, ring, watchdog};
 use hadal_env::Net;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 use std::future::Future;
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::mpsc;
 use std::thread::JoinHandle;
@@ -183,8 +185,10 @@ fn run<F: Future>(
     let mut output = None;
     runtime.block_on(pin!(async {
         drop(tokio::task::spawn_local(watchdog::beat(name)));
-        output = Some(main(handle).await);
+        let mut main = pin!(main(handle));
+        output = Some(poll_fn(|cx| passes::poll_main(|| main.as_mut().poll(cx))).await);
     }));
+    passes::observe(None);
     output.expect("the future has completed")
 }
 

@@ -3,6 +3,7 @@
 
 mod common;
 mod disk;
+mod passes;
 mod quic;
 mod starvation;
 mod yield_now;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// Returns this thread's CPU time. The thread is never idle in this test, so CPU time is a good
 /// measure of how long a write takes, and it excludes time taken by other processes.
-fn thread_cpu_time() -> Duration {
+pub(crate) fn thread_cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
         .unwrap()
         .into()
