@@ -48,6 +48,9 @@ impl Protocol for ClientProtocol {
     const ID: ProtocolId = ProtocolId::Client;
     /// Large enough for a concat of ten thousand files.
     const REQUEST_CAP: usize = 2 << 20;
+    /// A located status lists every block of its file. Hadoop's client has the same limit
+    /// (`ipc.maximum.response.length`).
+    const RESPONSE_CAP: usize = 128 << 20;
     type Request = ClientCall;
     type Response = Reply;
 }

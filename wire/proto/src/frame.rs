@@ -20,7 +20,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 /// The first four bytes of every stream.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"HADL");
-/// The maximum size of a call frame, counting the ID and the body.
+/// The default limit on the size of a call frame, counting the ID and the body.
 pub const CALL_FRAME_CAP: usize = 8 << 20;
 /// The maximum size of an append or read stream's header.
 pub const STREAM_HEADER_CAP: usize = 64 << 10;
@@ -304,7 +304,7 @@ impl Wire for Ack {
     }
 }
 
-/// Appends a call frame to `bytes`. The caller must then check it against [`CALL_FRAME_CAP`].
+/// Appends a call frame to `bytes`. The caller must then check it against its protocol's limit.
 ///
 /// # Errors
 /// Fails if the body cannot be encoded in this version. The appended bytes must then be discarded.

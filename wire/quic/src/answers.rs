@@ -221,12 +221,17 @@ impl<P: Protocol> Responder<P> {
             let put = put_response(&mut state.out, shared.version, self.id, &outcome);
             // The frame length, excluding the length field itself.
             let length = state.out.len() - start - 4;
+            let cap = if shared.version >= FormatVersion::V7 {
+                P::RESPONSE_CAP
+            } else {
+                CALL_FRAME_CAP
+            };
             let encode_fault = match put {
                 Err(unsupported) => Some(Fault::from(unsupported)),
-                Ok(()) if length > CALL_FRAME_CAP => Some(Fault::new(
+                Ok(()) if length > cap => Some(Fault::new(
                     FaultClass::Internal,
                     format!(
-                        "the response is {length} bytes, which exceeds the limit of {CALL_FRAME_CAP} per call; request less data"
+                        "the response is {length} bytes, which exceeds the limit of {cap} per call; request less data"
                     ),
                 )),
                 Ok(()) => None,

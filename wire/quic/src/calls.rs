@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::{Either, select};
 use hadal_env::{Address, Conn, Expect, Net, NetError, NetErrorKind, RecvStream, SendStream};
 use hadal_proto::codec::{Output, Wire};
-use hadal_proto::frame::{Answer, CALL_FRAME_CAP, Prelude, StreamKind, put_call_frame};
+use hadal_proto::frame::{Answer, Prelude, StreamKind, put_call_frame};
 use hadal_proto::{DecodeError, Fault, FaultClass, Protocol};
 use hadal_types::FormatVersion;
 use std::collections::BTreeMap;
@@ -133,6 +133,7 @@ impl<P: Protocol> CallClient<P> {
         }
         .encode(&mut Output::new(&mut queue, version));
         let shared = Arc::new(CallTable {
+            response_cap: P::RESPONSE_CAP,
             in_flight,
             version,
             state: Mutex::new(CallTableState {
@@ -236,6 +237,7 @@ impl Drop for Handle {
 }
 
 struct CallTable {
+    response_cap: usize,
     in_flight: usize,
     version: FormatVersion,
     state: Mutex<CallTableState>,
@@ -567,7 +569,7 @@ async fn write<S: SendStream>(shared: &CallTable, send: &mut S) -> NetError {
 
 async fn read<R: RecvStream>(shared: &CallTable, reader: &mut Reader<R>) -> NetError {
     loop {
-        match read_call_frame(reader, CALL_FRAME_CAP).await {
+        match read_call_frame(reader, shared.response_cap).await {
             Ok(Some((id, body))) => {
                 if !shared.deliver_response(id, body) {
                     reader.stop(code::of(FaultClass::BadRequest));

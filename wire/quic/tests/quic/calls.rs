@@ -166,6 +166,29 @@ async fn request_cap_is_enforced_per_protocol() {
 }
 
 #[tokio::test]
+async fn protocol_can_allow_larger_responses() {
+    struct Large;
+    impl Protocol for Large {
+        const ID: ProtocolId = ProtocolId::Transfer;
+        const RESPONSE_CAP: usize = 2 * CALL_FRAME_CAP;
+        type Request = Bytes;
+        type Response = Bytes;
+    }
+    let pair = pair().await;
+    let serve = async {
+        let (mut requests, driver) = stream(&pair).await.split::<Large>();
+        tokio::spawn(driver);
+        let (_, responder) = requests.next().await.unwrap();
+        responder.answer(Ok(Bytes::from(vec![0; CALL_FRAME_CAP])));
+        requests
+    };
+    let request = number(1);
+    let call = CallClient::<Large>::call_once(&pair.dialer, &request);
+    let (answer, _requests) = futures_util::join!(call, serve);
+    assert_eq!(answer.unwrap().len(), CALL_FRAME_CAP);
+}
+
+#[tokio::test]
 async fn oversized_response_becomes_a_fault() {
     let pair = pair().await;
     let client = client(&pair).await;
