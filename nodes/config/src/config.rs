@@ -229,7 +229,18 @@ section! {
         /// How long the NameNode remembers the result of a call, so that a retried call is not
         /// executed twice. Clients retry a call for at most 5 minutes, and the default is twice
         /// that.
+        #[hadoop("dfs.namenode.retrycache.expirytime.millis", Milliseconds)]
         pub retry_cache: Duration = Duration(600_000),
+        /// Maximum number of results that the NameNode remembers, at 100 to 250 bytes each. Beyond
+        /// that, it forgets the oldest ones early. Use the same value on all NameNodes.
+        pub retry_cache_entries: u32 = 2_000_000,
+        /// Maximum number of blocks in a file. Other calls wait while a call locates all blocks of
+        /// a file, so prefer larger blocks to a much higher limit.
+        #[hadoop("dfs.namenode.fs-limits.max-blocks-per-file", Number)]
+        pub max_blocks_per_file: u32 = 10_000,
+        /// Maximum number of calls that wait for the journal, for a failover to finish, or for a
+        /// standby to catch up. Further calls are told to retry.
+        pub max_waiting_calls: u32 = 65_536,
         /// A DataNode is marked stale after this long without a heartbeat.
         #[hadoop("dfs.namenode.stale.datanode.interval", Milliseconds)]
         pub stale_interval: Duration = Duration(30_000),

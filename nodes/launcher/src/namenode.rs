@@ -124,11 +124,19 @@ fn at_most(key: &str, value: u64, limit: usize) -> Result<usize> {
     }
 }
 
+fn positive(name: &str, value: u32) -> Result<usize> {
+    if value == 0 {
+        bail!("namenode.{name} is 0, but must be at least 1");
+    }
+    Ok(value as usize)
+}
+
 fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
     let section = &config.namenode;
     let protected = section.protected_directories.iter();
     let protected = protected.map(|path| protected_directory(path));
     let proxy_users = config.hadoop.proxy_users.iter().map(proxy_users::rule);
+    let waiting_calls = positive("max_waiting_calls", section.max_waiting_calls)?;
     Ok(NamesystemConfig {
         protected_directories: protected.collect::<Result<_>>()?,
         protect_subdirectories: section.protect_subdirectories,
@@ -160,6 +168,10 @@ fn namesystem_config(config: &Config) -> Result<NamesystemConfig> {
         lease_soft_limit_ms: section.lease_soft_limit.0,
         lease_hard_limit_ms: section.lease_hard_limit.0,
         retry_cache_ms: section.retry_cache.0,
+        retry_cache_max: positive("retry_cache_entries", section.retry_cache_entries)?,
+        max_blocks_per_file: positive("max_blocks_per_file", section.max_blocks_per_file)?,
+        awaiting_commit_max: waiting_calls,
+        standby_reads_max: waiting_calls,
         min_block_size: section.min_block_size.0,
         min_replication: section.min_replication,
         max_replication: section.max_replication,

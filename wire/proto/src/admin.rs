@@ -22,6 +22,8 @@ pub struct AdminProtocol;
 
 impl Protocol for AdminProtocol {
     const ID: ProtocolId = ProtocolId::Admin;
+    /// The DataNode report takes about 1 KiB for a node with 12 disks.
+    const RESPONSE_CAP: usize = 1 << 30;
     type Request = Request;
     type Response = Response;
 }
@@ -545,9 +547,48 @@ wire_struct! {
         @since(7, 0) pub placement_probes: u64,
         /// Block map entries looked up or iterated over since the image was loaded.
         @since(7, 0) pub block_visits: u64,
+        /// How long the namespace thread has kept calls waiting.
+        @since(7, Pauses::default()) pub pauses: Pauses,
+        /// The number of outcomes in the retry cache.
+        @since(7, 0) pub retry_cache_entries: u64,
+        /// How often each limit has been reached since startup.
+        @since(7, Vec::new()) pub limits: Vec<LimitCount>,
         /// The note attached to the namespace. Used only by upgrade tests.
         @since(FormatVersion::NEXT.0, String::new(), cfg(debug_assertions))
         pub note: String,
+    }
+}
+
+wire_struct! {
+    /// A histogram of the namespace thread's CPU time between two opportunities to serve calls.
+    #[derive(Default)]
+    pub struct Pauses {
+        /// The sum of all pauses, in microseconds.
+        pub total_us: u64,
+        /// A count for each of [`Self::BOUNDS_MS`], and one for longer pauses. Not cumulative.
+        pub buckets: Vec<u64>,
+    }
+}
+
+impl Pauses {
+    /// The inclusive upper bounds of the buckets.
+    pub const BOUNDS_MS: [u64; 12] = [2, 5, 10, 20, 30, 40, 50, 75, 100, 250, 1_000, 5_000];
+
+    /// Counts a pause of `us` microseconds.
+    pub fn record(&mut self, us: u64) {
+        self.buckets.resize(Self::BOUNDS_MS.len() + 1, 0);
+        self.buckets[Self::BOUNDS_MS.partition_point(|ms| ms * 1_000 < us)] += 1;
+        self.total_us += us;
+    }
+}
+
+wire_struct! {
+    /// How often one of a NameNode's limits has been reached.
+    pub struct LimitCount {
+        /// The limit's label in metrics, such as `blocks_per_file`.
+        pub name: String,
+        /// The number of calls that were rejected, or of entries that were dropped.
+        pub count: u64,
     }
 }
 

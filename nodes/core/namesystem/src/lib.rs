@@ -80,5 +80,5 @@ pub use hadal_namespace::inode::extras::Extras;
 pub use hadal_namespace::lease::{IMPORT_HOLDER, NAMENODE_HOLDER, TRUNCATE_HOLDER};
 pub use hadal_namespace::state::View;
 pub use namesystem::{MemoryEstimate, Namesystem};
-pub use output::{Answer, Event, Output};
+pub use output::{Answer, Event, Limit, Output};
 pub use parked::walks::{Walk, Walked};

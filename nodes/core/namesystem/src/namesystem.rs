@@ -13,7 +13,7 @@ use crate::backlog::Backlog;
 use crate::barrier::Barrier;
 use crate::config::NamesystemConfig;
 use crate::jobs::Jobs;
-use crate::output::{Event, Output};
+use crate::output::{Event, Limit, Output};
 use crate::parked::Parked;
 use crate::transaction::reader::{Reader, Role};
 use crate::transaction::{EditLog, Journaled, Transaction};
@@ -49,6 +49,8 @@ pub struct Namesystem {
     has_caught_up: bool,
     /// The earliest time for the next [`State::excuse_unconfirmed_blocks`].
     next_excuse: Tick,
+    /// The number of evictions from the retry cache that the driver knows about.
+    reported_evictions: u64,
     last_checkpoint: TxId,
     /// The newest format version that all NameNodes and JournalNodes support.
     format_limit: FormatVersion,
@@ -132,6 +134,7 @@ impl Namesystem {
             has_unannounced_groups: !state.tree().groups().is_empty(),
             has_caught_up: false,
             next_excuse: Tick::default(),
+            reported_evictions: 0,
             last_checkpoint: state.counters().txid,
             format_limit: config.formats.newest,
             config,
@@ -354,6 +357,10 @@ impl Namesystem {
 
     fn event(&mut self, event: Event) {
         self.barrier.emit(Output::Event(event));
+    }
+
+    fn limit_reached(&mut self, limit: Limit, count: u64) {
+        self.event(Event::LimitReached { limit, count });
     }
 
     fn drain_block_events(&mut self) {

@@ -96,6 +96,13 @@ pub enum Event {
         /// The highest reported generation stamp.
         generation_stamp: GenerationStamp,
     },
+    /// A configured limit was reached.
+    LimitReached {
+        /// Which limit it was.
+        limit: Limit,
+        /// The number of calls that were rejected, or of entries that were dropped.
+        count: u64,
+    },
     /// An event from the block manager.
     Block(BlockEvent),
     /// Pending calls failed with a retriable error because this NameNode is no longer active.
@@ -103,4 +110,17 @@ pub enum Event {
         /// Number of calls that failed.
         count: usize,
     },
+}
+
+/// A limit that a large or busy cluster can reach.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Limit {
+    /// A file could not get more blocks.
+    BlocksPerFile,
+    /// The retry cache dropped outcomes before they expired.
+    RetryCache,
+    /// A call could not wait for the journal, for a failover, or for a standby to catch up.
+    WaitingCalls,
+    /// A call could not wait for a tree walk or for the restore of a converted group.
+    LongCalls,
 }

@@ -9,7 +9,7 @@ mod subject;
 use crate::backlog::Backlog;
 use crate::barrier::Barrier;
 use crate::config::NamesystemConfig;
-use crate::output::{Answer, Event, Output};
+use crate::output::{Answer, Event, Limit, Output};
 use crate::parked::Parked;
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -293,6 +293,10 @@ impl Transaction<'_> {
         let txid = self.applied();
         let answer = Answer::Client(outcome.map(|response| Reply { txid, response }));
         self.namespace.barrier.answer(txid, ticket, answer);
+    }
+
+    pub(crate) fn limit_reached(&mut self, limit: Limit) {
+        self.event(Event::LimitReached { limit, count: 1 });
     }
 
     pub(crate) fn event(&mut self, event: Event) {

@@ -6,12 +6,13 @@ use crate::config::NamenodeConfig;
 use crate::connection::NetConn;
 use crate::election::lease_keeper::LeaseKeeper;
 use crate::error::RunError;
+use crate::frontends::client_calls::ClientCalls;
 use crate::frontends::local::StartFrontEnd;
 use crate::frontends::quic::{self, Arrival};
 use crate::identity::{self, Identity};
 use crate::images::rollback::require_finished;
 use crate::journal::keeper::JournalKeeper;
-use crate::node::{Node, election, feed, health};
+use crate::node::{Node, dispatch, election, feed, health, pauses};
 use crate::role::{links, run_roles};
 use futures_util::future::{Either, select};
 use hadal_env::{Conn, Env, Net};
@@ -100,13 +101,16 @@ pub async fn run_with<E: Env>(
             watch_hosts(Rc::clone(&node), changed),
         );
     }
+    pauses::observe(&node);
+    dispatch::serve_queues(&node);
+    let clients = ClientCalls::start(&node);
     if let Some(start) = threads.front_end {
-        quic::start_front_end(&node, start);
+        quic::start_front_end(&clients, start);
     }
     let accepting = async {
         match threads.arrivals {
-            Some(arrivals) => quic::take_arrivals(&node, arrivals).await,
-            None => quic::accept_connections(Rc::clone(&node)).await,
+            Some(arrivals) => quic::take_arrivals(&clients, arrivals).await,
+            None => quic::accept_connections(&clients).await,
         }
     };
     let accepting = pin!(accepting);

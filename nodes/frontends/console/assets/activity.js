@@ -126,7 +126,13 @@ function missingBlockFiles(root, app) {
       return;
     }
     const files = [...loaded, ...found.files];
-    const hasMore = found.next != null && found.next !== after && found.files.length > 0;
+    const hasMore = found.next != null && found.next !== after;
+    // In a large namespace, a page can be empty even though more files follow.
+    if (hasMore && found.files.length === 0) {
+      if (files.length === 0) show(result, el('p', null, 'Searching…'));
+      if (result.isConnected) list(found.next, files);
+      return;
+    }
     show(result,
       el('p', null, files.length === 0 ? 'No files have missing blocks.' : `${hasMore ? 'First ' : ''}${plural(files.length, 'file')}`),
       el('ul', { class: 'paths' }, files.map((file) => el('li', null, el('code', null, file)))),
@@ -135,7 +141,7 @@ function missingBlockFiles(root, app) {
   }
   let more = () => {};
   onClick(root, {
-    broken: () => list(0, []),
+    broken: () => list('0', []),
     more: () => more(),
   });
 }

@@ -25,20 +25,26 @@ pub(crate) struct QueryParams {
 }
 
 impl QueryParams {
+    /// Returns whether the query selects the bean, or one of its attributes.
+    fn wants(&self, bean: &str) -> bool {
+        match (&self.get, &self.qry) {
+            (Some(get), _) => get.split_once("::").is_some_and(|(name, _)| name == bean),
+            (None, pattern) => pattern.as_ref().is_none_or(|it| matches(it, bean)),
+        }
+    }
+
     /// Selects the requested beans and builds the response, as HDFS does. Returns all beans if the
     /// query has no filter, and an empty list if the pattern matches none.
     pub(crate) fn reply(&self, beans: Vec<Value>) -> Response {
-        let found = match (&self.get, &self.qry) {
-            (Some(get), _) => match get.split_once("::") {
+        let found = match &self.get {
+            Some(get) => match get.split_once("::") {
                 Some((bean, attribute)) => single_attribute(&beans, bean, attribute),
                 None => Err(StatusCode::BAD_REQUEST),
             },
-            (None, pattern) => {
-                let pattern = pattern.as_deref().unwrap_or("*:*");
-                let mut found = beans;
-                found.retain(|bean| matches(pattern, name(bean)));
-                Ok(found)
-            }
+            None => Ok(beans
+                .into_iter()
+                .filter(|it| self.wants(name(it)))
+                .collect()),
         };
         let (status, body) = match found {
             Ok(beans) => (StatusCode::OK, json!({ "beans": beans })),

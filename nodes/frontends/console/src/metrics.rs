@@ -4,14 +4,16 @@ use crate::process::{Threads, Usage};
 use crate::snapshot::{Snapshot, count_dead, count_in};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use hadal_proto::admin::{CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats, ReportTimes};
+use hadal_proto::admin::{
+    CALL_TIME_BUCKETS, CallTimes, DatanodeState, NamenodeStats, Pauses, ReportTimes,
+};
 use hadal_proto::datanode::Impairment;
 use hadal_proto::erasure::GroupStats;
 use hadal_proto::import::{ImportPhase, ImportSummary};
 use hadal_proto::qjournal::{JournalState, Standing};
 use hadal_proto::transfer::{DatanodeInfo, PoolInfo};
 use hadal_quic::{Identity, Limit, PathStats};
-use hadal_types::HaState;
+use hadal_types::{HaState, Role};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
@@ -22,6 +24,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 const OPENMETRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// A node with more peers than this exports no series for the DataNodes among them. Each DataNode
+/// still exports its paths to the NameNodes.
+const PEERS_MAX: usize = 256;
 
 /// Builds the response with the node, transport, and process metrics.
 pub(crate) fn reply(node: impl Collector, transport: TransportMetrics) -> Response {
@@ -128,10 +134,17 @@ impl Collector for NamenodeMetrics {
         groups(out, &local.stats.groups)?;
         import(out, snapshot.report.stats.import.as_deref())?;
         journal(out, snapshot, &local.stats)?;
+        let limits = local.stats.limits.iter();
+        let limits = limits.map(|limit| (limit.name.as_str(), limit.count as f64));
         metrics! { out;
             /// Audit log lines that could not be written
             Counter "namenode_lost_audit_lines" = local.stats.lost_audit_lines;
+            /// Results of calls that the retry cache holds
+            Gauge "namenode_retry_cache_entries" = local.stats.retry_cache_entries;
+            /// Calls rejected or entries dropped because of a limit. The log names the remedy
+            Counter "namenode_limit_reached" by "limit" = limits;
         }
+        pauses(out, &local.stats.pauses)?;
         calls(out, &local.stats.calls)
     }
 }
@@ -309,6 +322,17 @@ fn journal(
     Ok(())
 }
 
+fn pauses(out: &mut DescriptorEncoder<'_>, pauses: &Pauses) -> fmt::Result {
+    let help = "CPU time of the namespace thread between two opportunities to serve calls";
+    let (kind, unit) = (MetricType::Histogram, Some(&Unit::Seconds));
+    let bounds = Pauses::BOUNDS_MS.iter().map(|ms| *ms as f64 / 1e3);
+    let counts = pauses.buckets.iter().copied().chain(std::iter::repeat(0));
+    let buckets: Vec<_> = bounds.chain([f64::INFINITY]).zip(counts).collect();
+    let (total, count) = (pauses.total_us as f64 / 1e6, pauses.buckets.iter().sum());
+    out.encode_descriptor("namenode_pause_cpu", help, unit, kind)?
+        .encode_histogram::<NoLabelSet>(total, count, &buckets, None)
+}
+
 fn calls(out: &mut DescriptorEncoder<'_>, calls: &[CallTimes]) -> fmt::Result {
     let help = "Client call latency, from arrival to response";
     let kind = MetricType::Histogram;
@@ -478,6 +502,8 @@ pub(crate) struct TransportMetrics {
 impl TransportMetrics {
     pub(crate) fn of(identity: &Identity) -> Self {
         let paths = identity.paths().into_iter();
+        let has_room = paths.len() <= PEERS_MAX;
+        let paths = paths.filter(|(peer, _)| has_room || peer.role != Role::Datanode);
         Self {
             expires_s: identity.not_after_s(),
             paths: paths.map(|(peer, path)| (peer.to_string(), path)).collect(),

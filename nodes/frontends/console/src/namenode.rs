@@ -132,7 +132,7 @@ async fn samples<S: Source>(
 }
 
 async fn calls<S: Source>(State(console): ConsoleState<S>) -> Json<Value> {
-    let local = console.source.snapshot().await.local;
+    let local = console.source.local_state().await;
     Json(api::calls(
         local.as_ref().map_or(&[], |local| &local.stats.calls),
     ))
@@ -214,7 +214,8 @@ async fn broken_files<S: Source>(State(console): ConsoleState<S>, request: Reque
     });
     match reply.await {
         Ok(client::Response::CorruptFiles { paths, cookie }) => {
-            Json(serde_json::json!({"files": paths, "next": cookie})).into_response()
+            // The cookie is a block ID, which may not fit in a JavaScript number.
+            Json(serde_json::json!({"files": paths, "next": cookie.to_string()})).into_response()
         }
         Ok(other) => error_response(StatusCode::BAD_GATEWAY, &other.name()),
         Err(refusal) => refusal,
@@ -235,7 +236,7 @@ async fn beans<S: Source>(
     // change.
     console.source.refresh().await;
     let snapshot = console.source.snapshot().await;
-    params.reply(jmx::namenode::beans(&snapshot, session.is_some()))
+    params.reply(jmx::namenode::beans(&snapshot, session.is_some(), &params))
 }
 
 async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {
@@ -243,12 +244,12 @@ async fn is_active<S: Source>(State(console): ConsoleState<S>) -> Response {
 }
 
 async fn is_healthy<S: Source>(State(console): ConsoleState<S>) -> Response {
-    let local = console.source.snapshot().await.local;
+    let local = console.source.local_state().await;
     health::namenode_health(&local)
 }
 
 async fn is_ready<S: Source>(State(console): ConsoleState<S>) -> Response {
-    health::namenode_readiness(&console.source.snapshot().await.local)
+    health::namenode_readiness(&console.source.local_state().await)
 }
 
 #[cfg(test)]

@@ -101,11 +101,11 @@ impl Query {
 
 /// Compares names by the value of their numeric suffix, so that `dn2` sorts before `dn10`.
 fn natural_cmp(a: &str, b: &str) -> Ordering {
-    let split = |name: &str| {
+    fn split(name: &str) -> (&str, u128) {
         let digits = name.bytes().rev().take_while(u8::is_ascii_digit).count();
         let (word, number) = name.split_at(name.len() - digits);
-        (word.to_owned(), number.parse::<u128>().unwrap_or(0))
-    };
+        (word, number.parse().unwrap_or(0))
+    }
     split(a).cmp(&split(b)).then_with(|| a.cmp(b))
 }
 

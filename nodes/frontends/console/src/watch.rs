@@ -23,6 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const QUICK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node that takes longer than this to respond is considered unreachable.
 const QUERY_TIMEOUT_MS: u64 = 1_000;
+/// The timeout for the DataNode report. The web UI gives up after four seconds.
+const REPORT_TIMEOUT_MS: u64 = 3_000;
 /// How long the DataNode report is cached. The report is expensive in a large cluster, so it is
 /// fetched only on demand and reused until it expires.
 const REPORT_TTL: Duration = Duration::from_secs(2);
@@ -38,6 +40,11 @@ pub(crate) trait Source: Send + Sync + 'static {
 
     /// Returns a recent snapshot of the cluster.
     fn snapshot(&self) -> impl Future<Output = Snapshot> + Send;
+    /// Returns the NameNode's recent state. Health checks must not wait for a DataNode report.
+    fn local_state(&self) -> impl Future<Output = Result<LocalState, Unavailable>> + Send {
+        async { self.snapshot().await.local }
+    }
+
     /// Returns metrics for the node's certificate and for the network paths to other nodes.
     fn transport(&self) -> TransportMetrics;
     /// Queries the NameNode's current HA state.
@@ -88,6 +95,8 @@ struct LastKnownState {
 pub(crate) struct Watch {
     identity: Identity,
     dfs: Dfs,
+    /// A separate client for the DataNode report, which would delay the polls on a shared stream.
+    report_dfs: Dfs,
     member: Member,
     known: Mutex<LastKnownState>,
     peers: Vec<PolledNode<HaState>>,
@@ -115,6 +124,8 @@ impl Watch {
             }),
             ..options.client.clone()
         };
+        client.failover.window_ms = REPORT_TIMEOUT_MS;
+        let report_dfs = connect(client.clone(), &options.identity)?;
         client.failover.window_ms = QUERY_TIMEOUT_MS;
         let others = cluster.namenodes.into_iter();
         let others = others.filter(|other| other.name != member.name);
@@ -123,6 +134,7 @@ impl Watch {
         let watch = Arc::new(Self {
             dfs: connect(client, &options.identity)?,
 
+            report_dfs,
             identity: options.identity.clone(),
             member,
             known: Mutex::new(LastKnownState {
@@ -276,13 +288,27 @@ impl Watch {
         {
             return Arc::clone(report);
         }
-        match self.local(&Request::DatanodeReport).await {
+        // A large report can take a while, but an unresponsive NameNode must not hold up a scrape.
+        let is_responsive = lock(&self.known).local.is_ok();
+        let dfs = if is_responsive {
+            &self.report_dfs
+        } else {
+            &self.dfs
+        };
+        let (address, request) = (&self.member.address, &Request::DatanodeReport);
+        let expect = Expect::node(Role::Namenode, self.member.name.clone());
+        match dfs.admin(address, &expect, request).await {
             Ok(Response::Datanodes { stats, nodes }) => {
                 let report = Arc::new(Report { stats, nodes });
                 *known = Some((Instant::now(), Arc::clone(&report)));
                 report
             }
-            _ => Arc::default(),
+            // An empty report would look like a cluster that has lost all of its DataNodes.
+            other => known.as_mut().map_or_else(Arc::default, |(at, report)| {
+                tracing::warn!("showing an old DataNode report: {}", unexpected(other));
+                *at = Instant::now();
+                Arc::clone(report)
+            }),
         }
     }
 }
@@ -305,6 +331,10 @@ impl Source for Arc<Watch> {
             journalnodes: self.journalnodes.iter().map(PolledNode::seen).collect(),
             changes: lock(&self.history).changes(),
         }
+    }
+
+    async fn local_state(&self) -> Result<LocalState, Unavailable> {
+        lock(&self.known).local.clone()
     }
 
     fn transport(&self) -> TransportMetrics {

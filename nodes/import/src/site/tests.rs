@@ -47,6 +47,7 @@ fn hadoop_2_cluster_keeps_its_ports_and_directories() {
         hadoop.tmp.dir=/overridden
         dfs.data.dir=[ssd]file:///a%20b, <!-- /old, --> ${env.DISK:-/c}/,[RAM_DISK]/ram
         dfs.block.size=64m
+        dfs.namenode.fs-limits.max-blocks-per-file=1048576
         dfs.safemode.threshold.pct=0.5f
         dfs.namenode.fs-limits.max-xattr-size=65536";
     let extra = "<configuration><property name='hadoop.tmp.dir' value='/h/${user.name}' final='true'/></configuration>";
@@ -71,6 +72,7 @@ fn hadoop_2_cluster_keeps_its_ports_and_directories() {
     );
     assert_eq!(config.import.datanode_dirs, ["/a b", "/c"].map(Path::new));
     assert_eq!(config.namenode.block_size, Size(64 << 20));
+    assert_eq!(config.namenode.max_blocks_per_file, 1 << 20);
     assert_eq!(config.namenode.max_xattr_size, Size(32 << 10));
     assert_eq!(config.namenode.trash_interval.0, Some(Duration(0)));
     assert_eq!(config.cluster.superuser, "ada");

@@ -149,10 +149,20 @@ impl BlockManager {
 
     /// Lets startup safe mode end without the `unconfirmed` blocks, which writers have committed
     /// but may never have written. Call this periodically. The blocks are examined only if safe
-    /// mode is waiting although every live DataNode has reported.
-    pub fn excuse_from_safe_mode(&mut self, unconfirmed: impl Iterator<Item = BlockId>) {
+    /// mode is waiting although every live DataNode has reported, and `count_max`, an upper bound
+    /// on their number, would be enough.
+    pub fn excuse_from_safe_mode(
+        &mut self,
+        count_max: u64,
+        unconfirmed: impl Iterator<Item = BlockId>,
+    ) {
         let mut progress = self.reader().progress();
+        let lacking = progress.lacking(self.status.config());
+        // After an import, blocks beyond the threshold can still save the extension.
+        let can_help =
+            (1..=count_max).contains(&lacking) || self.status.import_is(ImportPhase::Open);
         if self.status.safe_mode().is_startup()
+            && can_help
             && progress.safe < progress.total
             && progress.live > 0
             && self.nodes.unreported() == 0

@@ -18,6 +18,11 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    /// Returns how many more blocks must be reported to reach the threshold.
+    pub(crate) fn lacking(self, config: &BlockConfig) -> u64 {
+        needed(self.total, config).saturating_sub(self.safe)
+    }
+
     /// Returns whether every block is safe, and the fully replicated ones alone meet the threshold.
     pub(crate) fn is_complete(self, under_replicated: u64, config: &BlockConfig) -> bool {
         self.safe >= self.total

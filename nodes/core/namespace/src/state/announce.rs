@@ -78,8 +78,12 @@ impl State {
             .map(|it| it.id)
             .filter(|it| !written_off.contains(it));
         let ids = ids.chain(written_off.iter().copied());
+        let count_max = 2 * self.leases.count() + written_off.len() as u64;
         // A block that has been converted was certainly written.
-        blocks.excuse_from_safe_mode(ids.filter(|it| tree.groups.containing(*it).is_none()));
+        blocks.excuse_from_safe_mode(
+            count_max,
+            ids.filter(|it| tree.groups.containing(*it).is_none()),
+        );
     }
 
     fn announce_counters(&self, blocks: &mut BlockManager) {

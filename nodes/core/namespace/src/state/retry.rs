@@ -41,6 +41,8 @@ use hadal_proto::erasure::EcPolicy;
 use hadal_types::{BlockId, CallId, ClientId, GenerationStamp, InodeId, TxId};
 
 const CHUNK: usize = 256;
+/// Maximum number of outcomes that one edit expires. The outcomes of a burst all expire together.
+const EXPIRED_PER_EDIT: usize = 16_384;
 
 /// Minimum number of edits that must follow an outcome before it can expire.
 pub(crate) const STEPS: u64 = 600;
@@ -287,6 +289,7 @@ pub struct RetryCache {
     /// table would have to move all its entries when it grows, stalling every call.
     index: BTreeMap<ClientId, CallIndex>,
     clock: EditClock,
+    evicted: u64,
 }
 
 /// A point-in-time view of the cache's entries.
@@ -325,6 +328,7 @@ impl RetryCache {
             skipped: 0,
             base: 0,
             index: BTreeMap::new(),
+            evicted: 0,
             clock: EditClock::default(),
         }
     }
@@ -334,6 +338,11 @@ impl RetryCache {
         // Every chunk except the last is full.
         let full = self.chunks.len().saturating_sub(1) * CHUNK;
         full + self.chunks.back().map_or(0, |chunk| chunk.len()) - self.skipped
+    }
+
+    /// Returns the number of outcomes that were dropped early because the cache was full.
+    pub fn evicted(&self) -> u64 {
+        self.evicted
     }
 
     /// Returns the outcome of a call that has already run.
@@ -357,9 +366,12 @@ impl RetryCache {
                 outcome,
             });
         }
-        while self.front().is_some_and(|entry| {
-            entry.recorded_ms.saturating_add(self.retention_ms) < self.clock.now_ms
-        }) {
+        let keep = self.count().saturating_sub(EXPIRED_PER_EDIT);
+        while self.count() > keep
+            && self.front().is_some_and(|entry| {
+                entry.recorded_ms.saturating_add(self.retention_ms) < self.clock.now_ms
+            })
+        {
             self.pop();
         }
     }
@@ -378,6 +390,7 @@ impl RetryCache {
         }
         self.index.entry(client).or_default().insert(call, number);
         while self.count() > self.max {
+            self.evicted += 1;
             self.pop();
         }
     }
@@ -502,6 +515,18 @@ mod tests {
             cache.record(TxId(call + 1), &edit(call, call * 3_600_000));
         }
         assert_eq!(cache.count() as u64, STEPS + 1);
+    }
+
+    #[test]
+    fn burst_expires_over_several_edits() {
+        let mut cache = RetryCache::new(1, usize::MAX);
+        let burst = 2 * EXPIRED_PER_EDIT as u64;
+        for call in 0..burst + 5 {
+            let before = cache.count();
+            cache.record(TxId(call + 1), &edit(call, call.saturating_sub(burst)));
+            assert!(cache.count() + EXPIRED_PER_EDIT >= before);
+        }
+        assert_eq!((cache.count(), cache.evicted()), (2, 0));
     }
 
     #[test]

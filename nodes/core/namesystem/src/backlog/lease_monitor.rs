@@ -24,6 +24,8 @@ struct Attempts {
     next: Tick,
     /// Number of attempts that did not close the file.
     failed: u32,
+    /// [`LeaseMonitor::wakeups`] when `next` was set.
+    wakeups: u64,
 }
 
 impl Attempts {
@@ -32,7 +34,12 @@ impl Attempts {
         Self {
             next: now,
             failed: 0,
+            wakeups: 0,
         }
+    }
+
+    fn is_due(&self, now: Tick, wakeups: u64) -> bool {
+        self.next <= now || self.wakeups < wakeups
     }
 
     fn back_off(&mut self, now: Tick) {
@@ -47,6 +54,9 @@ pub(crate) struct LeaseMonitor {
     files: BTreeMap<InodeId, Attempts>,
     /// Where the next check resumes in `files`.
     cursor: InodeId,
+    /// The number of calls to [`Self::wake_all`]. Every DataNode that registers causes one, so it
+    /// must not visit the files.
+    wakeups: u64,
 }
 
 impl LeaseMonitor {
@@ -66,7 +76,7 @@ impl LeaseMonitor {
                 break;
             }
             self.cursor = InodeId(inode.0 + 1);
-            if attempts.next <= now {
+            if attempts.is_due(now, self.wakeups) {
                 due.push(*inode);
             }
         }
@@ -115,7 +125,7 @@ impl LeaseMonitor {
     /// Whether an earlier attempt failed and its backoff has expired.
     pub(crate) fn backoff_expired(&self, now: Tick, inode: InodeId) -> bool {
         let attempts = self.files.get(&inode);
-        attempts.is_some_and(|attempts| attempts.failed > 0 && attempts.next <= now)
+        attempts.is_some_and(|attempts| attempts.failed > 0 && attempts.is_due(now, self.wakeups))
     }
 
     /// Schedules the file's next attempt to run immediately.
@@ -127,12 +137,14 @@ impl LeaseMonitor {
 
     /// Schedules every file's next attempt to run immediately.
     pub(crate) fn wake_all(&mut self) {
-        for attempts in self.files.values_mut() {
-            attempts.next = Tick::default();
-        }
+        self.wakeups += 1;
     }
 
     fn attempts(&mut self, now: Tick, inode: InodeId) -> &mut Attempts {
-        self.files.entry(inode).or_insert(Attempts::new(now))
+        let attempts = self.files.entry(inode).or_insert(Attempts::new(now));
+        if core::mem::replace(&mut attempts.wakeups, self.wakeups) < self.wakeups {
+            attempts.next = Tick::default();
+        }
+        attempts
     }
 }

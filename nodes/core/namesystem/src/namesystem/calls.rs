@@ -8,7 +8,7 @@ use crate::ops::history::journal_newer_history;
 use crate::ops::recovery::{renew_all_leases, renew_leases};
 use crate::ops::write::pipeline::check_writable;
 use crate::ops::{CallError, begin_call, edit_for_datanode};
-use crate::output::{Answer, Event};
+use crate::output::{Answer, Event, Limit};
 use crate::parked::PendingCall;
 use crate::parked::walks::CheckedSubtree;
 use crate::transaction::context::Context;
@@ -78,6 +78,7 @@ impl Namesystem {
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         if let Some(fault) = self.overloaded().or_else(|| self.backlogged(&call.request)) {
+            self.limit_reached(Limit::WaitingCalls, 1);
             return self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
         self.state.leases_for_renewal().set_now(now);

@@ -4,7 +4,7 @@ use super::Namesystem;
 use crate::ops::execute::admit;
 use crate::ops::locations::is_unlocated;
 use crate::ops::{CallError, begin_call};
-use crate::output::Answer;
+use crate::output::{Answer, Limit};
 use crate::parked::PendingCall;
 use crate::parked::restores::busy;
 use crate::parked::walks::{CheckedSubtree, RETRY_AFTER_MS, Running, Walk, WalkResult, Walked};
@@ -24,6 +24,8 @@ const ROUNDS_MAX: u32 = 16;
 /// Maximum number of reads served in one batch. Journal replay and the election are blocked while a
 /// batch runs.
 const READS_PER_BATCH: usize = 32;
+/// Maximum number of reads that one step redirects because they have waited too long.
+const EXPIRED_PER_STEP: usize = 1_024;
 
 /// Calls that need a walk.
 impl Namesystem {
@@ -42,6 +44,7 @@ impl Namesystem {
     pub(super) fn begin_walk(&mut self, pending: PendingCall, task: Task, rounds: u32) {
         if !self.parked.walks.can_start(&pending.caller.user) {
             if let Err((ticket, fault)) = self.parked.walks.enqueue(pending) {
+                self.limit_reached(Limit::LongCalls, 1);
                 self.barrier.send(ticket, Answer::Client(Err(fault)));
             }
             return;
@@ -166,6 +169,7 @@ impl Namesystem {
         let (ticket, groups) = (pending.ticket, self.state.tree().groups());
         let group = groups.get(group).expect("the group is being restored");
         if let Err(fault) = self.parked.restores.hold(now, pending, group) {
+            self.limit_reached(Limit::LongCalls, 1);
             self.reply_as_of(self.applied(), ticket, Answer::Client(Err(fault)));
         }
     }
@@ -217,6 +221,7 @@ impl Namesystem {
         }
         let pending = PendingCall::new(ticket, peer, call);
         if let Err(reason) = self.parked.reads.hold(now, wall_ms, pending, &self.config) {
+            self.limit_reached(Limit::WaitingCalls, 1);
             let fault = self.reader().redirect_to_active(reason);
             self.barrier.send(ticket, Answer::Client(Err(fault)));
         }
@@ -235,7 +240,10 @@ impl Namesystem {
     }
 
     pub(super) fn expire_standby_reads(&mut self, now: Tick) {
-        while let Some((ticket, seen)) = self.parked.reads.pop_expired(now) {
+        for _ in 0..EXPIRED_PER_STEP {
+            let Some((ticket, seen)) = self.parked.reads.pop_expired(now) else {
+                return;
+            };
             let fault = self.reader().redirect_to_active(format!(
                 "the client has seen txid {seen}, but this NameNode has only applied {}",
                 self.applied()

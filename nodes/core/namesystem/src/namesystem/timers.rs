@@ -2,6 +2,7 @@
 
 use super::Namesystem;
 use crate::ops::reclaim::{reclaim_batch, reclaim_deadline};
+use crate::output::Limit;
 use hadal_types::Tick;
 
 #[derive(Clone, Copy)]
@@ -38,6 +39,23 @@ impl Timer {
         Self::StandbyReads,
     ];
 
+    fn name(self) -> &'static str {
+        match self {
+            Self::PolicyWalk => "storage policy walk",
+            Self::Blocks => "block manager jobs",
+            Self::Walks => "finished walks",
+            Self::Trash => "trash emptier",
+            Self::Reclaim => "reclaiming deleted files",
+            Self::Recount => "quota recount",
+            Self::GroupEdits => "group edits",
+            Self::Restores => "restored groups",
+            Self::Rules => "conversion rules",
+            Self::Tokens => "token expiry",
+            Self::Leases => "lease expiry",
+            Self::StandbyReads => "standby reads",
+        }
+    }
+
     /// Returns whether the timer also fires with every other one. These poll the block manager,
     /// which does not announce new tiers or proposed edits.
     fn polls(self) -> bool {
@@ -54,11 +72,22 @@ impl Namesystem {
 
     /// Runs expired timers. Call this at the time returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Tick, wall_ms: u64) {
+        self.handle_timeout_with(now, wall_ms, &|_| {});
+    }
+
+    /// Like [`Self::handle_timeout`], but passes each timer's name to `begin` before it runs.
+    pub fn handle_timeout_with(&mut self, now: Tick, wall_ms: u64, begin: &dyn Fn(&'static str)) {
         self.state.leases_for_renewal().set_now(now);
         for timer in Timer::ALL {
             if timer.polls() || self.deadline(timer).is_some_and(|due| due <= now) {
+                begin(timer.name());
                 self.fire(timer, now, wall_ms);
             }
+        }
+        let evicted = self.state.retry().evicted();
+        if evicted > self.reported_evictions {
+            self.limit_reached(Limit::RetryCache, evicted - self.reported_evictions);
+            self.reported_evictions = evicted;
         }
         self.drain_block_events();
     }

@@ -4,6 +4,7 @@
 use super::quota::check_concat_quota;
 use super::snapshots::snapshot_fault;
 use super::{illegal, invalid, refused};
+use crate::output::Limit;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
@@ -25,21 +26,30 @@ use hadal_types::InodeId;
 pub(super) fn concat(
     tx: &mut Transaction<'_>,
     context: Context<'_>,
-    target: &str,
+    path: &str,
     sources: &[String],
 ) -> Result<Response, Fault> {
-    let (target, sources) = check_concat(tx.reader(), context, target, sources)?;
+    let (target, sources, blocks) = check_concat(tx.reader(), context, path, sources)?;
+    if blocks > tx.config.max_blocks_per_file {
+        tx.limit_reached(Limit::BlocksPerFile);
+        return Err(illegal(format!(
+            "concat: {path} would have {blocks} blocks, over the limit on maximum number of blocks \
+             (dfs.namenode.fs-limits.max-blocks-per-file): {}",
+            tx.config.max_blocks_per_file
+        )));
+    }
     check_concat_quota(tx, target, &sources)?;
     tx.edit(context, EditOp::Concat { target, sources });
     Ok(Response::Done)
 }
 
+/// Returns the target, the sources, and their total number of blocks.
 fn check_concat(
     ns: Reader<'_>,
     context: Context<'_>,
     target: &str,
     sources: &[String],
-) -> Result<(InodeId, Vec<InodeId>), Fault> {
+) -> Result<(InodeId, Vec<InodeId>, usize), Fault> {
     if target.is_empty() {
         return Err(invalid("Target file name is empty".to_string()));
     }
@@ -93,14 +103,7 @@ fn check_concat(
             "concat: at least two of the source files are the same".to_string(),
         ));
     }
-    if blocks > ns.config.max_blocks_per_file {
-        return Err(illegal(format!(
-            "concat: {target} would have {blocks} blocks, over the limit on maximum number of blocks \
-             (dfs.namenode.fs-limits.max-blocks-per-file): {}",
-            ns.config.max_blocks_per_file
-        )));
-    }
-    Ok((target_entry.id, inodes))
+    Ok((target_entry.id, inodes, blocks))
 }
 
 /// Validates one source file for the target at `resolved`. Returns the source's inode ID and

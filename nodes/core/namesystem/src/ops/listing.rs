@@ -25,6 +25,8 @@ const BATCH_PATHS_MAX: usize = 100;
 /// The maximum number of blocks in one listing page, as a multiple of the maximum blocks per file.
 /// The limit exists because computing a file's length requires summing its block lengths.
 const PAGE_BLOCKS_FACTOR: usize = 25;
+/// Keeps pages short if the maximum blocks per file has been raised.
+const PAGE_BLOCKS_MAX: usize = 250_000;
 
 /// The highest number of remaining entries that a listing in a snapshot reports.
 const SNAPSHOT_REMAINING_MAX: usize = 1_000;
@@ -132,7 +134,9 @@ fn budget(ns: Reader<'_>, limit: u32, locations: bool) -> PageBudget {
         } else {
             limit.min(max_count)
         } as usize,
-        blocks: blocks.saturating_mul(PAGE_BLOCKS_FACTOR),
+        blocks: blocks
+            .saturating_mul(PAGE_BLOCKS_FACTOR)
+            .min(PAGE_BLOCKS_MAX),
         // HDFS applies the entry limit to replicas as well.
         replicas: locations.then_some(max_count as usize),
         skips: ns.config.inodes_per_step.saturating_mul(SKIPS_FACTOR),

@@ -9,6 +9,7 @@ use super::kept_stamp::translate_kept_stamp;
 use super::locations::unlocated;
 use super::quota::check_file_growth;
 use super::{refused, reused_call_id};
+use crate::output::Limit;
 use crate::transaction::Transaction;
 use crate::transaction::context::Context;
 use crate::transaction::reader::Reader;
@@ -257,6 +258,7 @@ fn allocate(
     preferences: Preferences<'_>,
 ) -> Result<LocatedBlock, Fault> {
     if open.blocks >= tx.config.max_blocks_per_file {
+        tx.limit_reached(Limit::BlocksPerFile);
         return Err(refused(format!(
             "File has reached the limit on maximum number of blocks (dfs.namenode.fs-limits.max-blocks-per-file): {} >= {}",
             open.blocks, tx.config.max_blocks_per_file

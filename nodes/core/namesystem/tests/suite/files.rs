@@ -7,6 +7,7 @@ use crate::datanode::{
 };
 use crate::support::{World, config, create, delete, locations, overwrite, reload, rename, root};
 use hadal_namesystem::Caller;
+use hadal_namesystem::{Event, Limit};
 use hadal_proto::FaultClass::{
     InvalidArgument, LeaseExpired, NoDatanodes, NotFound, NotReplicatedYet,
 };
@@ -339,4 +340,27 @@ fn a_file_has_a_bounded_number_of_blocks() {
     }
     world.assert_fails(add("/f", inode, previous), InvalidArgument, "2 >= 2");
     assert_eq!(world.ns.epoch(), Epoch(1));
+    assert_eq!(limits_reached(&world), [(Limit::BlocksPerFile, 1)]);
+}
+
+#[test]
+fn early_evictions_from_the_retry_cache_are_reported_once() {
+    let mut world = World::with(hadal_namesystem::NamesystemConfig {
+        retry_cache_max: 2,
+        ..config()
+    });
+    for file in 0..5 {
+        world.open(&format!("/{file}"));
+    }
+    world.advance(10_000);
+    assert_eq!(limits_reached(&world), [(Limit::RetryCache, 3)]);
+    assert_eq!(world.ns.namenode_stats().retry_cache_entries, 2);
+}
+
+fn limits_reached(world: &World) -> Vec<(Limit, u64)> {
+    let reached = world.events.iter().filter_map(|event| match event {
+        Event::LimitReached { limit, count } => Some((*limit, *count)),
+        _ => None,
+    });
+    reached.collect()
 }

@@ -9,9 +9,6 @@ use hadal_types::FormatVersion;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-/// The maximum number of waiting calls. Additional calls immediately get the response that a
-/// standby would give.
-const CALLS_MAX: usize = 4096;
 /// The maximum total encoded size of the waiting calls. A single call can be as large as a frame.
 const BYTES_MAX: usize = 64 << 20;
 
@@ -23,6 +20,8 @@ pub(crate) struct AwaitingRole<R = Box<OpenCall>>(RefCell<Queue<R>>);
 
 struct Queue<R> {
     calls: VecDeque<Call<R>>,
+    /// Additional calls immediately get the response that a standby would give.
+    calls_max: usize,
     bytes: usize,
 }
 
@@ -33,22 +32,15 @@ pub(crate) struct Call<R> {
     bytes: usize,
 }
 
-impl<R> Default for Queue<R> {
-    fn default() -> Self {
-        Self {
-            calls: VecDeque::new(),
-            bytes: 0,
-        }
-    }
-}
-
-impl<R> Default for AwaitingRole<R> {
-    fn default() -> Self {
-        Self(RefCell::default())
-    }
-}
-
 impl<R> AwaitingRole<R> {
+    pub(crate) fn new(calls_max: usize) -> Self {
+        Self(RefCell::new(Queue {
+            calls: VecDeque::new(),
+            calls_max,
+            bytes: 0,
+        }))
+    }
+
     /// Queues a call, or hands it back if the queue is full.
     #[expect(
         clippy::result_large_err,
@@ -62,7 +54,7 @@ impl<R> AwaitingRole<R> {
     ) -> Result<(), CallWithResponder<R>> {
         let mut queue = self.0.borrow_mut();
         let bytes = encode(&call, FormatVersion::NEWEST).len();
-        if queue.calls.len() >= CALLS_MAX || queue.bytes + bytes > BYTES_MAX {
+        if queue.calls.len() >= queue.calls_max || queue.bytes + bytes > BYTES_MAX {
             return Err((call, responder));
         }
         queue.bytes += bytes;
@@ -113,7 +105,7 @@ mod tests {
     /// Large calls cannot exhaust memory, and small calls still fit after a large one is rejected.
     #[test]
     fn queue_is_bounded_by_total_call_size() {
-        let awaiting_role = AwaitingRole::<u32>::default();
+        let awaiting_role = AwaitingRole::<u32>::new(100);
         let large = 7 << 20;
         for number in 0..9 {
             assert!(awaiting_role.push(0, rename(large), number).is_ok());

@@ -47,7 +47,7 @@ const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// burst of listings through.
 const CPU_BOUND_HOLD: Duration = Duration::from_millis(500);
 
-/// Divides the shard's time among users. In each round, every task on the shard runs once.
+/// Divides the shard's time among users, in rounds.
 #[derive(Default)]
 pub(crate) struct FairShare {
     users: RefCell<BTreeMap<String, Usage>>,
@@ -85,18 +85,7 @@ struct Usage {
 }
 
 impl FairShare {
-    /// Waits while this user's share, or the combined share of all users, is used up. The journal,
-    /// DataNodes, and other users are served in the meantime.
-    pub(crate) async fn wait<E: Env>(&self, env: &E, user: &str) {
-        if let Some(until) = self.take_pause(user) {
-            env.sleep_until(until).await;
-        }
-        while self.is_share_exhausted(user) {
-            self.next_round(env).await;
-        }
-    }
-
-    /// Returns whether [`Self::wait`] would return immediately.
+    /// Returns whether the user has time left in this round, and no pause to wait out.
     pub(crate) fn has_turn(&self, user: &str) -> bool {
         let users = self.users.borrow();
         self.total.get() < ROUND_LIMIT
@@ -113,25 +102,23 @@ impl FairShare {
         loop {
             let mark = self.early_round.mark();
             self.early_round.changed(mark).await;
-            self.next_round(env).await;
+            let round = self.rounds.get();
+            env.yield_now().await;
+            if self.rounds.get() == round {
+                self.begin_round(env.now());
+            }
         }
     }
 
-    /// Resolves after every task that is currently ready has run. The role loop cannot be used to
-    /// detect the end of a round, because it is the shard's main future and may be polled while
-    /// many other tasks are still queued.
-    async fn next_round<E: Env>(&self, env: &E) {
-        let round = self.rounds.get();
-        env.yield_now().await;
-        // The first task to resume starts the next round for all of them.
-        if self.rounds.get() == round {
-            self.begin_round(env.now());
-        }
-    }
-
-    fn is_share_exhausted(&self, user: &str) -> bool {
+    /// Returns whether this user's share, or the combined share of all users, is used up.
+    pub(crate) fn is_share_exhausted(&self, user: &str) -> bool {
         let throttled = self.users.borrow().get(user).is_some_and(|it| it.throttled);
-        throttled || self.total.get() >= ROUND_LIMIT
+        throttled || self.is_round_over()
+    }
+
+    /// Returns whether the combined share of all users is used up.
+    pub(crate) fn is_round_over(&self) -> bool {
+        self.total.get() >= ROUND_LIMIT
     }
 
     /// Records that the user's last call was a listing with the given duration.
@@ -162,14 +149,15 @@ impl FairShare {
 
     /// Takes the user's pending pause. Only one call waits out the pause for the preceding
     /// listings. The user's other calls continue.
-    fn take_pause(&self, user: &str) -> Option<Tick> {
+    pub(crate) fn take_pause(&self, user: &str) -> Option<Tick> {
         let mut users = self.users.borrow_mut();
         let usage = users.get_mut(user).filter(|usage| usage.pause_pending)?;
         usage.pause_pending = false;
         Some(usage.paused_until)
     }
 
-    fn begin_round(&self, now: Tick) {
+    /// Replenishes the shares.
+    pub(crate) fn begin_round(&self, now: Tick) {
         self.rounds.set(self.rounds.get() + 1);
         self.total.set(Duration::ZERO);
         let decay = match now < self.contended_until.get() {

@@ -6,9 +6,11 @@ pub(crate) mod awaiting_role;
 pub(crate) mod fair_share;
 pub(crate) mod groups;
 pub(crate) mod latency;
+pub(crate) mod limits;
 pub(crate) mod log;
 pub(crate) mod open_call;
 pub(crate) mod outbox;
+pub(crate) mod queues;
 pub(crate) mod responses;
 pub(crate) mod tokens;
 
@@ -18,12 +20,14 @@ use fair_share::FairShare;
 use groups::Groups;
 use hadal_env::{Clock, Random};
 use hadal_proto::Fault;
-use hadal_proto::admin::{AdminProtocol, NamenodeStats, ShardRequests};
+use hadal_proto::admin::{AdminProtocol, NamenodeStats, Pauses, ShardRequests};
 use hadal_proto::datanode::DatanodeProtocol;
 use hadal_quic::{PendingWake, Responder};
 use hadal_types::TxId;
+use limits::Limits;
 use open_call::OpenCall;
 use outbox::Outboxes;
+use queues::Queues;
 use responses::{CompletedCall, NetworkShard, ResponseSender};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -64,6 +68,9 @@ pub(crate) struct Calls {
     pub(crate) awaiting_role: AwaitingRole,
     pub(crate) groups: Rc<Groups>,
     pub(crate) share: FairShare,
+    pub(crate) queues: Arc<Queues>,
+    pub(crate) limits: Limits,
+    pub(crate) pauses: RefCell<Pauses>,
     /// The number of requests accepted by each shard, indexed by shard number.
     requests: RefCell<Vec<Rc<Cell<u64>>>>,
     leases_recovered: Cell<u64>,
@@ -81,9 +88,12 @@ impl Calls {
             wakes: RefCell::default(),
             are_relayed: Cell::new(false),
             destinations: RefCell::default(),
-            awaiting_role: AwaitingRole::default(),
+            awaiting_role: AwaitingRole::new(config.namesystem.awaiting_commit_max),
             groups: Rc::new(Groups::new(config)),
             share: FairShare::default(),
+            queues: Arc::default(),
+            limits: Limits::default(),
+            pauses: RefCell::default(),
             requests: RefCell::default(),
             leases_recovered: Cell::new(0),
             tokens_cancelled: Arc::default(),
@@ -183,6 +193,8 @@ impl Calls {
     /// Fills in the call latencies and counters.
     pub(crate) fn add_stats(&self, stats: &mut NamenodeStats) {
         stats.calls = self.sender.log.times.report();
+        stats.limits = self.limits.report();
+        stats.pauses.clone_from(&self.pauses.borrow());
         stats.leases_recovered = self.leases_recovered.get();
         let requests = self.requests.borrow();
         stats.requests = (0..)

@@ -1,11 +1,12 @@
 //! Accepts connections and serves their calls.
 
-use super::client_calls::{self, ClientStream, Opened};
+use super::client_calls::{ClientCalls, ClientStream, Opened};
 use super::local::{AdminCall, LocalCalls, StartFrontEnd, admin_queue};
 use super::mailbox::{Batches, Mailbox};
 use super::metasave;
 use crate::audit::Origin;
 use crate::calls::log::ClientPeer;
+use crate::calls::queues::{DatanodePeer, Queues};
 use crate::calls::responses::NetworkShard;
 use crate::checkpoint;
 use crate::checkpoint::upgrade;
@@ -13,11 +14,11 @@ use crate::connection::NetConn;
 use crate::election::active_role::Requester;
 use crate::images::{fetch, upload};
 use crate::node::{Node, election};
-use futures_util::future::select;
+use futures_util::future::{FutureExt, select};
 use hadal_env::{Conn, Env, Net};
 use hadal_failover::Command;
 use hadal_proto::admin::{AdminProtocol, Request, Response};
-use hadal_proto::datanode::{self, DatanodeProtocol};
+use hadal_proto::datanode::DatanodeProtocol;
 use hadal_proto::ha::HaProtocol;
 use hadal_proto::image::{self, ImageProtocol};
 use hadal_proto::{FaultClass, Protocol, ProtocolId};
@@ -26,7 +27,6 @@ use hadal_quic::{
     code,
 };
 use hadal_types::{HaState, Planted, Principal, Role};
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -45,29 +45,30 @@ enum ArrivalPayload<C: Conn> {
         batches: Batches<Opened>,
         admin_calls: async_channel::Receiver<AdminCall>,
         /// Notifies the network shard that its calls are now being served, and passes it the
-        /// counter for [`LocalCalls::tokens_cancelled`].
-        ready_tx: async_channel::Sender<Arc<AtomicU64>>,
+        /// counter for [`LocalCalls::tokens_cancelled`] and the queues for DataNodes.
+        ready_tx: async_channel::Sender<Ready>,
     },
     /// Any other stream.
     Stream(Box<PeerStream<C>>),
 }
 
+type Ready = (Arc<AtomicU64>, Arc<Queues>);
+
 /// A stream that a peer opened.
 enum Accepted<C: Conn> {
     Client(ClientStream<C>),
+    Datanode(CallRequests<DatanodeProtocol, C>),
     Other(Box<PeerStream<C>>),
 }
 
-/// A stream from a node or an operator.
+/// A stream from another NameNode or an operator.
 struct PeerStream<C: Conn> {
     peer: Principal,
-    origin: SocketAddr,
     audit_origin: Origin<'static>,
     stream: Stream<C>,
 }
 
 enum Stream<C: Conn> {
-    Datanode(Requests<DatanodeProtocol, C>),
     Admin(Requests<AdminProtocol, C>),
     Ha(Requests<HaProtocol, C>),
     Image(Requests<ImageProtocol, C>),
@@ -76,15 +77,24 @@ enum Stream<C: Conn> {
 }
 
 /// Accepts connections and serves them on this shard.
-pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
+pub(crate) async fn accept_connections<E: Env>(clients: &Rc<ClientCalls<E>>) {
+    let (node, (mailbox, batches, forwarder)) = (&clients.node, Mailbox::new());
+    node.env.spawn("namenode mailbox", forwarder);
+    let calls = Rc::clone(clients).serve_posted(0, batches);
+    node.env.spawn("namenode client calls", calls);
+    let mailbox = Rc::new(mailbox);
     while let Some(conn) = node.env.net().accept().await {
-        let node = Rc::clone(&node);
+        let (node, mailbox) = (Rc::clone(node), Rc::clone(&mailbox));
         node.env.clone().spawn("namenode connection", async move {
             while let Some(accepted) = next_stream(&node.env, &conn, ReadBy::Namespace).await {
                 match accepted {
                     Accepted::Client(stream) => {
-                        let calls = stream.serve(Rc::clone(&node));
-                        node.env.spawn("namenode client calls", calls);
+                        let posting = stream.post(node.env.clone(), mailbox.poster());
+                        node.env.spawn("namenode requests", posting);
+                    }
+                    Accepted::Datanode(requests) => {
+                        let queues = Arc::clone(&node.calls.queues);
+                        post_datanode_calls(&node.env, &conn, 0, requests, queues);
                     }
                     Accepted::Other(stream) => serve(&node, 0, *stream),
                 }
@@ -93,23 +103,42 @@ pub(crate) async fn accept_connections<E: Env>(node: Rc<Node<E>>) {
     }
 }
 
+fn post_datanode_calls<E: Env>(
+    env: &E,
+    conn: &NetConn<E>,
+    shard: u16,
+    mut requests: CallRequests<DatanodeProtocol, NetConn<E>>,
+    queues: Arc<Queues>,
+) {
+    let peer = DatanodePeer {
+        principal: conn.peer().clone(),
+        origin: conn.remote_addr(),
+        shard,
+    };
+    env.spawn("namenode requests", async move {
+        queues.post(peer, async || requests.next().await).await;
+    });
+}
+
 /// Starts a front end on the namespace shard.
-pub(crate) fn start_front_end<E: Env>(node: &Rc<Node<E>>, start: StartFrontEnd) {
+pub(crate) fn start_front_end<E: Env>(clients: &Rc<ClientCalls<E>>, start: StartFrontEnd) {
+    let node = &clients.node;
     let (mailbox, batches, forwarder) = Mailbox::new();
     node.env.spawn("namenode mailbox", forwarder);
     let (admin, admin_calls) = admin_queue();
-    serve_mailbox(node, 0, batches, admin_calls);
+    serve_mailbox(clients, 0, batches, admin_calls);
     let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
     start(LocalCalls::new(Rc::new(mailbox), admin, tokens_cancelled));
 }
 
 fn serve_mailbox<E: Env>(
-    node: &Rc<Node<E>>,
+    clients: &Rc<ClientCalls<E>>,
     shard: u16,
     batches: Batches<Opened>,
     admin_calls: async_channel::Receiver<AdminCall>,
 ) {
-    let calls = client_calls::serve_posted(Rc::clone(node), shard, batches);
+    let node = &clients.node;
+    let calls = Rc::clone(clients).serve_posted(shard, batches);
     node.env.spawn("namenode client calls", calls);
     let serving = Rc::clone(node);
     node.env.spawn("namenode admin calls", async move {
@@ -121,9 +150,10 @@ fn serve_mailbox<E: Env>(
 
 /// Serves the streams accepted by other shards, until all of those shards have stopped.
 pub(crate) async fn take_arrivals<E: Env>(
-    node: &Rc<Node<E>>,
+    clients: &Rc<ClientCalls<E>>,
     arrivals: async_channel::Receiver<Arrival<NetConn<E>>>,
 ) {
+    let node = &clients.node;
     while let Ok(Arrival { source, payload }) = arrivals.recv().await {
         match payload {
             ArrivalPayload::Mailbox {
@@ -133,9 +163,10 @@ pub(crate) async fn take_arrivals<E: Env>(
             } => {
                 node.calls
                     .add_shard(&source, &node.edit_log.writer.outboxes);
-                serve_mailbox(node, source.number, batches, admin_calls);
-                // Ignore send errors, because a shard that has no front end drops the receiver.
-                let _ = ready_tx.try_send(Arc::clone(&node.calls.tokens_cancelled));
+                serve_mailbox(clients, source.number, batches, admin_calls);
+                let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
+                // This fails only if the shard has stopped.
+                let _ = ready_tx.try_send((tokens_cancelled, Arc::clone(&node.calls.queues)));
             }
             ArrivalPayload::Stream(stream) => serve(node, source.number, *stream),
         }
@@ -159,10 +190,11 @@ pub async fn receive<E: Env>(
     let (mailbox, source) = (Rc::new(mailbox), Arc::clone(&shard));
     let (admin, admin_calls) = admin_queue();
     let (ready_tx, ready_rx) = async_channel::bounded(1);
+    let ready = async move { ready_rx.recv().await.ok() }.shared();
     if let Some(start) = front_end {
-        let mailbox = Rc::clone(&mailbox);
+        let (mailbox, ready) = (Rc::clone(&mailbox), ready.clone());
         env.spawn("namenode front end", async move {
-            if let Ok(tokens_cancelled) = ready_rx.recv().await {
+            if let Some((tokens_cancelled, _)) = ready.await {
                 start(LocalCalls::new(mailbox, admin, tokens_cancelled));
             }
         });
@@ -180,10 +212,10 @@ pub async fn receive<E: Env>(
     }
     while let Some(conn) = env.net().accept().await {
         let (task_env, mailbox) = (env.clone(), Rc::clone(&mailbox));
-        let (arrivals, source) = (arrivals.clone(), Arc::clone(&source));
+        let (arrivals, source, ready) = (arrivals.clone(), Arc::clone(&source), ready.clone());
         env.spawn("namenode connection", async move {
             let relaying = pin!(relay_streams(
-                &task_env, &conn, &mailbox, &source, &arrivals
+                &task_env, &conn, &mailbox, &source, &arrivals, ready
             ));
             // Close the connection if the `arrivals` channel closes, which means that the namespace
             // has stopped. Waiting for the mailbox to close is not enough. If the namespace never
@@ -205,6 +237,7 @@ async fn relay_streams<E: Env>(
     mailbox: &Mailbox<Opened>,
     shard: &Arc<NetworkShard>,
     arrivals: &async_channel::Sender<Arrival<NetConn<E>>>,
+    ready: impl Future<Output = Option<Ready>> + Clone,
 ) {
     while let Some(accepted) = next_stream(env, conn, ReadBy::NetworkShard).await {
         let other = match accepted {
@@ -213,11 +246,16 @@ async fn relay_streams<E: Env>(
                 env.spawn("namenode requests", posting);
                 continue;
             }
+            Accepted::Datanode(requests) => {
+                if !Planted::LoseArrivals.is_on()
+                    && let Some((_, queues)) = ready.clone().await
+                {
+                    post_datanode_calls(env, conn, shard.number, requests, queues);
+                }
+                continue;
+            }
             Accepted::Other(other) => other,
         };
-        if Planted::LoseArrivals.is_on() && matches!(other.stream, Stream::Datanode(_)) {
-            continue;
-        }
         let (source, payload) = (Arc::clone(shard), ArrivalPayload::Stream(other));
         if arrivals.send(Arrival { source, payload }).await.is_err() {
             return;
@@ -273,7 +311,9 @@ async fn next_stream<E: Env>(
                     requests: split(env, it),
                 }));
             }
-            Incoming::Call(ProtocolId::Datanode, it) => Stream::Datanode(requests(env, it, source)),
+            Incoming::Call(ProtocolId::Datanode, it) => {
+                return Some(Accepted::Datanode(split(env, it)));
+            }
             Incoming::Call(ProtocolId::Admin, it) => Stream::Admin(requests(env, it, source)),
             Incoming::Call(ProtocolId::Ha, it) => Stream::Ha(requests(env, it, source)),
             Incoming::Call(ProtocolId::Image, it) => Stream::Image(requests(env, it, source)),
@@ -286,7 +326,6 @@ async fn next_stream<E: Env>(
         };
         return Some(Accepted::Other(Box::new(PeerStream {
             peer,
-            origin,
             audit_origin,
             stream,
         })));
@@ -323,28 +362,11 @@ fn requests<E: Env, P: Protocol>(
 fn serve<E: Env>(node: &Rc<Node<E>>, shard: u16, stream: PeerStream<NetConn<E>>) {
     let PeerStream {
         peer,
-        origin,
         audit_origin,
         stream,
     } = stream;
     let (env, node) = (node.env.clone(), Rc::clone(node));
     match stream {
-        Stream::Datanode(mut requests) => env.spawn("namenode datanode calls", async move {
-            let count = node.calls.requests_of(shard);
-            while let Some((request, responder)) = requests.next().await {
-                count.set(count.get() + 1);
-                let is_block_report = matches!(request, datanode::Request::BlockReport { .. });
-                node.datanode_call(shard, &peer, origin, request, responder);
-                if is_block_report {
-                    // Yield between parts of a block report. Comparing a part with the block map
-                    // blocks all other callers, and the next part may already be queued.
-                    node.env.yield_now().await;
-                }
-            }
-            if let Some(namesystem) = node.namesystem.borrow_mut().as_mut() {
-                namesystem.handle_datanode_disconnected(&peer, origin);
-            }
-        }),
         Stream::Admin(mut requests) => env.spawn("namenode admin calls", async move {
             while let Some((request, responder)) = requests.next().await {
                 node.log_operator(&peer, audit_origin, &request);
@@ -437,6 +459,9 @@ fn admin_call<E: Env>(
             let saved = metasave::run(Rc::clone(node), file);
             let answered = async move { responder.answer(saved.await) };
             node.env.spawn("namenode metasave", answered);
+        }
+        Request::DatanodeReport | Request::GetBlocks { .. } => {
+            node.queue_admin_call(shard, request, responder)
         }
         other => node.admin_call(shard, other, responder),
     }

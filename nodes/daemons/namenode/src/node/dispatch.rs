@@ -5,9 +5,10 @@ use super::Node;
 use crate::audit::{AuditEvent, AuditLog, Origin};
 use crate::calls::Waiting;
 use crate::calls::open_call::OpenCall;
+use crate::calls::queues::{DatanodeCall, DatanodePeer};
 use crate::calls::responses::CompletedCall;
 use hadal_env::Env;
-use hadal_namesystem::{Answer, Caller, Namesystem};
+use hadal_namesystem::{Answer, Caller, Limit, Namesystem};
 use hadal_proto::admin::{self, AdminProtocol, JournalLag};
 use hadal_proto::client::{self, ClientCall, Cost, Reply};
 use hadal_proto::datanode::{self, DatanodeProtocol};
@@ -15,7 +16,6 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_qjournal::writer::Writer;
 use hadal_quic::Responder;
 use hadal_types::{HaState, Principal, Role, Tick, TxId};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -63,6 +63,7 @@ impl<E: Env> Node<E> {
                 Ok(()) => return,
                 Err(full) => (call, open) = full,
             }
+            self.calls.limits.reached(now, Limit::WaitingCalls, 1);
         }
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
@@ -156,12 +157,28 @@ impl<E: Env> Node<E> {
         matches!(state, Some(HaState::Standby | HaState::Observer))
     }
 
-    /// Handles a call from a DataNode.
-    pub(crate) fn datanode_call(
+    /// Handles a call from a DataNode, or the end of its stream.
+    fn datanode_event(
         &self,
-        shard: u16,
-        peer: &Principal,
-        origin: SocketAddr,
+        DatanodeCall {
+            peer,
+            call,
+            receipt,
+        }: DatanodeCall,
+    ) {
+        if let Some((request, responder)) = call {
+            self.env.name_work(request.name());
+            self.calls.requests_of(peer.shard).update(|count| count + 1);
+            self.datanode_call(&peer, request, responder);
+        } else if let Some(namesystem) = self.namesystem.borrow_mut().as_mut() {
+            namesystem.handle_datanode_disconnected(&peer.principal, peer.origin);
+        }
+        drop(receipt);
+    }
+
+    fn datanode_call(
+        &self,
+        peer: &DatanodePeer,
         request: datanode::Request,
         responder: Responder<DatanodeProtocol>,
     ) {
@@ -178,9 +195,10 @@ impl<E: Env> Node<E> {
             return responder.answer(Err(self.leaving_fault()));
         }
         let ticket = self.calls.ticket();
-        self.calls.wait(ticket, shard, Waiting::Datanode(responder));
+        self.calls
+            .wait(ticket, peer.shard, Waiting::Datanode(responder));
         let (now, wall_ms) = (self.env.now(), self.env.wall_ms());
-        namesystem.handle_datanode(now, wall_ms, peer, origin, ticket, request);
+        namesystem.handle_datanode(now, wall_ms, &peer.principal, peer.origin, ticket, request);
         self.kick();
     }
 
@@ -209,8 +227,30 @@ impl<E: Env> Node<E> {
         }
         let ticket = self.calls.ticket();
         self.calls.wait(ticket, shard, Waiting::Admin(responder));
+        self.env.name_work(request.name());
         namesystem.handle_admin(self.env.now(), self.env.wall_ms(), ticket, request);
         self.kick();
+    }
+
+    /// Like [`Self::admin_call`], for a call that takes milliseconds in a large cluster.
+    pub(crate) fn queue_admin_call(
+        &self,
+        shard: u16,
+        request: admin::Request,
+        responder: Responder<AdminProtocol>,
+    ) {
+        let call = Box::new((shard, request, responder));
+        if let Err(full) = self.calls.queues.admin.tx.try_send(call) {
+            self.calls
+                .limits
+                .reached(self.env.now(), Limit::LongCalls, 1);
+            let (_, request, responder) = *full.into_inner();
+            let message = format!(
+                "too many calls such as {} are queued; try again",
+                request.name()
+            );
+            responder.answer(Err(Fault::new(FaultClass::Busy, message)));
+        }
     }
 
     fn leaving_fault(&self) -> Fault {
@@ -338,6 +378,25 @@ impl<E: Env> Node<E> {
             audit.push(&event);
         }
     }
+}
+
+/// Starts the tasks that serve the [queues](crate::calls::queues).
+pub(crate) fn serve_queues<E: Env>(node: &Rc<Node<E>>) {
+    let (env, [datanodes, reports, admin]) = (&node.env, [node; 3].map(Rc::clone));
+    env.spawn("namenode datanode calls", async move {
+        let (node, queue) = (&datanodes, &datanodes.calls.queues.datanodes);
+        queue.serve(&node.env, |it| node.datanode_event(*it)).await;
+    });
+    env.spawn("namenode block reports", async move {
+        let (node, queue) = (&reports, &reports.calls.queues.reports);
+        queue.serve(&node.env, |it| node.datanode_event(*it)).await;
+    });
+    env.spawn("namenode queued admin calls", async move {
+        let (node, queue) = (&admin, &admin.calls.queues.admin);
+        queue
+            .serve(&node.env, |it| node.admin_call(it.0, it.1, it.2))
+            .await;
+    });
 }
 
 /// Processes the waiting calls once the role change has finished, whether or not this NameNode

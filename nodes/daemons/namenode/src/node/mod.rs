@@ -6,6 +6,7 @@ pub(crate) mod dispatch;
 pub(crate) mod election;
 pub(crate) mod feed;
 pub(crate) mod health;
+pub(crate) mod pauses;
 pub(crate) mod segments;
 pub(crate) mod turn;
 
@@ -40,6 +41,9 @@ pub(crate) struct Node<E: Env> {
     pub(crate) namesystem: RefCell<Option<Namesystem>>,
     /// Wakes the role loop.
     pub(crate) wake: Notify,
+    /// Whether the timers must wait, because the tasks that were ready when they last fired have
+    /// not all run yet.
+    pub(crate) are_timers_held: Cell<bool>,
     pub(crate) role: ActiveRole,
     pub(crate) edit_log: EditLog<E>,
     pub(crate) images: Rc<Images<E>>,
@@ -67,6 +71,7 @@ impl<E: Env> Node<E> {
         let writer = SharedWriter::new(writer, config.batches_in_flight, wake.clone());
         Self {
             namesystem: RefCell::new(None),
+            are_timers_held: Cell::new(false),
             role: ActiveRole::new(SharedController::new(controller, wake.clone())),
             edit_log: EditLog::new(&env, &config, writer),
             images: Rc::new(Images::new(env.clone(), &config)),

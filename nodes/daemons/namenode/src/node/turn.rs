@@ -13,10 +13,11 @@ impl<E: Env> Node<E> {
     /// Executes the outputs of the namesystem, the controller, and the journal writer until none
     /// are left.
     pub(crate) fn turn(self: &Rc<Self>) {
+        // Outside the loop, which would otherwise run until no call is left waiting.
+        dispatch::release_waiting_calls(self);
         loop {
             let mut is_idle = !self.execute_outputs();
             self.begin_walks();
-            dispatch::release_waiting_calls(self);
             self.roll_and_purge_segments();
             is_idle &= !election::turn(self);
             is_idle &= !self.note_commits();
@@ -65,6 +66,9 @@ impl<E: Env> Node<E> {
                     NamesystemEvent::LeaseRecovered { .. } => {
                         self.env.count_event("lease recoveries");
                         self.calls.note_lease_recovered();
+                    }
+                    NamesystemEvent::LimitReached { limit, count } => {
+                        self.calls.limits.reached(self.env.now(), *limit, *count);
                     }
                     NamesystemEvent::Block(BlockEvent::LeftSafeMode { .. }) => {
                         self.env.count_event("safe-mode exits");
@@ -160,6 +164,8 @@ fn log_event(event: &NamesystemEvent, limit: &LogLimit, now: Tick) {
                 tracing::warn!("the trash emptier skipped {path:?}: {reason:?}{suppressed}");
             }
         }
+        // Each limit has its own rate of log lines.
+        NamesystemEvent::LimitReached { .. } => {}
         NamesystemEvent::Block(event) => log_block_event(event),
     }
 }

@@ -17,7 +17,7 @@ use hadal_namesystem::Namesystem;
 use hadal_proto::admin::Promotion;
 use hadal_proto::qjournal::{CommitMark, LogDigest};
 use hadal_qjournal::writer::Event;
-use hadal_types::{Epoch, HaState, Tick};
+use hadal_types::{Epoch, HaState, Planted, Tick};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
@@ -647,11 +647,13 @@ pub(crate) async fn drive<E: Env, T>(node: &Rc<Node<E>>, future: impl Future<Out
             fire_timers(node, now);
             node.turn();
         }
-        let turn = pin!(next_turn(
-            &node.env,
-            next_timer(node),
-            node.wake.changed(mark)
-        ));
+        let turn = pin!(async {
+            // Work that is divided into steps kicks the loop after each one. Without a yield here,
+            // the next step would follow at once, even if `future` itself has yielded.
+            let is_kicked = node.wake.mark() != mark;
+            let due = if is_kicked { now } else { next_timer(node) };
+            next_turn(&node.env, due, node.wake.changed(mark)).await;
+        });
         match select(future.as_mut(), turn).await {
             Either::Left((value, _)) => {
                 node.turn();
@@ -678,7 +680,7 @@ fn next_timer<E: Env>(node: &Rc<Node<E>>) -> Tick {
 /// `None` while edits are not allowed.
 fn edit_timeout<E: Env>(node: &Node<E>, namesystem: &Namesystem) -> Option<Tick> {
     let due = namesystem.poll_timeout();
-    due.filter(|_| node.may_edit(namesystem))
+    due.filter(|_| !node.are_timers_held.get() && node.may_edit(namesystem))
 }
 
 fn fire_timers<E: Env>(node: &Rc<Node<E>>, now: Tick) {
@@ -686,6 +688,21 @@ fn fire_timers<E: Env>(node: &Rc<Node<E>>, now: Tick) {
     if let Some(namesystem) = node.namesystem.borrow_mut().as_mut()
         && edit_timeout(node, namesystem).is_some_and(|at| at <= now)
     {
-        namesystem.handle_timeout(now, wall_ms);
+        namesystem.handle_timeout_with(now, wall_ms, &|name| node.env.name_work(name));
+        node.env.name_work("main");
+        if !Planted::SpinOnDueTimer.is_on() {
+            hold_timers(node);
+        }
     }
+}
+
+/// Holds the timers until every task that is ready now has run. Yielding is not enough, because
+/// the role loop is the shard's main future, which is polled again after every few tasks.
+fn hold_timers<E: Env>(node: &Rc<Node<E>>) {
+    node.are_timers_held.set(true);
+    let held = Rc::clone(node);
+    node.env.spawn("namenode timers", async move {
+        held.are_timers_held.set(false);
+        held.kick();
+    });
 }

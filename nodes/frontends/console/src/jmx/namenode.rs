@@ -1,6 +1,6 @@
 //! The NameNode's JMX beans.
 
-use super::{process, share, started_ms};
+use super::{QueryParams, process, share, started_ms};
 use crate::process::Usage;
 use crate::snapshot::{LocalState, Snapshot, count_dead, count_in};
 use hadal_proto::admin::{CallTimes, DatanodeState, DatanodeStatus, NamenodeStats};
@@ -23,7 +23,7 @@ const ACTIVITY: &[(&str, &str)] = &[
     ("GetListingOps", "GetListing"),
 ];
 
-pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool) -> Vec<Value> {
+pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool, query: &QueryParams) -> Vec<Value> {
     let host = snapshot.member.address.host();
     let mut beans = process("NameNode", &host);
     beans.push(status(snapshot, kerberos));
@@ -37,7 +37,12 @@ pub(crate) fn beans(snapshot: &Snapshot, kerberos: bool) -> Vec<Value> {
                 replicated_blocks(snapshot, &local.stats),
             ),
             bean("ECBlockGroupsState", CLASS, block_groups(&local.stats)),
-            info(snapshot, local),
+        ]);
+        // This bean lists every DataNode.
+        if query.wants("Hadoop:service=NameNode,name=NameNodeInfo") {
+            beans.push(info(snapshot, local));
+        }
+        beans.extend([
             activity(&local.stats.calls, &host),
             rpc(snapshot, &local.stats.calls, &host),
             rpc_detailed(snapshot, &local.stats.calls, &host),

@@ -337,6 +337,20 @@ async fn health_checks_and_metrics_name_the_cause() {
 }
 
 #[tokio::test]
+async fn pauses_are_a_cumulative_histogram() {
+    let mut snapshot = snapshot(HaState::Active);
+    let pauses = &mut snapshot.local.as_mut().unwrap().stats.pauses;
+    for us in [50_000, 50_001, 9_000_000] {
+        pauses.record(us);
+    }
+    let (_, text) = fetch(snapshot, "/metrics").await;
+    for (bound, count) in [("0.04", 0), ("0.05", 1), ("5.0", 2), ("+Inf", 3)] {
+        let line = format!("hadal_namenode_pause_cpu_seconds_bucket{{le=\"{bound}\"}} {count}\n");
+        assert!(text.contains(&line), "{line}");
+    }
+}
+
+#[tokio::test]
 async fn metrics_use_the_prometheus_format() {
     let (_, text) = fetch_active("/metrics").await;
     for line in [

@@ -1,0 +1,65 @@
+//! Counts and logs the limits that the NameNode reaches.
+
+use hadal_namesystem::Limit;
+use hadal_proto::admin::LimitCount;
+use hadal_types::Tick;
+use std::cell::Cell;
+
+/// The minimum time between two log lines about one limit.
+const LOG_INTERVAL_MS: u64 = 60_000;
+
+const ALL: [Limit; 4] = [
+    Limit::BlocksPerFile,
+    Limit::RetryCache,
+    Limit::WaitingCalls,
+    Limit::LongCalls,
+];
+
+/// Returns a limit's label in metrics, and its log message.
+fn describe(limit: Limit) -> (&'static str, &'static str) {
+    match limit {
+        Limit::BlocksPerFile => (
+            "blocks_per_file",
+            "a file cannot get more blocks; use larger blocks, or raise \
+             namenode.max_blocks_per_file",
+        ),
+        Limit::RetryCache => (
+            "retry_cache",
+            "the retry cache is full and forgets results early, so a late retry could run twice; \
+             raise namenode.retry_cache_entries",
+        ),
+        Limit::WaitingCalls => (
+            "waiting_calls",
+            "calls must retry because too many calls or bytes are waiting for the journal or a \
+             failover; check the JournalNodes, or raise namenode.max_waiting_calls",
+        ),
+        Limit::LongCalls => (
+            "long_calls",
+            "calls must retry because too many are queued for large directories, converted files \
+             or DataNode reports; make fewer such calls at a time",
+        ),
+    }
+}
+
+/// For each limit, how often it has been reached and when it may be logged again.
+#[derive(Default)]
+pub(crate) struct Limits([(Cell<u64>, Cell<Tick>); ALL.len()]);
+
+impl Limits {
+    pub(crate) fn reached(&self, now: Tick, limit: Limit, count: u64) {
+        let (total, next_log) = &self.0[limit as usize];
+        total.update(|total| total + count);
+        if now >= next_log.get() {
+            next_log.set(now.after_ms(LOG_INTERVAL_MS));
+            tracing::warn!("{} (total: {})", describe(limit).1, total.get());
+        }
+    }
+
+    pub(crate) fn report(&self) -> Vec<LimitCount> {
+        let count = |limit| LimitCount {
+            name: describe(limit).0.into(),
+            count: self.0[limit as usize].0.get(),
+        };
+        ALL.map(count).into()
+    }
+}

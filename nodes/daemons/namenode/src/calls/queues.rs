@@ -1,0 +1,177 @@
+//! Queues the calls of DataNodes, and the expensive calls of operators.
+//!
+//! One task serves each queue, for a limited time before it yields. A client's call therefore
+//! waits no longer for thousands of DataNodes than for one.
+
+use async_channel::{Receiver, Sender};
+use hadal_env::Env;
+use hadal_proto::admin::{self, AdminProtocol};
+use hadal_proto::datanode::{self, DatanodeProtocol};
+use hadal_quic::Responder;
+use hadal_types::Principal;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a queue is served before its task yields.
+const TIME_SLICE: Duration = Duration::from_millis(4);
+/// The maximum number of calls in a time slice. Sending their responses takes time too.
+const SLICE_CALLS_MAX: usize = 512;
+/// The capacity of each queue. Further DataNodes wait for room.
+const QUEUED_MAX: usize = 4_096;
+
+/// A bounded queue that any thread can add to.
+pub(crate) struct Queue<T> {
+    pub(crate) tx: Sender<T>,
+    rx: Receiver<T>,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        let (tx, rx) = async_channel::bounded(QUEUED_MAX);
+        Self { tx, rx }
+    }
+}
+
+impl<T> Queue<T> {
+    /// Handles the queued calls in order, forever.
+    pub(crate) async fn serve(&self, env: &impl Env, mut handle: impl FnMut(T)) {
+        while let Ok(first) = self.rx.recv().await {
+            let end = env.now() + TIME_SLICE;
+            handle(first);
+            let mut count = 1;
+            while count < SLICE_CALLS_MAX
+                && env.now() < end
+                && let Ok(next) = self.rx.try_recv()
+            {
+                handle(next);
+                count += 1;
+            }
+            env.yield_now().await;
+        }
+    }
+}
+
+/// The DataNode at the other end of a stream.
+pub(crate) struct DatanodePeer {
+    pub(crate) principal: Principal,
+    pub(crate) origin: SocketAddr,
+    /// The shard that accepted the stream.
+    pub(crate) shard: u16,
+}
+
+/// The next event on a DataNode's stream.
+pub(crate) struct DatanodeCall {
+    pub(crate) peer: Arc<DatanodePeer>,
+    /// `None` if the stream has ended.
+    pub(crate) call: Option<(datanode::Request, Responder<DatanodeProtocol>)>,
+    /// The stream queues nothing more until this is dropped.
+    pub(crate) receipt: Sender<Infallible>,
+}
+
+#[derive(Default)]
+pub(crate) struct Queues {
+    /// Full block reports and digests.
+    pub(crate) reports: Queue<Box<DatanodeCall>>,
+    /// All other calls of DataNodes. These overtake the reports of other DataNodes, because a
+    /// writer cannot close its file until an incremental report has been processed.
+    pub(crate) datanodes: Queue<Box<DatanodeCall>>,
+    /// Each call comes with the number of the shard that accepted it.
+    pub(crate) admin: Queue<Box<(u16, admin::Request, Responder<AdminProtocol>)>>,
+}
+
+impl Queues {
+    /// Queues the calls that `next` returns, and then the end of their stream.
+    pub(crate) async fn post(
+        &self,
+        peer: DatanodePeer,
+        mut next: impl AsyncFnMut() -> Option<(datanode::Request, Responder<DatanodeProtocol>)>,
+    ) {
+        use datanode::Request::{BlockReport, DigestReport};
+        let (peer, mut previous) = (Arc::new(peer), None);
+        loop {
+            let call = next().await;
+            // Queuing one call at a time keeps a DataNode's calls in order across both queues, and
+            // makes the DataNodes take turns.
+            let (receipt, handled) = async_channel::bounded(1);
+            if let Some(previous) = previous.replace(handled) {
+                let _closed = previous.recv().await;
+            }
+            let queue = match call {
+                Some((BlockReport { .. } | DigestReport { .. }, _)) => &self.reports,
+                _ => &self.datanodes,
+            };
+            let (peer, has_ended) = (Arc::clone(&peer), call.is_none());
+            let call = Box::new(DatanodeCall {
+                peer,
+                call,
+                receipt,
+            });
+            if queue.tx.send(call).await.is_err() || has_ended {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use hadal_proto::datanode::Request;
+    use hadal_types::{DatanodeUuid, Epoch, Role, StorageUuid};
+    use sim::World;
+    use std::cell::Cell;
+    use std::pin::pin;
+
+    #[test]
+    fn flood_is_served_in_slices() {
+        let world = World::new(1);
+        let env = world.env_of(world.add_client("nn1"));
+        let (queue, handled) = (Queue::default(), Cell::new(0));
+        while queue.tx.try_send(()).is_ok() {}
+        let mut serving = pin!(queue.serve(&env, |()| handled.update(|it| it + 1)));
+        while !queue.tx.is_empty() {
+            serving.as_mut().now_or_never();
+            assert_eq!(handled.take(), SLICE_CALLS_MAX);
+        }
+    }
+
+    #[test]
+    fn calls_of_one_datanode_stay_in_order_across_queues() {
+        let queues = Queues::default();
+        let peer = DatanodePeer {
+            principal: Principal {
+                role: Role::Datanode,
+                name: "dn1".into(),
+            },
+            origin: ([10, 0, 0, 1], 1).into(),
+            shard: 0,
+        };
+        let report = Request::BlockReport {
+            report: datanode::BlockReport {
+                uuid: DatanodeUuid(1),
+                storage: StorageUuid(1),
+                report_id: 1,
+                part: 0,
+                parts: 1,
+                includes: 0,
+                acknowledged: Epoch(1),
+                finalized: bytes::Bytes::new(),
+                open: Vec::new(),
+            },
+        };
+        let mut requests = [report, Request::VersionRequest].into_iter();
+        let next = async || Some((requests.next()?, Responder::local().0));
+        let mut posting = pin!(queues.post(peer, next));
+        let Queues {
+            reports, datanodes, ..
+        } = &queues;
+        for (queue, is_end) in [(reports, false), (datanodes, false), (datanodes, true)] {
+            assert_eq!(posting.as_mut().now_or_never().is_some(), is_end);
+            assert_eq!(queue.rx.try_recv().unwrap().call.is_none(), is_end);
+            assert!(reports.rx.is_empty() && datanodes.rx.is_empty());
+        }
+    }
+}
