@@ -33,6 +33,9 @@ const GRACE_TRANSFERS: u64 = 8;
 const GRACE_CHECKS: u64 = 3;
 /// The shortest time that the active waits for a standby's image.
 const GRACE_MIN_MS: u64 = 10_000;
+/// How many edits the journal keeps for peers that lack a recent image, in multiples of
+/// [`CheckpointConfig::txns`]. Without a bound, the JournalNodes' disks would fill up.
+const UNSHARED_CHECKPOINTS_MAX: u64 = 50;
 
 /// Checkpoint settings. The defaults match HDFS.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -130,6 +133,8 @@ pub struct Checkpointer {
     config: CheckpointConfig,
     /// The txid of the newest local image.
     image: TxId,
+    /// The newest image that a peer is known to have, or that an operator has saved.
+    purgeable: TxId,
     /// When the newest local image was saved or received, or when this NameNode became standby.
     image_at: Tick,
     /// The time of the last successful upload, received image, or transition to standby.
@@ -166,6 +171,7 @@ impl Checkpointer {
             image_at: Tick::default(),
             upload_at: Tick::default(),
             received_at: None,
+            purgeable: TxId(0),
             primary: false,
             is_active: false,
             due_since: None,
@@ -382,11 +388,17 @@ impl Checkpointer {
                 target.failures = 0;
                 self.primary = true;
                 self.upload_at = now;
+                self.allow_purge(txid);
+                if self.is_active {
+                    // The standby's period starts over, so its next image is not late yet.
+                    self.note_image(now, txid);
+                }
             }
             UploadOutcome::UpToDate(known_image) => {
                 target.known_image = target.known_image.max(known_image).max(txid);
                 target.failures = 0;
                 self.primary = false;
+                self.allow_purge(txid);
             }
             UploadOutcome::Later(wait_ms) => {
                 target.not_before = now.after_ms(wait_ms.max(check));
@@ -429,12 +441,29 @@ impl Checkpointer {
     /// other NameNodes too.
     pub fn handle_received(&mut self, now: Tick, txid: TxId) {
         self.note_image(now, txid);
+        self.allow_purge(txid);
         self.received_at = Some(now);
         self.upload_at = now;
         self.primary = false;
         for target in &mut self.targets {
             target.known_image = target.known_image.max(txid);
         }
+    }
+
+    /// Stops keeping the edits up to `txid` for other NameNodes.
+    pub fn allow_purge(&mut self, txid: TxId) {
+        self.purgeable = self.purgeable.max(txid);
+    }
+
+    /// Returns the last edit that the journal need not keep for other NameNodes. Later edits let a
+    /// peer take over from its own image, even if this NameNode's disk is lost.
+    #[must_use]
+    pub fn purge_limit(&self) -> TxId {
+        if self.targets.is_empty() {
+            return self.image;
+        }
+        let kept_max = self.config.txns.saturating_mul(UNSHARED_CHECKPOINTS_MAX);
+        TxId(self.image.0.saturating_sub(kept_max)).max(self.purgeable)
     }
 
     /// Returns the txid of the newest local image.

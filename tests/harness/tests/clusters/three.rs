@@ -190,6 +190,8 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     };
     save();
     save();
+    // Otherwise, the active would soon replace the corrupt images with checkpoints of its own.
+    cluster.hadal("dfsadmin -safemode enter").ok();
     let active_images = images(cluster, &active);
     let (newest, path) = active_images
         .last_key_value()
@@ -222,6 +224,7 @@ fn corrupt_images_are_not_installed(cluster: &TestCluster, roles: &Roles<'_>) {
     for path in active_images.values() {
         flip_bit(path);
     }
+    cluster.hadal("dfsadmin -safemode leave").ok();
 
     // A standby whose latest image is corrupt logs the problem and starts from the previous image.
     let original = images(cluster, &standby[0]);

@@ -83,7 +83,7 @@ fn active_checkpoints_only_while_the_standby_does_not() {
             _ => world.cut(standby, cluster.namenodes[active]),
         }
         write_for(&cluster, 5);
-        assert!(is_purged(&cluster), "{fault}");
+        assert!(!is_purged(&cluster), "{fault}");
         match fault {
             "down" => world.restart(standby),
             "full" => world.disk_of(standby).set_capacity(1 << 40),
@@ -92,7 +92,21 @@ fn active_checkpoints_only_while_the_standby_does_not() {
         cluster.assert_converges();
         write_for(&cluster, 3);
         assert_eq!(cluster.count(STARTED), 2, "{fault}");
+        assert!(is_purged(&cluster), "{fault}");
     }
+}
+
+#[test]
+fn returning_standby_takes_over_without_the_images_of_the_active() {
+    let cluster = Cluster::start(2, &pair());
+    let (world, active) = (&cluster.world, cluster.elected());
+    world.crash(cluster.namenodes[1 - active], Crash::Process);
+    cluster.mkdirs("/first");
+    write_for(&cluster, 5);
+    assert_eq!(cluster.count(STARTED), 2);
+    world.crash(cluster.namenodes[active], Crash::Process);
+    world.restart(cluster.namenodes[1 - active]);
+    assert!(cluster.exists("/first"));
 }
 
 #[test]

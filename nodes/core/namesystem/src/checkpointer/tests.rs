@@ -356,3 +356,18 @@ fn active_leaves_checkpoints_to_a_slow_standby_until_it_stops() {
     });
     assert_eq!(first_save, Some(71));
 }
+
+#[test]
+fn edits_are_kept_until_a_peer_has_an_image_or_there_are_too_many() {
+    let mut policy = policy(1);
+    policy.handle_active(at(0), TxId(5));
+    assert_eq!(policy.purge_limit(), TxId(0));
+    policy.handle_received(at(1), TxId(10));
+    policy.handle_saved(at(2), TxId(20));
+    policy.handle_uploaded(at(3), 0, TxId(20), Failed);
+    assert_eq!(policy.purge_limit(), TxId(10));
+    policy.handle_uploaded(at(4), 0, TxId(20), Published);
+    assert_eq!(policy.purge_limit(), TxId(20));
+    policy.handle_saved(at(5), TxId(50_000_030));
+    assert_eq!(policy.purge_limit(), TxId(30));
+}

@@ -264,7 +264,11 @@ async fn save_unless_busy<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
 pub(crate) async fn save_now<E: Env>(node: &Rc<Node<E>>) -> Result<TxId, Fault> {
     let save = async { write(node, &capture(node)?, 0, &|| false).await };
     match exclusively(node, save).await? {
-        Saved::Published(txid) => Ok(txid),
+        Saved::Published(txid) => {
+            // As in HDFS, this lets an operator free the journal's space while the peers are down.
+            node.images.policy.borrow_mut().allow_purge(txid);
+            Ok(txid)
+        }
         Saved::Cancelled => unreachable!("`stop` is always false"),
     }
 }

@@ -10,8 +10,9 @@ const AUTOROLL_MULTIPLIER: u64 = 2;
 
 impl<E: Env> Node<E> {
     /// Rolls the segment if an image was published or the segment is too long. Also purges the
-    /// edits covered by the oldest retained image. The last `extra_edits_retained` of those edits
-    /// are kept, because a NameNode that was down may still need them.
+    /// edits covered by both the oldest retained image and a peer's image. The last
+    /// `extra_edits_retained` of those edits are kept, because a NameNode that was down may still
+    /// need them.
     pub(crate) fn roll_and_purge_segments(&self) {
         let mut slot = self.namesystem.borrow_mut();
         let Some(namesystem) = slot.as_mut() else {
@@ -36,7 +37,8 @@ impl<E: Env> Node<E> {
                 .set(namesystem.roll_edits(self.env.wall_ms()));
         }
         let extra = self.config.extra_edits_retained;
-        let below = oldest_image.map_or(0, |image| image.next().0.saturating_sub(extra));
+        let covered = oldest_image.map(|it| it.min(self.images.policy.borrow().purge_limit()));
+        let below = covered.map_or(0, |txid| txid.next().0.saturating_sub(extra));
         if below > 1 {
             tracing::info!("purging edits below {below} from the journal");
             // This only fails if the role was lost, in which case the next active NameNode does the
