@@ -4,6 +4,7 @@ use crate::cluster::Cluster;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use hadal_client_core::{ClientError, CreateOptions, Dfs};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -24,8 +25,8 @@ const CHECKS: usize = 64;
 /// What the callers observed.
 #[derive(Default)]
 pub(super) struct Observations {
-    /// When each change was acknowledged.
-    pub(super) acknowledged: Vec<Instant>,
+    /// When each change was requested, and when it was acknowledged.
+    pub(super) acknowledged: Vec<Range<Instant>>,
     /// The highest latency of any call.
     pub(super) longest: Duration,
     /// Directories that must exist.
@@ -42,19 +43,20 @@ pub(super) struct Load {
     callers: JoinSet<()>,
 }
 
-/// Returns the time of the first acknowledgment after `after`.
-pub(super) fn first_after(acknowledged: &[Instant], after: Instant) -> Result<Instant> {
-    let later = acknowledged.iter().filter(|at| **at > after);
+/// Returns the first acknowledgment of a change that was requested after `after`. An earlier
+/// request may have been served by the old active, no matter how late its caller sees the response.
+pub(super) fn first_after(acknowledged: &[Range<Instant>], after: Instant) -> Result<Instant> {
+    let later = acknowledged.iter().filter(|it| it.start > after);
     later
+        .map(|it| it.end)
         .min()
-        .copied()
         .context("no write was acknowledged after the failover was triggered")
 }
 
 /// Returns the longest gap between consecutive acknowledgments, considering only gaps that ended
 /// after `from`.
-pub(super) fn longest_gap(acknowledged: &[Instant], from: Instant) -> Duration {
-    let mut times = acknowledged.to_vec();
+pub(super) fn longest_gap(acknowledged: &[Range<Instant>], from: Instant) -> Duration {
+    let mut times: Vec<_> = acknowledged.iter().map(|it| it.end).collect();
     times.sort_unstable();
     let gaps = times.windows(2).filter(|pair| pair[1] > from);
     gaps.map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
@@ -194,10 +196,11 @@ async fn timed<T>(
 }
 
 async fn directory(dfs: &Dfs, path: &str, observations: &Mutex<Observations>) -> Result<()> {
+    let requested = Instant::now();
     timed(observations, dfs.mkdirs(path, 0o755, true)).await?;
     {
         let mut observations = lock(observations);
-        observations.acknowledged.push(Instant::now());
+        observations.acknowledged.push(requested..Instant::now());
         observations.created.push(path.to_owned());
     }
     let status = timed(observations, dfs.try_file_status(path)).await?;
@@ -209,10 +212,11 @@ async fn file(dfs: &Dfs, path: &str, observations: &Mutex<Observations>) -> Resu
     let content = content_of(path);
     let mut out = timed(observations, dfs.create(path, &CreateOptions::default())).await?;
     timed(observations, out.write_all(&content)).await?;
+    let requested = Instant::now();
     timed(observations, out.close()).await?;
     {
         let mut observations = lock(observations);
-        observations.acknowledged.push(Instant::now());
+        observations.acknowledged.push(requested..Instant::now());
         observations.written.push(path.to_owned());
     }
     let mut input = timed(observations, dfs.open(path)).await?;
@@ -229,10 +233,11 @@ mod tests {
     fn gap_and_first_write_are_measured_after_the_trigger() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let acknowledged = [at(0), at(50), at(60), at(900), at(910)];
+        let acknowledged = [(0, 0), (0, 50), (10, 60), (61, 900), (900, 910)]
+            .map(|(start, end)| at(start)..at(end));
         assert_eq!(longest_gap(&acknowledged, at(55)).as_millis(), 840);
         assert_eq!(longest_gap(&acknowledged, at(905)).as_millis(), 10);
-        assert_eq!(first_after(&acknowledged, at(60)).unwrap(), at(900));
+        assert_eq!(first_after(&acknowledged, at(20)).unwrap(), at(900));
         assert!(first_after(&acknowledged, at(910)).is_err());
     }
 }

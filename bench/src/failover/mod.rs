@@ -20,8 +20,6 @@ const ROOT: &str = "/bench/failover";
 const FILES: usize = 1_000;
 /// How long the load runs before the failover. It also runs for this long after writes resume.
 const STEADY: Duration = Duration::from_millis(1_500);
-/// The grace period for responses that were already in flight when the NameNode was killed.
-const IN_FLIGHT_GRACE: Duration = Duration::from_millis(10);
 
 /// Runs the benchmark with a thousand files, and again with `settings.files` files if that number
 /// is larger.
@@ -81,7 +79,7 @@ fn describe_load(files: usize) -> String {
 
 fn report_kills(result: &mut BenchmarkResult, timings: &Timings, files: usize) -> Result<()> {
     result.notes.push(format!(
-        "kill with {files} files: SIGKILL sent to the active NameNode, {} times; first write: from the signal to any caller's next acknowledged write; worst {:.0} ms; longest stall of any call {:.0} ms",
+        "kill with {files} files: SIGKILL sent to the active NameNode, {} times; first write: from the signal to the first acknowledgment of a write requested after it; worst {:.0} ms; longest stall of any call {:.0} ms",
         timings.first.len(),
         worst(&timings.first),
         worst(&timings.longest)
@@ -197,15 +195,15 @@ async fn run_failover(
             tokio::task::block_in_place(|| cluster.failover(&active, &standby))?
         }
     }
-    load.wait_for_write_after(triggered_at + IN_FLIGHT_GRACE)
-        .await?;
+    // This thread may have been preempted between reading the clock and sending the signal.
+    let deposed_at = Instant::now();
+    load.wait_for_write_after(deposed_at).await?;
     tokio::time::sleep(STEADY).await;
     let seen = load.end().await?;
     timings.longest.push(figure(seen.longest));
     match trigger {
         Trigger::Kill(_) => {
-            let first =
-                first_after(&seen.acknowledged, triggered_at + IN_FLIGHT_GRACE)? - triggered_at;
+            let first = first_after(&seen.acknowledged, deposed_at)? - triggered_at;
             timings.first.push(figure(first));
             let split = Split::read(&cluster.nodes().log(&standby))?;
             // The two timestamps come from different processes but share the same clock.
