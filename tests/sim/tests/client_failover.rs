@@ -246,6 +246,23 @@ fn client_fails_over_from_paused_namenode_once_peer_is_active() {
 }
 
 #[test]
+fn client_follows_a_promotion_promptly_even_if_a_third_namenode_is_silent() {
+    let behaviors = [Behavior::Silent, Behavior::Standby("nn1"), Behavior::Silent];
+    for namenodes in [2, 3] {
+        for promotion_ms in (250..=850).step_by(50) {
+            let scene = scene(&behaviors[..namenodes]);
+            let promoted = scene.fakes[1].clone();
+            scene
+                .world
+                .at(Duration::from_millis(promotion_ms), move |_| {
+                    promoted.set(Behavior::Active)
+                });
+            scene.succeeds_within(promotion_ms + 130);
+        }
+    }
+}
+
+#[test]
 fn unanswered_call_fails_over_with_same_call_id() {
     let scene = scene(&[Behavior::Silent, Behavior::Active]);
     scene.succeeds_within(600);

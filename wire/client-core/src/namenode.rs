@@ -27,6 +27,8 @@ pub(crate) const CLOSED: u64 = 0;
 const PROBE_CACHE_MS: u64 = 40;
 /// How long a probe waits for the other NameNodes to report whether they are active.
 const PROBE_TIMEOUT_MS: u64 = 1_000;
+/// How often a probe repeats its question to the NameNodes that have answered.
+const PROBE_REPEAT_MS: u64 = 100;
 /// The interval between liveness checks, and the timeout for each check. A node is checked when a
 /// call to it is still pending after the retry window has ended.
 pub(crate) const LIVENESS_CHECK_MS: u64 = 1_000;
@@ -417,9 +419,19 @@ impl<R: Runtime> Namenodes<R> {
         }
         let deadline = self.runtime.now().after_ms(PROBE_TIMEOUT_MS);
         let others = (0..self.streams.len()).filter(|index| *index != target);
-        let mut probes: FuturesUnordered<_> = others
-            .map(|index| async move { self.is_active(index).await.then_some(index) })
-            .collect();
+        let unanswered = &AtomicUsize::new(self.streams.len() - 1);
+        let probe = |index| async move {
+            let mut is_active = self.is_active(index).await;
+            unanswered.fetch_sub(1, Ordering::Relaxed);
+            // A standby may take over while a third NameNode keeps this round waiting.
+            while !is_active && unanswered.load(Ordering::Relaxed) > 0 {
+                let next = self.runtime.now().after_ms(PROBE_REPEAT_MS);
+                self.runtime.sleep_until(next).await;
+                is_active = self.is_active(index).await;
+            }
+            is_active.then_some(index)
+        };
+        let mut probes: FuturesUnordered<_> = others.map(probe).collect();
         let first = async {
             while let Some(result) = probes.next().await {
                 if result.is_some() {

@@ -6,6 +6,9 @@ use alloc::vec::Vec;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::Tick;
 
+/// The number of probes for another active NameNode before their interval starts to grow.
+const QUICK_PROBES: u32 = 10;
+
 /// Controls how a client retries calls and fails over between NameNodes. All times are in
 /// milliseconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -168,7 +171,10 @@ impl Failover {
     /// Records that a probe found no other active NameNode. The attempt continues, and another
     /// probe is scheduled.
     pub fn handle_probed(&mut self, now: Tick, jitter: u64) {
-        let wait = (self.options.base_ms << self.probes.min(10))
+        // Most failovers end within a second, so back off only after that. The call is then more
+        // likely to be slow than lost.
+        let doublings = 1 + self.probes.saturating_sub(QUICK_PROBES);
+        let wait = (self.options.base_ms << doublings.min(10))
             .min(self.options.max_ms)
             .max(1);
         self.probes += 1;
