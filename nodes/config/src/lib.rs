@@ -6,6 +6,7 @@ pub mod config;
 mod declare;
 pub mod dev_dir;
 mod federation;
+pub mod hadoop_clients;
 pub mod import;
 mod load;
 pub mod search;

@@ -130,6 +130,9 @@ pub fn translate(conf_dir: &Path, options: &Options) -> Result<Translation> {
         .unwrap_or(Path::new("/etc/hadal"));
     hosts::lists(&site, &conf_dir, files_dir, &mut output)?;
     hosts::racks(&site, &conf_dir, &mut output)?;
+    if nameservices.iter().any(nodes::Nameservice::has_standby) {
+        settings::recommend_for_clients(&site, &mut output);
+    }
     settings::report_untranslated(&site, &mut output);
     output.finish()
 }

@@ -76,14 +76,6 @@ class HadoopClient:
     outage_limit = 240
 
     _SOCKET = "/run/hadoop-client"
-    _SETTINGS = {
-        # By default, the client waits two minutes for a silent NameNode before it tries the other.
-        "ipc.client.rpc-timeout.ms": 10_000,
-        "ipc.client.connect.timeout": 5_000,
-        # By default, a writer avoids a failed DataNode for ten minutes, and would soon exclude
-        # every DataNode.
-        "dfs.client.write.exclude.nodes.cache.expiry.interval.millis": 10_000,
-    }
 
     def __init__(self):
         self._stream = None
@@ -92,12 +84,6 @@ class HadoopClient:
     def start_jvm(cls, cluster: Cluster) -> None:
         conf = WORK / "hadoop"
         run(*cluster.command("client-config", "--hadoop", "--dir", conf))
-        overrides = "".join(
-            f"  <property><name>{name}</name><value>{value}</value></property>\n"
-            for name, value in cls._SETTINGS.items()
-        )
-        site, end = conf / "hdfs-site.xml", "</configuration>"
-        site.write_text(site.read_text().replace(end, overrides + end))
         command = cluster.client_host.command(
             *("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
             # By default, the JVM caches a host's address for 30 s.

@@ -9,6 +9,7 @@ use crate::viewers::escaped;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use hadal_config::config::{Cluster, Config};
+use hadal_config::hadoop_clients;
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -139,13 +140,16 @@ fn hdfs_site(config: &Config) -> Properties {
         return properties;
     }
     let names = cluster.nameservice_names().join(",");
-    properties.extend([
-        ("dfs.nameservices".into(), names),
-        // Failover takes less than a second, so Hadoop's default backoff of up to 15 s is far too
-        // long.
-        ("dfs.client.failover.sleep.base.millis".into(), "50".into()),
-        ("dfs.client.failover.sleep.max.millis".into(), "1000".into()),
-    ]);
+    properties.push(("dfs.nameservices".into(), names));
+    let owned = |&(name, value): &(&str, &str)| (name.into(), value.into());
+    properties.extend(hadoop_clients::BACKOFF.iter().map(owned));
+    if cluster
+        .nameservice_views()
+        .iter()
+        .any(|view| view.namenodes.len() > 1)
+    {
+        properties.extend(hadoop_clients::FAILOVER.iter().map(owned));
+    }
     for view in cluster.nameservice_views() {
         properties.extend(nameservice(&view, config.security.https));
     }
@@ -277,6 +281,7 @@ mod tests {
         let properties = hdfs_site(&config);
         for (name, value) in [
             ("dfs.ha.namenodes.lake", "nn1,nn2"),
+            hadoop_clients::FAILOVER[1],
             ("dfs.namenode.rpc-address.lake.nn2", "10.0.0.2:8020"),
         ] {
             assert!(properties.contains(&(name.into(), value.into())), "{name}");

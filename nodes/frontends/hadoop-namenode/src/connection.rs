@@ -3,11 +3,12 @@
 //! A single task reads the calls, runs them concurrently, and sends each response as soon as it is
 //! ready.
 
-use crate::answer::{CallResult, Failure};
+use crate::answer::Failure;
 use crate::buffers::Buffers;
 use crate::front_end::{FrontEnd, Slot, TOO_MANY_CONNECTIONS};
 use crate::login::log_in;
 use crate::rpc_call::{RpcCall, Session};
+use crate::slow_calls::{Arrival, CompletedCall, OpenCalls};
 use bytes::BytesMut;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -227,6 +228,7 @@ async fn serve_calls<E: Sockets>(
     let next_tick = || env.sleep_until(env.now().after_ms(TICK_MS));
     let mut tick = pin!(next_tick());
     let mut calls = FuturesUnordered::new();
+    let mut open = OpenCalls::default();
     let mut running = 0;
     // Takes the place of `tick` while there are no calls and no buffered bytes.
     let mut idle = None;
@@ -246,12 +248,32 @@ async fn serve_calls<E: Sockets>(
         while buffers.has_room() && running < WEIGHT_MAX && !wants_input && token_fault.is_none() {
             match buffers.channel.take_frame(&mut buffers.input)? {
                 None => wants_input = true,
-                Some(Frame::Ping) => {}
+                // If this NameNode is stuck, the client should time out and try another one.
+                Some(Frame::Ping) if env.stuck_shard().is_some() => {}
+                Some(Frame::Ping) => {
+                    if let Some(call) = open.handle_ping(env.now()) {
+                        put_failure(
+                            buffers.responses(),
+                            &call.header,
+                            RpcErrorCode::ErrorApplication,
+                            exception::RETRIABLE,
+                            "the call is still running; retry to get its result",
+                        );
+                    }
+                }
                 Some(Frame::Call(call)) => {
                     buffers.note_progress();
-                    running += weight(&call);
-                    // Boxed, because even an empty set allocates room for one of its futures.
-                    calls.push(Box::pin(run(front_end, session, call)));
+                    match open.handle_call(call) {
+                        Arrival::Run(call) => {
+                            running += weight(&call);
+                            // Boxed, because even an empty set allocates room for one future.
+                            calls.push(Box::pin(run(front_end, session, call)));
+                        }
+                        Arrival::Wait => {}
+                        Arrival::Respond(finished) => {
+                            finished.put(front_end, session, buffers.responses())
+                        }
+                    }
                 }
                 Some(Frame::Context(_) | Frame::Sasl(_)) => {
                     return Err(ClientError::DuplicateContext);
@@ -274,7 +296,9 @@ async fn serve_calls<E: Sockets>(
             // Poll finished calls before writing, so that their responses go out together.
             Some(finished) = calls.next() => {
                 running -= weight(&finished.call);
-                finished.put(front_end, session, buffers.responses());
+                if let Some(finished) = open.handle_completed(|| env.now(), finished) {
+                    finished.put(front_end, session, buffers.responses());
+                }
             }
             sent = send(stream, &mut buffers.channel, &mut buffers.output), if has_output => {
                 sent?;
@@ -282,6 +306,7 @@ async fn serve_calls<E: Sockets>(
             }
             () = &mut tick, if !is_idle => {
                 tick.set(next_tick());
+                open.expire(env.now());
                 if running >= WEIGHT_MAX && !has_output {
                     // The client is waiting for the NameNode, so this delay is not the client's
                     // fault.
@@ -289,7 +314,7 @@ async fn serve_calls<E: Sockets>(
                 } else if buffers.is_overdue_after(TICK_MS) {
                     return Err(ClientError::Slow);
                 }
-                if running == 0 && buffers.is_empty() {
+                if open.is_empty() && buffers.is_empty() {
                     idle = Some(Box::pin(async {
                         env.sleep_until(env.now().after_ms(IDLE_MS)).await;
                         front_end.shared.room_needed().await;
@@ -338,15 +363,11 @@ fn weight(call: &Call) -> u32 {
     by_length.clamp(by_method, WEIGHT_MAX)
 }
 
-/// A completed call and its result.
-struct CompletedCall {
-    call: Call,
-    answer: CallResult,
-    /// The latest txid that the response reflects.
-    state: Option<i64>,
-}
-
-async fn run<E: Sockets>(front_end: &FrontEnd<E>, session: &Session, call: Call) -> CompletedCall {
+async fn run<E: Sockets>(
+    front_end: &FrontEnd<E>,
+    session: &Session,
+    call: Rc<Call>,
+) -> CompletedCall {
     let rpc_call = RpcCall::new(front_end, session, &call);
     let answer = rpc_call.answer().await;
     let state = call.header.state_id.and(rpc_call.state());
@@ -359,7 +380,7 @@ async fn run<E: Sockets>(front_end: &FrontEnd<E>, session: &Session, call: Call)
 
 impl CompletedCall {
     fn put<E: Sockets>(self, front_end: &FrontEnd<E>, session: &Session, out: &mut BytesMut) {
-        let Call { header, method, .. } = &self.call;
+        let Call { header, method, .. } = &*self.call;
         match self.answer {
             Ok(body) => put_success(out, header, self.state, &body),
             Err(Failure {

@@ -20,6 +20,7 @@ mod namespace;
 mod options;
 mod rpc_call;
 mod server;
+mod slow_calls;
 mod small_protocols;
 mod snapshot;
 mod ticket_login;

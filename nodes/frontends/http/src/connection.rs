@@ -3,6 +3,7 @@
 use crate::access::Peer;
 use crate::authentication::{Authenticator, Refusal};
 use crate::data_threads::{Placement, Socket};
+use crate::interim::{Interim, InterimStream};
 use crate::tls::Https;
 use crate::upload::{Upload, finish};
 use axum::Router;
@@ -99,12 +100,19 @@ impl Connection {
     }
 
     async fn serve(self: Arc<Self>, stream: TcpStream) -> io::Result<()> {
-        let stream = self.handshake(stream).await?;
+        let interim = Arc::<Interim>::default();
+        let stream = InterimStream {
+            stream: self.handshake(stream).await?,
+            interim: Arc::clone(&interim),
+        };
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(Peer(self.origin));
             request.extensions_mut().insert(Arc::clone(&self.placement));
-            let connection = Arc::clone(&self);
-            async move { Ok::<_, Infallible>(connection.respond(request.map(Body::new)).await) }
+            let (connection, interim) = (Arc::clone(&self), Arc::clone(&interim));
+            async move {
+                let respond = |request| connection.respond(request);
+                Ok::<_, Infallible>(interim.during(request.map(Body::new), respond).await)
+            }
         });
         http1::Builder::new()
             .timer(TokioTimer::new())

@@ -16,6 +16,7 @@
 //! * `url_token`: delegation tokens in URLs
 //! * `access`: user names without Kerberos
 //! * `hosts`: the defense against other websites
+//! * `interim`: keepalives during slow requests
 //! * `tls`: certificates
 //! * `reverse_dns`: host names for HTTPS URLs
 //! * `upload`: request bodies
@@ -31,6 +32,7 @@ mod data_threads;
 pub mod exception;
 mod grant;
 mod hosts;
+mod interim;
 pub mod parameters;
 mod reverse_dns;
 mod server;

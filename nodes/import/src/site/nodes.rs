@@ -25,6 +25,12 @@ pub(super) struct Nameservice {
     journal: Journal,
 }
 
+impl Nameservice {
+    pub(super) fn has_standby(&self) -> bool {
+        self.namenodes.len() > 1
+    }
+}
+
 struct Namenode {
     id: String,
     address: Address,

@@ -2,6 +2,7 @@
 
 use super::properties::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use super::{Output, Properties, Result};
+use hadal_config::hadoop_clients::{BACKOFF, FAILOVER};
 use hadal_config::{Config, Duration, Notation, Size, Umask};
 use toml::Value;
 
@@ -124,6 +125,20 @@ fn convert(
             Value::try_from(text.parse::<Umask>().ok()?).ok()
         })?,
     })
+}
+
+/// Recommends the properties from `hadal client-config` that the site files lack.
+pub(super) fn recommend_for_clients(site: &Properties, output: &mut Output) {
+    let missing: Vec<String> = BACKOFF
+        .iter()
+        .chain(FAILOVER)
+        .filter(|(key, value)| site.raw(key) != Some(value))
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
+    if !missing.is_empty() {
+        let missing = missing.join(", ");
+        output.warn("client failover", format!("clients can wait minutes for a NameNode that is frozen or unplugged. After the import, set these in their hdfs-site.xml, as `hadal client-config` does: {missing}"));
+    }
 }
 
 /// Lists the properties that nothing has looked up. Values are omitted, as they can be passwords.

@@ -107,6 +107,22 @@ fn federated_nodes_get_unique_ids_and_ports() {
 }
 
 #[test]
+fn missing_client_settings_are_recommended() {
+    let site = "fs.defaultFS=hdfs://lake
+        dfs.nameservices=lake
+        dfs.ha.namenodes.lake=nn1,nn2
+        dfs.namenode.rpc-address.lake.nn1=192.0.2.1:9000
+        dfs.namenode.rpc-address.lake.nn2=192.0.2.2:9000
+        dfs.namenode.shared.edits.dir=qjournal://a/lake
+        dfs.client.failover.sleep.base.millis=50";
+    let text = format!("{:?}", run(-67, site, "").unwrap().warnings);
+    for (key, value) in hadal_config::hadoop_clients::FAILOVER {
+        assert!(text.contains(&format!("{key}={value}")), "{text}");
+    }
+    assert!(!text.contains("dfs.client.failover.sleep.base.millis"));
+}
+
+#[test]
 fn security_is_kept_or_warned_about() {
     let site = "fs.defaultFS=hdfs://192.0.2.1
         hadoop.security.authentication=KERBEROS
