@@ -172,6 +172,11 @@ pub trait Net: Clone + 'static {
     /// closed. Handshakes run concurrently, so a slow peer does not delay others.
     fn accept(&self) -> impl Future<Output = Option<Self::Conn>>;
 
+    /// Returns how often this endpoint's port has ignored new connections because it is overloaded.
+    fn overloads(&self) -> u64 {
+        0
+    }
+
     /// The address that this endpoint listens on.
     fn local_addr(&self) -> SocketAddr;
 

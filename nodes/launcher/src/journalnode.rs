@@ -1,11 +1,12 @@
 //! Implements `hadal journalnode`.
 
+use crate::probes::ProbeQueue;
 use crate::process::{
     Endpoints, SideShard, identity, load, member, run_daemon, spawn_side_shard,
     warn_about_unknown_nameservices,
 };
 use crate::security::NodeSecurity;
-use crate::{NodeArgs, bind, http};
+use crate::{NodeArgs, bind, http, probes};
 use anyhow::{Context, Result};
 use hadal_config::config::{Config, Member};
 use hadal_env::Env;
@@ -37,6 +38,7 @@ impl Journal {
         let dir = config.cluster.dir_of(nameservice, &config.journalnode.dir);
         let mut settings = JournalnodeConfig::new(member.id.clone(), dir, peers);
         settings.hdfs_journals = crate::import::hdfs_journals(config)?;
+        settings.probe_targets = probes::targets(view);
         let ttl = config.ha.lease_ttl;
         settings.lease_ttl_ms =
             u32::try_from(ttl.0).with_context(|| format!("ha.lease_ttl = {ttl} is too long"))?;
@@ -68,7 +70,7 @@ impl Journal {
     }
 
     /// Serves this journal on a dedicated thread.
-    fn spawn_side_shard(self) -> Result<SideShard> {
+    fn spawn_side_shard(self, probes: ProbeQueue) -> Result<SideShard> {
         self.start_http()?;
         let name = format!("{}/{}", self.member.id, self.config.cluster.nameservice);
         let (endpoints, settings) = (self.endpoints, self.settings);
@@ -76,7 +78,9 @@ impl Journal {
             ShardOptions::new(name),
             move || endpoints.listening(0),
             move |env| async move {
-                if let Err(error) = hadal_journalnode::run(env.clone(), settings).await {
+                let prober = probes.prober();
+                if let Err(error) = hadal_journalnode::run_with(env.clone(), settings, prober).await
+                {
                     env.stop(1, &error.to_string());
                 }
             },
@@ -115,7 +119,10 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
     let journal = journals
         .next()
         .context("this JournalNode has no journal to serve")?;
-    let side_shards: Result<Vec<SideShard>> = journals.map(Journal::spawn_side_shard).collect();
+    let (_probe_thread, probes) = probes::start(id, journal.endpoints.clone())?;
+    let side_shards: Result<Vec<SideShard>> = journals
+        .map(|it| it.spawn_side_shard(probes.clone()))
+        .collect();
     let side_shards = side_shards?;
     let result = run_daemon(
         ShardOptions::new(id),
@@ -125,7 +132,8 @@ pub fn journalnode(args: &NodeArgs) -> Result<i32> {
         async {},
         |env| async {
             journal.start_http()?;
-            Ok(hadal_journalnode::run(env, journal.settings.clone()).await?)
+            let prober = probes.prober();
+            Ok(hadal_journalnode::run_with(env, journal.settings.clone(), prober).await?)
         },
     );
     drop(side_shards);

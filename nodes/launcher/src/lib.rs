@@ -21,6 +21,7 @@ pub mod import;
 mod journalnode;
 mod listed_names;
 mod namenode;
+mod probes;
 mod process;
 mod proxy_users;
 mod rack;

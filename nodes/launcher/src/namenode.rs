@@ -2,7 +2,8 @@
 
 use crate::hadoop::NamenodeFrontEnd;
 use crate::process::{
-    Endpoints, SideShard, identity, load_for_namenode, member, run_daemon, spawn_side_shard,
+    DISKLESS_POOL_BYTES, Endpoints, SideShard, identity, load_for_namenode, member, run_daemon,
+    spawn_side_shard,
 };
 use crate::security::NodeSecurity;
 use crate::{
@@ -272,8 +273,6 @@ const NETWORK_SHARDS_MAX: u8 = 15;
 const DEFAULT_SHARDS_MAX: u16 = 8;
 /// Maximum number of streams queued for the namespace shard.
 const ARRIVALS_MAX: usize = 1024;
-/// Buffer pool size for shards that do no disk I/O, in bytes.
-const DISKLESS_POOL_BYTES: usize = 1 << 20;
 
 type Arrivals = async_channel::Receiver<Arrival<<QuicNet as Net>::Conn>>;
 

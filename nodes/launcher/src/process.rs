@@ -291,6 +291,8 @@ where
     })
 }
 
+/// Buffer pool size for shards that do no disk I/O, in bytes.
+pub(crate) const DISKLESS_POOL_BYTES: usize = 1 << 20;
 /// How long a thread keeps running after it closes its connections.
 const CLOSE_WAIT: Duration = Duration::from_millis(10);
 

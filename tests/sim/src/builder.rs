@@ -6,8 +6,9 @@ use crate::executor::TaskFuture;
 use crate::node::{NodeId, NodeSpec};
 use crate::world::Handle;
 use hadal_datanode::DatanodeConfig;
-use hadal_journalnode::JournalnodeConfig;
+use hadal_journalnode::{JournalnodeConfig, ProbeTarget};
 use hadal_namenode::NamenodeConfig;
+use hadal_proto::election::Port;
 use hadal_types::Role;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -150,7 +151,14 @@ impl ClusterBuilder {
     pub fn start(&self, world: &Handle) -> Nodes {
         let (journalnodes, namenodes) = (self.journalnodes.count, self.namenodes.count);
         let add_journalnode = |index| {
-            let config = daemons::journalnode_config(index, journalnodes);
+            let mut config = daemons::journalnode_config(index, journalnodes);
+            config
+                .probe_targets
+                .extend((0..namenodes).map(|nn| ProbeTarget {
+                    namenode: daemons::namenode_name(nn),
+                    port: Port::Quic,
+                    address: namenode_address(nn).into(),
+                }));
             let spec = NodeSpec::new(&config.name, Role::Journalnode, journalnode_address(index));
             self.journalnodes.add(world, &spec, index, config)
         };

@@ -12,6 +12,7 @@
 use crate::protocol::{Protocol, ProtocolId};
 use crate::{wire_enum, wire_struct};
 use alloc::string::String;
+use alloc::vec::Vec;
 use hadal_types::Epoch;
 
 /// The protocol that JournalNodes serve for electing the active NameNode.
@@ -54,6 +55,9 @@ wire_enum! {
         /// Asks which NameNode is active. Returns [`Response::View`] in any state. Clients,
         /// DataNodes and operators may also send this.
         3 => Ask,
+        /// Opens a new connection to each of the caller's client ports and, if one does not answer,
+        /// to those of the other NameNodes. Returns [`Response::Probed`], which can take seconds.
+        @since(7) 4 => Probe,
     }
 }
 
@@ -97,8 +101,36 @@ wire_enum! {
         0 => Granted { view: ActiveView },
         /// The lease was not granted.
         1 => Refused { refusal: Refusal, view: ActiveView },
-        /// Response to all other calls.
+        /// Response to `Release`, `Reserve` and `Ask`.
         2 => View { view: ActiveView },
+        /// Response to `Probe`.
+        @since(7) 3 => Probed { probes: Vec<Probe> },
+    }
+}
+
+wire_enum! {
+    /// A port on which a NameNode serves clients.
+    #[derive(Copy, PartialOrd, Ord, Hash)]
+    pub enum Port {
+        /// The UDP port that all network shards share.
+        0 => Quic,
+        /// The TCP port for `hdfs://`.
+        1 => HadoopRpc,
+        /// The TCP port for WebHDFS and the web UI, with or without TLS.
+        2 => Http,
+    }
+}
+
+wire_struct! {
+    /// The outcome of a new connection from a JournalNode to a NameNode.
+    #[derive(Hash)]
+    pub struct Probe {
+        /// The NameNode's node ID.
+        pub namenode: String,
+        /// The port that was tried.
+        pub port: Port,
+        /// Whether the NameNode answered, even if only to say that it is at capacity.
+        pub answered: bool,
     }
 }
 

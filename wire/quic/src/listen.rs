@@ -16,6 +16,7 @@ use quinn_proto::Incoming;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How many attempts are handled before the thread's other tasks run. Each can take a key exchange
@@ -37,9 +38,11 @@ pub(crate) async fn accept_all(
         let queued = listener.queued();
         if queued + 1 == handshakes.max() {
             handshakes.record_hit("ignoring new connections");
+            shared.overloads.fetch_add(1, Ordering::Relaxed);
         }
         if queued >= ATTEMPTS_PER_TURN && shared.runtime.now() > arrived + max_wait {
             // Under overload, spend CPU time only on handshakes that can still finish in time.
+            shared.overloads.fetch_add(1, Ordering::Relaxed);
             log(
                 &shared,
                 addr,

@@ -30,6 +30,7 @@ use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::num::NonZeroU8;
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
@@ -161,6 +162,8 @@ pub(crate) struct PortState {
     /// Rate-limits log lines about handshakes. This is separate from `refusal_limit`, so that
     /// unauthenticated hosts cannot use up the budget for messages about connected peers.
     pub(crate) handshake_log_limit: LogLimit,
+    /// See [`Net::overloads`].
+    pub(crate) overloads: AtomicU64,
 }
 
 impl PortState {
@@ -196,6 +199,7 @@ impl PortState {
             user_connections: ConnectionCounts::default(),
             refusal_limit: Arc::default(),
             handshake_log_limit: LogLimit::default(),
+            overloads: AtomicU64::new(0),
         }))
     }
 
@@ -475,6 +479,10 @@ impl Net for QuicNet {
 
     async fn accept(&self) -> Option<QuicConn> {
         self.0.accepted.recv().await.ok()
+    }
+
+    fn overloads(&self) -> u64 {
+        self.0.shared.overloads.load(Ordering::Relaxed)
     }
 
     fn local_addr(&self) -> SocketAddr {

@@ -82,6 +82,8 @@ faults! {
     ServeWhileReleasing,
     /// An active NameNode keeps its role even though it is unhealthy and a peer is ready.
     NeverYield,
+    /// One JournalNode that cannot connect to the active NameNode is enough to depose it.
+    TrustOneWitness,
 
     // The namespace.
     /// Responses to clients are sent before the edits they depend on are committed.

@@ -126,6 +126,10 @@ impl Grantor {
                 let view = self.view(now, from, voter.promised);
                 Ok(Response::View { view })
             }
+            Call::Probe => Err(Fault::new(
+                FaultClass::BadRequest,
+                "a probe is not a lease call",
+            )),
             Call::Ask => unreachable!("handled above"),
         }
     }

@@ -5,6 +5,7 @@
 //!   startup.
 //! * [`controller`] is the NameNode's side. It handles elections, renewals, handovers, health
 //!   checks and operator commands.
+//! * [`Reachability`] judges from the JournalNodes' probes whether clients can connect.
 //! * [`fence`] implements the steps of `haadmin -failover`.
 //!
 //! The lease prevents two NameNodes from serving at the same time. The quorum journal's epoch
@@ -16,6 +17,7 @@ extern crate alloc;
 pub mod controller;
 pub mod fence;
 mod grantor;
+mod reachability;
 mod timing;
 
 pub use controller::{
@@ -23,4 +25,5 @@ pub use controller::{
     LEASE_TTL_MS, Output, RENEW_INTERVAL_MS, StepDownReason, takeover_obstacle,
 };
 pub use grantor::{Grantor, GrantorConfig, Voter};
+pub use reachability::{PROBE_TIMEOUT_MS, Reachability};
 pub use timing::{LeaseFit, LeaseTiming};

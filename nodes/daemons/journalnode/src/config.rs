@@ -1,6 +1,7 @@
 //! JournalNode settings and startup errors.
 
 use hadal_env::{Address, DiskError};
+use hadal_proto::election::Port;
 use hadal_proto::qjournal::HdfsJournal;
 use hadal_types::{FormatRange, FormatVersion};
 use std::path::PathBuf;
@@ -32,6 +33,19 @@ pub struct JournalnodeConfig {
     pub disk_status: DiskStatus,
     /// What `hadal import journalnode` found on this host.
     pub hdfs_journals: Vec<HdfsJournal>,
+    /// The ports that this node probes when a NameNode asks whether it is reachable.
+    pub probe_targets: Vec<ProbeTarget>,
+}
+
+/// One client port of a NameNode.
+#[derive(Clone, Debug)]
+pub struct ProbeTarget {
+    /// The NameNode's node ID.
+    pub namenode: String,
+    /// What the port serves.
+    pub port: Port,
+    /// The address that clients use.
+    pub address: Address,
 }
 
 /// The result of a JournalNode's latest disk check. Clones share it across threads.
@@ -66,6 +80,7 @@ impl JournalnodeConfig {
             segment_bytes: 1 << 20,
             disk_status: DiskStatus::default(),
             hdfs_journals: Vec::new(),
+            probe_targets: Vec::new(),
         }
     }
 }

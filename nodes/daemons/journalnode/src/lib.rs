@@ -26,11 +26,13 @@ mod read;
 mod records;
 mod serve;
 mod store;
+mod witness;
 
-pub use config::{DiskStatus, JournalnodeConfig, RunError};
+pub use config::{DiskStatus, JournalnodeConfig, ProbeTarget, RunError};
 pub use directory::{Directory, store_record};
 pub use load::{Opened, Promises, edits_dir, loaded, open_directory, promises, promises_path};
 pub use records::{edits, journal_fault, log_digest};
+pub use witness::Prober;
 
 use hadal_env::Env;
 use node::Node;
@@ -47,10 +49,23 @@ pub const EXIT_DISK_FAILED: i32 = 75;
 /// Returns a [`RunError`] if the directory cannot be opened. Later disk failures stop the process
 /// with [`EXIT_DISK_FAILED`].
 pub async fn run<E: Env>(env: E, config: JournalnodeConfig) -> Result<(), RunError> {
+    let prober = witness::endpoint_prober(env.net().clone());
+    run_with(env, config, prober).await
+}
+
+/// Like [`run`], which can only probe QUIC ports, but probes the NameNodes with `prober`.
+///
+/// # Errors
+/// Fails for the same reasons as [`run`].
+pub async fn run_with<E: Env>(
+    env: E,
+    config: JournalnodeConfig,
+    prober: Prober,
+) -> Result<(), RunError> {
     let lock = load::lock(&env, &config).await?;
     let opened = load::open(&env, &config).await?;
     let lease_ttl_ms = config.lease_ttl_ms;
-    let node = Rc::new(Node::new(env.clone(), config, opened));
+    let node = Rc::new(Node::new(env.clone(), config, opened, prober));
     env.spawn("journalnode store", store::run(Rc::clone(&node)));
     env.spawn("journalnode timers", node::run_timers(Rc::clone(&node)));
     env.spawn("journalnode disk watch", node::watch_disk(Rc::clone(&node)));

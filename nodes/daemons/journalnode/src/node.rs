@@ -4,6 +4,7 @@ use crate::config::JournalnodeConfig;
 use crate::directory::Directory;
 use crate::load::Opened;
 use crate::records::log_digest;
+use crate::witness::Prober;
 use crate::{EXIT_DISK_FAILED, fetch, peers, read};
 use hadal_env::Notify;
 use hadal_env::{Env, Net, Runtime, next_turn};
@@ -72,6 +73,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) acceptor: RefCell<Acceptor>,
     /// Grants the active NameNode's lease.
     pub(crate) grantor: RefCell<Grantor>,
+    pub(crate) prober: Prober,
     pub(crate) directory: Directory<E::Disk>,
     /// Writes that have not started yet. The queue is bounded because the numbers of calls and
     /// in-flight frames are bounded.
@@ -93,7 +95,12 @@ pub(crate) struct Node<E: Env> {
 }
 
 impl<E: Env> Node<E> {
-    pub(crate) fn new(env: E, config: JournalnodeConfig, opened: Opened<E::Disk>) -> Self {
+    pub(crate) fn new(
+        env: E,
+        config: JournalnodeConfig,
+        opened: Opened<E::Disk>,
+        prober: Prober,
+    ) -> Self {
         let names = config.peers.iter().map(|(name, _)| name.clone()).collect();
         let seed = env.random_u64();
         let core = AcceptorConfig::new(config.name.clone(), names, log_digest, seed);
@@ -123,6 +130,7 @@ impl<E: Env> Node<E> {
             config,
             acceptor: RefCell::new(acceptor),
             grantor: RefCell::new(grantor),
+            prober,
             directory: opened.directory,
             writes: RefCell::new(VecDeque::new()),
             write_wake: Notify::new(),

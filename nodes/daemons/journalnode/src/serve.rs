@@ -65,7 +65,7 @@ async fn serve_connection<E: Env>(node: Rc<Node<E>>, conn: NetConn<E>) {
                 env.spawn("journalnode answers", writer);
                 env.spawn("journalnode election calls", async move {
                     while let Some((request, responder)) = requests.next().await {
-                        responder.answer(election::answer(&node, &peer, &request));
+                        election::handle(&node, &peer, &request, responder);
                     }
                 });
             }

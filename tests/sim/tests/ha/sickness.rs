@@ -216,6 +216,85 @@ fn dead_datanodes_cause_no_failover() {
     }
 }
 
+#[test]
+fn active_that_accepts_no_new_connections_yields_once() {
+    let (cluster, first) = start(79, &automatic());
+    let world = &cluster.world;
+    for active in [first, 1 - first] {
+        let epoch = cluster.stats(active).epoch;
+        world.fail_dials(cluster.namenodes[active], u32::MAX);
+        world.run_for(Duration::from_secs(20));
+        assert_eq!(cluster.active(), Some(1 - active));
+        world.run_for(Duration::from_secs(30));
+        assert!(reports(&cluster, active, "unreachable"));
+        world.fail_dials(cluster.namenodes[active], 0);
+        world.run_for(Duration::from_secs(10));
+        assert_eq!(diagnosis(&cluster, active), Diagnosis::default());
+        assert_eq!(cluster.stats(1 - active).epoch.0, epoch.0 + 1);
+    }
+}
+
+#[test]
+fn port_that_is_hidden_on_both_namenodes_causes_no_failover() {
+    let (cluster, active) = start(80, &automatic());
+    let epoch = cluster.stats(active).epoch;
+    for namenode in &cluster.namenodes {
+        cluster.world.fail_dials(*namenode, u32::MAX);
+    }
+    cluster.world.run_for(Duration::from_secs(40));
+    assert_eq!(cluster.stats(active).epoch, epoch);
+    assert_eq!(diagnosis(&cluster, active), Diagnosis::default());
+}
+
+/// Returns whether the active role moves when one JournalNode has a wrong address for a NameNode.
+fn one_bad_witness_moves_the_role() -> bool {
+    (0..2).any(|nn| {
+        let setup = automatic().tune_journalnode(move |config| {
+            if config.name == journalnode_name(0) {
+                config.probe_targets[nn].address = journalnode_address(1).into();
+            }
+        });
+        let (cluster, active) = start(81, &setup);
+        cluster.world.run_for(Duration::from_secs(40));
+        cluster.active() != Some(active)
+    })
+}
+
+#[test]
+fn one_bad_witness_causes_no_failover() {
+    assert!(!one_bad_witness_moves_the_role());
+}
+
+#[cfg(planted_faults)]
+#[test]
+fn planted_trust_in_one_witness_is_detected() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::TrustOneWitness]);
+    assert!(one_bad_witness_moves_the_role());
+}
+
+/// Closing a file needs the DataNodes to report its block to the new active NameNode.
+#[test]
+fn file_is_written_within_a_second_of_the_active_going_silent() {
+    for seed in 0..6 {
+        let (cluster, active) = start(seed, &automatic().datanodes(3));
+        cluster.world.run_for(Duration::from_secs(5));
+        if seed % 3 > 0 {
+            cluster.mkdirs("/connected");
+        }
+        match seed % 2 {
+            0 => cluster.world.pause(cluster.namenodes[active]),
+            _ => cluster.world.isolate(cluster.namenodes[active]),
+        }
+        let dfs = cluster.dfs.clone();
+        let ((), elapsed_ms) = cluster.timed(cluster.admin, async move {
+            let mut file = dfs.create("/f", &Default::default()).await.unwrap();
+            file.write_all(b"data").await.unwrap();
+            file.close().await.unwrap();
+        });
+        assert!(elapsed_ms < 1_000, "seed {seed}: {elapsed_ms} ms");
+    }
+}
+
 /// Delays all traffic between NameNodes and JournalNodes.
 fn set_round_trip(cluster: &Cluster, round_trip_ms: u64) {
     let one_way = Duration::from_millis(round_trip_ms / 2);

@@ -4,8 +4,11 @@
 use super::command::Pending;
 use super::output::{CallTag, Jn, Output, StepDownReason};
 use super::{Controller, Phase};
+use crate::reachability::Reachability;
 use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 use hadal_proto::Fault;
+use hadal_proto::election::Port;
 use hadal_proto::ha::{Health, Request, Response};
 use hadal_types::{HaState, Planted, Tick};
 
@@ -175,6 +178,34 @@ impl Controller {
             .is_some_and(|since| now.ms_since(since) >= DATANODE_GRACE_MS)
     }
 
+    /// Returns the evidence for [`Controller::connection_problem`], for the driver to update.
+    pub fn reachability(&mut self) -> &mut Reachability {
+        &mut self.reachability
+    }
+
+    /// Describes the problem if new clients cannot connect to this NameNode, but can to a peer.
+    #[must_use]
+    pub fn connection_problem(&self) -> Option<String> {
+        let ports = self.reachability.silent_ports().map(|port| match port {
+            Port::Quic => "QUIC",
+            Port::HadoopRpc => "Hadoop RPC",
+            Port::Http => "HTTP",
+        });
+        let ports = ports.collect::<Vec<_>>().join(" and ");
+        (!ports.is_empty()).then(|| {
+            alloc::format!(
+                "it does not answer new {ports} connections from most JournalNodes, but another NameNode does; check its firewall, clock, certificate and load"
+            )
+        })
+    }
+
+    /// Returns whether a [connection problem](Controller::connection_problem) should only be
+    /// reported, because a failover is unlikely to cure it. Otherwise, it is an impairment.
+    #[must_use]
+    pub fn tolerates_connection_problem(&self, now: Tick) -> bool {
+        self.serving_epoch().is_some() && self.reachability.is_excused(now)
+    }
+
     /// Records the longest lease that a JournalNode grants, which is that node's `ha.lease_ttl`.
     pub fn handle_lease_limit(&mut self, jn: Jn, limit_ms: u64) {
         self.lease.links[jn].limit_ms = Some(limit_ms);
@@ -332,6 +363,7 @@ impl Controller {
             && let Some(peer) = self.spared_peer(now)
         {
             let reason = alloc::format!("unhealthy: {}", self.reason);
+            self.reachability.handle_yield(now);
             self.start_handover(now, None, peer, reason);
         }
     }

@@ -29,6 +29,7 @@ pub use output::{
     ActiveHint, CallTag, Command, CommandError, CommandId, Jn, Output, StepDownReason,
 };
 
+use crate::reachability::Reachability;
 use crate::timing::LeaseTiming;
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -85,6 +86,7 @@ pub struct Controller {
     /// The last epoch that this process claimed.
     last_epoch: Epoch,
     peers: Vec<Peer>,
+    reachability: Reachability,
     /// The number of consecutive failed health checks.
     bad_probes: u32,
     /// When this NameNode last went from healthy to unhealthy.
@@ -152,6 +154,7 @@ impl Controller {
             manually_activated: false,
             last_epoch: Epoch(0),
             peers,
+            reachability: Reachability::new(config.name.clone(), config.journalnodes.len()),
             bad_probes: 0,
             unhealthy_since: now,
             can_serve: true,
@@ -197,6 +200,8 @@ impl Controller {
                     Response::Granted { view } => (true, None, view),
                     Response::Refused { refusal, view } => (false, Some(refusal), view),
                     Response::View { view } => (false, None, view),
+                    // The controller sends no probes, so this answers none of its calls.
+                    Response::Probed { .. } => return self.advance(now),
                 };
                 self.note_renewal(now, &view);
                 let too_early = refusal.as_ref().is_some_and(|it| is_too_early(it, &view));

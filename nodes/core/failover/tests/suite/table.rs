@@ -72,7 +72,9 @@ impl Table {
         match self.send(nn, Call::Lease { lease }) {
             Response::Granted { .. } => Ok(()),
             Response::Refused { refusal, .. } => Err(refusal),
-            Response::View { .. } => panic!("unexpected response to a lease request"),
+            Response::View { .. } | Response::Probed { .. } => {
+                panic!("unexpected response to a lease request")
+            }
         }
     }
 

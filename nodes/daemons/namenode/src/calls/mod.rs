@@ -138,6 +138,15 @@ impl Calls {
         destinations.insert(shard.number, destination);
     }
 
+    /// Returns whether a network shard has lagged since the last call, or `None` if there are none.
+    pub(crate) fn take_shard_lag(&self) -> Option<bool> {
+        let destinations = self.destinations.borrow();
+        destinations
+            .values()
+            .map(|it| it.shard.has_lagged.swap(false, Ordering::Relaxed))
+            .max()
+    }
+
     /// Sends a response at the end of the event loop iteration, but not before the edit at txid
     /// `after` is committed.
     pub(crate) fn send<E: Clock + Random>(

@@ -12,6 +12,7 @@ use hadal_proto::admin::{self, AdminProtocol};
 use hadal_proto::client::Reply;
 use hadal_proto::datanode::{self, DatanodeProtocol};
 use hadal_quic::{PendingWake, Responder};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// The outcome of a call and the responder to send it to.
@@ -78,6 +79,8 @@ impl ResponseSender {
 pub(crate) struct NetworkShard {
     /// The shard number, starting at 1. The namespace shard is 0.
     pub(crate) number: u16,
+    /// Set by the shard when it is overloaded, and cleared by each health check.
+    pub(crate) has_lagged: AtomicBool,
     /// The responses queued for this shard to send.
     pub(crate) outbox: Arc<Outbox<CompletedCall>>,
     /// The shared state for sending responses. It is set before the first response is queued.
@@ -88,6 +91,7 @@ impl NetworkShard {
     pub(crate) fn new(number: u16) -> Self {
         Self {
             number,
+            has_lagged: AtomicBool::new(false),
             outbox: Arc::default(),
             sender: OnceLock::new(),
         }

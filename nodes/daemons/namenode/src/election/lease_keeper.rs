@@ -9,13 +9,13 @@ use super::controller::SharedController;
 use super::peers::{self, Peer};
 use crate::config::{JournalnodePeer, NamenodeConfig};
 use crate::connection::{self, Change};
-use hadal_env::{Env, next_turn, until};
-use hadal_failover::Output;
+use hadal_env::{Conn, Env, next_turn, pause, until, within};
 use hadal_failover::controller::{CallTag, Jn};
+use hadal_failover::{Output, PROBE_TIMEOUT_MS};
 use hadal_proto::election::{Call, ElectionProtocol, LeaseRequest, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
-use hadal_types::{Epoch, LogLimit, NamespaceInfo};
+use hadal_types::{Epoch, FormatVersion, LogLimit, NamespaceInfo};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -23,6 +23,10 @@ use std::rc::Rc;
 const SLEEP_MS: u64 = 1_000;
 /// The delay before asking a JournalNode for its lease limit again.
 const LIMIT_RETRY_MS: u64 = 1_000;
+/// The average pause between one JournalNode's probes of this NameNode.
+const PROBE_PAUSE_MS: u64 = 2_000;
+/// The first version in which JournalNodes probe.
+const PROBES_SINCE: FormatVersion = FormatVersion(7);
 
 /// Maintains a NameNode's lease on whichever thread calls [`LeaseKeeper::run`].
 pub struct LeaseKeeper {
@@ -164,7 +168,11 @@ async fn ask<E: Env>(
 async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
     let (member, client) = &keeper.journalnodes[jn];
     connection::keep(&keeper.env, member, |change| match change {
-        Change::Connected((_, opened)) => {
+        Change::Connected((conn, opened)) => {
+            if conn.version() >= PROBES_SINCE {
+                let probing = request_probes(Rc::clone(&keeper), jn, CallClient::clone(&opened));
+                keeper.env.spawn("namenode witness", probing);
+            }
             let learning = learn_lease_limit(Rc::clone(&keeper), jn, CallClient::clone(&opened));
             keeper.env.spawn("namenode lease limit", learning);
             *client.borrow_mut() = Some(opened);
@@ -173,6 +181,35 @@ async fn keep_link<E: Env>(keeper: Rc<Keeper<E>>, jn: Jn) {
         Change::Unreachable(_) => {}
     })
     .await;
+}
+
+/// Keeps asking a JournalNode to probe this NameNode's ports, until the connection is lost.
+async fn request_probes<E: Env>(
+    keeper: Rc<Keeper<E>>,
+    jn: Jn,
+    client: CallClient<ElectionProtocol>,
+) {
+    let request = Request {
+        namespace_id: keeper.info.namespace_id,
+        call: Call::Probe,
+    };
+    let env = &keeper.env;
+    let report = |probes: &[_]| {
+        keeper
+            .controller
+            .update()
+            .reachability()
+            .handle_probes(env.now(), jn, probes)
+    };
+    while !client.is_closed() {
+        pause(env, PROBE_PAUSE_MS).await;
+        // The JournalNode may wait for this NameNode, and then for the others.
+        match within(env, 3 * PROBE_TIMEOUT_MS, client.call(&request)).await {
+            Some(Ok(Response::Probed { probes })) => report(&probes),
+            _ => report(&[]),
+        }
+    }
+    report(&[]);
 }
 
 /// Finds out the longest lease that a JournalNode grants, so that a standby notices a mismatch

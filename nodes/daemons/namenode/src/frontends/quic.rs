@@ -30,7 +30,7 @@ use hadal_types::{HaState, Planted, Principal, Role};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A mailbox or stream that a network shard hands to the namespace shard.
 pub struct Arrival<C: Conn> {
@@ -185,6 +185,7 @@ pub async fn receive<E: Env>(
     let shard = Arc::new(NetworkShard::new(shard));
     let sending = send_responses(env.clone(), Arc::clone(&shard));
     env.spawn("namenode answers of the namespace", sending);
+    env.spawn("namenode lag", watch_lag(env.clone(), Arc::clone(&shard)));
     let (mailbox, batches, forwarder) = Mailbox::new();
     env.spawn("namenode mailbox", forwarder);
     let (mailbox, source) = (Rc::new(mailbox), Arc::clone(&shard));
@@ -228,6 +229,14 @@ pub async fn receive<E: Env>(
         });
     }
     shard.outbox.end();
+}
+
+/// Tells the health checks when this network shard is overloaded.
+async fn watch_lag<E: Env>(env: E, shard: Arc<NetworkShard>) {
+    loop {
+        let is_late = election::lags_during_interval(&env, env.now()).await;
+        shard.has_lagged.fetch_or(is_late, Ordering::Relaxed);
+    }
 }
 
 /// Relays a connection's streams from a network shard to the namespace.

@@ -5,12 +5,12 @@ use super::Node;
 use super::health::{LOADING, ProblemLog};
 use crate::election::active_role::{Requester, RoleCommand};
 use crate::election::controller::ROLE_COMMANDS_MAX;
-use hadal_env::Env;
+use hadal_env::{Env, Net};
 use hadal_failover::{Command, CommandError, CommandId, Condition, Output};
 use hadal_namesystem::Namesystem;
 use hadal_proto::{Fault, FaultClass, admin, ha};
 use hadal_quic::Responder;
-use hadal_types::HaState;
+use hadal_types::{HaState, Tick};
 use std::rc::Rc;
 
 /// How long checkpoints are blocked after a claim starts (HDFS's `preventCheckpointsUntil`). This
@@ -18,6 +18,8 @@ use std::rc::Rc;
 const CHECKPOINT_BLOCK_MS: u64 = 30_000;
 /// The interval between health reports to the controller.
 const PROBE_INTERVAL_MS: u64 = 1_000;
+/// A thread lags if its timers fire this late.
+const LAG_MS: u64 = 100;
 
 /// Processes the controller's pending commands. Returns `true` if there were any.
 pub(crate) fn turn<E: Env>(node: &Rc<Node<E>>) -> bool {
@@ -143,8 +145,23 @@ pub(crate) async fn probe<E: Env>(node: Rc<Node<E>>) {
         node.role.controller.update().handle_health(now, condition);
         report_barred(&node);
         node.kick();
-        node.env.sleep_until(now.after_ms(PROBE_INTERVAL_MS)).await;
+        let is_late = lags_during_interval(&node.env, now).await;
+        let has_lagged = node.calls.take_shard_lag().unwrap_or(is_late);
+        node.role
+            .controller
+            .update()
+            .reachability()
+            .handle_lag(has_lagged);
     }
+}
+
+/// Sleeps for one health check interval from `start`. Returns whether this thread was too busy to
+/// wake up on time, or to answer all handshakes.
+pub(crate) async fn lags_during_interval<E: Env>(env: &E, start: Tick) -> bool {
+    let due = start.after_ms(PROBE_INTERVAL_MS);
+    let overloads = env.net().overloads();
+    env.sleep_until(due).await;
+    env.now().ms_since(due) >= LAG_MS || env.net().overloads() > overloads
 }
 
 /// Handles a call from another NameNode.

@@ -118,6 +118,16 @@ impl<E: Env> Node<E> {
             check(severity, "audit_log", Some(detail));
         }
 
+        let (is_tolerated, unreachable) = {
+            let controller = self.role.controller.read();
+            (
+                controller.tolerates_connection_problem(now),
+                controller.connection_problem(),
+            )
+        };
+        let severity = if is_tolerated { Reported } else { Impaired };
+        check(severity, "unreachable", unreachable);
+
         check(Impaired, "datanodes", self.datanode_problem(now));
         check(Impaired, "logins", (self.config.login_problem)());
 

@@ -1,0 +1,124 @@
+//! How a JournalNode probes the NameNodes' client ports.
+
+use crate::process::{DISKLESS_POOL_BYTES, Endpoints, SideShard, spawn_side_shard};
+use anyhow::Result;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use hadal_config::config::Config;
+use hadal_env::{Expect, Net, Runtime};
+use hadal_journalnode::{ProbeTarget, Prober};
+use hadal_proto::election::Port;
+use hadal_quic::{QuicNet, code};
+use hadal_shard::ShardOptions;
+use hadal_types::Role;
+use std::future::ready;
+use std::net::SocketAddr;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+
+/// Maximum number of probes that wait for the thread.
+const QUEUED_MAX: usize = 64;
+
+/// Returns the client ports of the NameNodes in one nameservice's view of the configuration.
+pub(crate) fn targets(view: &Config) -> Vec<ProbeTarget> {
+    let mut targets = Vec::new();
+    for member in &view.cluster.namenodes {
+        let mut ports = vec![(Port::Quic, &member.address)];
+        if view.hadoop.enabled {
+            ports.push((Port::HadoopRpc, &member.address));
+            ports.extend(member.http.as_ref().map(|http| (Port::Http, http)));
+        }
+        targets.extend(ports.into_iter().map(|(port, address)| ProbeTarget {
+            namenode: member.id.clone(),
+            port,
+            address: address.clone(),
+        }));
+    }
+    targets
+}
+
+/// Starts a thread for probes, so that their handshakes delay neither edits nor lease renewals.
+pub(crate) fn start(id: &str, endpoints: Endpoints) -> Result<(SideShard, ProbeQueue)> {
+    let (tx, rx) = async_channel::bounded::<(ProbeTarget, oneshot::Sender<bool>)>(QUEUED_MAX);
+    let options = ShardOptions::new(format!("{id} probes")).buffer_pool_bytes(DISKLESS_POOL_BYTES);
+    let dialer = endpoints.clone();
+    let shard = spawn_side_shard(
+        options,
+        move || dialer.dialing(),
+        move |env| async move {
+            let serving = rx.for_each_concurrent(None, async |(target, mut reply)| {
+                tokio::select! {
+                    answered = probe(env.net(), &endpoints, &target) => {
+                        // The caller may have just timed out.
+                        let _ = reply.send(answered);
+                    }
+                    () = reply.closed() => {}
+                }
+            });
+            serving.await;
+        },
+    )?;
+    Ok((shard, ProbeQueue(tx)))
+}
+
+/// Sends probes to their thread.
+#[derive(Clone)]
+pub(crate) struct ProbeQueue(async_channel::Sender<(ProbeTarget, oneshot::Sender<bool>)>);
+
+impl ProbeQueue {
+    pub(crate) fn prober(&self) -> Prober {
+        let tx = self.0.clone();
+        Box::new(move |target| {
+            let (tx, (reply, answered)) = (tx.clone(), oneshot::channel());
+            Box::pin(
+                async move { tx.send((target, reply)).await.is_ok() && answered.await == Ok(true) },
+            )
+        })
+    }
+}
+
+async fn probe(net: &QuicNet, endpoints: &Endpoints, target: &ProbeTarget) -> bool {
+    let outcome = match target.port {
+        Port::Quic => probe_quic(endpoints, target).await,
+        Port::HadoopRpc | Port::Http => probe_tcp(net, target).await,
+    };
+    outcome
+        .inspect_err(|error| tracing::debug!("probe of {target:?} failed: {error:#}"))
+        .is_ok()
+}
+
+async fn probe_quic(endpoints: &Endpoints, target: &ProbeTarget) -> Result<()> {
+    // Use a new socket, because a stateful firewall takes a known port for an old connection.
+    let net = endpoints.dialing()?;
+    let expect = Expect::node(Role::Namenode, target.namenode.clone());
+    match net.connect(&target.address, &expect).await {
+        Ok(_conn) => {
+            net.close(code::CLOSED, "the probe is done");
+            net.flush().await;
+            Ok(())
+        }
+        Err(error) if code::is_at_capacity(&error) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn probe_tcp(net: &QuicNet, target: &ProbeTarget) -> Result<()> {
+    let addresses = net.resolve(&target.address).await?;
+    let attempts: FuturesUnordered<_> = addresses.into_iter().map(is_served).collect();
+    anyhow::ensure!(attempts.any(ready).await, "cannot connect");
+    Ok(())
+}
+
+/// The kernel completes a handshake even if the server is stuck, but only the server closes its
+/// end. Waiting for that works with any protocol, and does not count as a failed login.
+async fn is_served(address: SocketAddr) -> bool {
+    let Ok(mut stream) = TcpStream::connect(address).await else {
+        return false;
+    };
+    // A reset is an answer too: a server that is at capacity may drop the connection.
+    if stream.shutdown().await.is_ok() {
+        drop(stream.read_u8().await);
+    }
+    true
+}
