@@ -153,6 +153,8 @@ faults! {
     TrustForeignStamps,
     /// Blocks are never re-replicated.
     SkipReplication,
+    /// A standby does not flag the blocks that will need work once it is active.
+    SkipStandbyFlags,
     /// An excess replica counts as live again after it moves to another volume of its DataNode.
     ForgetExcessOnMove,
     /// Moves between storage types may use all of a volume's space.

@@ -108,7 +108,7 @@ pub(crate) struct Datanode {
     /// The epoch of the active NameNode that accepted this DataNode's registration, as last
     /// reported by the DataNode.
     registered_epoch: Epoch,
-    /// Whether ReportNow has been sent since the last registration or role change.
+    /// Whether ReportNow has been sent and can still be expected to yield the needed reports.
     report_requested: bool,
     /// Whether the node must re-register because its reports were dropped from a full queue.
     pub(crate) must_reregister: bool,

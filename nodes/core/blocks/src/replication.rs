@@ -235,6 +235,8 @@ fn misses_max(editor: &Editor<'_>, wait: Wait, attempt: &Attempt) -> usize {
         Wait::Turn => return usize::MAX,
         Wait::Round(at) if at <= editor.now() => return usize::MAX,
         Wait::Change | Wait::Cluster => return SAMPLE,
+        // No transfer will wake this list again, so its blocks must move to other lists.
+        Wait::Target(node) if nodes.node(node).receiving == 0 => return usize::MAX,
         // One block reveals whether another target has become free.
         Wait::Target(node) if nodes.full_receivers(attempt.urgency).contains(node) => return 1,
         Wait::Target(_) => true,

@@ -132,7 +132,14 @@ impl Registry {
         // If the entire report was generated after the DataNode acknowledged this epoch, its
         // replicas can be relied on: the node has ignored previous actives' deletions since then.
         let is_cleared = is_current_epoch && core::mem::take(&mut entry.content_stale);
-        self.reindex(self.node_of(storage));
+        let (node, is_stale, has_unknown) = (entry.node, entry.content_stale, entry.has_unknown);
+        // A report that was already in flight uses up the request for a new one, so ask again.
+        // That is pointless for orphans while there is little room for their deletions.
+        let has_room = self.node(node).deletions.len() < self.config.deletions_max / 2;
+        if is_stale || (has_unknown && has_room) {
+            self.node_mut(node).report_requested = false;
+        }
+        self.reindex(node);
         is_cleared
     }
 

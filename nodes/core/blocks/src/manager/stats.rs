@@ -135,7 +135,8 @@ impl BlockManager {
     pub fn fill_namenode_stats(&self, stats: &mut NamenodeStats) {
         let counts = self.stats();
         stats.misplaced_blocks = self.misplaced_blocks();
-        stats.is_checking_policies = self.schedule.scan().is_some() || !self.status.is_populated();
+        stats.is_checking_policies =
+            self.schedule.scan().is_some() || self.sweeps.has_work() || !self.status.is_populated();
         stats.epoch = self.status.epoch();
         stats.groups = self.group_stats();
         stats.safe_mode = self.status.in_safe_mode();

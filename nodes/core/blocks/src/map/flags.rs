@@ -11,6 +11,7 @@ use super::view::{Context, Effect, View};
 use crate::datanodes::Standing;
 use alloc::vec::Vec;
 use hadal_proto::storage::PolicyFit;
+use hadal_types::Planted;
 
 impl Partition {
     /// Returns whether a block has exactly the replicas that it needs, in the right places.
@@ -48,7 +49,8 @@ impl Partition {
         if cx.view.populated || self.table.at(slot).is_member() {
             self.evaluate(key, cx);
         }
-        let is_in_order = self.is_in_order(self.table.at(slot), cx.view);
+        let is_in_order = self.is_in_order(self.table.at(slot), cx.view)
+            || (!cx.view.active && Planted::SkipStandbyFlags.is_on());
         self.table.set_flag(slot, !is_in_order);
     }
 

@@ -131,10 +131,11 @@ impl<'a> FastPath<'a> {
     pub(super) fn add(&self, partition: &mut Partition, slot: Slot, cx: &mut Context<'_>) -> bool {
         let (entry, nodes) = (partition.table.at_mut(slot), cx.view.nodes);
         let (count, wanted, others) = (usize::from(entry.count), entry.target(), entry.inline());
-        let is_eligible = entry.is_plain() && count < INLINE.min(wanted)
-  && !others.iter().any(|it| self.siblings.contains(it))
-  // Earlier reports that are waiting for edits must be applied first.
-  && !partition.queued.contains_key(&entry.key);
+        // Earlier reports that are waiting for edits must be applied first.
+        let is_eligible = entry.is_plain()
+            && count < INLINE.min(wanted)
+            && !others.iter().any(|it| self.siblings.contains(it))
+            && !partition.queued.contains_key(&entry.key);
         let counts = |it: &u32| nodes.owner(*it).standing(entry.key) == Standing::InService;
         if !is_eligible
             || (nodes.leaving() > 0 && !(counts(&self.storage) && others.iter().all(counts)))

@@ -99,6 +99,7 @@ impl Partition {
             return;
         }
         let stamp = block.generation_stamp;
+        let had_corrupt = self.corrupt.contains_key(&key);
         self.drop_corrupt(key, |replica| {
             replica.storage != storage || replica.block.generation_stamp != stamp
         });
@@ -115,6 +116,9 @@ impl Partition {
             .is_some_and(|entry| entry.stamp() == stamp.0 && self.table.contains(entry, storage))
         {
             self.remove_replica(key, storage, cx);
+        } else if had_corrupt {
+            // The DataNode may be the only possible target for a good replica.
+            self.reconsider(key, cx);
         }
     }
 

@@ -32,9 +32,9 @@ const STARTUP_ROUND_REPLICAS: usize = REPORT_PART_MAX;
 const STARTUP_ROOT_REPLICAS: usize = 1 << 19;
 
 impl Reports {
-    /// Handles one round of a digest report. The digests are compared only if they reflect exactly
-    /// the incremental reports that this NameNode has applied. If they do not, or if a round is
-    /// missing, the DataNode gets an error and starts over.
+    /// Handles one round of a digest report. The root and the inner nodes are compared only if they
+    /// reflect exactly the incremental reports that this NameNode has applied. If they do not, or
+    /// if a round is missing, the DataNode gets an error and starts over.
     pub(crate) fn digest_report(
         &mut self,
         editor: &mut Editor<'_>,
@@ -75,8 +75,13 @@ impl Reports {
         report: &DigestReport,
     ) -> Result<Option<DigestRequest>, Fault> {
         let applied = self.sender(node).incremental;
-        let is_list = matches!(report.round, DigestRound::Replicas { .. });
-        let is_in_sequence = if is_list {
+        // A report can have dozens of these rounds, and on a busy DataNode an incremental report
+        // would overtake one of them in every attempt. At worst, that makes a leaf differ.
+        let may_lag = matches!(
+            report.round,
+            DigestRound::Leaves { .. } | DigestRound::Replicas { .. }
+        );
+        let is_in_sequence = if may_lag {
             self.sender(node)
                 .recent_changes
                 .covers(report.includes, applied)

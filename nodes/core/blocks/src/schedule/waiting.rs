@@ -48,12 +48,13 @@ pub(crate) enum Wait {
     Round(Tick),
     /// Any DataNode to have room for this many bytes.
     Room(Space, StorageType, u64),
+    /// Only its turn, because it has changed since it was last examined. The remaining lists come
+    /// later, because they can hold millions of blocks that are probably still stuck.
+    Turn,
     /// A change to the block, such as the end of a transfer.
     Change,
     /// Anything else, such as another rack.
     Cluster,
-    /// Only its turn, because it has changed since it was last examined.
-    Turn,
 }
 
 impl Wait {

@@ -3,8 +3,10 @@
 use crate::digest::{Disk, digest, finalized};
 use crate::maintenance::{kill_all_except, set_maintenance};
 use crate::world::{EPOCH, World, block, config};
+use hadal_proto::admin::NamenodeStats;
+use hadal_proto::datanode::Action;
 use hadal_proto::storage::{StoragePolicy, StorageType};
-use hadal_types::{BlockId, Epoch, HaState, InodeId, ReplicaState, unmix};
+use hadal_types::{BlockId, Epoch, HaState, InodeId, ReplicaState, mix, unmix};
 
 /// The number of blocks on DataNodes 0 and 1.
 const FEW: u64 = 20;
@@ -125,7 +127,8 @@ fn new_active_finds_whatever_went_wrong_while_it_was_a_standby() {
     let stats = w.m.fs_stats();
     assert_eq!(
         (stats.endangered_blocks, stats.badly_distributed_blocks),
-        (1, FEW)
+        (1, FEW),
+        "the new active overlooked blocks"
     );
     assert_eq!((w.m.stats().postponed, w.m.misplaced_blocks()), (1, 1));
 
@@ -138,6 +141,52 @@ fn new_active_finds_whatever_went_wrong_while_it_was_a_standby() {
         99,
         "block 31 has enough replicas on DISK"
     );
+}
+
+#[cfg(planted_faults)]
+#[test]
+#[should_panic(expected = "the new active overlooked blocks")]
+fn planted_skip_standby_flags_hides_damage() {
+    let _planted = hadal_types::plant(&[hadal_types::Planted::SkipStandbyFlags]);
+    new_active_finds_whatever_went_wrong_while_it_was_a_standby();
+}
+
+#[test]
+fn report_that_spans_a_failover_or_the_end_of_safe_mode_is_requested_again() {
+    for is_failover in [true, false] {
+        let mut w = World::active(config(), &["/a"]);
+        let mut blocks = [(); 20].map(|()| w.create(1, 5));
+        blocks.sort_by_key(|it| mix(it.id));
+        if !is_failover {
+            w.remove(&[blocks[0].id]);
+            w.m.enter_safe_mode(w.now);
+        }
+        let first = w.part(0, 0, 2, World::packed(&blocks[..10]));
+        w.call(0, first).unwrap();
+        if is_failover {
+            promote(&mut w, Epoch(9));
+        } else {
+            w.m.leave_safe_mode(w.now);
+        }
+        assert_eq!(w.execute(0), [Action::ReportNow]);
+        // The DataNode considers the request met when the report in flight ends.
+        let last = w.part(0, 1, 2, World::packed(&blocks[10..]));
+        w.call(0, last).unwrap();
+        assert_eq!(w.execute(0), [Action::ReportNow]);
+        w.report(0, &blocks);
+        assert!(!w.execute(0).contains(&Action::ReportNow));
+    }
+}
+
+#[test]
+fn policies_count_as_unchecked_right_after_a_storage_changes_type() {
+    let mut w = World::active(config(), &["/a"]);
+    w.stored_on(1, &[0]);
+    w.dns[0].types = vec![StorageType::Ssd];
+    w.heartbeat(0);
+    let mut stats = NamenodeStats::default();
+    w.m.fill_namenode_stats(&mut stats);
+    assert!(stats.is_checking_policies || stats.misplaced_blocks > 0);
 }
 
 #[test]

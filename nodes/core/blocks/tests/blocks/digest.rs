@@ -683,3 +683,35 @@ fn aborted_report_can_be_restarted() {
     assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
     assert!(!w.execute(0).contains(&Action::ReportNow));
 }
+
+#[test]
+fn report_finishes_although_changes_overtake_every_round_of_leaves() {
+    let mut w = World::new(config(), &[RACK]);
+    let mut disk = Disk::new();
+    w.m.remember_storages(vec![(w.dns[0].uuid, w.dns[0].storages[0])]);
+    for id in 1..=9_000 {
+        let new = block(id, 1_000, 5);
+        w.m.load_remembered(new, InodeId(7), 1, false, &[0]);
+        disk.insert(id, (new, ReplicaState::Finalized));
+    }
+    w.next_block = 9_001;
+    w.start_as_standby();
+    w.m.leave_safe_mode(w.now);
+    w.register(0);
+    let mut ask = None;
+    loop {
+        let request = round(&w, 0, reply(&disk, ask.as_ref()), Vec::new());
+        if ask.is_some() {
+            for _ in 0..10 {
+                w.deleted(0, disk.pop_first().unwrap().1.0);
+            }
+        }
+        match w.call(0, request).unwrap() {
+            Response::Digest { ask: None, .. } => break,
+            Response::Digest { ask: next, .. } => ask = next,
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(w.safe().0, disk.len() as u64);
+    assert_eq!(digest(&mut w, 0, &disk).rounds, ["Root"]);
+}

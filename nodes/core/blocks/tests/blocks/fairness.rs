@@ -264,3 +264,54 @@ fn repairs_overtake_all_other_work() {
     }
     panic!("the repair did not start before the deletion was finished");
 }
+
+#[test]
+fn blocks_that_waited_for_a_lost_target_continue_at_full_speed() {
+    for is_dead in [true, false] {
+        let mut w = cluster(&[10]);
+        add_volumes(&mut w, &[8, 9], Archive);
+        w.dns[9].remaining = 0;
+        for dn in 0..8 {
+            store(&mut w, 50, 1, &[dn], Cold);
+        }
+        w.round();
+        w.dns[9].remaining = 100 * GB;
+        if is_dead {
+            w.off = vec![8];
+            w.advance(config().dead_interval_ms);
+            (0..8).for_each(|dn| drop(w.execute(dn)));
+        } else {
+            w.dns[8].remaining = 0;
+        }
+        assert_eq!(finish_all(&mut w).len(), 400);
+    }
+}
+
+#[test]
+fn new_repairs_do_not_wait_while_stuck_blocks_are_reexamined() {
+    let mut w = cluster(&[4]);
+    store(&mut w, 2_000, 5, &[0, 1, 2, 3], Hot);
+    w.off = vec![3];
+    w.pass(config().stale_interval_ms, &w.running());
+    w.stored_on(3, &[0, 1]);
+    w.advance(3_000);
+    w.heartbeat(3);
+    let before = w.m.scheduling_attempts();
+    while w.m.scheduling_attempts() - before < 500 && w.m.poll_timeout() <= Some(w.now) {
+        w.m.handle_timeout(w.now);
+    }
+    assert_eq!(w.m.stats().pending_replication, 1);
+}
+
+#[test]
+fn deleting_a_corrupt_replica_wakes_the_block_that_needs_its_datanode() {
+    let mut w = cluster(&[3]);
+    store(&mut w, 2_000, 4, &[0, 1, 2], Hot);
+    let damaged = [(); 4].map(|()| w.stored_on(3, &[0, 1, 2]));
+    damaged.iter().for_each(|it| w.mark_corrupt(2, *it));
+    w.round();
+    for block in w.deletions(2) {
+        w.deleted(2, block);
+    }
+    assert_eq!(finish_all(&mut w).len(), 4);
+}
