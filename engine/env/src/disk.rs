@@ -247,6 +247,13 @@ pub trait Disk: Clone + 'static {
     /// buffer must not wait for another task that needs a buffer from the same shard.
     fn buf(&self, capacity: usize) -> impl Future<Output = Self::Buf>;
 
+    /// Returns a handle that has `bytes` of buffers to itself, in addition to the shard's pool. I/O
+    /// that is stuck on another disk can exhaust the pool, but not this reserve.
+    #[must_use]
+    fn with_reserve(&self, _bytes: usize) -> Self {
+        self.clone()
+    }
+
     /// Opens a file. A newly created file is durable only after [`Disk::sync_dir`] is called on its
     /// directory.
     fn open(

@@ -5,6 +5,7 @@ use core::future::{Future, poll_fn};
 use core::pin::pin;
 use core::task::{Context, Waker};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
 
@@ -89,6 +90,7 @@ pub struct IoWatch(Arc<WatchInner>);
 #[derive(Default)]
 struct WatchInner {
     operations: Mutex<Operations>,
+    is_closed: AtomicBool,
     health_changed: Notify,
 }
 
@@ -122,13 +124,34 @@ impl IoWatch {
 
     /// Resolves once the disk's health is `threshold` or worse. Cancel-safe.
     pub async fn reaches(&self, threshold: DiskHealth) {
-        loop {
-            let mark = self.0.health_changed.mark();
-            if self.health() >= threshold {
-                return;
-            }
-            self.0.health_changed.changed(mark).await;
-        }
+        self.0
+            .health_changed
+            .until(|| self.health() >= threshold)
+            .await;
+    }
+
+    /// Makes all later operations on the disk fail, so that no task can touch another disk that is
+    /// mounted in its place. Operations that have already started continue.
+    pub fn close(&self) {
+        self.0.is_closed.store(true, SeqCst);
+        self.0.health_changed.notify();
+    }
+
+    /// Returns whether [`Self::close`] has been called.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.is_closed.load(SeqCst)
+    }
+
+    /// Resolves once [`Self::close`] has been called. Cancel-safe.
+    pub async fn closed(&self) {
+        self.0.health_changed.until(|| self.is_closed()).await;
+    }
+
+    /// Returns whether no operation is waiting for the disk.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.operations().waiting.is_empty()
     }
 
     /// Runs `operation` and measures how long it waits for the disk. `is_direct` means that the

@@ -42,6 +42,17 @@ impl Notify {
         self.inner.count.load(Ordering::SeqCst)
     }
 
+    /// Resolves once `condition` holds, checking it now and after each notification. Cancel-safe.
+    pub async fn until(&self, condition: impl Fn() -> bool) {
+        loop {
+            let mark = self.mark();
+            if condition() {
+                return;
+            }
+            self.changed(mark).await;
+        }
+    }
+
     /// Resolves once a notification has been sent after `mark`. Cancel-safe.
     pub async fn changed(&self, mark: u64) {
         while self.mark() == mark {

@@ -2,96 +2,93 @@
 
 use crate::io_watch::IoClass;
 use crate::{
-    ALIGN, Clock, Create, DirEntry, Disk, DiskError, DiskHealth, File, IoWatch, OpenOptions, Space,
+    ALIGN, Clock, Create, DirEntry, Disk, DiskError, DiskHealth, DiskOp, File, IoWatch,
+    OpenOptions, Space, within,
 };
-use core::convert::Infallible;
-use core::future::{Future, poll_fn};
+use core::future::Future;
 use core::ops::Range;
-use core::pin::pin;
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use futures_util::future::join;
+use std::io;
+use std::path::Path;
 
-/// Wraps a disk, and reports the operations under each watched directory to that directory's
-/// [`IoWatch`]. It never fails or cancels an operation.
+/// Accesses one device, and reports the operations to its [`IoWatch`]. It never cancels an
+/// operation, and rejects new ones only after [`IoWatch::close`].
 #[derive(Clone)]
 pub struct WatchedDisk<D> {
     disk: D,
-    watches: Rc<[(PathBuf, IoWatch)]>,
+    watch: IoWatch,
 }
 
 impl<D: Disk> WatchedDisk<D> {
-    /// Watches the given directories. Operations on other paths are not tracked.
-    pub fn new(disk: D, watches: impl IntoIterator<Item = (PathBuf, IoWatch)>) -> Self {
-        let watches = watches.into_iter().collect();
-        Self { disk, watches }
+    /// Wraps `disk`. Use the result only for paths on the device that `watch` stands for.
+    pub fn new(disk: D, watch: IoWatch) -> Self {
+        Self { disk, watch }
     }
 
-    /// Returns the watch of the innermost watched directory that contains `path`.
-    #[must_use]
-    pub fn watch_of(&self, path: &Path) -> Option<&IoWatch> {
-        let containing = self.watches.iter().filter(|(dir, _)| path.starts_with(dir));
-        let innermost = containing.max_by_key(|(dir, _)| dir.as_os_str().len());
-        innermost.map(|(_, watch)| watch)
-    }
-
-    /// Writes and reads the file at `path` with direct I/O every `interval_ms`, forever. This lets
-    /// the watch notice a hang on an idle disk, see that a busy disk is making progress, and know
-    /// when a hang has ended. Errors are ignored, because a disk that returns errors is not hung.
-    pub async fn probe(&self, clock: &impl Clock, path: &Path, interval_ms: u64) -> Infallible {
-        let pause = || clock.sleep_until(clock.now().after_ms(interval_ms));
+    /// Writes and reads the file at `path` with direct I/O every `interval_ms`, until the watch is
+    /// closed. This lets the watch notice a hang on an idle disk, see that a busy disk is making
+    /// progress, and know when a hang has ended. Errors are ignored, because a disk that returns
+    /// errors is not hung.
+    pub async fn probe(&self, clock: &impl Clock, path: &Path, interval_ms: u64) {
+        let is_due = async || {
+            within(clock, interval_ms, self.watch.closed())
+                .await
+                .is_none()
+        };
         // Hold on to the buffers between probes, because hung operations may exhaust the pool.
         let (mut written, mut read) = (self.buf(ALIGN).await, self.buf(ALIGN).await);
         written.as_mut().fill(0);
         let file = loop {
-            match self.open(path, OpenOptions::create().direct()).await {
-                Ok(file) => break file,
-                Err(_) => pause().await,
+            if let Ok(file) = self.open(path, OpenOptions::create().direct()).await {
+                break file;
+            }
+            if !is_due().await {
+                return;
             }
         };
         // The loops are independent, so that a stuck write does not hide whether reads work.
-        let mut writes = pin!(async {
+        let writes = async {
             loop {
                 written = file.write_at(written, 0..ALIGN, 0).await.1;
-                pause().await;
+                if !is_due().await {
+                    return;
+                }
             }
-        });
-        let mut reads = pin!(async {
-            loop {
-                pause().await;
+        };
+        let reads = async {
+            while is_due().await {
                 read = file.read_at(read, 0..ALIGN, 0).await.1;
             }
-        });
-        poll_fn(|context| {
-            let _: core::task::Poll<Infallible> = writes.as_mut().poll(context);
-            reads.as_mut().poll(context)
-        })
-        .await
+        };
+        join(writes, reads).await;
     }
 
-    fn track<T>(
-        &self,
-        path: &Path,
-        class: IoClass,
-        operation: impl Future<Output = T>,
-    ) -> impl Future<Output = T> {
-        track(self.watch_of(path), class, false, operation)
+    /// Watches `work`, which reads from the device by other means, as if it were a single read.
+    pub async fn track_read<T>(&self, work: impl Future<Output = T>) -> T {
+        self.watch.track(IoClass::Read, false, work).await
     }
 }
 
+fn check_open(watch: &IoWatch) -> Result<(), DiskError> {
+    if watch.is_closed() {
+        // Not `DiskOp::Read`, which would suggest that the data is damaged.
+        let source = io::Error::other("its disk is out of service");
+        return Err(DiskError::new(DiskOp::Open, "a file", source));
+    }
+    Ok(())
+}
+
 fn track<T>(
-    watch: Option<&IoWatch>,
+    watch: &IoWatch,
     class: IoClass,
-    is_direct: bool,
-    operation: impl Future<Output = T>,
-) -> impl Future<Output = T> {
+    operation: impl Future<Output = Result<T, DiskError>>,
+) -> impl Future<Output = Result<T, DiskError>> {
     // Each async layer stores its own copy of the future that it wraps. Boxing the future keeps
     // those copies small.
     let operation = Box::pin(operation);
     async move {
-        match watch {
-            Some(watch) => watch.track(class, is_direct, operation).await,
-            None => operation.await,
-        }
+        check_open(watch)?;
+        watch.track(class, false, operation).await
     }
 }
 
@@ -109,16 +106,15 @@ impl<D: Disk> Disk for WatchedDisk<D> {
             Create::No => IoClass::Read,
             Create::IfMissing | Create::New => IoClass::Write,
         };
-        let watch = self.watch_of(path);
         Ok(WatchedFile {
-            file: track(watch, class, false, self.disk.open(path, options)).await?,
-            watch: watch.cloned(),
+            file: track(&self.watch, class, self.disk.open(path, options)).await?,
+            watch: self.watch.clone(),
             is_direct: options.direct,
         })
     }
 
     fn create_dir_all(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>> {
-        self.track(path, IoClass::Write, self.disk.create_dir_all(path))
+        track(&self.watch, IoClass::Write, self.disk.create_dir_all(path))
     }
 
     fn read_dir(&self, path: &Path) -> impl Future<Output = Result<Vec<DirEntry>, DiskError>> {
@@ -136,43 +132,44 @@ impl<D: Disk> Disk for WatchedDisk<D> {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = Result<(), DiskError>> {
-        self.track(from, IoClass::Write, self.disk.rename(from, to))
+        track(&self.watch, IoClass::Write, self.disk.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>> {
-        self.track(path, IoClass::Write, self.disk.remove_file(path))
+        track(&self.watch, IoClass::Write, self.disk.remove_file(path))
     }
 
-    fn remove_dir_all(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>> {
+    async fn remove_dir_all(&self, path: &Path) -> Result<(), DiskError> {
+        check_open(&self.watch)?;
         // Not tracked, for the same reason as `read_dir`.
-        self.disk.remove_dir_all(path)
+        self.disk.remove_dir_all(path).await
     }
 
     fn sync_dir(&self, path: &Path) -> impl Future<Output = Result<(), DiskError>> {
-        self.track(path, IoClass::Sync, self.disk.sync_dir(path))
+        track(&self.watch, IoClass::Sync, self.disk.sync_dir(path))
     }
 
     fn exists(&self, path: &Path) -> impl Future<Output = Result<bool, DiskError>> {
-        self.track(path, IoClass::Read, self.disk.exists(path))
+        track(&self.watch, IoClass::Read, self.disk.exists(path))
     }
 
     fn space(&self, path: &Path) -> impl Future<Output = Result<Space, DiskError>> {
-        self.track(path, IoClass::Read, self.disk.space(path))
+        track(&self.watch, IoClass::Read, self.disk.space(path))
     }
 
     fn lock(&self, path: &Path) -> impl Future<Output = Result<D::Lock, DiskError>> {
-        self.track(path, IoClass::Write, self.disk.lock(path))
+        track(&self.watch, IoClass::Write, self.disk.lock(path))
     }
 
-    fn health(&self, path: &Path) -> DiskHealth {
-        self.watch_of(path).map(IoWatch::health).unwrap_or_default()
+    fn health(&self, _path: &Path) -> DiskHealth {
+        self.watch.health()
     }
 }
 
 /// A file that was opened through a [`WatchedDisk`].
 pub struct WatchedFile<F> {
     file: F,
-    watch: Option<IoWatch>,
+    watch: IoWatch,
     is_direct: bool,
 }
 
@@ -186,38 +183,41 @@ impl<F> WatchedFile<F> {
 impl<F: File> File for WatchedFile<F> {
     type Buf = F::Buf;
 
-    fn read_at(
+    async fn read_at(
         &self,
         buf: F::Buf,
         range: Range<usize>,
         offset: u64,
-    ) -> impl Future<Output = (Result<usize, DiskError>, F::Buf)> {
-        let read = self.file.read_at(buf, range, offset);
-        track(self.watch.as_ref(), IoClass::Read, self.is_direct, read)
+    ) -> (Result<usize, DiskError>, F::Buf) {
+        if let Err(error) = check_open(&self.watch) {
+            return (Err(error), buf);
+        }
+        let read = Box::pin(self.file.read_at(buf, range, offset));
+        self.watch.track(IoClass::Read, self.is_direct, read).await
     }
 
-    fn write_at(
+    async fn write_at(
         &self,
         buf: F::Buf,
         range: Range<usize>,
         offset: u64,
-    ) -> impl Future<Output = (Result<(), DiskError>, F::Buf)> {
-        let write = self.file.write_at(buf, range, offset);
-        track(self.watch.as_ref(), IoClass::Write, self.is_direct, write)
+    ) -> (Result<(), DiskError>, F::Buf) {
+        if let Err(error) = check_open(&self.watch) {
+            return (Err(error), buf);
+        }
+        let write = Box::pin(self.file.write_at(buf, range, offset));
+        self.watch
+            .track(IoClass::Write, self.is_direct, write)
+            .await
     }
 
     fn sync_data(&self) -> impl Future<Output = Result<(), DiskError>> {
-        track(
-            self.watch.as_ref(),
-            IoClass::Sync,
-            false,
-            self.file.sync_data(),
-        )
+        track(&self.watch, IoClass::Sync, self.file.sync_data())
     }
 
     fn reserve(&self, offset: u64, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let reserve = self.file.reserve(offset, length);
-        track(self.watch.as_ref(), IoClass::Write, false, reserve)
+        track(&self.watch, IoClass::Write, reserve)
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
@@ -230,15 +230,10 @@ impl<F: File> File for WatchedFile<F> {
 
     fn truncate(&self, length: u64) -> impl Future<Output = Result<(), DiskError>> {
         let truncate = self.file.truncate(length);
-        track(self.watch.as_ref(), IoClass::Write, false, truncate)
+        track(&self.watch, IoClass::Write, truncate)
     }
 
     fn length(&self) -> impl Future<Output = Result<u64, DiskError>> {
-        track(
-            self.watch.as_ref(),
-            IoClass::Read,
-            false,
-            self.file.length(),
-        )
+        track(&self.watch, IoClass::Read, self.file.length())
     }
 }

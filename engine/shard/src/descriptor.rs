@@ -96,6 +96,14 @@ impl Descriptor {
         }
     }
 
+    /// Returns a handle that keeps the file open, for use on another thread.
+    pub(crate) fn share(&self) -> io::Result<Arc<fs::File>> {
+        match self {
+            Self::Ring(_) => Ok(Arc::new(self.fd().try_clone_to_owned()?.into())),
+            Self::Threads(blocking) => Ok(Arc::clone(&blocking.file)),
+        }
+    }
+
     /// Reads once into `buf[range]`. The read may be short.
     pub(crate) async fn read_at(
         &self,

@@ -3,10 +3,9 @@
 use crate::descriptor::{self, Descriptor};
 use crate::directory::{create_all, list, visit_entries};
 use crate::page_cache;
-use crate::workers::{reading, writing};
-use crate::{IoBackend, Pool, ShardBuf, ShardFile};
+use crate::workers::{DiskWorkers, reading, writing};
+use crate::{DirLock, IoBackend, Pool, ShardBuf, ShardFile};
 use hadal_env::{Create, DirEntry, Disk, DiskError, DiskOp, OpenOptions, Space};
-use nix::fcntl::{Flock, FlockArg};
 use rustix::fs::{Advice, OFlags, fadvise};
 use std::future::Future;
 use std::io;
@@ -49,13 +48,6 @@ impl ShardDisk {
     }
 }
 
-/// An exclusive file lock (`flock`). It conflicts with locks taken through any other open
-/// descriptor, even in this process. Released on drop or when the process exits.
-#[derive(Debug)]
-pub struct DirLock {
-    _flock: Flock<std::fs::File>,
-}
-
 impl Disk for ShardDisk {
     type File = ShardFile;
     type Buf = ShardBuf;
@@ -63,6 +55,10 @@ impl Disk for ShardDisk {
 
     fn buf(&self, capacity: usize) -> impl Future<Output = ShardBuf> {
         self.pool.buf(capacity)
+    }
+
+    fn with_reserve(&self, bytes: usize) -> Self {
+        Self::new(self.backend, self.pool.with_reserve(bytes))
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<ShardFile, DiskError> {
@@ -84,17 +80,23 @@ impl Disk for ShardDisk {
         } else {
             OFlags::RDONLY
         };
-        let cached = (options.create == Create::No)
+        let workers = DiskWorkers::of(path);
+        let backend = if workers.is_remote() || (options.write && workers.is_isolated()) {
+            IoBackend::Threads
+        } else {
+            self.backend
+        };
+        let cached = (options.create == Create::No && !workers.is_remote())
             .then(|| page_cache::open(path, access | OFlags::from_bits_retain(flags as u32)));
         let file = match cached.flatten() {
-            Some(fd) => Descriptor::new(self.backend, path, fd.into()),
-            None => Descriptor::open(self.backend, path, options.write, flags)
+            Some(fd) => Descriptor::new(backend, path, fd.into()),
+            None => Descriptor::open(backend, path, options.write, flags)
                 .await
                 .map_err(|source| {
                     DiskError::new(DiskOp::Open, path, explain_open_error(source, options))
                 })?,
         };
-        let file = ShardFile::new(file, path.to_owned(), options.direct);
+        let file = ShardFile::new(file, path.to_owned(), options, workers);
         if options.random {
             // This is only a hint, so ignore errors.
             let _ = fadvise(file.fd(), 0, None, Advice::Random);
@@ -168,20 +170,8 @@ impl Disk for ShardDisk {
     }
 
     async fn lock(&self, path: &Path) -> Result<DirLock, DiskError> {
-        let locked = writing(path, |path| {
-            let file = std::fs::OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(path)?;
-            Flock::lock(file, FlockArg::LockExclusiveNonblock)
-                .map_err(|(_, errno)| io::Error::from(errno))
-        });
-        let flock = locked
-            .await
-            .map_err(|source| DiskError::new(DiskOp::Lock, path, source))?;
-        Ok(DirLock { _flock: flock })
+        let locked = writing(path, DirLock::acquire).await;
+        locked.map_err(|source| DiskError::new(DiskOp::Lock, path, source))
     }
 }
 

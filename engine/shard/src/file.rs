@@ -3,15 +3,16 @@
 use crate::ShardBuf;
 use crate::descriptor::Descriptor;
 use crate::page_cache;
-use crate::workers::DiskWorkers;
+use crate::workers::{DiskWorkers, Workers};
 use futures_util::future::{FutureExt, LocalBoxFuture, Shared};
-use hadal_env::{ALIGN, DiskError, DiskOp, File};
+use hadal_env::{ALIGN, DiskError, DiskOp, File, OpenOptions};
 use nix::sys::stat::fstat;
 use std::cell::RefCell;
 use std::io;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// An open file.
 #[derive(Debug)]
@@ -19,7 +20,38 @@ pub struct ShardFile {
     file: Descriptor,
     path: PathBuf,
     direct: bool,
+    is_writable: bool,
     syncs: Syncs,
+    workers: &'static DiskWorkers,
+    /// Declared last, so that it outlives the other references to the file.
+    closer: Closer,
+}
+
+/// Drops the last reference to a file on one of its disk's threads.
+#[derive(Debug)]
+struct Closer(Option<(Arc<std::fs::File>, &'static Workers)>);
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        if let Some((file, workers)) = self.0.take() {
+            workers.spawn(move || drop(file));
+        }
+    }
+}
+
+impl Drop for ShardFile {
+    fn drop(&mut self) {
+        let disk = self.workers;
+        let is_deleted = || fstat(self.fd()).is_ok_and(|it| it.st_nlink == 0);
+        let workers = if disk.is_remote() && !self.is_writable {
+            &disk.reads
+        } else if disk.is_isolated() && (self.is_writable || is_deleted()) {
+            &disk.writes
+        } else {
+            return;
+        };
+        self.closer.0 = self.file.share().ok().map(|file| (file, workers));
+    }
 }
 
 /// A sync that outlives its caller. The error is an `errno`.
@@ -53,11 +85,19 @@ impl Syncs {
 }
 
 impl ShardFile {
-    pub(crate) fn new(file: Descriptor, path: PathBuf, direct: bool) -> Self {
+    pub(crate) fn new(
+        file: Descriptor,
+        path: PathBuf,
+        options: OpenOptions,
+        workers: &'static DiskWorkers,
+    ) -> Self {
         Self {
             file,
             path,
-            direct,
+            direct: options.direct,
+            is_writable: options.write,
+            workers,
+            closer: Closer(None),
             syncs: Syncs::default(),
         }
     }
@@ -105,7 +145,7 @@ impl ShardFile {
     }
 
     pub(crate) fn workers(&self) -> &'static DiskWorkers {
-        DiskWorkers::of(&self.path)
+        self.workers
     }
 
     async fn read_loop(
@@ -115,7 +155,7 @@ impl ShardFile {
         offset: u64,
     ) -> (io::Result<usize>, ShardBuf) {
         let mut done = 0;
-        if !self.direct {
+        if !self.direct && !self.workers.is_remote() {
             // A task that reads only cached data must still yield to other tasks.
             tokio::task::coop::consume_budget().await;
             done = page_cache::read(self.fd(), &mut buf.as_mut()[range.clone()], offset);
@@ -232,7 +272,7 @@ impl File for ShardFile {
     }
 
     fn is_cached(&self, range: Range<u64>) -> bool {
-        page_cache::holds(self.fd(), range)
+        !self.workers.is_remote() && page_cache::holds(self.fd(), range)
     }
 
     fn start_writeback(&self, range: Range<u64>) {
@@ -259,8 +299,14 @@ impl File for ShardFile {
     }
 
     async fn length(&self) -> Result<u64, DiskError> {
-        let stat = fstat(self.fd().as_fd())
-            .map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
+        let stat = if self.workers.is_remote()
+            && let Ok(file) = self.file.share()
+        {
+            self.workers.reads.run(move || fstat(file.as_fd())).await
+        } else {
+            fstat(self.fd())
+        };
+        let stat = stat.map_err(|errno| self.error(DiskOp::Directory, errno.into()))?;
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
 }

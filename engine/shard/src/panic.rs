@@ -15,6 +15,7 @@ use std::io::Write;
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::pin::pin;
 use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The process's exit code after a panic on a shard (`EX_SOFTWARE` in sysexits.h).
@@ -93,9 +94,17 @@ fn exit_after_panic(description: &str) -> ! {
     stop_process(PANIC_EXIT_CODE, &text)
 }
 
+static IS_EXITING: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether [`exit_within`] has been called.
+pub(crate) fn is_exiting() -> bool {
+    IS_EXITING.load(Relaxed)
+}
+
 /// Makes the process exit with `exit_code` if it is still running after `timeout`. Call this before
 /// a shutdown step that could block, for example on a hung disk.
 pub fn exit_within(timeout: Duration, exit_code: i32) {
+    IS_EXITING.store(true, Relaxed);
     let thread = std::thread::Builder::new().name("exit timeout".to_owned());
     drop(thread.spawn(move || {
         std::thread::sleep(timeout);

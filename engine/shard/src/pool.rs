@@ -33,16 +33,47 @@ const CLASSES: [usize; 5] = [ALIGN, 64 << 10, 256 << 10, 1 << 20, HUGE_BYTES];
 #[derive(Clone)]
 pub struct Pool {
     shared: Arc<PoolInner>,
+    /// See [`Self::with_reserve`].
+    reserve: Option<Arc<Budget>>,
 }
 
 struct PoolInner {
     bound_bytes: usize,
+    budget: Arc<Budget>,
+    slabs: Mutex<Slabs>,
+}
+
+/// A limit on the buffers in use.
+struct Budget {
     /// One permit per free page ([`ALIGN`] bytes). Permits are granted in FIFO order, so that small
     /// requests cannot starve a large one.
     pages: Semaphore,
     /// One permit for each free page in the reserve ([`RESERVED_PAGES`]).
     reserved: Semaphore,
-    slabs: Mutex<Slabs>,
+}
+
+impl Budget {
+    fn new(bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            pages: Semaphore::new(bytes / ALIGN),
+            reserved: Semaphore::new(RESERVED_PAGES),
+        })
+    }
+
+    /// Takes `pages` from this budget. Also returns whether it took one of the reserved pages.
+    async fn charge(self: &Arc<Self>, pages: u32) -> (Arc<Self>, bool) {
+        let (permit, reserved) = if pages == 1 {
+            let regular_page = pin!(self.pages.acquire());
+            match select(regular_page, pin!(self.reserved.acquire())).await {
+                Either::Left((permit, _)) => (permit, false),
+                Either::Right((permit, _)) => (permit, true),
+            }
+        } else {
+            (self.pages.acquire_many(pages).await, false)
+        };
+        permit.expect("the semaphore is never closed").forget();
+        (Arc::clone(self), reserved)
+    }
 }
 
 /// One huge page, divided into buffers of a single size class.
@@ -153,12 +184,22 @@ impl Pool {
         let bound_bytes = bound_bytes.max(HUGE_BYTES) / ALIGN * ALIGN;
         let shared = PoolInner {
             bound_bytes,
-            pages: Semaphore::new(bound_bytes / ALIGN),
-            reserved: Semaphore::new(RESERVED_PAGES),
+            budget: Budget::new(bound_bytes),
             slabs: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
+            reserve: None,
+        }
+    }
+
+    /// Returns a handle that can take up to `bytes` beyond the bound while the pool is exhausted.
+    /// Only the handle's clones share this reserve, and [`Self::used_bytes`] does not count it.
+    #[must_use]
+    pub fn with_reserve(&self, bytes: usize) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            reserve: Some(Budget::new(bytes)),
         }
     }
 
@@ -182,16 +223,16 @@ impl Pool {
         let class = CLASSES.iter().position(|size| *size >= bytes);
         let charged = class.map_or(bytes, |class| CLASSES[class]);
         let pages = u32::try_from(charged / ALIGN).expect("a buffer is less than 16 TiB");
-        let (permit, reserved) = if pages == 1 {
-            let regular_page = pin!(self.shared.pages.acquire());
-            match select(regular_page, pin!(self.shared.reserved.acquire())).await {
-                Either::Left((permit, _)) => (permit, false),
-                Either::Right((permit, _)) => (permit, true),
+        let shared = pin!(self.shared.budget.charge(pages));
+        let (budget, reserved) = match &self.reserve {
+            Some(reserve) => {
+                select(shared, pin!(reserve.charge(pages)))
+                    .await
+                    .factor_first()
+                    .0
             }
-        } else {
-            (self.shared.pages.acquire_many(pages).await, false)
+            None => shared.await,
         };
-        permit.expect("the semaphore is never closed").forget();
         let (start, backing) = match class {
             Some(class) => {
                 let (slab, slot, start) = self.shared.slabs().take(class, bound_bytes);
@@ -207,6 +248,7 @@ impl Pool {
             bytes,
             charged,
             reserved,
+            budget,
             backing,
             pool: Arc::clone(&self.shared),
         }
@@ -221,8 +263,8 @@ impl Pool {
     /// The number of bytes currently in use.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
-        let reserved = RESERVED_PAGES - self.shared.reserved.available_permits();
-        let free_bytes = self.shared.pages.available_permits() * ALIGN;
+        let reserved = RESERVED_PAGES - self.shared.budget.reserved.available_permits();
+        let free_bytes = self.shared.budget.pages.available_permits() * ALIGN;
         self.shared.bound_bytes - free_bytes + reserved * ALIGN
     }
 
@@ -264,6 +306,7 @@ pub struct ShardBuf {
     charged: usize,
     /// Whether this buffer uses one of the reserved pages.
     reserved: bool,
+    budget: Arc<Budget>,
     backing: Backing,
     pool: Arc<PoolInner>,
 }
@@ -334,9 +377,9 @@ impl Drop for ShardBuf {
             Backing::Released => {}
         }
         if self.reserved {
-            self.pool.reserved.add_permits(1);
+            self.budget.reserved.add_permits(1);
         } else {
-            self.pool.pages.add_permits(self.charged / ALIGN);
+            self.budget.pages.add_permits(self.charged / ALIGN);
         }
     }
 }
@@ -396,6 +439,23 @@ mod tests {
             assert!(
                 buf.as_ref().iter().all(|byte| usize::from(*byte) == index),
                 "buffer {index} was overwritten"
+            );
+        }
+    }
+
+    #[test]
+    fn stuck_disks_cannot_take_the_reserve_of_another() {
+        let pool = Pool::new(4 << 20);
+        let [first, second, healthy] = [(); 3].map(|()| pool.with_reserve(2 << 20));
+        let exhaust = |pool: &Pool, bytes| -> Vec<_> {
+            std::iter::from_fn(|| pool.buf(bytes).now_or_never()).collect()
+        };
+        let _stuck = [first, second].map(|it| (exhaust(&it, 1 << 20), exhaust(&it, 1)));
+        for _ in 0..2 {
+            let large = exhaust(&healthy, 1 << 20);
+            assert_eq!(
+                (large.len(), exhaust(&healthy, 1).len()),
+                (2, RESERVED_PAGES)
             );
         }
     }

@@ -4,6 +4,7 @@
 use crate::Cores;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, RwLock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
@@ -29,11 +30,39 @@ pub fn register_disk(dir: &Path) {
     }
 }
 
+/// Like [`register_disk`], but also moves work to the disk's threads if a hang could otherwise
+/// spread through a shard or its ring. `has_siblings` tells whether the shards serve other disks too.
+/// This waits for the disk.
+pub async fn isolate_disk(dir: &Path, has_siblings: bool) {
+    /// The `statfs` types of FUSE, NFS, CIFS, SMB2, Ceph, Lustre and 9P.
+    const REMOTE: [u32; 7] = [
+        0x6573_5546,
+        0x6969,
+        0xff53_4d42,
+        0xfe53_4d42,
+        0x00c3_6400,
+        0x0bd0_0bd0,
+        0x0102_1997,
+    ];
+    register_disk(dir);
+    let is_remote = reading(dir, |dir| {
+        let found = dir.ancestors().find_map(|it| rustix::fs::statfs(it).ok());
+        found.is_some_and(|it| REMOTE.contains(&(it.f_type as u32)))
+    });
+    let (is_remote, workers) = (is_remote.await, DiskWorkers::of(dir));
+    workers.is_remote.store(is_remote, Relaxed);
+    workers
+        .is_isolated
+        .store(is_remote || has_siblings, Relaxed);
+}
+
 /// One disk's threads. Reads have their own, because a frozen file system still serves them.
 #[derive(Debug)]
 pub(crate) struct DiskWorkers {
     pub(crate) reads: Workers,
     pub(crate) writes: Workers,
+    is_remote: AtomicBool,
+    is_isolated: AtomicBool,
 }
 
 impl DiskWorkers {
@@ -41,7 +70,21 @@ impl DiskWorkers {
         Self {
             reads: Workers::new(format!("{name} read")),
             writes: Workers::new(format!("{name} write")),
+            is_remote: AtomicBool::new(false),
+            is_isolated: AtomicBool::new(false),
         }
+    }
+
+    /// Whether any system call can wait for a server, even `open` of a cached path or `fstat`.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.is_remote.load(Relaxed)
+    }
+
+    /// Whether these threads write and close the disk's files. io_uring sorts writes into 64 queues
+    /// by a hash of the inode, so a stuck write blocks files on other disks. Closing a file that was
+    /// written or deleted can wait for the disk too.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.is_isolated.load(Relaxed)
     }
 
     /// Returns the threads of the disk that holds `path`.
@@ -97,8 +140,8 @@ impl Workers {
     }
 }
 
-/// Runs `work`, which only reads from the disk that holds `path`.
-pub(crate) async fn reading<T: Send + 'static>(
+/// Runs `work`, which only reads from the disk that holds `path`, on one of that disk's threads.
+pub async fn reading<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce(&Path) -> T + Send + 'static,
 ) -> T {

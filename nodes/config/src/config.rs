@@ -347,7 +347,8 @@ section! {
     /// DataNode settings.
     pub struct Datanode {
         /// Data directories. Each one is a separate volume. A prefix sets the storage type, as in
-        /// `[SSD]/data/1` or `[ARCHIVE]/data/2`. The default type is DISK.
+        /// `[SSD]/data/1` or `[ARCHIVE]/data/2`. The default type is DISK. `dfsadmin -reconfig`
+        /// applies changes without a restart.
         #[hadoop("dfs.datanode.data.dir")]
         pub dirs: Vec<PathBuf> = vec!["/var/lib/hadal/datanode".into()],
         /// Directory where a DataNode records its list of volumes, so that it can detect an
@@ -422,7 +423,9 @@ section! {
         /// Maximum memory for block stream buffers, which are allocated on demand. If 0, the limit
         /// is `streams_max` times 1 MiB, with a minimum of 256 MiB. The result is then capped at a
         /// quarter of the machine's memory (or of the cgroup limit). A stream is rejected if it
-        /// times out waiting for a buffer.
+        /// times out waiting for a buffer. Up to half is reserved for individual disks, so that a
+        /// hung one cannot take it all. Each volume gets at least 4 MiB per shard, even beyond the
+        /// limit.
         pub buffer_pool: Size = Size(0),
         /// If a DataNode restarts within this time after being shut down for an upgrade, clients
         /// can resume the writes that were in progress (HDFS

@@ -116,6 +116,24 @@ impl Node {
 
     /// Checks that the node's daemon may start. Failed disks are left for the daemon to handle.
     pub fn admit(&self) -> Result<Admission> {
+        self.admit_dirs(true)
+    }
+
+    /// Like [`Self::admit`], but touches only one of a DataNode's disks, because others may be hung.
+    /// Also returns that disk's [`Self::left_imports`].
+    pub fn admit_disk(mut self, dir: &Path) -> Result<(Admission, Vec<u64>)> {
+        let dirs = std::mem::replace(&mut self.dirs, vec![dir.into()]);
+        // Go by position only where the paths do not tell, because removing a disk shifts the list.
+        let (roots, mut partners) = (&mut self.config.import.datanode_dirs, dirs.iter());
+        let is_inside = roots.iter().any(|root| dir.starts_with(root));
+        roots.retain(|root| {
+            let is_partner = partners.next().is_some_and(|it| it == dir);
+            dir.starts_with(root) || (is_partner && !is_inside)
+        });
+        Ok((self.admit_dirs(false)?, self.left_imports()))
+    }
+
+    fn admit_dirs(&self, is_whole_node: bool) -> Result<Admission> {
         let mut locks = Vec::new();
         for dir in self.dirs.iter().filter(|dir| marker::exists(dir)) {
             let locked = lock(dir, File::try_lock_shared).map(|lock| locks.push(lock));
@@ -136,11 +154,11 @@ impl Node {
                 }
                 Ok(_) | Err(store_hdfs::Error::NotFormatted { .. }) => {}
                 // The directory may be unfenced, and no import has ever run here.
-                Err(error) if locks.is_empty() => return Err(error.into()),
+                Err(error) if is_whole_node && locks.is_empty() => return Err(error.into()),
                 Err(_) => {}
             }
         }
-        if denied == roots.len() {
+        if is_whole_node && denied == roots.len() {
             self.check_owner()?;
         }
         if self.role == Role::DataNode {

@@ -1,9 +1,9 @@
 //! Implements `hadal datanode`.
 
 use crate::data_dirs::data_dirs;
+use crate::disk_host::{ProcessHost, may_start};
 use crate::process::{
     Endpoints, SideShard, identity, load, run_daemon, spawn_side_shard, transport,
-    warn_about_unknown_nameservices,
 };
 use crate::rack::datanode_rack;
 use crate::security::NodeSecurity;
@@ -11,8 +11,7 @@ use crate::{NodeArgs, bind, domain_socket, hadoop, http};
 use anyhow::{Context, Result, bail};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_config::config::{Config, Datanode, Member};
-use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer};
-use hadal_import::takeover;
+use hadal_datanode::{DatanodeConfig, NamenodeList, NamenodePeer, RunError};
 use hadal_proto::transfer::pause_timeout_ms;
 use hadal_quic::TransportOptions;
 use hadal_shard::{Cores, POOL_BYTES_MIN, Resources, ShardOptions};
@@ -61,7 +60,7 @@ pub fn accept_volumes(args: &NodeArgs, dirs: &[PathBuf]) -> Result<i32> {
             return Err(anyhow::Error::msg(reason));
         }
         println!(
-            "accepted {} as a new volume; the DataNode will create it at its next startup",
+            "accepted {} as a new volume; the DataNode will create it at its next startup or `dfsadmin -reconfig`",
             dir.display()
         );
     }
@@ -107,6 +106,22 @@ fn pins(section: &Datanode, shards: u16) -> Result<Vec<usize>> {
         );
     }
     Ok(processors)
+}
+
+/// The smallest useful reserve of buffers for a volume: what one writer can have in flight.
+const RESERVE_BYTES_MIN: usize = 4 << 20;
+
+/// Divides a shard's part of `datanode.buffer_pool`. Returns the bytes that all disks share, and
+/// those reserved for each disk.
+fn buffer_bytes(section: &Datanode, shards: u16) -> (usize, usize) {
+    let total = match section.buffer_pool.0 {
+        0 => Resources::available().pool_bytes(section.streams_max as usize),
+        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+    };
+    let total = (total / usize::from(shards)).max(total.min(POOL_BYTES_MIN));
+    // Keep the reserves small even with few disks, because each added disk gets one on top.
+    let reserve = total / 2 / section.dirs.len().max(8);
+    (total - reserve * section.dirs.len(), reserve)
 }
 
 fn actor_config(section: &Datanode) -> ActorConfig {
@@ -196,7 +211,8 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
         dirs: dirs.iter().map(nameservice_dir_of).collect(),
         storage_types,
         state_dir: state_dir.map(nameservice_dir_of),
-        left_imports: crate::import::node(config, takeover::Role::DataNode)?.left_imports(),
+        volume_buffer_bytes: (buffer_bytes(section, shards).1 / nameservices as usize)
+            .max(RESERVE_BYTES_MIN),
         address: section.address.clone(),
         shards,
         http_address: Some(section.http.clone()),
@@ -234,9 +250,9 @@ fn settings(config: &Config, view: &Config, id: &str, shards: u16) -> Result<Dat
 /// Runs `hadal datanode`.
 pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let config = load(args)?;
-    let Some(_admission) = crate::import::admit(&config, takeover::Role::DataNode)? else {
+    if !may_start(&config)? {
         return Ok(hadal_namenode::EXIT_REFUSED);
-    };
+    }
     let id = args
         .id
         .clone()
@@ -253,9 +269,6 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     {
         hadal_shard::register_disk(dir);
     }
-    for dir in &dirs {
-        warn_about_unknown_nameservices(&config.cluster, dir);
-    }
     let settings: Result<Vec<DatanodeConfig>> = config
         .nameservice_views()
         .iter()
@@ -265,11 +278,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     let served = settings.iter().map(|it| it.nameservice.clone()).collect();
     let namenodes = namenode_list(args.clone(), served);
     let local_reads = section.local_reads;
-    let buffers = match section.buffer_pool.0 {
-        0 => Resources::available().pool_bytes(section.streams_max as usize),
-        bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
-    };
-    let buffers = (buffers / usize::from(shards)).max(buffers.min(POOL_BYTES_MIN));
+    let buffers = buffer_bytes(section, shards).0;
     let options = |shard: u16, name: String| ShardOptions {
         pin: pins.get(usize::from(shard)).copied(),
         ..ShardOptions::new(name).buffer_pool_bytes(buffers)
@@ -286,6 +295,7 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
     bind::warn_if_widened(&section.address, section.bind_host, bind);
     let endpoints = Endpoints::new(&section.address, bind, identity, transport);
     let (first, others) = hadal_datanode::federated_shards(settings);
+    let first = first.with_host(ProcessHost::new(args, &config)?);
     let report_times = Arc::new(first.report_times());
     let security = NodeSecurity::for_datanode(&config);
     let mut front_ends = hadoop::datanode_front_ends(&config, shards, &security)?.into_iter();
@@ -319,6 +329,13 @@ pub fn datanode(args: &NodeArgs) -> Result<i32> {
                 .await?)
         },
     )
+    .or_else(|error| match error.downcast_ref() {
+        Some(RunError::NotAdmitted(reason)) => {
+            tracing::error!("{reason}");
+            Ok(hadal_namenode::EXIT_REFUSED)
+        }
+        _ => Err(error),
+    })
 }
 
 #[cfg(test)]

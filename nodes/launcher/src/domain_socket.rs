@@ -103,7 +103,8 @@ async fn send_descriptors(
         .context("its ticket is invalid or has expired")?;
     let open =
         |path: &Path| File::open(path).with_context(|| format!("cannot open {}", path.display()));
-    let (data, meta) = (open(&data)?, open(&meta)?);
+    let (data, meta) =
+        hadal_shard::reading(&data, move |data| anyhow::Ok((open(data)?, open(&meta)?))).await?;
     let sent = stream
         .async_io(tokio::io::Interest::WRITABLE, || {
             let files = [data.as_fd(), meta.as_fd()];

@@ -9,6 +9,7 @@ mod bind;
 mod data_dirs;
 mod datanode;
 mod descriptors;
+mod disk_host;
 mod domain_socket;
 pub mod groups;
 mod hadoop;

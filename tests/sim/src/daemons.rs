@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_blocks::BlockConfig;
 use hadal_client_core::{ClientOptions, CreateOptions, DistributedFileSystem};
-use hadal_datanode::{DatanodeConfig, NamenodePeer};
+use hadal_datanode::{DatanodeConfig, DiskConfig, DiskHost, NamenodePeer};
 use hadal_env::{Env, pause};
 use hadal_journalnode::JournalnodeConfig;
 use hadal_namenode::{
@@ -18,6 +18,7 @@ use hadal_namenode::{
     RunError, StartFrontEnd, Threads,
 };
 use hadal_namesystem::{CheckpointConfig, NamesystemConfig};
+use hadal_proto::admin::SettingChange;
 use hadal_proto::storage::StorageType;
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -159,7 +160,7 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         dirs: vec![PathBuf::from("/data")],
         storage_types: Vec::new(),
         state_dir: None,
-        left_imports: Vec::new(),
+        volume_buffer_bytes: 0,
         address: datanode_address(index).into(),
         shards: 1,
         http_address: None,
@@ -200,6 +201,25 @@ pub fn datanode_config(index: usize, namenodes: usize) -> DatanodeConfig {
         balance_moves_max: 100,
         block_tokens: true,
         software: "simulated".into(),
+    }
+}
+
+/// Stands in for a DataNode's configuration file. The function returns the current settings for
+/// each nameservice.
+pub struct ConfigFile<F>(pub F);
+
+impl<F: Fn() -> Vec<DatanodeConfig>> DiskHost for ConfigFile<F> {
+    fn reload(&self) -> Result<(Vec<DiskConfig>, Vec<SettingChange>), String> {
+        let configs = self.0();
+        let disks = (0..configs[0].dirs.len()).map(|index| DiskConfig {
+            dirs: configs.iter().map(|it| it.dirs[index].clone()).collect(),
+            storage_type: configs[0]
+                .storage_types
+                .get(index)
+                .copied()
+                .unwrap_or_default(),
+        });
+        Ok((disks.collect(), Vec::new()))
     }
 }
 

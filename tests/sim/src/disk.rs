@@ -61,6 +61,7 @@ use crate::trace::{Tag, hash_name};
 use crate::world::{Fire, Handle, WorldState};
 use buf::Pool;
 use content::WriteOp;
+use futures_util::future::select;
 use hadal_env::{ALIGN, DirEntry, Disk, DiskError, File, OpenOptions, Space};
 use op::{Reply, Request};
 use state::DiskState;
@@ -69,6 +70,7 @@ use std::future::Future;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -139,6 +141,7 @@ pub struct SimDisk {
     node: NodeId,
     incarnation: u32,
     pool: Arc<Pool>,
+    reserve: Option<Arc<Pool>>,
 }
 
 /// The result of an operation, and the buffer that was lent to it.
@@ -158,6 +161,7 @@ impl SimDisk {
             node,
             incarnation,
             pool,
+            reserve: None,
         }
     }
 
@@ -249,9 +253,24 @@ impl Disk for SimDisk {
     type Lock = SimLock;
 
     async fn buf(&self, capacity: usize) -> SimBuf {
-        self.pool
-            .take(capacity.max(1).next_multiple_of(ALIGN))
-            .await
+        let size = capacity.max(1).next_multiple_of(ALIGN);
+        let shared = pin!(self.pool.take(size));
+        match &self.reserve {
+            Some(reserve) => {
+                select(shared, pin!(reserve.take(size)))
+                    .await
+                    .factor_first()
+                    .0
+            }
+            None => shared.await,
+        }
+    }
+
+    fn with_reserve(&self, bytes: usize) -> Self {
+        Self {
+            reserve: (bytes > 0).then(|| Pool::new(bytes)),
+            ..self.clone()
+        }
     }
 
     async fn open(&self, path: &Path, options: OpenOptions) -> Result<SimFile, DiskError> {

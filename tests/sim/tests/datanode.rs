@@ -3,6 +3,7 @@
 mod background;
 mod buffers;
 mod checksum;
+mod disks;
 mod federation;
 mod heartbeats;
 mod namenodes;

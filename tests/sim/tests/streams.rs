@@ -4,6 +4,7 @@
 mod access_control;
 mod dials;
 mod first_block;
+mod hot_swap;
 mod identity;
 mod kept_stamp;
 mod pipelines;

@@ -40,6 +40,34 @@ protobuf! {
         optional string nn_address = 2;
     }
 
+    /// The response to `dfsadmin -reconfig ... status` (`ReconfigurationProtocol.proto`).
+    pub message GetReconfigurationStatusResponseProto {
+        /// Milliseconds since the Unix epoch, or 0 if there has been no reconfiguration.
+        required int64 start_time = 1;
+        /// `None` while the reconfiguration is running.
+        optional int64 end_time = 2;
+        /// The properties that differed.
+        repeated GetReconfigurationStatusConfigChangeProto changes = 3;
+    }
+
+    /// The outcome of changing one property.
+    pub message GetReconfigurationStatusConfigChangeProto {
+        /// The property's key.
+        required string name = 1;
+        /// The value that was in use.
+        required string old_value = 2;
+        /// The configured value.
+        optional string new_value = 3;
+        /// `None` if the change succeeded.
+        optional string error_message = 4;
+    }
+
+    /// The response to `dfsadmin -reconfig ... properties`.
+    pub message ListReconfigurablePropertiesResponseProto {
+        /// The keys that can change without a restart.
+        repeated string name = 1;
+    }
+
     /// The response to `dfsadmin -getDatanodeInfo`.
     pub message GetDatanodeInfoResponseProto {
         /// Versions and uptime.

@@ -97,6 +97,10 @@ wire_enum! {
         /// DataNode: list one page of the replicas that it no longer serves, but holds for HDFS.
         /// The first `skip` are omitted, and an empty page ends the list.
         @since(7) 131 => HeldReplicas { pool: BlockPoolId, skip: u64 },
+        /// DataNode: reload the configuration, and apply [`DATA_DIRS_SETTING`] in the background.
+        @since(7) 170 => StartReconfiguration,
+        /// DataNode: describe the latest reconfiguration.
+        @since(7) 171 => GetReconfiguration,
         /// NameNode: reload the user-to-group mappings.
         21 => RefreshUserToGroupsMappings,
         /// Active NameNode: dump the state of blocks and DataNodes to `file` in the log directory.
@@ -196,6 +200,37 @@ wire_enum! {
         14 => RollingUpgrade { status: UpgradeStatus },
         /// Response to `Diagnose`.
         15 => Diagnosis { diagnosis: Diagnosis },
+        /// Response to `GetReconfiguration`. `None` if there has been none since startup.
+        @since(7) 170 => Reconfiguration { latest: Option<Reconfiguration> },
+    }
+}
+
+/// The only setting that a running DataNode can change.
+pub const DATA_DIRS_SETTING: &str = "datanode.dirs";
+
+wire_struct! {
+    /// The progress and outcome of `dfsadmin -reconfig`.
+    pub struct Reconfiguration {
+        /// When it started, in milliseconds since the Unix epoch.
+        pub started_ms: u64,
+        /// When it ended, or `None` while it is running.
+        pub ended_ms: Option<u64>,
+        /// The settings that differed from those in use. Empty while it is running.
+        pub changes: Vec<SettingChange>,
+    }
+}
+
+wire_struct! {
+    /// A setting whose configured value differed from the one in use.
+    pub struct SettingChange {
+        /// The full key, as `section.key`.
+        pub key: String,
+        /// The value that was in use.
+        pub from: String,
+        /// The configured value.
+        pub to: String,
+        /// Why the change did not take effect, or did so only in part.
+        pub error: Option<String>,
     }
 }
 

@@ -191,6 +191,10 @@ faults! {
     /// A DataNode takes block token keys only at registration and ignores those in heartbeat
     /// responses.
     ForgetNewKeys,
+    /// A disk that is added to a running DataNode gets no copy of the acknowledged epoch.
+    SkipEpochOnNewDisk,
+    /// Block recovery is told that there is no replica although a volume has not been loaded yet.
+    DenyUnloadedReplicas,
     /// An unregistered DataNode continues as if it were registered.
     IgnoreRegister,
     /// Replicas are not synced, either on `hsync` or when they are finalized.

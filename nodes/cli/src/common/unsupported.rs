@@ -7,7 +7,6 @@ const DFSADMIN_UNSUPPORTED: &[&str] = &[
     "deleteBlockPool",
     "finalizeUpgrade",
     "provisionSnapshotTrash",
-    "reconfig",
     "refresh",
     "refreshCallQueue",
     "refreshServiceAcl",

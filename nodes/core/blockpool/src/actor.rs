@@ -63,8 +63,8 @@ pub struct Actor {
     report_in_flight: bool,
     report_id: u64,
     heartbeat_in_flight: bool,
-    /// Whether the address has changed since the last registration was sent.
-    has_moved: bool,
+    /// Whether the address or the storages have changed since the last registration was sent.
+    is_registration_stale: bool,
     /// The end of the current pause. Until then, only handshake messages are sent.
     pause_until: Tick,
     /// The earliest time to send the next error report after a failure.
@@ -96,7 +96,7 @@ impl Actor {
             report_in_flight: false,
             report_id: 0,
             heartbeat_in_flight: false,
-            has_moved: false,
+            is_registration_stale: false,
             pause_until: Tick(0),
             error_reports_after: Tick(0),
             deletes_due: Tick::NEVER,
@@ -255,7 +255,15 @@ impl Actor {
     /// Handles a change of this DataNode's address. The DataNode re-registers so that the NameNode
     /// learns the new address.
     pub fn handle_moved(&mut self) {
-        self.has_moved = true;
+        self.is_registration_stale = true;
+    }
+
+    /// Like [`Self::set_storages`], but after a volume was added or removed. The DataNode repeats
+    /// the handshake: only a registration removes a storage, and a returning volume may have missed
+    /// a rollback.
+    pub fn handle_storages_changed(&mut self, storages: Vec<StorageUuid>) {
+        self.set_storages(storages);
+        self.is_registration_stale = true;
     }
 
     /// Handles a heartbeat response. If the NameNode granted a report slot, `slot` is the storage
@@ -457,11 +465,11 @@ impl Actor {
             }
             Phase::Register { at, in_flight } if !*in_flight && now >= *at => {
                 *in_flight = true;
-                self.has_moved = false;
+                self.is_registration_stale = false;
                 return Some(ActorOutput::SendRegister);
             }
-            Phase::Serving if self.has_moved => {
-                self.has_moved = false;
+            Phase::Serving if self.is_registration_stale => {
+                self.is_registration_stale = false;
                 self.handle_register_command(now);
                 return self.poll_output(now);
             }

@@ -247,6 +247,15 @@ impl OfferService {
         (epoch > self.durable_epoch).then_some(epoch)
     }
 
+    /// Handles the epoch on a disk that was unavailable at startup. If it is newer than every claim
+    /// so far, the NameNode that this DataNode obeys has been deposed.
+    pub fn handle_late_epoch(&mut self, epoch: Epoch) {
+        if epoch > self.newest().epoch {
+            self.last_claim = Some((epoch, TxId(0)));
+            self.active = None;
+        }
+    }
+
     /// Records that `epoch` is on disk.
     pub fn handle_persisted(&mut self, epoch: Epoch) {
         self.durable_epoch = self.durable_epoch.max(epoch);

@@ -1,8 +1,11 @@
 //! DataNode settings, which `nodes/launcher` builds from the configuration file.
 
+use futures_util::future::LocalBoxFuture;
 use hadal_blockpool::{ActorConfig, ScannerConfig};
 use hadal_env::{Address, IoWatch};
+use hadal_proto::admin::SettingChange;
 use hadal_proto::storage::StorageType;
+use std::any::Any;
 use std::path::{Path, PathBuf};
 use store_replica::StoreOptions;
 
@@ -19,6 +22,44 @@ pub struct NamenodePeer {
 /// returns a description of the configuration error.
 pub type NamenodeList = std::rc::Rc<dyn Fn(&str) -> Result<Vec<NamenodePeer>, String>>;
 
+/// What a DataNode needs from its process in order to manage its disks.
+pub trait DiskHost {
+    /// Prepares the process to use a data directory, or explains why it must not. The future may
+    /// wait for the disk, but must not block the thread. `watch` shows whether the disk is hung.
+    fn admit(
+        &self,
+        _dir: &Path,
+        _watch: &IoWatch,
+    ) -> LocalBoxFuture<'_, Result<Admission, String>> {
+        Box::pin(async { Ok(Admission::default()) })
+    }
+
+    /// Reloads the configuration for `dfsadmin -reconfig`. Returns the disks, and the other
+    /// settings that have changed since startup.
+    ///
+    /// # Errors
+    /// Describes what is wrong with the configuration.
+    fn reload(&self) -> Result<(Vec<DiskConfig>, Vec<SettingChange>), String>;
+}
+
+/// Permission to use a data directory.
+#[derive(Default)]
+pub struct Admission {
+    /// The namespace IDs of the imports from HDFS that were rolled back in the directory.
+    pub left_imports: Vec<u64>,
+    /// Dropped once the DataNode has stopped using the directory.
+    pub guard: Option<Box<dyn Any + Send>>,
+}
+
+/// One entry of `datanode.dirs`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DiskConfig {
+    /// The data directory of each nameservice, in order. The first one identifies the disk.
+    pub dirs: Vec<PathBuf>,
+    /// The type that the NameNodes are told.
+    pub storage_type: StorageType,
+}
+
 /// A DataNode's settings for one nameservice.
 #[derive(Clone, Debug)]
 pub struct DatanodeConfig {
@@ -26,15 +67,16 @@ pub struct DatanodeConfig {
     pub name: String,
     /// The nameservice that these settings apply to. Empty if the nameservice is unnamed.
     pub nameservice: String,
-    /// The data directories, each of which holds one storage.
+    /// The data directories at startup, each of which holds one storage.
     pub dirs: Vec<PathBuf>,
     /// The type of each directory in `dirs`. Directories beyond the end of this list are DISK.
     pub storage_types: Vec<StorageType>,
     /// A directory on a separate disk that holds an extra copy of the volume list. This lets the
     /// DataNode detect missing volumes even if all of its data disks are missing.
     pub state_dir: Option<PathBuf>,
-    /// The namespace IDs of the imports from HDFS that were rolled back on any of `dirs`.
-    pub left_imports: Vec<u64>,
+    /// The buffers that each volume has to itself on each shard, in bytes, in addition to the
+    /// shard's pool. They keep the volume working while a hung disk ties up the pool.
+    pub volume_buffer_bytes: usize,
     /// The address at which others reach the first shard. Shard k listens on this port plus k. A
     /// wildcard stands for the address from which this DataNode reaches the NameNodes.
     pub address: Address,

@@ -46,6 +46,9 @@ pub enum RunError {
         /// Each failed directory and the reason it failed.
         details: String,
     },
+    /// [`crate::DiskHost::admit`] rejected a data directory.
+    #[error("{0}")]
+    NotAdmitted(String),
     /// The configuration is invalid.
     #[error("{0}")]
     Config(String),

@@ -16,7 +16,7 @@
 //! * `transfer`: the data path, which receives, serves, copies, and recovers blocks. It also
 //!   rebuilds, checks, and decodes the members of erasure coding groups.
 //! * `shard`: one thread's replica store, scanners, and other state.
-//! * `volumes`: inspects the data directories, and records known volumes and restart metadata.
+//! * `volumes`: the disks and their data directories, known volumes, and restart metadata.
 //! * `common`: the counters, budgets, health, and block token keys that all shards share.
 //! * `config`: DataNode settings.
 //! * `error`: fatal errors, and the faults sent to peers.
@@ -32,7 +32,7 @@ mod start;
 mod transfer;
 mod volumes;
 
-pub use config::{DatanodeConfig, NamenodeList, NamenodePeer};
+pub use config::{Admission, DatanodeConfig, DiskConfig, DiskHost, NamenodeList, NamenodePeer};
 pub use error::{EXIT_EPOCH_RECORD, EXIT_REFUSED, EXIT_VOLUMES_FAILED, RunError};
 pub use frontends::local::LocalShard;
 pub use hadal_blockpool::PipelineError;

@@ -1,22 +1,21 @@
 //! Starts a DataNode, which runs one thread per shard.
 
 use crate::common::Common;
-use crate::config::{DatanodeConfig, NamenodeList};
+use crate::config::{DatanodeConfig, DiskHost, NamenodeList};
 use crate::error::RunError;
 use crate::frontends::local::LocalShard;
 use crate::frontends::quic;
 use crate::service::{
-    BlockPoolService, actors, admin, failed_volumes, hung_volumes, notices, peer_probes, shutdown,
+    BlockPoolService, actors, admin, failed_volumes, notices, peer_probes, shutdown,
 };
 use crate::shard::jobs::{JobReceiver, JobSender, jobs};
 use crate::shard::notice::{NoticeReceiver, NoticeSender, notices};
 use crate::shard::pools::Pools;
 use crate::shard::short_circuit::LocalReads;
 use crate::shard::{Shard, scanner};
-use crate::volumes;
+use crate::volumes::{Disks, startup};
 use hadal_env::Env;
 use hadal_proto::admin::ReportTimes;
-use hadal_types::DatanodeUuid;
 use std::cell::OnceCell;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -28,6 +27,7 @@ pub struct FirstShard<E: Env> {
     parts: Vec<FirstPart<E>>,
     /// The first nameservice's service, once it is running.
     service: Rc<OnceCell<Weak<BlockPoolService<E>>>>,
+    host: Option<Rc<dyn DiskHost>>,
 }
 
 /// The first shard's state for one nameservice.
@@ -103,7 +103,14 @@ pub fn federated_shards<E: Env>(
         });
     }
     let service = Rc::default();
-    (FirstShard { parts, service }, others)
+    (
+        FirstShard {
+            parts,
+            service,
+            host: None,
+        },
+        others,
+    )
 }
 
 /// Runs a single-shard DataNode until the process exits.
@@ -133,6 +140,15 @@ fn check(config: &DatanodeConfig) -> Result<(), RunError> {
 }
 
 impl<E: Env> FirstShard<E> {
+    /// Enables `dfsadmin -reconfig`, and has `host` check each data directory before it is used.
+    #[must_use]
+    pub fn with_host(self, host: impl DiskHost + 'static) -> Self {
+        Self {
+            host: Some(Rc::new(host)),
+            ..self
+        }
+    }
+
     /// Returns a function that reports whether `dfsadmin -shutdownDatanode` is in progress. If it
     /// is, the DataNode exits on its own within seconds. The caller should not stop the process
     /// sooner, because clients that are writing to it depend on the shutdown running to completion.
@@ -192,29 +208,25 @@ impl<E: Env> FirstShard<E> {
         local: Option<LocalReads>,
         front_end: impl FnOnce(LocalShard<E>),
     ) -> Result<(), RunError> {
-        let configs: Vec<&DatanodeConfig> = self.parts.iter().map(|part| &part.config).collect();
-        configs.iter().try_for_each(|config| check(config))?;
-        let Some(first) = self.parts.first() else {
+        self.parts.iter().try_for_each(|part| check(&part.config))?;
+        if self.parts.is_empty() {
             return Err(RunError::Config("no nameservice is configured".into()));
-        };
-        let disk = first.common.watched(env.disk(), configs.iter().copied());
-        let find = volumes::find(&disk, &configs);
-        let found =
-            hung_volumes::watch_startup(&env, &first.config, &first.common.disks, find).await?;
-        let random_uuid = (u128::from(env.random_u64()) << 64) | u128::from(env.random_u64());
-        let existing_uuid = found.iter().find_map(|found| found.datanode);
-        let uuid = existing_uuid.unwrap_or(DatanodeUuid(random_uuid));
-        let mut locks = Vec::new();
+        }
+        let pools = self
+            .parts
+            .iter()
+            .map(|it| (it.config.clone(), Arc::clone(&it.common)));
+        let disks = Disks::new(env.clone(), self.host, pools);
+        let (uuid, recorded) = startup::start(&disks).await?;
         let (mut shards, mut services) = (Vec::new(), Vec::new());
-        for (part, mut found) in self.parts.into_iter().zip(found) {
-            locks.append(&mut found.locks);
+        for (pool, (part, recorded)) in self.parts.into_iter().zip(recorded).enumerate() {
             let shard = Shard::new(env.clone(), part.config, 0, part.common, part.notice_sender);
             let service = BlockPoolService::new(
                 uuid,
                 Rc::clone(&shard),
                 part.others,
                 part.notices,
-                found,
+                (Rc::clone(&disks), pool, recorded),
                 namenodes.clone(),
                 local.clone(),
             );
@@ -224,6 +236,9 @@ impl<E: Env> FirstShard<E> {
         }
         for service in &services {
             service.set_services(&services);
+            for disk in disks.list() {
+                service.serve_disk(&disk);
+            }
             for peer in service.config.namenodes.clone() {
                 actors::start(service, peer);
             }
@@ -238,13 +253,11 @@ impl<E: Env> FirstShard<E> {
         }
         if let Some(first) = services.first() {
             env.spawn("datanode admin", admin::serve_forwarded(Rc::clone(first)));
-            hung_volumes::start(first);
             self.service.get_or_init(|| Rc::downgrade(first));
         }
         let pools = Pools::new(shards);
         front_end(LocalShard::new(pools.clone()));
         quic::accept_connections(pools, services.into_iter().next()).await;
-        drop(locks);
         Ok(())
     }
 }

@@ -14,9 +14,10 @@ use hadal_hadoop::client::EmptyProto;
 use hadal_hadoop::client_datanode::{
     DatanodeLocalInfoProto, DatanodeVolumeInfoProto, DeleteBlockPoolRequestProto,
     GetBalancerBandwidthResponseProto, GetDatanodeInfoResponseProto,
+    GetReconfigurationStatusConfigChangeProto, GetReconfigurationStatusResponseProto,
     GetReplicaVisibleLengthRequestProto, GetReplicaVisibleLengthResponseProto,
-    GetVolumeReportResponseProto, PROTOCOL, ShutdownDatanodeRequestProto,
-    TriggerBlockReportRequestProto,
+    GetVolumeReportResponseProto, ListReconfigurablePropertiesResponseProto, PROTOCOL,
+    ShutdownDatanodeRequestProto, TriggerBlockReportRequestProto,
 };
 use hadal_hadoop::exception;
 use hadal_hadoop::hdfs::StorageTypeProto;
@@ -42,25 +43,39 @@ const CALL_LEN_MAX: usize = 64 << 10;
 const REPLICA_NOT_FOUND: &str = "org.apache.hadoop.hdfs.server.datanode.ReplicaNotFoundException";
 /// The protocol behind `dfsadmin -reconfig`, which HDFS serves on the same port.
 const RECONFIGURATION_PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ReconfigurationProtocol";
+/// The methods of that protocol, which ClientDatanodeProtocol has as well.
+const RECONFIGURATION_METHODS: &[&str] = &[
+    "startReconfiguration",
+    "getReconfigurationStatus",
+    "listReconfigurableProperties",
+];
+/// Hadoop's name for [`admin::DATA_DIRS_SETTING`].
+const DATA_DIRS_PROPERTY: &str = "dfs.datanode.data.dir";
 
 /// The methods that [`Session::answer`] implements, as advertised to clients through
 /// ProtocolMetaInfo.
 const SUPPORTED: Protocol = Protocol {
     name: PROTOCOL,
     interface: "org.apache.hadoop.hdfs.protocolPB.ClientDatanodeProtocolPB",
-    methods: &[(
-        "org.apache.hadoop.hdfs.protocol.proto.ClientDatanodeProtocolProtos",
-        &[
-            "getReplicaVisibleLength",
-            "getDatanodeInfo",
-            "getBalancerBandwidth",
-            "getVolumeReport",
-            "triggerBlockReport",
-            "refreshNamenodes",
-            "evictWriters",
-            "shutdownDatanode",
-        ],
-    )],
+    methods: &[
+        (
+            "org.apache.hadoop.hdfs.protocol.proto.ClientDatanodeProtocolProtos",
+            &[
+                "getReplicaVisibleLength",
+                "getDatanodeInfo",
+                "getBalancerBandwidth",
+                "getVolumeReport",
+                "triggerBlockReport",
+                "refreshNamenodes",
+                "evictWriters",
+                "shutdownDatanode",
+            ],
+        ),
+        (
+            "org.apache.hadoop.hdfs.protocol.proto.ReconfigurationProtocolProtos",
+            RECONFIGURATION_METHODS,
+        ),
+    ],
 };
 
 /// Serves calls until the client disconnects.
@@ -278,7 +293,8 @@ impl<'a, E: Sockets> Session<'a, E> {
         match protocol {
             PROTOCOL => {}
             meta_info::NAME => return meta_info::answer(call, &[&SUPPORTED])?.ok_or_else(unknown),
-            RECONFIGURATION_PROTOCOL => return Err(Exception::unsupported(method)),
+            RECONFIGURATION_PROTOCOL if RECONFIGURATION_METHODS.contains(&method) => {}
+            RECONFIGURATION_PROTOCOL => return Err(unknown()),
             other => {
                 return Err(Exception {
                     code: RpcErrorCode::ErrorNoSuchProtocol,
@@ -301,10 +317,15 @@ impl<'a, E: Sockets> Session<'a, E> {
                 self.command(admin::Request::ShutdownDatanode { for_upgrade })
                     .await
             }
+            "startReconfiguration" => self.command(admin::Request::StartReconfiguration).await,
+            "getReconfigurationStatus" => self.reconfiguration_status().await,
+            "listReconfigurableProperties" => {
+                self.admit()?;
+                respond(&ListReconfigurablePropertiesResponseProto {
+                    name: vec![DATA_DIRS_PROPERTY.into()],
+                })
+            }
             "getBlockLocalPathInfo"
-            | "startReconfiguration"
-            | "getReconfigurationStatus"
-            | "listReconfigurableProperties"
             | "submitDiskBalancerPlan"
             | "cancelDiskBalancerPlan"
             | "queryDiskBalancerPlan"
@@ -371,6 +392,30 @@ impl<'a, E: Sockets> Session<'a, E> {
             }
             other => Err(Exception::unexpected(other.name())),
         }
+    }
+
+    async fn reconfiguration_status(&self) -> CallResult {
+        self.check_superuser().await?;
+        let latest = match self.operate(admin::Request::GetReconfiguration).await? {
+            admin::Response::Reconfiguration { latest } => latest,
+            other => return Err(Exception::unexpected(other.name())),
+        };
+        let change = |it: admin::SettingChange| GetReconfigurationStatusConfigChangeProto {
+            name: if it.key == admin::DATA_DIRS_SETTING {
+                DATA_DIRS_PROPERTY.into()
+            } else {
+                it.key
+            },
+            old_value: it.from,
+            new_value: Some(it.to),
+            error_message: it.error,
+        };
+        let status = latest.map(|it| GetReconfigurationStatusResponseProto {
+            start_time: it.started_ms.cast_signed(),
+            end_time: it.ended_ms.map(u64::cast_signed),
+            changes: it.changes.into_iter().map(change).collect(),
+        });
+        respond(&status.unwrap_or_default())
     }
 
     async fn volume_report(&self) -> CallResult {

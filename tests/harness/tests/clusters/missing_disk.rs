@@ -1,5 +1,5 @@
 //! Tests that a DataNode does not mistake the empty mount point of an unmounted data disk for a new
-//! volume.
+//! volume, and that its disks can change while it runs.
 
 use harness::{TestCluster, WAIT_LIMIT, daemon, eventually, hadal, run, take_turn};
 use std::path::{Path, PathBuf};
@@ -92,4 +92,63 @@ fn unmounted_disk_is_detected_and_replacement_must_be_accepted() {
     cluster.kill_node("dn1");
     let _unmounted_again = Unmounted::at(&second);
     assert_reported_missing(&[&second]);
+}
+
+#[test]
+fn disk_is_added_removed_and_replaced_without_a_restart() {
+    let _turn = take_turn();
+    let cluster = TestCluster::start(1);
+    let (first, second) = (cluster.data("dn1"), cluster.data("dn1-second"));
+    let quoted = |dir: &Path| format!("\"{}\"", dir.display());
+    let one = cluster.config("dn1");
+    let both = one.replace(
+        &quoted(&first),
+        &format!("{}, {}", quoted(&first), quoted(&second)),
+    );
+    let reconfig = |action| {
+        cluster
+            .run(&["dfsadmin", "-reconfig", "datanode", "dn1", action])
+            .ok()
+            .stdout
+    };
+    let apply = |config: &str, expected: &str| {
+        std::fs::write(cluster.config_file("dn1"), config).unwrap();
+        reconfig("start");
+        let status = eventually("the reconfiguration ends", || {
+            let status = reconfig("status");
+            if status.contains("finished at") {
+                Ok(status)
+            } else {
+                Err(status)
+            }
+        });
+        assert!(status.contains(expected), "{status}");
+    };
+    let success = "SUCCESS: Changed property datanode.dirs";
+    assert!(reconfig("properties").contains("datanode.dirs"));
+    assert!(reconfig("status").contains("no task was found"));
+    apply(&both, success);
+    for file in ["/1", "/2", "/3", "/4"] {
+        cluster.write_local("file", file);
+        cluster.await_put("file", file);
+    }
+    apply(&one, success);
+    eventually("the disk can be unmounted", || {
+        let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
+        let descriptors = list("/proc".into()).flat_map(|it| list(it.path().join("fd")));
+        let mut files = descriptors.filter_map(|it| it.path().read_link().ok());
+        files
+            .find(|it| it.starts_with(&second))
+            .map_or(Ok(()), |it| Err(format!("{it:?} is open")))
+    });
+    let original = Unmounted::at(&second);
+    apply(&both, success);
+    assert!(!original.is_empty());
+    apply(&one, success);
+    let _replacement = Unmounted::at(&second);
+    original.mount();
+    apply(&both, success);
+    cluster.await_healthy("/", WAIT_LIMIT);
+    let other = both.replace("[datanode]\n", "[datanode]\nstreams_max = 77\n");
+    apply(&other, "datanode.streams_max cannot be reconfigured");
 }

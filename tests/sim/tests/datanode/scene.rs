@@ -24,7 +24,7 @@ use hadal_types::{
     Block, BlockId, BlockPoolId, ClientId, ClusterId, DatanodeUuid, Epoch, FormatVersion,
     GenerationStamp, HaState, NamespaceInfo, Role, StorageUuid, TxId, WriterCrc,
 };
-use sim::daemons::{datanode_address, datanode_config, datanode_name};
+use sim::daemons::{ConfigFile, datanode_address, datanode_config, datanode_name};
 use sim::{ClusterBuilder, NodeId, SimConn, SimEnv, Status, TaskFuture, World, WorldConfig};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -295,6 +295,8 @@ pub(crate) struct Plan {
     /// Whether each NameNode has its own nameservice.
     pub(crate) federated: bool,
     pub(crate) world: WorldConfig,
+    /// Adjusts the settings each time a DataNode reads them.
+    pub(crate) tune: Rc<dyn Fn(&mut DatanodeConfig)>,
 }
 
 impl Plan {
@@ -311,6 +313,7 @@ impl Plan {
             block_tokens: false,
             federated: false,
             world: WorldConfig::new(11),
+            tune: Rc::new(|_| {}),
         }
     }
 
@@ -334,6 +337,7 @@ fn config(plan: &Plan, index: usize) -> DatanodeConfig {
     config.block_tokens = plan.block_tokens;
     config.failed_volumes_tolerated = plan.tolerated;
     config.stream_timeout_ms = 5_000;
+    (plan.tune)(&mut config);
     config
 }
 
@@ -396,10 +400,12 @@ impl Scene {
                 let listed = Rc::clone(&listed);
                 let report_times = Rc::clone(&report_times);
                 let start = move |env: SimEnv| -> TaskFuture {
-                    let configs = configs(&plan, index, &listed.borrow());
+                    let (plan, namenodes) = (plan.clone(), listed.borrow().clone());
+                    let read = move || configs(&plan, index, &namenodes);
                     let listed = Rc::clone(&listed);
                     let list: NamenodeList = Rc::new(move |_: &str| Ok(listed.borrow().clone()));
-                    let first = hadal_datanode::federated_shards(configs).0;
+                    let first = hadal_datanode::federated_shards(read()).0;
+                    let first = first.with_host(ConfigFile(read));
                     report_times.replace(Some(Box::new(first.report_times())));
                     Box::pin(async move {
                         let run = first.run(env.clone(), Some(list), None);
@@ -694,6 +700,19 @@ impl Scene {
         let env = self.world.env_of(self.client);
         let target = self.target(index);
         self.block_on(async move { call::<TransferProtocol>(&env, &target, &request).await })
+    }
+
+    /// Like [`Self::call`], but with the certificate of the last DataNode.
+    pub(crate) fn call_as_datanode(
+        &self,
+        index: usize,
+        request: transfer::Request,
+    ) -> Result<transfer::Response, Fault> {
+        let caller = self.nodes[self.nodes.len() - 1];
+        let (env, target) = (self.world.env_of(caller), self.target(index));
+        self.world.block_on(caller, async move {
+            call::<TransferProtocol>(&env, &target, &request).await
+        })
     }
 
     /// Makes an admin call.

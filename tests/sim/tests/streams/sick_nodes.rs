@@ -463,22 +463,46 @@ fn writer_warns_if_failures_leave_a_single_replica() {
 }
 
 #[test]
-fn datanode_names_the_hung_disk_that_blocks_its_startup() {
-    let cluster = start(31, 3, &["/a", "/b"]);
-    let test = |scene: Scene| async move {
-        scene.kill(scene.datanodes[0]).await;
-        scene.wait(1_000).await;
-        scene.hang(0, "/b", Hang::Everything);
-        scene.env.world().restart(scene.datanodes[0]);
-        scene.wait(NOTICE_MS).await;
-        scene.end_hangs(0);
-        scene.wait(RECOVER_MS).await;
-        assert!(scene.impairments(0).await.is_empty());
-    };
-    let ((), log) = sim::logged(|| run_on_dn1(&cluster, test));
-    assert!(
-        log.contains("/b is hung, and this DataNode cannot start"),
-        "{log}"
-    );
-    assert!(!log.contains("/a is hung"), "{log}");
+fn datanode_starts_without_a_hung_disk_and_loses_none_of_its_open_blocks() {
+    for restarts_namenode in [false, true] {
+        run_on_dn1(&start(31, 3, &["/a", "/b"]), |scene| async move {
+            let (data, paths, world) = (content(10_000, 8), ["/1", "/2"], scene.env.world());
+            for path in paths {
+                let mut file = scene.create(path, Some(1)).await;
+                file.write_all(&data).await.expect("write the file");
+                file.hsync().await.expect("sync the file");
+            }
+            scene.hang(0, "/b", Hang::Everything);
+            let namenode = world.node(&namenode_name(0)).filter(|_| restarts_namenode);
+            for node in namenode.into_iter().chain([scene.datanodes[0]]) {
+                scene.kill(node).await;
+                world.restart(node);
+            }
+            scene.wait(2 * NOTICE_MS).await;
+            assert_eq!(scene.reported_unhealthy().await, ["dn1"]);
+            assert!(has_dn1(&scene.make_within("/new", 1_000).await));
+            for path in paths {
+                drop(
+                    scene
+                        .dfs
+                        .recover_lease_and_wait(path, DEAD_INTERVAL_MS / 2)
+                        .await,
+                );
+            }
+            scene.end_hangs(0);
+            scene.wait(RECOVER_MS).await;
+            assert!(scene.impairments(0).await.is_empty());
+            for path in paths {
+                let closed = scene
+                    .dfs
+                    .recover_lease_and_wait(path, DEAD_INTERVAL_MS)
+                    .await;
+                assert!(closed.expect("recover the lease"));
+                assert!(
+                    scene.read(path).await == data,
+                    "{path}, {restarts_namenode}"
+                );
+            }
+        });
+    }
 }

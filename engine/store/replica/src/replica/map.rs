@@ -12,6 +12,7 @@ use hadal_env::Disk;
 use hadal_types::{Block, BlockId, ReplicaState, StorageUuid, mix};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// All replicas in a store. Each is either inflated or idle, and counts toward its volume's digest
 /// tree in both forms.
@@ -214,6 +215,45 @@ impl<D: Disk> ReplicaMap<D> {
         }
     }
 
+    /// Replaces the handle of a failed volume.
+    pub(crate) fn replace_volume(&mut self, volume: Rc<Volume<D>>) {
+        let position = position(&self.volumes, &volume);
+        self.volumes[position] = volume;
+    }
+
+    /// Takes over the volumes and replicas of `other`. Returns the replicas that were left out
+    /// because this map already has their blocks.
+    pub(crate) fn absorb(&mut self, mut other: Self) -> Vec<Rc<Replica<D>>> {
+        let (offset, mut duplicates) = (self.volumes.len(), Vec::new());
+        if offset == 0 {
+            *self = other;
+            return duplicates;
+        }
+        self.volumes.append(&mut other.volumes);
+        self.on_failed_volumes.append(&mut other.on_failed_volumes);
+        other.idle.drain(|mut replica| {
+            replica.volume += offset;
+            if self.contains(replica.block.id) {
+                let volume = &self.volumes[replica.volume];
+                unlist(volume, &replica.block);
+                duplicates.push(replica.inflate(volume));
+            } else {
+                self.on_failed_volumes.remove(&replica.block.id);
+                self.idle.insert(&replica);
+            }
+        });
+        for (key, replica) in other.inflated {
+            if self.contains(replica.id) {
+                replica.meta.set_listed(false);
+                duplicates.push(replica);
+            } else {
+                self.on_failed_volumes.remove(&replica.id);
+                self.inflated.insert(key, replica);
+            }
+        }
+        duplicates
+    }
+
     /// Fills an empty map.
     pub(crate) fn load(&mut self, part: MapPart) {
         self.idle = part.idle;
@@ -248,7 +288,9 @@ pub(crate) struct MapPart {
 }
 
 fn position<D: Disk>(volumes: &[Rc<Volume<D>>], volume: &Rc<Volume<D>>) -> usize {
-    let position = volumes.iter().position(|it| Rc::ptr_eq(it, volume));
+    let position = volumes
+        .iter()
+        .position(|it| Arc::ptr_eq(&it.shared, &volume.shared));
     position.expect("the volume belongs to this store")
 }
 

@@ -20,7 +20,7 @@ impl<D: Disk> ReplicaStore<D> {
             if volume.remaining() < wanted {
                 return Err(StoreError::OutOfSpace { wanted });
             }
-            return Ok(volume.clone());
+            return Ok(volume);
         }
         self.next_volume(wanted, |_| true)
     }
@@ -41,7 +41,7 @@ impl<D: Disk> ReplicaStore<D> {
         wanted: u64,
         is_allowed: impl Fn(StorageUuid) -> bool,
     ) -> Result<Rc<Volume<D>>, StoreError> {
-        let volumes = &self.inner.volumes;
+        let volumes = self.inner.volumes.borrow();
         if volumes.iter().all(|volume| volume.is_failed()) {
             return Err(StoreError::NoVolume);
         }
@@ -95,6 +95,15 @@ impl<D: Disk> ReplicaStore<D> {
         let geometry = Geometry::new(spec.bytes_per_checksum, self.inner.options.group_bytes)?
             .with_writer_crc(spec.writer_crc);
         let volume = self.choose_volume(spec)?;
+        if self
+            .inner
+            .duplicates
+            .borrow()
+            .contains(&(id, volume.storage))
+        {
+            // The duplicate owns the block's file names until it has been removed.
+            return Err(StoreError::Moving { id });
+        }
         volume.shared.reserve(spec.expected_length);
         let meta = Meta {
             stamp,

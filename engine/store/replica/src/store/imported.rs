@@ -4,15 +4,16 @@ use crate::replica::Replica;
 use crate::volume::Volume;
 use crate::volume::lower::bytes_of;
 use crate::{ReplicaInfo, ReplicaStore, StoreError};
-use hadal_env::Disk;
+use futures_util::future::join_all;
+use hadal_env::{Disk, DiskHealth};
 use hadal_types::{Block, BlockId};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
 impl<D: Disk> ReplicaStore<D> {
-    fn imported_volumes(&self) -> impl Iterator<Item = &Rc<Volume<D>>> {
-        let volumes = self.inner.volumes.iter();
-        volumes.filter(|it| !it.is_failed() && it.shared.lower.get().is_some())
+    fn imported_volumes(&self) -> impl Iterator<Item = Rc<Volume<D>>> {
+        let volumes = self.inner.live_volumes();
+        volumes.filter(|it| it.shared.lower.get().is_some())
     }
 
     /// Puts a FINALIZED replica of the lower layer in the map.
@@ -27,7 +28,8 @@ impl<D: Disk> ReplicaStore<D> {
     /// but still exist, and whether no volume awaits finalization. The figures cover all shards.
     #[must_use]
     pub fn import_status(&self) -> (u64, u64, bool) {
-        let layers = || self.imported_volumes().map(|volume| volume.lower());
+        let volumes: Vec<_> = self.imported_volumes().collect();
+        let layers = || volumes.iter().map(|volume| volume.lower());
         (
             layers().map(|it| it.live.load(Relaxed)).sum(),
             layers().map(|it| it.held_bytes.load(Relaxed)).sum(),
@@ -43,7 +45,10 @@ impl<D: Disk> ReplicaStore<D> {
             // Nothing reads these files, so the loss of their directory could go unnoticed.
             let lower = volume.lower();
             let has_files = lower.live.load(Relaxed) > 0 || lower.held_bytes.load(Relaxed) > 0;
-            if has_files && volume.check_lower().await.is_ok() {
+            if has_files
+                && volume.health() < DiskHealth::ReadsHang
+                && volume.check_lower().await.is_ok()
+            {
                 lower.with_held(|held| {
                     page.extend(held.iter().skip(skip).take(limit - page.len()));
                     skip = skip.saturating_sub(held.len());
@@ -56,24 +61,19 @@ impl<D: Disk> ReplicaStore<D> {
     /// Durably marks every imported volume as finalized, and then runs [`Self::free_held_bytes`].
     /// One shard does this for all of them.
     pub async fn finalize_import(&self) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
-        for volume in self.imported_volumes() {
-            outcome = outcome.and(volume.mark_finalized().await);
-        }
-        outcome.and(self.free_held_bytes().await)
+        let finalize = async |volume: Rc<Volume<D>>| {
+            volume.mark_finalized().await?;
+            free_held_bytes(volume).await
+        };
+        let outcomes = join_all(self.imported_volumes().map(finalize)).await;
+        outcomes.into_iter().collect()
     }
 
     /// Unlinks the files that are no longer needed on the volumes that are finalized. This can take
     /// long. Call it after each startup, to finish what an earlier process began.
     pub async fn free_held_bytes(&self) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
-        for volume in self.imported_volumes() {
-            if volume.lower().is_finalized.load(Relaxed) {
-                outcome = outcome.and(volume.unlink_deleted(usize::MAX).await);
-                outcome = outcome.and(volume.unlink_leftovers().await);
-            }
-        }
-        outcome
+        let outcomes = join_all(self.imported_volumes().map(free_held_bytes)).await;
+        outcomes.into_iter().collect()
     }
 
     /// Returns whether the block's replica is in HDFS's files.
@@ -132,4 +132,12 @@ impl<D: Disk> ReplicaStore<D> {
             Err(error) => copy.abort().await.and(Err(error)),
         }
     }
+}
+
+async fn free_held_bytes<D: Disk>(volume: Rc<Volume<D>>) -> Result<(), StoreError> {
+    if !volume.lower().is_finalized.load(Relaxed) {
+        return Ok(());
+    }
+    let unlinked = volume.unlink_deleted(usize::MAX).await;
+    unlinked.and(volume.unlink_leftovers().await)
 }

@@ -2,17 +2,21 @@
 //!
 //! One shard opens and recovers the volumes, and then sends each replica's metadata to the shard
 //! that owns it. The number of shards can therefore change at any restart without moving data.
+//!
+//! Each volume is recovered in a store of its own and then merged into the shard's store. No volume
+//! has to wait for another, and one can join while the others are serving.
 
-use super::startup::Loader;
+use super::startup::{Loader, rank};
 use super::survey::survey;
 use super::upkeep::Upkeep;
-use crate::replica::map::MapPart;
+use crate::replica::Replica;
+use crate::replica::map::{MapPart, ReplicaMap};
 use crate::volume::counters::Counters;
 use crate::volume::{Volume, VolumeParts};
 use crate::{ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, VolumeSpec};
 use futures_util::future::join_all;
 use hadal_env::Disk;
-use hadal_types::{StorageUuid, shard_of, unmix};
+use hadal_types::{ReplicaState, StorageUuid, shard_of, unmix};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -34,6 +38,19 @@ fn first_key(shard: u16, shards: u16) -> Option<u64> {
     partitions.find(|key| shard_of(unmix(*key), shards) >= shard)
 }
 
+fn is_better<D: Disk>(one: &Replica<D>, other: &Replica<D>) -> bool {
+    // A replica under recovery ranks as what it was before. An unfinished copy ranks last, because
+    // it may yet be discarded.
+    let rank = |replica: &Replica<D>| {
+        let state = replica.info().original_state;
+        (
+            state != ReplicaState::Temporary,
+            rank(replica.block(), state),
+        )
+    };
+    rank(one) > rank(other)
+}
+
 impl<D: Disk> ReplicaStore<D> {
     /// Opens the volumes, formats the empty ones, and recovers replicas according to the table in
     /// `recovery::table`. FINALIZED replicas are loaded from their metadata, and their data is read
@@ -47,32 +64,20 @@ impl<D: Disk> ReplicaStore<D> {
         identity: StoreIdentity,
         options: StoreOptions,
     ) -> Result<(Self, StartupReport), StoreError> {
-        let counters = Rc::new(Counters::default());
-        let mut report = StartupReport::default();
-        let mut open = Vec::new();
+        let store = Self::empty(0, options);
+        let report = RefCell::new(StartupReport::default());
         for spec in &volumes {
-            match Volume::open(&disk, spec, &identity, options, counters.clone()).await {
-                Ok(volume) => open.push(volume),
-                Err(error) => report.failed.push((spec.dir.clone(), error)),
+            let counters = store.inner.counters.clone();
+            match Volume::open(&disk, spec, &identity, options, counters).await {
+                Ok(volume) => {
+                    let removed = store.merge(Self::recover(volume, &report).await).await;
+                    report.borrow_mut().removed += removed;
+                }
+                Err(error) => report.borrow_mut().failed.push((spec.dir.clone(), error)),
             }
         }
-        let store = Self::new(0, open, options, counters);
-        let report = RefCell::new(report);
-        let surveys = store.inner.volumes.iter().enumerate();
-        let surveys = join_all(surveys.map(|(at, volume)| survey(volume, at, &report))).await;
         let mut report = report.into_inner();
-        // Take the volumes in order, so that the first of two equal replicas is preferred.
-        for (volume, found) in store.inner.volumes.iter().zip(surveys) {
-            let mut loader = Loader::new(&store, volume, &mut report);
-            let recovered = async { loader.recover(found?).await }.await;
-            loader.finish(recovered);
-        }
-        for volume in store.inner.volumes.iter().filter(|it| !it.is_failed()) {
-            let mut loader = Loader::new(&store, volume, &mut report);
-            let adopted = loader.adopt_volume().await;
-            loader.finish(adopted);
-        }
-        if store.inner.volumes.iter().all(|volume| volume.is_failed()) {
+        if store.inner.live_volumes().next().is_none() {
             return match report.failed.pop() {
                 Some((_, error)) if volumes.len() == 1 => Err(error),
                 _ => Err(StoreError::NoVolume),
@@ -83,13 +88,134 @@ impl<D: Disk> ReplicaStore<D> {
         Ok((store, report))
     }
 
+    /// Creates a store without volumes. Add them with [`Self::merge`].
+    #[must_use]
+    pub fn empty(shard: u16, options: StoreOptions) -> Self {
+        Self::new(shard, Vec::new(), options, Rc::default())
+    }
+
+    async fn recover(volume: Rc<Volume<D>>, report: &RefCell<StartupReport>) -> Self {
+        let store = Self::new(
+            0,
+            vec![volume.clone()],
+            volume.options,
+            volume.counters.clone(),
+        );
+        let found = survey(&volume, 0, report).await;
+        let mut updated = report.take();
+        let mut loader = Loader::new(&store, &volume, &mut updated);
+        let recovered = async {
+            loader.recover(found?).await?;
+            loader.adopt_volume().await
+        };
+        let recovered = recovered.await;
+        loader.finish(recovered);
+        report.replace(updated);
+        store
+    }
+
+    /// Takes over the volumes of `other`, which must be an unused store for the same shard. This
+    /// store may be in use. If both have a replica of a block, the better one stays.
+    ///
+    /// The replicas are available as soon as this function returns. The future removes the
+    /// duplicates and counts them. It can wait for any volume, and must not be canceled.
+    pub fn merge(&self, other: Self) -> impl Future<Output = usize> + use<D> {
+        self.forget_failed();
+        other.forget_failed();
+        let (inner, other) = (&self.inner, &other.inner);
+        inner.volumes.borrow_mut().extend(other.volumes.take());
+        inner
+            .next_instance
+            .set(inner.next_instance.get().max(other.next_instance.get()));
+        let mut map = inner.map.borrow_mut();
+        let mut pairs = Vec::new();
+        for mut loser in map.absorb(other.map.replace(ReplicaMap::new(Vec::new(), 0))) {
+            let mut winner = map.get(loser.id).expect("a duplicate has a counterpart");
+            if is_better(&loser, &winner) {
+                std::mem::swap(&mut winner, &mut loser);
+                loser.take_over();
+                map.insert(winner.clone());
+            }
+            inner
+                .duplicates
+                .borrow_mut()
+                .insert((loser.id, loser.volume.storage));
+            pairs.push((winner, loser));
+        }
+        let store = self.clone();
+        async move {
+            let count = pairs.len();
+            for (winner, loser) in pairs {
+                store.remove_duplicate(winner, loser).await;
+            }
+            count
+        }
+    }
+
+    async fn remove_duplicate(&self, mut winner: Rc<Replica<D>>, mut loser: Rc<Replica<D>>) {
+        let duplicates = &self.inner.duplicates;
+        let key = |replica: &Replica<D>| (replica.id, replica.volume.storage);
+        // The winner may be a copy that exists only in the page cache, or its volume may have
+        // failed since the merge.
+        let is_equal = || !is_better(&winner, &loser);
+        let is_unsafe = is_equal() && {
+            // Persisting rewrites the data in place, so keep writers out.
+            let body = winner.body.lock().await;
+            winner.check_present().is_err() || (body.is_none() && winner.persist().await.is_err())
+        };
+        let is_replaced = self
+            .find(winner.id)
+            .is_ok_and(|it| !Rc::ptr_eq(&it, &winner));
+        if is_unsafe && is_equal() && !is_replaced && loser.check_present().is_ok() {
+            duplicates.borrow_mut().remove(&key(&loser));
+            duplicates.borrow_mut().insert(key(&winner));
+            std::mem::swap(&mut winner, &mut loser);
+            self.list(winner.clone());
+        }
+        match self.drop_duplicate(&loser, &winner).await {
+            Ok(()) | Err(StoreError::NotFound { .. }) => {}
+            Err(error) => loser.volume.fail(&error),
+        }
+        duplicates.borrow_mut().remove(&key(&loser));
+    }
+
+    /// Takes a volume out of service and closes this shard's files on it, so that its disk can be
+    /// unmounted. Readers and writers keep their files until they are dropped. With `is_removed`,
+    /// [`Self::volumes`] no longer lists the volume as failed.
+    pub fn close_volume(&self, storage: StorageUuid, is_removed: bool) {
+        let volumes = &self.inner.volumes;
+        let Some(position) = volumes
+            .borrow()
+            .iter()
+            .rposition(|it| it.storage == storage)
+        else {
+            return;
+        };
+        let old = volumes.borrow()[position].clone();
+        old.shared
+            .fail(|| "its disk was taken out of service".into());
+        self.forget_failed();
+        drop(old.lock.take());
+        let closed = Volume::new(
+            &old.disk,
+            old.parts(),
+            old.shard,
+            old.options,
+            old.counters.clone(),
+            None,
+        );
+        closed.is_removed.set(is_removed);
+        self.inner.map.borrow_mut().replace_volume(closed.clone());
+        volumes.borrow_mut()[position] = closed;
+    }
+
     /// Splits the store among `shards` shards. This store keeps the blocks that [`shard_of`]
     /// assigns to shard 0. Returns the parts for the remaining shards, in order. Call this
     /// immediately after [`ReplicaStore::open`], before any reads or writes.
     #[must_use]
     pub fn split(&self, shards: u16) -> Vec<StorePart> {
         self.forget_failed();
-        let volumes = &self.inner.volumes;
+        let volumes = self.inner.volumes.borrow();
         volumes
             .iter()
             .for_each(|volume| volume.shared.set_shards(shards));
@@ -134,9 +260,7 @@ impl<D: Disk> ReplicaStore<D> {
         storage: StorageUuid,
         pace: impl AsyncFnMut(),
     ) -> Result<(), StoreError> {
-        Upkeep::new(self, self.volume(storage)?.clone())
-            .round(pace)
-            .await
+        Upkeep::new(self, self.volume(storage)?).round(pace).await
     }
 
     /// Brings the restart index up to date with this shard's replicas, for example before a
@@ -145,11 +269,11 @@ impl<D: Disk> ReplicaStore<D> {
     /// # Errors
     /// Fails if an index cannot be written, which only makes the next startup slower.
     pub async fn complete_index(&self) -> Result<(), StoreError> {
-        let volumes = self.volumes().into_iter();
-        let usable = volumes
-            .filter(|it| !it.health.is_hung())
-            .filter_map(|it| self.volume(it.storage).ok());
-        let updates = usable.map(|volume| Upkeep::new(self, volume.clone()).complete_index());
+        let usable = self
+            .inner
+            .live_volumes()
+            .filter(|it| !it.health().is_hung());
+        let updates = usable.map(|volume| Upkeep::new(self, volume).complete_index());
         join_all(updates).await.into_iter().collect()
     }
 }

@@ -21,6 +21,7 @@ use crate::replica::{Meta, MetaCell, Replica, names};
 use crate::volume::Volume;
 use crate::volume::counters::Counters;
 use crate::{Deleted, ReplicaInfo, StoreCounters, StoreError, StoreOptions, VolumeStatus};
+use futures_util::future::join_all;
 use futures_util::lock::Mutex;
 use hadal_env::{Disk, DiskHealth};
 use hadal_types::{
@@ -51,7 +52,8 @@ impl<D: Disk> Clone for ReplicaStore<D> {
 }
 
 pub(crate) struct Inner<D: Disk> {
-    pub(crate) volumes: Vec<Rc<Volume<D>>>,
+    /// A volume keeps its position even after it has failed or been removed.
+    volumes: RefCell<Vec<Rc<Volume<D>>>>,
     pub(crate) map: RefCell<ReplicaMap<D>>,
     pub(crate) options: StoreOptions,
     pub(crate) counters: Rc<Counters>,
@@ -63,6 +65,16 @@ pub(crate) struct Inner<D: Disk> {
     pub(crate) copied: RefCell<BTreeSet<(TxId, Block)>>,
     /// The blocks that are moving between volumes.
     pub(crate) moving: RefCell<BTreeSet<BlockId>>,
+    /// The blocks that have a duplicate outside the map, each with the duplicate's storage.
+    duplicates: RefCell<BTreeSet<(BlockId, StorageUuid)>>,
+}
+
+impl<D: Disk> Inner<D> {
+    /// Returns the volumes that have not failed. The iterator can be held across an await.
+    pub(crate) fn live_volumes(&self) -> impl Iterator<Item = Rc<Volume<D>>> + use<D> {
+        let volumes = self.volumes.borrow().clone();
+        volumes.into_iter().filter(|it| !it.is_failed())
+    }
 }
 
 impl<D: Disk> ReplicaStore<D> {
@@ -75,7 +87,8 @@ impl<D: Disk> ReplicaStore<D> {
         Self {
             inner: Rc::new(Inner {
                 map: RefCell::new(ReplicaMap::new(volumes.clone(), options.cached_replicas)),
-                volumes,
+                volumes: RefCell::new(volumes),
+                duplicates: RefCell::default(),
                 options,
                 counters,
                 next_instance: Cell::new(1),
@@ -89,8 +102,8 @@ impl<D: Disk> ReplicaStore<D> {
 
     /// Removes the replicas of any volumes that have failed since the last call.
     pub(crate) fn forget_failed(&self) {
-        let volumes = self.inner.volumes.iter();
-        let failed = volumes.filter(|volume| volume.is_failed()).count();
+        let volumes = self.inner.volumes.borrow();
+        let failed = volumes.iter().filter(|volume| volume.is_failed()).count();
         if self.inner.purged_volumes.replace(failed) != failed {
             self.inner.map.borrow_mut().drop_failed();
         }
@@ -106,17 +119,21 @@ impl<D: Disk> ReplicaStore<D> {
     }
 
     /// Returns the volume of a storage, unless it has failed.
-    fn volume(&self, storage: StorageUuid) -> Result<&Rc<Volume<D>>, StoreError> {
-        let found = self.inner.volumes.iter().find(|it| it.storage == storage);
+    fn volume(&self, storage: StorageUuid) -> Result<Rc<Volume<D>>, StoreError> {
+        // A storage that was removed and added again has several entries.
+        let volumes = self.inner.volumes.borrow();
+        let found = volumes.iter().rfind(|it| it.storage == storage);
         let volume = found.ok_or(StoreError::NoStorage(storage))?;
         volume.alive()?;
-        Ok(volume)
+        Ok(Rc::clone(volume))
     }
 
     /// Returns whether this shard owns the block's replicas.
     pub(crate) fn owns(&self, id: BlockId) -> bool {
-        let mut volumes = self.inner.volumes.iter();
-        volumes.all(|volume| shard_of(id, volume.shared.shards()) == volume.shard)
+        let volumes = self.inner.volumes.borrow();
+        volumes
+            .iter()
+            .all(|volume| shard_of(id, volume.shared.shards()) == volume.shard)
     }
 
     /// Returns the metadata of a replica, if it exists.
@@ -166,8 +183,7 @@ impl<D: Disk> ReplicaStore<D> {
         inspect: impl FnOnce(&DigestTree) -> R,
     ) -> Option<R> {
         self.forget_failed();
-        let mut volumes = self.inner.volumes.iter();
-        let volume = volumes.find(|volume| volume.storage == storage && !volume.is_failed())?;
+        let volume = self.volume(storage).ok()?;
         Some(inspect(&volume.digest.borrow()))
     }
 
@@ -188,8 +204,9 @@ impl<D: Disk> ReplicaStore<D> {
     #[must_use]
     pub fn volumes(&self) -> Vec<VolumeStatus> {
         self.forget_failed();
-        let volumes = self.inner.volumes.iter();
-        volumes.map(|volume| volume.status()).collect()
+        let volumes = self.inner.volumes.borrow();
+        let listed = volumes.iter().filter(|it| !it.is_removed.get());
+        listed.map(|volume| volume.status()).collect()
     }
 
     /// Records the namespace's format version on every volume. From then on, a release that cannot
@@ -198,22 +215,15 @@ impl<D: Disk> ReplicaStore<D> {
     /// # Errors
     /// Returns an error if a disk fails.
     pub async fn set_format(&self, format: FormatVersion) -> Result<(), StoreError> {
-        let mut outcome = Ok(());
-        for volume in &self.inner.volumes {
-            if !volume.is_failed()
-                && let Err(error) = volume.set_format(format).await
-            {
-                // Still update the remaining volumes.
-                outcome = Err(error);
-            }
-        }
-        outcome
+        let update = async |volume: Rc<Volume<D>>| volume.set_format(format).await;
+        let outcomes = join_all(self.inner.live_volumes().map(update)).await;
+        outcomes.into_iter().collect()
     }
 
     /// Permanently takes a volume out of service. Called when another component detects that the
     /// volume's disk is failing.
     pub fn fail_volume(&self, dir: &Path, reason: &str) {
-        for volume in &self.inner.volumes {
+        for volume in self.inner.live_volumes() {
             if volume.dir == dir {
                 volume.shared.fail(|| reason.to_owned());
             }
@@ -232,11 +242,12 @@ impl<D: Disk> ReplicaStore<D> {
     /// Queries each file system for its free space. Call this before each heartbeat. A volume is
     /// marked as failed if the query fails. Disks that are not responding are skipped.
     pub async fn refresh_space(&self) {
-        for volume in &self.inner.volumes {
+        let refresh = async |volume: Rc<Volume<D>>| {
             if volume.health() == DiskHealth::Responsive && volume.refresh_space().await.is_err() {
                 self.forget_failed();
             }
-        }
+        };
+        join_all(self.inner.live_volumes().map(refresh)).await;
     }
 
     /// Returns the cumulative counters since startup.
@@ -362,7 +373,7 @@ impl<D: Disk> ReplicaStore<D> {
         }
         let volume = self.volume(deleted.storage)?;
         match deleted.path {
-            Some(path) => names::remove(volume, &path).await,
+            Some(path) => names::remove(&volume, &path).await,
             None => volume.collect_adopted().await,
         }
     }
@@ -375,13 +386,13 @@ impl<D: Disk> Drop for Inner<D> {
         if std::thread::panicking() {
             return;
         }
-        for volume in self.volumes.iter().filter(|volume| !volume.is_failed()) {
+        for volume in self.live_volumes() {
             let map = self.map.borrow();
             let finalized = || map.finalized_from(0).filter(|it| it.0 == volume.storage);
             if volume.shared.shards() == 1 {
                 let open = map
                     .unfinalized()
-                    .filter(|it| Rc::ptr_eq(&it.volume, volume));
+                    .filter(|it| Rc::ptr_eq(&it.volume, &volume));
                 assert_eq!(volume.shared.listed(), finalized().count() + open.count());
             }
             let mut tree = volume.digest.borrow().clone();

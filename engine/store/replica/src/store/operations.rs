@@ -362,7 +362,9 @@ impl<D: Disk> ReplicaStore<D> {
         }
     }
 
-    fn is_on_failed_volume(&self, id: BlockId) -> bool {
+    /// Returns whether the block's replica was lost with a volume that failed or was removed.
+    #[must_use]
+    pub fn is_on_failed_volume(&self, id: BlockId) -> bool {
         self.find(id).is_err() && self.inner.map.borrow().on_failed_volumes.contains(&id)
     }
 

@@ -11,8 +11,7 @@ impl<D: Disk> ReplicaStore<D> {
     /// is cheap.
     #[must_use]
     pub fn is_usable(&self, storage: StorageUuid) -> bool {
-        let mut volumes = self.inner.volumes.iter();
-        volumes.any(|volume| volume.storage == storage && !volume.is_failed())
+        self.volume(storage).is_ok()
     }
 
     /// Returns the FINALIZED replica on `storage` with the lowest `mix(id)` greater than `after`.
@@ -38,7 +37,7 @@ impl<D: Disk> ReplicaStore<D> {
         storage: StorageUuid,
         pace: impl AsyncFnMut(usize),
     ) -> Result<DirectoryFindings, StoreError> {
-        DirectoryScan::new(self, self.volume(storage)?)
+        DirectoryScan::new(self, &self.volume(storage)?)
             .run(pace)
             .await
     }

@@ -190,14 +190,14 @@ impl<'a, D: Disk> Loader<'a, D> {
                 } else {
                     (replica, other)
                 };
-            self.store.drop_duplicate(&loser, winner.block()).await?;
+            self.store.drop_duplicate(&loser, &winner).await?;
         }
         Ok(())
     }
 }
 
 /// Orders the replicas of one block from worst to best.
-fn rank(block: Block, state: ReplicaState) -> (GenerationStamp, ReplicaState, u64) {
+pub(super) fn rank(block: Block, state: ReplicaState) -> (GenerationStamp, ReplicaState, u64) {
     (block.generation_stamp, state, block.length)
 }
 

@@ -18,6 +18,7 @@ use crate::volume::Volume;
 use crate::volume::slot_lease::SlotLease;
 use crate::volume::trashed::{TrashPlace, Trashed};
 use crate::{Deleted, ReplicaStore, StartupReport, StoreError};
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use hadal_env::Disk;
 use hadal_types::{Block, BlockId, GenerationStamp, ReplicaState, TxId};
@@ -86,9 +87,9 @@ impl<D: Disk> ReplicaStore<D> {
     pub(super) async fn drop_duplicate(
         &self,
         loser: &Rc<Replica<D>>,
-        winner: Block,
+        winner: &Replica<D>,
     ) -> Result<(), StoreError> {
-        if loser.stamp() == winner.generation_stamp {
+        if loser.stamp() == winner.stamp() || winner.adopted().is_some() {
             return self.purge_replica(loser).await;
         }
         // The higher stamp may be from an abandoned history, which only a NameNode can tell.
@@ -153,26 +154,22 @@ impl<D: Disk> ReplicaStore<D> {
     /// number of replicas removed.
     ///
     /// # Errors
-    /// If any volumes fail, returns the last error. The trash is still emptied on the other
+    /// If any volumes fail, returns the first error. The trash is still emptied on the other
     /// volumes.
     pub async fn empty_trash(&self, upgrade: TxId) -> Result<usize, StoreError> {
-        let (mut removed, mut last_error) = (0, None);
-        for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
+        let empty = async |volume: Rc<Volume<D>>| {
             let trash = volume.shared.take_trash(upgrade, |_| true);
             let count = trash.len();
-            match remove_all(volume, trash).await {
-                Ok(()) => removed += count,
-                Err(error) => last_error = Some(error),
-            }
-        }
-        last_error.map_or(Ok(removed), Err)
+            remove_all(&volume, trash).await.map(|()| count)
+        };
+        let counts = join_all(self.inner.live_volumes().map(empty)).await;
+        counts.into_iter().sum()
     }
 
     /// Returns the upgrades that have replicas in the trash on any shard.
     #[must_use]
     pub fn trash_upgrades(&self) -> Vec<TxId> {
-        let volumes = self.inner.volumes.iter();
-        let alive = volumes.filter(|volume| !volume.is_failed());
+        let alive = self.inner.live_volumes();
         let upgrades: BTreeSet<TxId> = alive
             .flat_map(|volume| volume.shared.trash_upgrades())
             .collect();
@@ -196,8 +193,8 @@ impl<D: Disk> ReplicaStore<D> {
             last_issued,
         };
         let mut restored = 0;
-        for volume in self.inner.volumes.iter().filter(|it| !it.is_failed()) {
-            match self.restore_volume(volume, upgrade, foreign).await {
+        for volume in self.inner.live_volumes() {
+            match self.restore_volume(&volume, upgrade, foreign).await {
                 Ok(count) => restored += count,
                 Err(error) => volume.fail(&error),
             }

@@ -83,7 +83,9 @@ pub(crate) struct Volume<D: Disk> {
     /// Held while an extent is being added.
     pub(crate) growing: Mutex<()>,
     /// The directory lock, which the first shard holds on behalf of all shards.
-    _lock: Option<D::Lock>,
+    pub(crate) lock: Cell<Option<D::Lock>>,
+    /// Whether the operator has removed the volume. It then counts as failed, but is not listed.
+    pub(crate) is_removed: Cell<bool>,
 }
 
 impl<D: Disk> Volume<D> {
@@ -165,7 +167,8 @@ impl<D: Disk> Volume<D> {
             backlog: Backlog::default(),
             restores: Cell::new(0),
             growing: Mutex::new(()),
-            _lock: lock,
+            lock: Cell::new(lock),
+            is_removed: Cell::new(false),
         })
     }
 

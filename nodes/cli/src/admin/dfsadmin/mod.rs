@@ -4,6 +4,7 @@ pub(crate) mod datanode;
 pub(crate) mod directory;
 pub(crate) mod fetch_image;
 pub(crate) mod help;
+pub(crate) mod reconfig;
 pub(crate) mod report;
 pub(crate) mod rolling_upgrade;
 
@@ -111,6 +112,15 @@ pub(crate) enum Dfsadmin {
         /// Node ID or address of the DataNode
         id: String,
     },
+    /// Add, remove or replace a running DataNode's disks after editing its `datanode.dirs`
+    Reconfig {
+        /// The kind of node. Only DataNodes can be reconfigured
+        kind: reconfig::NodeKind,
+        /// Node ID or address of the DataNode, or `livenodes` for all live DataNodes
+        id: String,
+        /// Start a reconfiguration, show its outcome, or list the settings that it can change
+        action: reconfig::Action,
+    },
     /// Show a DataNode's uptime and version, or fail if it does not respond
     #[command(alias = "getDatanodeInfo")]
     GetDatanodeInfo {
@@ -175,6 +185,7 @@ impl Dfsadmin {
             Self::SetBalancerBandwidth { .. } => "setBalancerBandwidth",
             Self::GetBalancerBandwidth { .. } => "getBalancerBandwidth",
             Self::ShutdownDatanode { .. } => "shutdownDatanode",
+            Self::Reconfig { .. } => "reconfig",
             Self::EvictWriters { .. } => "evictWriters",
             Self::GetDatanodeInfo { .. } => "getDatanodeInfo",
             Self::GetVolumeReport { .. } => "getVolumeReport",
@@ -293,6 +304,7 @@ async fn execute(operator: &Operator, subcommand: Dfsadmin) -> Result<i32> {
         Dfsadmin::ShutdownDatanode { id, upgrade } => {
             datanode::shut_down(operator, &id, upgrade.is_some()).await
         }
+        Dfsadmin::Reconfig { kind, id, action } => reconfig::run(operator, kind, &id, action).await,
         Dfsadmin::EvictWriters { id } => datanode::evict_writers(operator, &id).await,
         Dfsadmin::GetDatanodeInfo { id } => datanode::info(operator, &id).await,
         Dfsadmin::GetVolumeReport { id } => datanode::volumes(operator, &id).await,

@@ -42,12 +42,17 @@ impl Registry {
     /// hangs. All of the member's storages are checked, because the DataNode chooses where a
     /// replica goes.
     pub(crate) fn has_written_off_storage(&self, member: &PipelineMember) -> bool {
-        let node = self.find(member.datanode).map(|node| self.node(node));
-        let mut storages = node
-            .filter(|node| node.alive)
-            .into_iter()
-            .flat_map(|node| &node.storages);
-        storages.any(|storage| self.storage(*storage).lost && self.is_unreadable(*storage))
+        let node = self.find(member.datanode);
+        node.is_some_and(|node| self.node(node).alive && self.has_hidden_replicas(node))
+    }
+
+    /// Returns whether a DataNode has a hung volume whose replicas are not in the block map, because
+    /// it has hung for too long or since before the DataNode started.
+    fn has_hidden_replicas(&self, node: u32) -> bool {
+        self.node(node).impairments.iter().any(|it| {
+            matches!(it, Impairment::HungVolume { storage, .. }
+                if self.find_storage(node, *storage).is_none_or(|it| self.storage(it).lost))
+        })
     }
 
     /// Records the impairments in a heartbeat, and returns the heartbeat's storage reports. A

@@ -109,6 +109,8 @@ impl Namesystem {
             | Request::RefreshNamenodes
             | Request::GetBalancerBandwidth
             | Request::ShutdownDatanode { .. }
+            | Request::StartReconfiguration
+            | Request::GetReconfiguration
             | Request::EvictWriters => Err(Fault::new(
                 FaultClass::Unsupported,
                 format!("{} is not supported on a NameNode", request.name()),

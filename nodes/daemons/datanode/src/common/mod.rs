@@ -9,7 +9,6 @@ pub(crate) mod tokens;
 use crate::config::DatanodeConfig;
 use background::Background;
 use balance::BalanceBudget;
-use hadal_env::{Disk, IoWatch, WatchedDisk};
 use hadal_proto::admin::ReportTimes;
 use links::Links;
 use std::collections::BTreeMap;
@@ -49,8 +48,10 @@ pub(crate) struct Common {
     pub(crate) balance: Arc<BalanceBudget>,
     pub(crate) background: Arc<Background>,
     pub(crate) keys: Keys,
-    /// The hang detector for each disk, in configuration order.
-    pub(crate) disks: Arc<[IoWatch]>,
+    /// This nameservice's volumes that have not been loaded yet, and so may hold any replica.
+    pub(crate) loading_volumes: Counter,
+    /// Like `loading_volumes`, but also counts the volumes that could not be loaded.
+    pub(crate) unloaded_volumes: Counter,
     pub(crate) links: Links,
     /// The durations of this nameservice's heartbeats and reports, by NameNode ID.
     report_times: Mutex<BTreeMap<String, ReportTimes>>,
@@ -72,7 +73,8 @@ impl Common {
             balance: Arc::new(BalanceBudget::new(config.balance_bytes_per_s)),
             background: Arc::new(Background::new(config.background_percent)),
             keys: Keys::new(config.block_tokens),
-            disks: config.dirs.iter().map(|_| IoWatch::default()).collect(),
+            loading_volumes: Counter::default(),
+            unloaded_volumes: Counter::default(),
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
             report_times: Mutex::default(),
             shutdown: Arc::default(),
@@ -95,33 +97,12 @@ impl Common {
             balance: Arc::clone(&self.balance),
             background: Arc::clone(&self.background),
             keys: Keys::new(config.block_tokens),
-            disks: Arc::clone(&self.disks),
+            loading_volumes: Counter::default(),
+            unloaded_volumes: Counter::default(),
             links: Links::new(config.name.clone(), config.actor.heartbeat_interval_ms),
             report_times: Mutex::default(),
             shutdown: Arc::clone(&self.shutdown),
         })
-    }
-
-    /// Returns a disk that reports the operations in each data directory to that directory's
-    /// [`IoWatch`].
-    pub(crate) fn watched<'a, D: Disk>(
-        &self,
-        disk: &D,
-        configs: impl IntoIterator<Item = &'a DatanodeConfig>,
-    ) -> WatchedDisk<D> {
-        let dirs = configs
-            .into_iter()
-            .filter(|config| config.disk_timeout_ms > 0);
-        let watches =
-            dirs.flat_map(|config| config.dirs.iter().cloned().zip(self.disks.iter().cloned()));
-        // An import puts the data directory next to HDFS's `current`, which holds adopted replicas.
-        let watches = watches.flat_map(|(dir, watch)| {
-            let hdfs = dir
-                .ends_with("hadal")
-                .then(|| (dir.with_file_name("current"), watch.clone()));
-            [(dir, watch)].into_iter().chain(hdfs)
-        });
-        WatchedDisk::new(disk.clone(), watches)
     }
 
     pub(crate) fn report_times(&self) -> MutexGuard<'_, BTreeMap<String, ReportTimes>> {

@@ -1,6 +1,6 @@
 //! Admin requests from operators, which are handled on the first shard.
 
-use super::{ActorSlot, BlockPoolService, actors, import};
+use super::{ActorSlot, BlockPoolService, actors, import, reconfiguration};
 use crate::shard::Shard;
 use hadal_env::{Conn, Env};
 use hadal_proto::admin::{self, AdminProtocol, NodeStatus, ReplicaStatus};
@@ -171,6 +171,13 @@ async fn answer<E: Env>(
             service.shut_down(for_upgrade)?;
             Ok(admin::Response::Done)
         }
+        admin::Request::StartReconfiguration => {
+            reconfiguration::start(service)?;
+            Ok(admin::Response::Done)
+        }
+        admin::Request::GetReconfiguration => Ok(admin::Response::Reconfiguration {
+            latest: service.reconfiguration.borrow().clone(),
+        }),
         admin::Request::EvictWriters => {
             service.evict_writers();
             Ok(admin::Response::Done)

@@ -9,11 +9,12 @@ use hadal_blockpool::Admission;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::datanode::{Action, ChangeKind, Command};
 use hadal_types::{Block, TxId};
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::rc::Rc;
 use store_replica::{ReplicaStore, StoreError};
 
-/// The maximum number of concurrent deletions per command.
+/// The maximum number of concurrent deletions per command and volume.
 const CONCURRENT_DELETIONS: usize = 32;
 /// Commands that take longer than this are logged (HDFS: `dfs.datanode.processcommands.threshold`).
 const SLOW_MS: u64 = 2_000;
@@ -115,8 +116,19 @@ fn delete<E: Env>(service: &Rc<BlockPoolService<E>>, blocks: Vec<Block>, upgrade
             // Mark the replicas before anything else runs, so that a block report does not list
             // replicas that are about to be deleted.
             shard.begin_deletion(&blocks);
-            let deletion = invalidate(Rc::clone(shard), blocks, upgrade);
-            shard.env.spawn("datanode invalidate", deletion);
+            // Each volume gets its own task, so that a stuck deletion holds up no other disk.
+            let mut by_volume: BTreeMap<_, Vec<Block>> = BTreeMap::new();
+            for block in blocks {
+                let replica = shard.store().ok().and_then(|store| store.get(block.id));
+                by_volume
+                    .entry(replica.map(|it| it.storage))
+                    .or_default()
+                    .push(block);
+            }
+            for blocks in by_volume.into_values() {
+                let deletion = invalidate(Rc::clone(shard), blocks, upgrade);
+                shard.env.spawn("datanode invalidate", deletion);
+            }
         });
     }
 }
@@ -154,7 +166,7 @@ async fn invalidate_one<E: Env>(
         ..
     } = block;
     if shard.disk_of(id).check(DiskHealth::WritesHang).is_err() {
-        // Skip the hung disk, because waiting for it would block deletions on other volumes. The
+        // Skip the hung disk, because the waiting deletions would pile up without limit. The
         // NameNode will resend the command.
         return shard.end_deletion(&block);
     }

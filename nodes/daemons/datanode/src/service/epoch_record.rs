@@ -4,43 +4,45 @@
 
 use super::BlockPoolService;
 use crate::error::EXIT_EPOCH_RECORD;
-use crate::shard::VolumeDisk;
+use crate::volumes::dir::{DataDir, Stage};
 use futures_util::future::join_all;
 use hadal_env::{DiskHealth, Env};
-use hadal_types::Epoch;
-use std::cell::{Cell, RefCell};
-use std::future::pending;
-use std::path::PathBuf;
+use hadal_types::{Epoch, Planted};
+use std::cell::Cell;
 use std::rc::Rc;
-use store_record::Record;
+use store_record::RecordError;
 
-pub(crate) struct EpochRecord<E: Env> {
-    copies: Vec<EpochCopy<E>>,
+pub(crate) struct EpochRecord {
     /// The epoch that every copy should have.
     wanted: Cell<Epoch>,
     is_persisting: Cell<bool>,
 }
 
-struct EpochCopy<E: Env> {
-    dir: PathBuf,
-    /// `None` while the copy is being written, and after a write has failed.
-    record: RefCell<Option<Record<VolumeDisk<E>>>>,
-    has_failed: Cell<bool>,
-}
-
-impl<E: Env> EpochRecord<E> {
-    pub(crate) fn new(records: Vec<(PathBuf, Record<VolumeDisk<E>>)>) -> Self {
-        let copies = records.into_iter().map(|(dir, record)| EpochCopy {
-            dir,
-            record: RefCell::new(Some(record)),
-            has_failed: Cell::new(false),
-        });
+impl EpochRecord {
+    pub(crate) fn new(epoch: Epoch) -> Self {
         Self {
-            copies: copies.collect(),
-            wanted: Cell::default(),
+            wanted: Cell::new(epoch),
             is_persisting: Cell::new(false),
         }
     }
+}
+
+/// Reconciles the record with the copy in a directory that has just been loaded.
+pub(super) async fn include<E: Env>(
+    service: &BlockPoolService<E>,
+    dir: &DataDir<E::Disk>,
+) -> Result<(), RecordError> {
+    let found = dir.epoch.get().unwrap_or_default();
+    service.offer_service.borrow_mut().handle_late_epoch(found);
+    if !Planted::SkipEpochOnNewDisk.is_on() {
+        dir.store_epoch(&service.epoch_record.wanted).await?;
+    }
+    Ok(())
+}
+
+fn copies<E: Env>(service: &BlockPoolService<E>) -> impl Iterator<Item = Rc<DataDir<E::Disk>>> {
+    let dirs = service.dirs().into_iter();
+    dirs.filter(|dir| matches!(dir.stage(), Stage::Loaded | Stage::Serving))
 }
 
 /// Writes `epoch` to every directory. The epoch counts as persisted once every responsive directory
@@ -53,16 +55,10 @@ pub(crate) async fn persist<E: Env>(service: Rc<BlockPoolService<E>>, epoch: Epo
         return;
     }
     record.wanted.set(epoch);
-    let writes = record.copies.iter().enumerate().map(|(index, copy)| {
-        let hang = async {
-            match service.first.disk.watch_of(&copy.dir) {
-                Some(watch) => watch.reaches(DiskHealth::WritesHang).await,
-                None => pending().await,
-            }
-        };
-        service
-            .first
-            .detach_on(hang, write(Rc::clone(&service), index))
+    let writes = copies(&service).map(|dir| {
+        let written = write(Rc::clone(&service), Rc::clone(&dir));
+        let hang = async move { dir.device.watch.reaches(DiskHealth::WritesHang).await };
+        service.first.detach_on(hang, written)
     });
     if join_all(writes).await.contains(&Ok(true)) {
         service.offer_service.borrow_mut().handle_persisted(epoch);
@@ -72,26 +68,15 @@ pub(crate) async fn persist<E: Env>(service: Rc<BlockPoolService<E>>, epoch: Epo
 
 /// Brings one copy up to date, and returns whether the write succeeded. A failed write takes the
 /// volume out of service, or stops the process if no copy is left.
-async fn write<E: Env>(service: Rc<BlockPoolService<E>>, index: usize) -> bool {
-    let EpochRecord { copies, wanted, .. } = &service.epoch_record;
-    let copy = &copies[index];
-    let Some(mut record) = copy.record.take() else {
-        return false;
-    };
-    loop {
-        let epoch = wanted.get();
-        if let Err(error) = record.store(&epoch.0.to_le_bytes()).await {
-            copy.has_failed.set(true);
-            if copies.iter().all(|copy| copy.has_failed.get()) {
-                service.env.stop(EXIT_EPOCH_RECORD, &error.to_string());
-            } else {
-                service.fail_volume(&copy.dir, &error.to_string());
-            }
-            return false;
+async fn write<E: Env>(service: Rc<BlockPoolService<E>>, dir: Rc<DataDir<E::Disk>>) -> bool {
+    let stored = dir.store_epoch(&service.epoch_record.wanted).await;
+    stored.unwrap_or_else(|error| {
+        service.fail_volume(&dir, &error.to_string());
+        if !dir.device.watch.is_closed()
+            && service.dirs().iter().all(|it| it.stage() == Stage::Closed)
+        {
+            service.env.stop(EXIT_EPOCH_RECORD, &error.to_string());
         }
-        if epoch == wanted.get() {
-            copy.record.replace(Some(record));
-            return true;
-        }
-    }
+        false
+    })
 }

@@ -1,13 +1,11 @@
 //! Detects failed volumes and takes them out of service.
 
 use super::{BlockPoolService, alive_storages};
-use crate::config::volume_dir;
 use crate::error::EXIT_VOLUMES_FAILED;
-use crate::volumes::check_tolerated;
+use crate::volumes::DataDisk;
+use crate::volumes::dir::Stage;
 use futures_util::future::{join_all, select};
 use hadal_env::{Env, until};
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::rc::Rc;
 
@@ -18,22 +16,24 @@ const LAST_REPORT_MS: u64 = 1_000;
 /// NameNodes consider its replicas lost. The other volumes keep serving. If too many volumes fail,
 /// the process exits.
 pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
-    let mut known = BTreeSet::new();
     loop {
         let mark = service.volumes_suspected.mark();
         if service.first.is_open() {
             service.refresh_space().await;
-            let failed = service.failed_volumes();
-            let new = take_new(&mut known, &failed);
-            if !new.is_empty() {
-                for (dir, reason) in &new {
-                    tracing::error!("volume {} failed: {reason}", dir.display());
+            let mut new = Vec::new();
+            for (dir, reason) in service.failed_volumes() {
+                if !dir.is_failure_reported.replace(true) {
+                    let message = format!("volume {} failed: {reason}", dir.path.display());
+                    tracing::error!("{message}");
+                    new.push(message);
                 }
-                if let Err(error) = check_tolerated(&service.config, &failed) {
+            }
+            if !new.is_empty() {
+                if let Err(error) = service.disks.check_tolerated(service.pool) {
                     return stop_process(&service, &error.to_string()).await;
                 }
-                drop_failed(&service, &new);
-                fail_in_other_nameservices(&service, &new);
+                close_failed_disks(&service);
+                report_failures(&service, &new);
             }
         }
         let deadline = service
@@ -45,51 +45,45 @@ pub(crate) async fn watch<E: Env>(service: Rc<BlockPoolService<E>>) {
     }
 }
 
-/// Returns the failures that are not yet in `known`, and adds them to it. `failed` is in
-/// configuration order, so a new failure is not necessarily at the end.
-fn take_new(known: &mut BTreeSet<PathBuf>, failed: &[(PathBuf, String)]) -> Vec<(PathBuf, String)> {
-    let failed = failed.iter();
-    let new = failed.filter(|(dir, _)| known.insert(dir.clone()));
-    new.cloned().collect()
-}
-
-fn drop_failed<E: Env>(service: &Rc<BlockPoolService<E>>, new: &[(PathBuf, String)]) {
-    let Ok(store) = service.store() else {
-        return;
-    };
-    let alive = alive_storages(&store);
-    let now = service.env.now();
-    for slot in service.slots() {
-        let mut actor = slot.actor.borrow_mut();
-        actor.set_storages(alive.clone());
-        for (dir, reason) in new {
-            let message = format!("volume {} failed: {reason}", dir.display());
-            actor.push_error(message);
+fn report_failures<E: Env>(service: &BlockPoolService<E>, messages: &[String]) {
+    let Ok(store) = service.store() else { return };
+    service.each_actor(|actor, now| {
+        actor.set_storages(alive_storages(&store));
+        for message in messages {
+            actor.push_error(message.clone());
         }
         actor.heartbeat_now(now);
-        drop(actor);
-        slot.wake.notify();
+    });
+}
+
+/// Takes failed disks out of service for all nameservices. A directory that was never loaded does
+/// not affect the others, because a missing directory does not imply that its disk has failed.
+fn close_failed_disks<E: Env>(service: &BlockPoolService<E>) {
+    for disk in service.disks.list() {
+        let own = &disk.dirs[service.pool];
+        if let Some(reason) = own.failure().filter(|_| own.storage.get().is_some()) {
+            for (other, dir) in service.all().iter().zip(&disk.dirs) {
+                other.fail_volume(dir, &reason);
+            }
+        }
+        if disk.dirs.iter().all(|dir| dir.stage() == Stage::Closed) {
+            close_disk(service, &disk, false);
+        }
     }
 }
 
-/// Takes failed disks out of service for the other nameservices too, since they all share the same
-/// disks. Directories that were already missing at startup are skipped, because a missing directory
-/// does not imply that its disk has failed.
-fn fail_in_other_nameservices<E: Env>(
-    service: &Rc<BlockPoolService<E>>,
-    new: &[(PathBuf, String)],
+/// Stops all I/O to a disk and closes its files, on every shard and for every nameservice. To the
+/// volumes, this is the same as a crash of the process.
+pub(super) fn close_disk<E: Env>(
+    service: &BlockPoolService<E>,
+    disk: &DataDisk<E>,
+    is_removed: bool,
 ) {
-    let is_volume = |dir: &Path| service.dirs().iter().any(|known| volume_dir(known) == dir);
-    for other in service
-        .all()
-        .iter()
-        .filter(|other| !Rc::ptr_eq(other, service))
-    {
-        for (dir, reason) in new.iter().filter(|(dir, _)| is_volume(dir)) {
-            if let Some(disk) = service.disk_of(dir) {
-                other.fail_disk(disk, reason);
-            }
-        }
+    disk.device.watch.close();
+    let number = disk.device.number;
+    for (service, dir) in service.all().iter().zip(&disk.dirs) {
+        dir.advance(Stage::Closed);
+        service.on_each(move |shard| shard.close_volume(number, is_removed));
     }
 }
 
@@ -128,26 +122,5 @@ async fn report_exit<E: Env>(service: &Rc<BlockPoolService<E>>, reason: &str) {
     let deadline = now.after_ms(LAST_REPORT_MS);
     if until(&service.env, deadline, reported).await.is_none() {
         tracing::warn!("some NameNodes did not respond within {LAST_REPORT_MS} ms");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Volumes can fail in any order, but are listed in configuration order.
-    #[test]
-    fn each_failed_volume_is_reported_once() {
-        let failure = |dir: &str| (PathBuf::from(dir), format!("{dir} is broken"));
-        let (first, second, third) = (failure("/a"), failure("/b"), failure("/c"));
-        let mut known = BTreeSet::new();
-        assert!(take_new(&mut known, &[]).is_empty());
-        let failed = [second.clone()];
-        assert_eq!(take_new(&mut known, &failed), failed);
-        let failed = [first.clone(), second.clone()];
-        assert_eq!(take_new(&mut known, &failed), std::slice::from_ref(&first));
-        let failed = [first, second, third.clone()];
-        assert_eq!(take_new(&mut known, &failed), [third]);
-        assert!(take_new(&mut known, &failed).is_empty());
     }
 }

@@ -25,11 +25,13 @@ pub(crate) fn datanode_info<E: Env>(
     let (mut namenodes, mut pools) = (Vec::new(), Vec::new());
     for service in &all {
         for (dir, reason) in service.failed_volumes() {
-            let display_path = dir.display().to_string();
-            failed.entry(service.disk_of(&dir)).or_insert(FailedVolume {
-                dir: display_path,
-                reason,
-            });
+            let display_path = dir.path.display().to_string();
+            failed
+                .entry(Some(dir.device.number))
+                .or_insert(FailedVolume {
+                    dir: display_path,
+                    reason,
+                });
         }
         pools.extend(pool(service, &mut volumes));
         namenodes.extend(served_namenodes(service));
@@ -72,7 +74,10 @@ fn pool<E: Env>(
     let in_use = store.volumes().into_iter();
     for volume in in_use.filter(|volume| volume.failed.is_none()) {
         let (disk, dir) = (
-            service.disk_of(&volume.dir),
+            service
+                .first
+                .volume(volume.storage)
+                .map(|it| it.device.number),
             volume.dir.display().to_string(),
         );
         let reserved_for_replicas = volume.reserved;

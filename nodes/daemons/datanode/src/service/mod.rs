@@ -15,20 +15,21 @@ pub(crate) mod info;
 pub(crate) mod notices;
 mod opening;
 pub(crate) mod peer_probes;
+mod reconfiguration;
 pub(crate) mod reports;
 pub(crate) mod responses;
 pub(crate) mod shutdown;
 pub(crate) mod trash;
 
 use crate::common::Common;
-use crate::config::{DatanodeConfig, NamenodeList, NamenodePeer, volume_dir};
+use crate::config::{DatanodeConfig, NamenodeList, NamenodePeer};
 use crate::shard::jobs::JobSender;
 use crate::shard::notice::{AdminCall, NoticeReceiver};
 use crate::shard::short_circuit::LocalReads;
 use crate::shard::{Shard, VolumeDisk};
-use crate::volumes::DataDirs;
-use crate::volumes::REJOIN_IMPORT;
-use crate::volumes::known::KnownVolumes;
+use crate::volumes::dir::DataDir;
+use crate::volumes::startup::Recorded;
+use crate::volumes::{Disks, REJOIN_IMPORT};
 use async_channel::{Receiver, Sender};
 use epoch_record::EpochRecord;
 use futures_util::future::join_all;
@@ -36,6 +37,7 @@ use futures_util::lock::Mutex;
 use hadal_blockpool::fingerprints::FingerprintQueue;
 use hadal_blockpool::{Actor, OfferService};
 use hadal_env::{Env, Notify};
+use hadal_proto::admin::Reconfiguration;
 use hadal_proto::client::BadReplica;
 use hadal_proto::datanode::{ChangeKind, DatanodeProtocol, Newest, ReplicaChange};
 use hadal_proto::{Fault, FaultClass};
@@ -47,10 +49,9 @@ use hadal_types::{
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use store_replica::{DiskSpace, ReplicaStore};
+use store_replica::ReplicaStore;
 
 /// How long heartbeats may wait for a disk. Heartbeats must continue even if the disk hangs.
 const DISK_WAIT_MS: u64 = 1_000;
@@ -97,7 +98,7 @@ pub(crate) struct BlockPoolService<E: Env> {
     next_actor: Cell<usize>,
     fingerprints: RefCell<FingerprintQueue>,
     /// The on-disk record of the acknowledged epoch.
-    epoch_record: EpochRecord<E>,
+    epoch_record: EpochRecord,
     /// The namespace format version recorded in the data directories.
     pub(crate) format: Cell<Option<FormatVersion>>,
     /// The last value of [`Self::registered_epoch`].
@@ -110,17 +111,14 @@ pub(crate) struct BlockPoolService<E: Env> {
     pub(crate) response_received: Notify,
     /// The services for all nameservices in this process, including this one.
     all: OnceCell<Vec<Weak<Self>>>,
-    /// The data directories that were usable at startup.
-    dirs: Vec<PathBuf>,
-    /// Space accounting for each directory's disk, shared by all nameservices.
-    spaces: Vec<DiskSpace>,
-    /// Data directories that were unusable at startup or failed before the replica store was
-    /// opened.
-    failed_dirs: RefCell<Vec<(PathBuf, String)>>,
-    /// The volumes that this DataNode used in previous runs.
-    known_volumes: KnownVolumes,
-    /// Whether an actor is currently opening the volumes.
-    opening: Cell<bool>,
+    /// The disks, which all nameservices share.
+    disks: Rc<Disks<E>>,
+    /// This nameservice's position in the configuration.
+    pool: usize,
+    /// The namespace that the volumes must belong to. Set when the first NameNode responds.
+    namespace: OnceCell<NamespaceInfo>,
+    /// The latest `dfsadmin -reconfig`. Only the first nameservice's service handles these.
+    reconfiguration: RefCell<Option<Reconfiguration>>,
     /// A lock that is held while restoring replicas from the trash.
     pub(crate) restore_lock: Mutex<()>,
     is_finalizing_import: Cell<bool>,
@@ -146,13 +144,13 @@ impl<E: Env> BlockPoolService<E> {
         first: Rc<Shard<E>>,
         others: Vec<JobSender<Shard<E>>>,
         notices: NoticeReceiver,
-        found: DataDirs<VolumeDisk<E>>,
+        (disks, pool, found): (Rc<Disks<E>>, usize, Recorded),
         namenodes: Option<NamenodeList>,
         local: Option<LocalReads>,
     ) -> Rc<Self> {
         let env = first.env.clone();
-        let offer_service = OfferService::new(found.namespace, found.epoch)
-            .avoiding(first.config.left_imports.clone());
+        let offer_service =
+            OfferService::new(found.namespace, found.epoch).avoiding(found.left_imports);
         Rc::new(Self {
             uuid,
             started: env.now(),
@@ -166,18 +164,17 @@ impl<E: Env> BlockPoolService<E> {
             actors: RefCell::new(BTreeMap::new()),
             next_actor: Cell::new(0),
             fingerprints: RefCell::default(),
-            epoch_record: EpochRecord::new(found.records),
+            epoch_record: EpochRecord::new(found.epoch),
             format: Cell::default(),
             last_served_in: Cell::default(),
             newest_replica: Cell::default(),
             volumes_suspected: Notify::new(),
             response_received: Notify::new(),
             all: OnceCell::new(),
-            dirs: found.dirs,
-            spaces: found.spaces,
-            failed_dirs: RefCell::new(found.failed),
-            known_volumes: found.known,
-            opening: Cell::new(false),
+            disks,
+            pool,
+            namespace: OnceCell::new(),
+            reconfiguration: RefCell::default(),
             restore_lock: Mutex::default(),
             is_finalizing_import: Cell::new(false),
             namenodes,
@@ -201,24 +198,6 @@ impl<E: Env> BlockPoolService<E> {
     pub(crate) fn all(&self) -> Vec<Rc<Self>> {
         let all = self.all.get().into_iter().flatten();
         all.filter_map(Weak::upgrade).collect()
-    }
-
-    /// Returns the disk number for a data directory or the volume inside it. The number is the
-    /// directory's position in the configuration, so it is the same for all nameservices.
-    pub(crate) fn disk_of(&self, dir: &Path) -> Option<usize> {
-        let mut known = self.config.dirs.iter();
-        known.position(|known| known == dir || volume_dir(known) == dir)
-    }
-
-    /// Takes a disk out of service after it failed for another nameservice.
-    pub(crate) fn fail_disk(&self, disk: usize, reason: &str) {
-        let failed = self.failed_volumes();
-        let is_known = failed
-            .iter()
-            .any(|(dir, _)| self.disk_of(dir) == Some(disk));
-        if let Some(dir) = self.config.dirs.get(disk).filter(|_| !is_known) {
-            self.fail_volume(dir, reason);
-        }
     }
 
     // ---- shards
@@ -389,9 +368,9 @@ impl<E: Env> BlockPoolService<E> {
             return REJOIN_IMPORT.into();
         }
         let dirs: Vec<String> = self
-            .dirs
+            .dirs()
             .iter()
-            .map(|dir| dir.display().to_string())
+            .map(|dir| dir.path.display().to_string())
             .collect();
         format!(
             "the data in {} belongs to the former: configure that cluster's NameNodes, or give {} empty data directories",
@@ -400,23 +379,25 @@ impl<E: Env> BlockPoolService<E> {
         )
     }
 
-    /// Returns the data directories that were usable at startup.
-    pub(crate) fn dirs(&self) -> &[PathBuf] {
-        &self.dirs
+    /// Returns the data directories, including failed ones.
+    pub(crate) fn dirs(&self) -> Vec<Rc<DataDir<E::Disk>>> {
+        self.disks.dirs(self.pool)
     }
 
-    /// Returns each failed data directory and the reason it failed. Those that failed at startup
-    /// come first.
-    pub(crate) fn failed_volumes(&self) -> Vec<(PathBuf, String)> {
-        let mut failed = self.failed_dirs.borrow().clone();
-        if let Ok(store) = self.store() {
-            for volume in store.volumes() {
-                if let Some(reason) = volume.failed {
-                    failed.push((volume.dir, reason));
-                }
+    /// Returns each failed data directory and the reason it failed, after taking note of the
+    /// failures that the replica store has detected.
+    pub(crate) fn failed_volumes(&self) -> Vec<(Rc<DataDir<E::Disk>>, String)> {
+        let volumes = self.store().map(|it| it.volumes()).unwrap_or_default();
+        let failed = self.dirs().into_iter().filter_map(|dir| {
+            let volume = volumes
+                .iter()
+                .rfind(|it| it.dir.parent() == Some(&dir.path));
+            if let Some(reason) = volume.and_then(|it| it.failed.as_ref()) {
+                dir.fail(reason);
             }
-        }
-        failed
+            dir.failure().map(|reason| (dir, reason))
+        });
+        failed.collect()
     }
 
     /// Updates the volumes' free space, unless that would delay the caller noticeably.
@@ -427,15 +408,19 @@ impl<E: Env> BlockPoolService<E> {
     }
 
     /// Takes a data directory out of service.
-    pub(crate) fn fail_volume(&self, dir: &Path, reason: &str) {
-        match self.store() {
-            Ok(store) => store.fail_volume(&volume_dir(dir), reason),
-            Err(_) => self
-                .failed_dirs
-                .borrow_mut()
-                .push((dir.to_owned(), reason.to_owned())),
+    pub(crate) fn fail_volume(&self, dir: &DataDir<E::Disk>, reason: &str) {
+        // Another disk may have taken the path of a closed one.
+        if !dir.device.watch.is_closed() {
+            dir.fail(reason);
+            self.first.fail_volume(&dir.path, reason);
         }
-        self.volumes_suspected.notify();
+    }
+
+    /// Tells the NameNodes that a volume was added or removed.
+    fn announce_volumes(&self) {
+        if let Ok(store) = self.store() {
+            self.each_actor(|actor, _| actor.handle_storages_changed(alive_storages(&store)));
+        }
     }
 
     // ---- reports to the NameNodes

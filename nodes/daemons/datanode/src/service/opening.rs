@@ -1,175 +1,280 @@
-//! Opens the volumes once the first NameNode has responded with the identity of its namespace.
+//! Loads the volumes once the first NameNode has responded with the identity of its namespace. Each
+//! volume is loaded by its own task, so a hung disk holds up nothing but itself.
 
-use super::{BlockPoolService, alive_storages};
+use super::{BlockPoolService, alive_storages, epoch_record, hung_volumes};
 use crate::config::volume_dir;
 use crate::error::RunError;
-use crate::shard::jobs::JobSender;
-use crate::shard::{ServedIdentity, Shard, VolumeDisk, upkeep};
-use crate::volumes;
-use crate::volumes::restart_meta;
-use futures_util::future::join_all;
-use hadal_env::{Env, Net};
-use hadal_types::{NamespaceInfo, StorageUuid};
+use crate::shard::{ServedIdentity, ShardVolume, VolumeDisk, upkeep};
+use crate::volumes::dir::{DataDir, Stage};
+use crate::volumes::known::STATE_WAIT_MS;
+use crate::volumes::{DataDisk, REJOIN_IMPORT, restart_meta};
+use async_channel::Sender;
+use futures_util::future::{join, join_all, select};
+use hadal_env::{DiskHealth, Env, Net};
+use hadal_types::{FormatVersion, NamespaceInfo, StorageUuid};
+use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
-use store_replica::{
-    ReplicaStore, StartupReport, StoreError, StoreIdentity, StoreOptions, StorePart, VolumeSpec,
-};
-
-/// Returns whether a volume is unusable because it belongs to another DataNode or cluster.
-fn is_foreign(error: &StoreError) -> bool {
-    matches!(
-        error,
-        StoreError::WrongIdentity { .. } | StoreError::BadIdentity { .. }
-    )
-}
+use std::sync::Arc;
+use store_replica::{ReplicaStore, StartupReport, StoreError, StoreIdentity, VolumeSpec};
 
 impl<E: Env> BlockPoolService<E> {
-    /// Opens the volumes for this namespace. Only the first call does the work. Later calls return
-    /// immediately, possibly before the volumes are open.
-    pub(crate) async fn open_store(&self, info: &NamespaceInfo) -> Result<(), RunError> {
-        if self.first.is_open() || self.opening.replace(true) {
-            return Ok(());
-        }
-        let opened = self.open_volumes(info).await;
-        self.opening.set(false);
-        opened
+    /// Starts putting this nameservice's directory on `disk` into service.
+    pub(crate) fn serve_disk(self: &Rc<Self>, disk: &Rc<DataDisk<E>>) {
+        self.env.spawn(
+            "datanode disk hangs",
+            hung_volumes::report(Rc::clone(self), Rc::clone(disk)),
+        );
+        let (service, dir) = (Rc::clone(self), Rc::clone(&disk.dirs[self.pool]));
+        self.env.spawn("datanode volume", async move {
+            let is_ready = || dir.stage() == Stage::Locked && service.namespace.get().is_some();
+            service
+                .disks
+                .changed
+                .until(|| is_ready() || dir.stage() == Stage::Closed)
+                .await;
+            if is_ready()
+                && let Err(error) = load(&service, &dir).await
+            {
+                dir.reject(error);
+            }
+            if dir.failure().is_some() {
+                service.volumes_suspected.notify();
+            }
+        });
     }
 
-    async fn open_volumes(&self, info: &NamespaceInfo) -> Result<(), RunError> {
-        let new_storage_uuid = || {
-            StorageUuid(
-                (u128::from(self.env.random_u64()) << 64) | u128::from(self.env.random_u64()),
-            )
+    /// Loads the volumes for this namespace, and starts serving once each has been loaded, has
+    /// failed, or is hung. Only the first call waits for that.
+    pub(crate) async fn open_store(self: &Rc<Self>, info: &NamespaceInfo) -> Result<(), RunError> {
+        if self.namespace.set(info.clone()).is_err() {
+            return Ok(());
+        }
+        self.disks.changed.notify();
+        let is_settled = || {
+            let dirs = self.dirs();
+            let has_volume = dirs.iter().any(|dir| dir.stage() == Stage::Serving);
+            dirs.iter()
+                .all(|dir| dir.stage() >= Stage::Serving || (has_volume && dir.device.is_hung()))
         };
-        // A disk may have failed for another nameservice since startup.
-        let failed = self.failed_dirs.borrow().clone();
-        let specs: Vec<VolumeSpec> = self
-            .dirs
-            .iter()
-            .zip(&self.spaces)
-            .filter(|(dir, _)| !failed.iter().any(|(failed, _)| failed == *dir))
-            .map(|(dir, space)| VolumeSpec {
-                dir: volume_dir(dir),
-                storage_if_new: new_storage_uuid(),
-                space: space.clone(),
-            })
-            .collect();
-        let identity = StoreIdentity {
-            datanode: self.uuid,
-            namespace: info.clone(),
-            readable: self.env.net().formats(),
-        };
-        let options: StoreOptions = self.config.store;
-        let opened = ReplicaStore::open(self.first.disk.clone(), specs, identity, options).await;
-        let (store, report) = opened?;
-        restart_meta::resume(&self.env, self.dirs(), &store).await;
-        self.handle_startup(&store, report)?;
+        self.disks.changed.until(is_settled).await;
+        if let Some(mistake) = self.dirs().iter().find_map(|dir| dir.mistake.take()) {
+            return Err(mistake);
+        }
+        self.disks.check_tolerated(self.pool)?;
         let identity = ServedIdentity {
             datanode: self.uuid,
             pool: info.block_pool_id.clone(),
             local: self.local.clone(),
         };
-        let parts = store.split(self.config.shards);
-        let others = self.others.iter().zip(parts);
-        let others = others.map(|(other, part)| open_part(other, part, identity.clone()));
-        join_all(others.collect::<Vec<_>>()).await;
-        for slot in self.slots() {
-            slot.actor.borrow_mut().set_storages(alive_storages(&store));
-        }
-        let volumes = store.volumes().into_iter();
-        let alive = volumes.filter(|volume| volume.failed.is_none());
-        let alive = alive.map(|volume| (volume.dir, volume.storage)).collect();
-        if let (_, 1.., _) = store.import_status() {
-            let store = store.clone();
+        let opened = self.query_each_shard(move |shard| shard.open(identity.clone()));
+        self.announce_volumes();
+        opened.await;
+        self.on_each(upkeep::start);
+        self.finish_loading().await;
+        Ok(())
+    }
+
+    async fn finish_loading(self: &Rc<Self>) {
+        if let Ok(store) = self.store()
+            && let (_, 1.., _) = store.import_status()
+        {
             self.env.spawn("datanode free held bytes", async move {
                 if let Err(error) = store.free_held_bytes().await {
                     tracing::warn!("cannot free the space of HDFS's deleted replicas: {error}");
                 }
             });
         }
-        self.first.open(store, identity);
-        self.on_each(upkeep::start);
-        let (disk, known) = (self.env.disk(), self.known_volumes.clone());
-        known.remember(disk, &self.config, &alive).await;
-        volumes::check_tolerated(&self.config, &self.failed_volumes())
+        self.remember_volumes().await;
     }
 
-    /// Logs the results of opening the volumes and takes failed volumes out of service.
-    fn handle_startup(
-        &self,
-        store: &ReplicaStore<VolumeDisk<E>>,
-        report: StartupReport,
-    ) -> Result<(), RunError> {
-        // A directory that belongs to another DataNode or cluster is a configuration error, not a
-        // disk failure.
-        let failed = report.failed.into_iter();
-        let (broken, foreign): (Vec<_>, Vec<_>) = failed.partition(|(_, error)| !is_foreign(error));
-        if let Some((_, error)) = foreign.into_iter().next() {
-            return Err(error.into());
-        }
-        let known = store.volumes();
-        for (dir, error) in broken {
-            // Skip volumes that the store lists, because `failed_volumes` already includes them.
-            if !known.iter().any(|volume| volume.dir == dir) {
-                self.failed_dirs.borrow_mut().push((dir, error.to_string()));
-            }
-        }
-        for corrupt in &report.corrupt {
-            tracing::warn!("{} is corrupt: {}", corrupt.id, corrupt.what);
-        }
-        for (block, error) in &report.postponed {
-            tracing::warn!(
-                "HDFS's open replica of {block} is unavailable until the next restart: {error}"
-            );
-        }
-        if report.damaged_tombstones > 0 {
-            tracing::warn!(
-                "{} tombstones are corrupt, so deleted replicas of HDFS have reappeared",
-                report.damaged_tombstones
-            );
-        }
-        for (extent, offset) in &report.unreadable_slots {
-            let extent = extent.display();
-            tracing::warn!(
-                "{extent}: the slot at byte {offset} is unreadable and will not be used until the next restart"
-            );
-        }
-        tracing::info!(
-            "replica store: {} finalized, {} waiting for recovery, {} leftover files removed, {} loaded from the restart index",
-            report.finalized,
-            report.waiting,
-            report.removed,
-            report.indexed
-        );
-        store.with_finalized(0, |replicas| {
-            replicas.for_each(|(_, block)| self.note_replica(&block));
-        });
-        for storage in alive_storages(store) {
-            let open = store.open_replicas(storage);
-            open.iter().for_each(|open| self.note_replica(&open.block));
-        }
-        Ok(())
+    /// Updates the list of known volumes and its copies. Hung disks get theirs when they respond.
+    pub(super) async fn remember_volumes(self: &Rc<Self>) {
+        let (dirs, pool) = (self.dirs(), self.pool);
+        self.disks.pools[pool].known.update(&dirs);
+        let copies = dirs
+            .iter()
+            .filter(|dir| dir.stage() == Stage::Serving)
+            .map(|dir| {
+                let (disks, owned) = (Rc::clone(&self.disks), Rc::clone(dir));
+                let write = async move { disks.pools[pool].known.write_to(&owned).await };
+                self.first
+                    .detach_on(dir.device.watch.reaches(DiskHealth::WritesHang), write)
+            });
+        let service = Rc::clone(self);
+        let write = async move {
+            let known = &service.disks.pools[pool].known;
+            known
+                .write_state_file(service.env.disk(), &service.config)
+                .await;
+        };
+        let timeout = self.env.sleep_until(self.env.now().after_ms(STATE_WAIT_MS));
+        drop(join(join_all(copies), self.first.detach_on(timeout, write)).await);
     }
 }
 
-/// Tells another shard to open its part of the replica store. Resolves once the shard is serving
-/// that part.
-fn open_part<E: Env>(
-    other: &JobSender<Shard<E>>,
-    part: StorePart,
-    identity: ServedIdentity,
-) -> impl Future<Output = ()> + use<E> {
-    let (done, opened) = async_channel::bounded::<()>(1);
-    other.send(move |shard| {
-        let shard = Rc::clone(shard);
-        shard.env.clone().spawn("datanode open", async move {
-            let store = ReplicaStore::open_part(&shard.disk, part).await;
-            shard.open(store, identity);
-            drop(done);
+/// Takes a directory from [`Stage::Locked`] to [`Stage::Serving`].
+async fn load<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    dir: &DataDir<E::Disk>,
+) -> Result<(), RunError> {
+    let (store, storage) = recover(service, dir).await?;
+    dir.storage.set(Some(storage));
+    dir.advance(Stage::Loaded);
+    epoch_record::include(service, dir).await?;
+    let mut format = None;
+    catch_up_format(service, &store, &mut format).await?;
+    // Nothing is ever sent. `recv` returns when the last sender is dropped.
+    let (deduplicating, deduplicated) = async_channel::bounded::<()>(1);
+    // The first shard comes last, because its volumes are the ones that the NameNodes are told of.
+    share(service, dir, &store, storage, &deduplicating).await;
+    catch_up_format(service, &store, &mut format).await?;
+    let volume = ShardVolume {
+        storage,
+        dir: dir.path.clone(),
+        device: Arc::clone(&dir.device),
+        disk: dir.disk.clone(),
+    };
+    service.first.add_volume(volume, store, deduplicating);
+    // A duplicate can be on any disk.
+    let hang = service.disks.changed.until(|| service.disks.is_any_hung());
+    select(pin!(deduplicated.recv()), pin!(hang)).await;
+    dir.advance(Stage::Serving);
+    if service.first.is_open() && dir.stage() == Stage::Serving {
+        tracing::info!("volume {} is now in service", dir.path.display());
+        service.announce_volumes();
+        service.finish_loading().await;
+    }
+    Ok(())
+}
+
+/// Opens a directory's volume as a store of its own, and creates the volume if necessary.
+async fn recover<E: Env>(
+    service: &BlockPoolService<E>,
+    dir: &DataDir<E::Disk>,
+) -> Result<(ReplicaStore<VolumeDisk<E>>, StorageUuid), RunError> {
+    let namespace = service
+        .namespace
+        .get()
+        .expect("a NameNode has responded")
+        .clone();
+    if dir.left_imports.borrow().contains(&namespace.namespace_id) {
+        let path = dir.path.display();
+        return Err(RunError::Config(format!(
+            "the import was rolled back in {path}: {REJOIN_IMPORT}"
+        )));
+    }
+    let spec = VolumeSpec {
+        dir: volume_dir(&dir.path),
+        storage_if_new: StorageUuid(service.disks.random_uuid()),
+        space: dir.device.space.clone(),
+    };
+    let identity = StoreIdentity {
+        datanode: service.uuid,
+        namespace,
+        readable: service.env.net().formats(),
+    };
+    let (store, report) =
+        ReplicaStore::open(dir.disk.clone(), vec![spec], identity, service.config.store).await?;
+    restart_meta::resume(&service.env, &dir.disk, &dir.path, &store).await;
+    note_findings(service, &dir.path, &store, &report);
+    let storage = store.volumes()[0].storage;
+    Ok((store, storage))
+}
+
+/// Records the format version on a volume that is not in the first shard's store yet.
+async fn catch_up_format<E: Env>(
+    service: &BlockPoolService<E>,
+    store: &ReplicaStore<VolumeDisk<E>>,
+    recorded: &mut Option<FormatVersion>,
+) -> Result<(), StoreError> {
+    while let Some(format) = service.format.get().filter(|it| Some(*it) > *recorded) {
+        store.set_format(format).await?;
+        *recorded = Some(format);
+    }
+    Ok(())
+}
+
+/// Gives the other shards their parts of a volume, and waits until they serve them.
+async fn share<E: Env>(
+    service: &BlockPoolService<E>,
+    dir: &DataDir<E::Disk>,
+    store: &ReplicaStore<VolumeDisk<E>>,
+    storage: StorageUuid,
+    deduplicating: &Sender<()>,
+) {
+    let (adding, added) = async_channel::bounded::<()>(1);
+    for (other, part) in service
+        .others
+        .iter()
+        .zip(store.split(service.config.shards))
+    {
+        let (adding, deduplicating) = (adding.clone(), deduplicating.clone());
+        let (dir, device) = (dir.path.clone(), Arc::clone(&dir.device));
+        other.send(move |shard| {
+            let shard = Rc::clone(shard);
+            shard.env.clone().spawn("datanode open", async move {
+                let disk = device.access(shard.env.disk(), &shard.config);
+                let part = ReplicaStore::open_part(&disk, part).await;
+                shard.add_volume(
+                    ShardVolume {
+                        storage,
+                        dir,
+                        device,
+                        disk,
+                    },
+                    part,
+                    deduplicating,
+                );
+                drop(adding);
+            });
         });
+    }
+    drop(adding);
+    let _ = added.recv().await;
+}
+
+/// Logs what was found on a volume, and takes note of its newest replica.
+fn note_findings<E: Env>(
+    service: &BlockPoolService<E>,
+    dir: &Path,
+    store: &ReplicaStore<VolumeDisk<E>>,
+    report: &StartupReport,
+) {
+    for corrupt in &report.corrupt {
+        tracing::warn!("{} is corrupt: {}", corrupt.id, corrupt.what);
+    }
+    for (block, error) in &report.postponed {
+        tracing::warn!(
+            "HDFS's open replica of {block} is unavailable until the next restart: {error}"
+        );
+    }
+    if report.damaged_tombstones > 0 {
+        tracing::warn!(
+            "{} tombstones are corrupt, so deleted replicas of HDFS have reappeared",
+            report.damaged_tombstones
+        );
+    }
+    for (extent, offset) in &report.unreadable_slots {
+        let extent = extent.display();
+        tracing::warn!(
+            "{extent}: the slot at byte {offset} is unreadable and will not be used until the next restart"
+        );
+    }
+    tracing::info!(
+        "replica store: {} finalized, {} waiting for recovery, {} leftover files removed, {} loaded from the restart index, in {}",
+        report.finalized,
+        report.waiting,
+        report.removed,
+        report.indexed,
+        dir.display()
+    );
+    store.with_finalized(0, |replicas| {
+        replicas.for_each(|(_, block)| service.note_replica(&block));
     });
-    async move {
-        // Nothing is ever sent. `recv` returns when `done` is dropped.
-        let _ = opened.recv().await;
+    for storage in alive_storages(store) {
+        let open = store.open_replicas(storage);
+        open.iter()
+            .for_each(|open| service.note_replica(&open.block));
     }
 }

@@ -9,7 +9,6 @@ use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallError;
 use hadal_types::{Epoch, FormatVersion, HaState, NamespaceInfo, Planted, StorageUuid, Tick};
 use std::rc::Rc;
-use store_replica::StoreError;
 
 /// The result of a call.
 pub(crate) enum Outcome {
@@ -271,10 +270,7 @@ async fn handle_version<E: Env>(
         }
         Err(error) => {
             let code = match &error {
-                RunError::VolumesFailed { .. }
-                | RunError::Store(StoreError::Disk(_) | StoreError::NoVolume) => {
-                    EXIT_VOLUMES_FAILED
-                }
+                RunError::VolumesFailed { .. } => EXIT_VOLUMES_FAILED,
                 _ => EXIT_REFUSED,
             };
             service.env.stop(code, &error.to_string());

@@ -9,8 +9,8 @@ use super::BlockPoolService;
 use crate::common::Shutdown;
 use crate::shard::Shard;
 use crate::volumes::restart_meta;
-use futures_util::future::select;
-use hadal_env::{Disk, Env};
+use futures_util::future::{join_all, select};
+use hadal_env::Env;
 use hadal_proto::{Fault, FaultClass};
 use hadal_types::{Block, ReplicaState};
 use std::collections::BTreeMap;
@@ -88,17 +88,19 @@ async fn save_open_replicas<E: Env>(service: &BlockPoolService<E>) {
     {
         open.entry(dir).or_default().extend(replicas);
     }
-    for (dir, open) in open.into_iter().filter(|(_, open)| !open.is_empty()) {
-        if service.first.disk.health(&dir).is_hung() {
-            continue;
-        }
-        if let Err(error) = restart_meta::save(service.env.disk(), &dir, expires_ms, open).await {
-            tracing::warn!(
-                "cannot save the list of open replicas in {}: {error}",
-                dir.display()
-            );
-        }
-    }
+    let saves = service.dirs().into_iter().filter_map(|dir| {
+        let open = open
+            .remove(&dir.path)
+            .filter(|it| !it.is_empty() && !dir.device.is_hung())?;
+        Some(async move {
+            if let Err(error) = restart_meta::save(&dir.disk, &dir.path, expires_ms, open).await {
+                let path = dir.path.display();
+                tracing::warn!("cannot save the list of open replicas in {path}: {error}");
+            }
+        })
+    });
+    // A disk may have hung too recently to be detected.
+    service.first.within(INDEX_WAIT_MS, join_all(saves)).await;
 }
 
 /// Adds the newest replicas of all shards and nameservices to the restart indexes.

@@ -5,18 +5,19 @@
 //! than canceled. The detached task keeps the replica locked, so nothing can overtake a write that
 //! is still in the kernel.
 
-use super::Shard;
+use super::{Shard, ShardVolume};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use hadal_blockpool::Isolation;
-use hadal_env::{DiskHealth, Env, IoWatch};
+use hadal_env::{DiskHealth, Env};
 use hadal_proto::{Fault, FaultClass};
-use hadal_types::BlockId;
+use hadal_types::{BlockId, StorageUuid};
 use std::future::pending;
 use std::path::Path;
 use std::pin::pin;
+use std::rc::Rc;
 
-/// How long writers wait for a hung disk, in [`IoWatch`] ticks. During this time, the DataNode
+/// How long writers wait for a hung disk, in hang detector ticks. During this time, the DataNode
 /// learns whether its peers' disks hang too. The peers may take a few ticks longer to detect a
 /// hang.
 pub(crate) const GRACE_TICKS: u64 = 5;
@@ -24,18 +25,25 @@ pub(crate) const GRACE_TICKS: u64 = 5;
 /// The disk that holds a replica. If the replica does not exist, no hang is ever reported.
 pub(crate) struct ReplicaDisk<'a, E: Env> {
     shard: &'a Shard<E>,
-    disk: Option<(&'a Path, &'a IoWatch)>,
+    volume: Option<Rc<ShardVolume<E>>>,
 }
 
 impl<E: Env> Shard<E> {
     pub(crate) fn disk_of(&self, id: BlockId) -> ReplicaDisk<'_, E> {
         let replica = self.store().ok().and_then(|store| store.get(id));
-        let index = replica.and_then(|replica| self.disks.borrow().get(&replica.storage).copied());
-        let disk = |index: usize| (self.config.dirs[index].as_path(), &self.common.disks[index]);
         ReplicaDisk {
             shard: self,
-            disk: index.map(disk),
+            volume: replica.and_then(|it| self.volume(it.storage)),
         }
+    }
+
+    /// Resolves once writes to a storage hang.
+    pub(crate) async fn writes_hang(&self, storage: StorageUuid) {
+        let disk = ReplicaDisk {
+            shard: self,
+            volume: self.volume(storage),
+        };
+        disk.reaches(DiskHealth::WritesHang).await;
     }
 
     /// Runs `work` until it completes or `signal` resolves. If `signal` resolves first, returns its
@@ -79,19 +87,21 @@ impl<E: Env> ReplicaDisk<'_, E> {
 
     /// Fails if the disk's health is `threshold` or worse.
     pub(crate) fn check(&self, threshold: DiskHealth) -> Result<(), Fault> {
-        match self.disk {
-            Some((dir, watch)) if watch.health() >= threshold => Err(self.fault(dir)),
+        match &self.volume {
+            Some(volume) if volume.device.watch.health() >= threshold => {
+                Err(self.fault(&volume.dir))
+            }
             _ => Ok(()),
         }
     }
 
     /// Resolves once the disk's health is `threshold` or worse.
     pub(crate) async fn reaches(&self, threshold: DiskHealth) -> Fault {
-        let Some((dir, watch)) = self.disk else {
+        let Some(volume) = &self.volume else {
             return pending().await;
         };
-        watch.reaches(threshold).await;
-        self.fault(dir)
+        volume.device.watch.reaches(threshold).await;
+        self.fault(&volume.dir)
     }
 
     /// Runs `work`, which changes the replica, unless the disk is hung. Stops waiting for `work` if
@@ -121,6 +131,24 @@ impl<E: Env> ReplicaDisk<'_, E> {
     /// waiting if this is the only node in its pipeline (`is_only_node`), or if every DataNode has
     /// the same problem.
     pub(crate) async fn evicts_writer(&self, is_only_node: bool) -> Fault {
+        let Some(volume) = &self.volume else {
+            return pending().await;
+        };
+        // Even an idle writer must leave a closed disk, because its files prevent unmounting.
+        let closed = volume.device.watch.closed().map(|()| {
+            let (name, dir) = (&self.shard.config.name, volume.dir.display());
+            Fault::new(
+                FaultClass::DiskFailed,
+                format!("{name}: volume {dir} is out of service"),
+            )
+        });
+        select(pin!(closed), pin!(self.outlasts_grace(is_only_node)))
+            .await
+            .factor_first()
+            .0
+    }
+
+    async fn outlasts_grace(&self, is_only_node: bool) -> Fault {
         if is_only_node {
             return pending().await;
         }

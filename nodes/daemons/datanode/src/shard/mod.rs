@@ -19,6 +19,7 @@ use crate::common::background::BackgroundTask;
 use crate::common::eviction::Eviction;
 use crate::common::{Common, CounterGuard};
 use crate::config::{DatanodeConfig, volume_dir};
+use crate::volumes::dir::Device;
 use deletions::Deletions;
 use hadal_blockpool::group::SilentPeers;
 use hadal_blockpool::{BlockScanner, RecentMean, WorkClass};
@@ -37,12 +38,12 @@ use hadal_types::{
 };
 use notice::{Notice, NoticeSender};
 use short_circuit::LocalReads;
-use std::cell::RefCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use store_replica::{ReplicaStore, VerifyOutcome, VolumeStatus};
+use store_replica::{ReplicaStore, VerifyOutcome};
 
 pub(crate) type NetConn<E> = <<E as Runtime>::Net as Net>::Conn;
 /// The disk type through which the data directories are accessed.
@@ -61,19 +62,30 @@ pub(crate) struct ServedIdentity {
     pub(crate) local: Option<LocalReads>,
 }
 
+/// Where a volume is, and how a shard accesses it.
+pub(crate) struct ShardVolume<E: Env> {
+    pub(crate) storage: StorageUuid,
+    /// The data directory.
+    pub(crate) dir: PathBuf,
+    pub(crate) device: Arc<Device>,
+    pub(crate) disk: VolumeDisk<E>,
+}
+
 /// State shared by a shard's tasks. They all run on one thread, so no locks are needed.
 pub(crate) struct Shard<E: Env> {
     pub(crate) env: E,
-    pub(crate) disk: VolumeDisk<E>,
     pub(crate) config: DatanodeConfig,
     pub(crate) index: u16,
     pub(crate) common: Arc<Common>,
     /// Sends notices to this nameservice's service on the first thread.
     pub(crate) notices: NoticeSender,
-    open: RefCell<Option<(ReplicaStore<VolumeDisk<E>>, ServedIdentity)>>,
-    /// The disk number of each storage. The number is the disk's position in the configuration, so
-    /// it is the same for all nameservices.
-    disks: RefCell<BTreeMap<StorageUuid, usize>>,
+    /// Gains its volumes one by one, and serves requests once `identity` is set.
+    store: ReplicaStore<VolumeDisk<E>>,
+    identity: OnceCell<ServedIdentity>,
+    /// The volumes in the store, including failed ones.
+    volumes: RefCell<BTreeMap<StorageUuid, Rc<ShardVolume<E>>>>,
+    /// Whether the scanners have been started.
+    is_scanning: Cell<bool>,
     pub(crate) eviction: Eviction,
     /// The running block scanner for each volume.
     pub(crate) scanners: RefCell<BTreeMap<StorageUuid, BlockScanner>>,
@@ -107,12 +119,13 @@ impl<E: Env> Shard<E> {
     ) -> Rc<Self> {
         Rc::new(Self {
             index,
-            disk: common.watched(env.disk(), [&config]),
+            store: ReplicaStore::empty(index, config.store),
             eviction: Eviction::new(Arc::clone(&common)),
             common,
             notices,
-            open: RefCell::new(None),
-            disks: RefCell::default(),
+            identity: OnceCell::new(),
+            is_scanning: Cell::new(false),
+            volumes: RefCell::default(),
             scanners: RefCell::default(),
             suspected: Notify::new(),
             deletions: RefCell::default(),
@@ -142,47 +155,80 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Starts serving the replicas in `store`.
-    pub(crate) fn open(&self, store: ReplicaStore<VolumeDisk<E>>, identity: ServedIdentity) {
-        let disk_of = |volume: &VolumeStatus| {
-            let mut dirs = self.config.dirs.iter();
-            dirs.position(|dir| volume_dir(dir) == volume.dir)
-        };
-        let volumes = store.volumes().into_iter();
-        let disks = volumes.filter_map(|volume| Some((volume.storage, disk_of(&volume)?)));
-        *self.disks.borrow_mut() = disks.collect();
-        *self.open.borrow_mut() = Some((store, identity));
+    /// Starts serving requests.
+    pub(crate) fn open(&self, identity: ServedIdentity) {
+        self.identity.get_or_init(|| identity);
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.open.borrow().is_some()
+        self.identity.get().is_some()
+    }
+
+    /// Takes over this shard's part of a volume, unless its disk was closed meanwhile. Drops `guard`
+    /// once duplicates of its replicas have been removed.
+    pub(crate) fn add_volume(
+        self: &Rc<Self>,
+        volume: ShardVolume<E>,
+        part: ReplicaStore<VolumeDisk<E>>,
+        guard: impl Sized + 'static,
+    ) {
+        if volume.device.watch.is_closed() {
+            return;
+        }
+        let (volume, removal) = (Rc::new(volume), self.store.merge(part));
+        self.volumes
+            .borrow_mut()
+            .insert(volume.storage, Rc::clone(&volume));
+        if self.is_scanning.get() {
+            scanner::scan(self, &volume);
+        }
+        self.env.spawn("datanode duplicates", async move {
+            if let count @ 1.. = removal.await {
+                tracing::info!(
+                    "{count} blocks in {} were on another volume too",
+                    volume.dir.display()
+                );
+            }
+            drop(guard);
+        });
+    }
+
+    /// Stops using the volume on a closed disk. Unless `is_removed`, it remains listed as failed.
+    pub(crate) fn close_volume(&self, disk_number: usize, is_removed: bool) {
+        self.volumes.borrow_mut().retain(|storage, volume| {
+            if volume.device.number != disk_number {
+                return true;
+            }
+            self.store.close_volume(*storage, is_removed);
+            self.scanners.borrow_mut().remove(storage);
+            self.syncs.borrow_mut().remove(storage);
+            !is_removed
+        });
+    }
+
+    pub(crate) fn volume(&self, storage: StorageUuid) -> Option<Rc<ShardVolume<E>>> {
+        self.volumes.borrow().get(&storage).cloned()
     }
 
     /// Returns whether this shard serves the given block pool.
     pub(crate) fn serves(&self, pool: &BlockPoolId) -> bool {
-        let open = self.open.borrow();
-        open.as_ref()
-            .is_some_and(|(_, identity)| identity.pool == *pool)
+        self.identity.get().is_some_and(|it| it.pool == *pool)
     }
 
     /// Returns the replica store, or a retryable fault if it is not open yet.
     pub(crate) fn store(&self) -> Result<ReplicaStore<VolumeDisk<E>>, Fault> {
-        let open = self.open.borrow();
-        let (store, _) = open.as_ref().ok_or_else(not_connected_fault)?;
-        Ok(store.clone())
+        self.identity.get().ok_or_else(not_connected_fault)?;
+        Ok(self.store.clone())
     }
 
     pub(crate) fn identity(&self) -> Result<ServedIdentity, Fault> {
-        let open = self.open.borrow();
-        let (_, identity) = open.as_ref().ok_or_else(not_connected_fault)?;
-        Ok(identity.clone())
+        self.identity.get().cloned().ok_or_else(not_connected_fault)
     }
 
     /// Rejects a request for another block pool, or for a block owned by another shard. The latter
     /// happens if the shard count has changed since the client fetched the block locations.
     pub(crate) fn check_block(&self, pool: &BlockPoolId, id: BlockId) -> Result<(), Fault> {
-        let open = self.open.borrow();
-        let (_, identity) = open.as_ref().ok_or_else(not_connected_fault)?;
+        let identity = self.identity.get().ok_or_else(not_connected_fault)?;
         if identity.pool != *pool {
             let message = format!("block belongs to BP {pool} instead of BP {}", identity.pool);
             return Err(Fault::new(FaultClass::IdentityMismatch, message));
@@ -298,9 +344,7 @@ impl<E: Env> Shard<E> {
 
     /// Takes a data directory out of service.
     pub(crate) fn fail_volume(&self, dir: &Path, reason: &str) {
-        if let Ok(store) = self.store() {
-            store.fail_volume(&volume_dir(dir), reason);
-        }
+        self.store.fail_volume(&volume_dir(dir), reason);
         self.suspect_volumes();
     }
 
@@ -325,9 +369,9 @@ impl<E: Env> Shard<E> {
 
     /// Returns a storage's type, or DISK if the storage is unknown.
     pub(crate) fn type_of(&self, storage: StorageUuid) -> StorageType {
-        let disk = self.disks.borrow().get(&storage).copied();
-        let configured = disk.and_then(|disk| self.config.storage_types.get(disk));
-        configured.copied().unwrap_or_default()
+        self.volume(storage)
+            .map(|it| *it.device.storage_type())
+            .unwrap_or_default()
     }
 
     /// Chooses a storage with room for `bytes` and the same type as `requested`.
@@ -344,7 +388,7 @@ impl<E: Env> Shard<E> {
         class: WorkClass,
         storage: StorageUuid,
     ) -> BackgroundTask<'_> {
-        let disk = self.disks.borrow().get(&storage).copied();
+        let disk = self.volume(storage).map(|it| it.device.number);
         self.common.background.begin(class, disk.unwrap_or(0))
     }
 

@@ -5,13 +5,15 @@
 //! Both run on the event loop of the shard that owns the replicas, and leave most of the volume's
 //! time to clients (see [`crate::common::background`]).
 
-use super::{Shard, fingerprints};
+use super::{Shard, ShardVolume, fingerprints};
+use futures_util::future::{LocalBoxFuture, select};
 use hadal_blockpool::scanner::{CheckResult, Cursor, ScanStep, Verdict};
 use hadal_blockpool::{BlockScanner, ScannerConfig, WorkClass};
 use hadal_env::{Disk, Env, next_turn};
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{BlockId, StorageUuid};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::rc::Rc;
 use store_record::{Contents, Record, RecordError};
 use store_replica::{StoreError, VerifyOutcome};
@@ -24,23 +26,29 @@ const NAMES_PAUSE_MS: u64 = 1;
 /// The maximum number of unknown files to log by name. The rest are only counted.
 const LOGGED_FILES_MAX: usize = 10;
 
+/// Starts scanning all volumes, including those that are added later.
 pub(crate) fn scan_all<E: Env>(shard: &Rc<Shard<E>>) {
-    let Ok(store) = shard.store() else { return };
-    for volume in store.volumes() {
-        // The cursor is stored next to the replica store's directory.
-        let dir = volume.dir.parent().unwrap_or(&volume.dir).to_owned();
-        let storage = volume.storage;
-        let env = &shard.env;
-        env.spawn(
-            "datanode block scanner",
-            scan_blocks(Rc::clone(shard), storage, dir.clone()),
-        );
-        if shard.config.scanner.directory_interval_ms > 0 {
-            env.spawn(
-                "datanode directory scanner",
-                scan_directories(Rc::clone(shard), storage, dir),
-            );
-        }
+    shard.is_scanning.set(true);
+    for volume in shard.volumes.borrow().values() {
+        scan(shard, volume);
+    }
+}
+
+/// Scans a volume until its disk is closed.
+pub(super) fn scan<E: Env>(shard: &Rc<Shard<E>>, volume: &Rc<ShardVolume<E>>) {
+    let spawn = |name, scanner: LocalBoxFuture<'static, ()>| {
+        let watch = volume.device.watch.clone();
+        shard.env.spawn(name, async move {
+            select(pin!(watch.closed()), scanner).await;
+        });
+    };
+    spawn(
+        "datanode block scanner",
+        Box::pin(scan_blocks(Rc::clone(shard), Rc::clone(volume))),
+    );
+    if shard.config.scanner.directory_interval_ms > 0 {
+        let scanner = scan_directories(Rc::clone(shard), volume.storage, volume.dir.clone());
+        spawn("datanode directory scanner", Box::pin(scanner));
     }
 }
 
@@ -100,8 +108,9 @@ fn cursor_name<E: Env>(shard: &Shard<E>) -> String {
     }
 }
 
-async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, storage: StorageUuid, dir: PathBuf) {
-    let opened = open_cursor(shard.env.disk(), &dir.join(cursor_name(&shard))).await;
+async fn scan_blocks<E: Env>(shard: Rc<Shard<E>>, volume: Rc<ShardVolume<E>>) {
+    let (storage, dir) = (volume.storage, volume.dir.clone());
+    let opened = open_cursor(&volume.disk, &dir.join(cursor_name(&shard))).await;
     let (mut record, saved) = match opened {
         Ok(opened) => opened,
         Err(error) => {

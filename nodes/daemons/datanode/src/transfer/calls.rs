@@ -52,14 +52,22 @@ pub(crate) async fn check<E: Env>(
 
 pub(crate) fn visible_length<E: Env>(shard: &Shard<E>, block: Block) -> Result<u64, Fault> {
     let store = shard.store()?;
+    let has_unloaded_volume = shard.common.unloaded_volumes.get() > 0;
     let length = store.visible_length(block.id, block.generation_stamp);
     length.map_err(|error| {
         let fault = fault_of(&error);
-        let has_failed_volume = || store.volumes().iter().any(|volume| volume.failed.is_some());
+        let has_failed_volume = || {
+            has_unloaded_volume
+                || store.is_on_failed_volume(block.id)
+                || store.volumes().iter().any(|volume| volume.failed.is_some())
+        };
         if fault.class == FaultClass::NotFound && has_failed_volume() {
             // Do not return `NotFound`: if no node in the pipeline has the block, the reader
             // assumes that the block is empty.
-            let message = format!("{}: it may have been on a failed volume", fault.message);
+            let message = format!(
+                "{}: it may have been on a failed or hung volume",
+                fault.message
+            );
             return Fault::new(FaultClass::DiskFailed, message);
         }
         fault

@@ -17,7 +17,7 @@ use hadal_proto::transfer::{ReplicaInfo, Request, Response, TransferProtocol};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::CallClient;
 use hadal_types::{
-    Block, BlockId, BlockPoolId, GenerationStamp, Role, StorageUuid, TxId, shard_of,
+    Block, BlockId, BlockPoolId, GenerationStamp, Planted, Role, StorageUuid, TxId, shard_of,
 };
 use std::rc::Rc;
 
@@ -251,8 +251,13 @@ pub(crate) async fn freeze_replica<E: Env>(
     let owner = Rc::clone(shard);
     let init = async move {
         copy_up(&owner, block.id).await?;
+        let is_loading = owner.common.loading_volumes.get() > 0;
         let found = store.init_recovery(block.id, block.generation_stamp, recovery_id);
         let Some(found) = found.await.map_err(|error| fault_of(&error))? else {
+            if is_loading && !Planted::DenyUnloadedReplicas.is_on() {
+                let message = format!("{block} may be on a volume that has not been loaded yet");
+                return Err(Fault::new(FaultClass::Retry, message));
+            }
             return Ok(None);
         };
         // Another shard may have just marked the volume as failed, but the replica may still exist.

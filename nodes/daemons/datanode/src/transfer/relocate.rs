@@ -4,12 +4,13 @@ use super::copy::read_part;
 use crate::error::fault_of;
 use crate::shard::notice::Notice;
 use crate::shard::{Shard, VolumeDisk};
-use futures_util::future::join;
+use futures_util::future::{Either, join, select};
 use hadal_blockpool::WorkClass;
 use hadal_env::{DiskHealth, Env};
 use hadal_proto::Fault;
 use hadal_proto::datanode::ChangeKind;
 use hadal_types::{Block, DatanodeUuid, ReplicaState, StorageUuid};
+use std::pin::pin;
 use store_replica::{ReplicaMove, StoreError};
 
 /// How long the original is kept for reads that started just before the switch. A reader that has
@@ -18,8 +19,6 @@ const READER_GRACE_MS: u64 = 200;
 
 /// Moves a replica to a volume with the same type as `target`, and reports the outcome.
 pub(super) async fn relocate<E: Env>(shard: &Shard<E>, block: Block, target: StorageUuid) {
-    let _relocation = shard.common.relocations.acquire().await;
-    let _permit = shard.common.copies.acquire().await;
     match move_replica(shard, block, target).await {
         Ok(()) => shard.notices.send(Notice::Copied),
         Err(fault) => {
@@ -35,6 +34,10 @@ async fn move_replica<E: Env>(
     block: Block,
     target: StorageUuid,
 ) -> Result<(), Fault> {
+    let permits = (
+        shard.common.relocations.acquire().await,
+        shard.common.copies.acquire().await,
+    );
     let (store, id) = (shard.store()?, block.id);
     shard.disk_of(id).check(DiskHealth::WritesHang)?;
     let info = store.get(id).filter(|info| {
@@ -53,7 +56,29 @@ async fn move_replica<E: Env>(
     let wanted = block.length;
     let to = shard.storage_like(target, wanted);
     let to = to.ok_or_else(|| fault_of(&StoreError::OutOfSpace { wanted }))?;
-    let moving = match store.begin_move(block, to).await {
+    let (source_hang, target_hang) = (pin!(shard.writes_hang(from)), pin!(shard.writes_hang(to)));
+    match select(
+        pin!(move_between(shard, block, from, to)),
+        select(source_hang, target_hang),
+    )
+    .await
+    {
+        Either::Left((outcome, _)) => outcome,
+        Either::Right((_, stuck)) => {
+            // A move cannot be canceled, but it must not hold up those between other disks.
+            drop(permits);
+            stuck.await
+        }
+    }
+}
+
+async fn move_between<E: Env>(
+    shard: &Shard<E>,
+    block: Block,
+    from: StorageUuid,
+    to: StorageUuid,
+) -> Result<(), Fault> {
+    let moving = match shard.store()?.begin_move(block, to).await {
         corrupt @ Err(StoreError::Corrupt { .. }) => checked(shard, block, corrupt).await?,
         other => other.map_err(|error| fault_of(&error))?,
     };

@@ -2,13 +2,16 @@
 //! list distinguishes an unmounted disk from a new one. Without the list, the DataNode would treat
 //! an empty mount point as a new volume and write replicas to the parent file system.
 
+use super::dir::{DataDir, Stage};
 use crate::config::{DatanodeConfig, volume_dir};
-use hadal_env::{Disk, DiskError, File, OpenOptions};
+use futures_util::lock::Mutex;
+use hadal_env::{Disk, DiskError, Env, File, OpenOptions, within};
 use hadal_types::StorageUuid;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use store_record::checksum::crc32c;
-use store_replica::read_identity;
 
 /// The file name of the list in a data directory.
 const NAME: &str = "known_volumes";
@@ -18,16 +21,12 @@ const ACCEPTED: &str = "accepted_as_new";
 /// The maximum size of the list, enough for a few thousand volumes.
 const BYTES_MAX: usize = 256 << 10;
 
+/// How long to wait for `datanode.state_dir`, whose disk may be hung too.
+pub(crate) const STATE_WAIT_MS: u64 = 10_000;
+
 /// Maps each data directory to the ID of the storage that it holds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct KnownVolumes(BTreeMap<PathBuf, StorageUuid>);
-
-/// A data directory that used to hold a volume but is now empty.
-pub(crate) struct MissingVolume {
-    pub(crate) dir: PathBuf,
-    /// An explanation that tells the operator what to do.
-    pub(crate) reason: String,
-}
+struct KnownVolumes(BTreeMap<PathBuf, StorageUuid>);
 
 impl KnownVolumes {
     /// Encodes one `<storage ID> <directory>` line per volume, followed by a line with the CRC32C
@@ -90,106 +89,124 @@ impl KnownVolumes {
         disk.rename(&new, path).await?;
         disk.sync_dir(dir).await
     }
+}
 
-    /// Merges all copies of the list and finds the data directories that used to hold a volume but
-    /// are now empty.
-    pub(crate) async fn find<D: Disk>(
-        disk: &D,
-        config: &DatanodeConfig,
-    ) -> (Self, Vec<MissingVolume>) {
-        let mut known = Self::default();
-        let (mut present, mut empty) = (BTreeSet::new(), Vec::new());
-        for dir in &config.dirs {
-            match read_identity(disk, &volume_dir(dir)).await {
-                Ok(Some(identity)) => {
-                    present.insert(identity.storage);
-                    known.add_from(disk, &dir.join(NAME)).await;
-                }
-                Ok(None) => empty.push(dir),
-                // Opening the directory will hit the same error and report it.
-                Err(_) => {}
+/// A nameservice's current list, merged from all of its copies.
+#[derive(Default)]
+pub(crate) struct VolumeList {
+    known: RefCell<KnownVolumes>,
+    writing_state_file: Mutex<()>,
+}
+
+impl VolumeList {
+    /// Merges one copy into the list, and returns whether it could be read. Earlier copies win.
+    async fn merge<D: Disk>(&self, disk: &D, path: &Path) -> bool {
+        match KnownVolumes::read(disk, path).await {
+            Ok(mut other) => {
+                other.0.append(&mut self.known.take().0);
+                self.known.replace(other);
+                true
+            }
+            Err(error) => {
+                tracing::warn!("cannot read the list of known volumes: {error}");
+                false
             }
         }
-        if let Some(path) = state_file(config) {
-            known.add_from(disk, &path).await;
+    }
+
+    /// Reads the copy in `datanode.state_dir`. Returns whether it shows that there never was a
+    /// volume.
+    pub(super) async fn read_state_file(&self, env: &impl Env, config: &DatanodeConfig) -> bool {
+        let Some(path) = state_file(config) else {
+            return false;
+        };
+        let is_read = within(env, STATE_WAIT_MS, self.merge(env.disk(), &path)).await;
+        if is_read.is_none() {
+            tracing::warn!("cannot read {}: its disk does not respond", path.display());
         }
-        for (dir, storage) in &known.0 {
-            if !config.dirs.contains(dir) && !present.contains(storage) {
+        is_read == Some(true) && self.known.borrow().0.is_empty()
+    }
+
+    pub(super) async fn read_from<D: Disk>(&self, dir: &DataDir<D>) {
+        self.merge(&dir.disk, &dir.path.join(NAME)).await;
+    }
+
+    /// Checks that the empty `dir` may become a new volume. The error tells the operator what to do.
+    pub(super) async fn check_new<D: Disk>(
+        &self,
+        config: &DatanodeConfig,
+        dir: &DataDir<D>,
+        all: &[Rc<DataDir<D>>],
+    ) -> Result<(), String> {
+        let storage = self.known.borrow().0.get(&dir.path).copied();
+        // The volume is not missing if it has moved to another directory.
+        let Some(storage) = storage.filter(|it| !is_present(*it, all)) else {
+            return Ok(());
+        };
+        let (name, path) = (&config.name, dir.path.display());
+        if dir
+            .disk
+            .exists(&dir.path.join(ACCEPTED))
+            .await
+            .unwrap_or(false)
+        {
+            tracing::info!("{path} is a new volume that replaces {storage}");
+            return Ok(());
+        }
+        Err(format!(
+            "it is empty, but used to hold volume {storage}: is its disk mounted? If the disk was replaced, accept the new one with `hadal datanode --id {name} -acceptVolume {path}`, and then restart this DataNode or run `hadal dfsadmin -reconfig datanode {name} start`"
+        ))
+    }
+
+    /// Records which volume is in each directory, and forgets the directories that are no longer
+    /// configured. A directory whose volume has failed keeps its entry, because it may come back.
+    pub(crate) fn update<D: Disk>(&self, dirs: &[Rc<DataDir<D>>]) {
+        let known = &mut self.known.borrow_mut().0;
+        let is_listed = |path: &PathBuf| dirs.iter().any(|dir| dir.path == *path);
+        for (path, storage) in known.extract_if(.., |path, _| !is_listed(path)) {
+            if !is_present(storage, dirs) {
                 tracing::warn!(
                     "{} is no longer in datanode.dirs, so the replicas on its volume {storage} will not be served",
-                    dir.display()
+                    path.display()
                 );
             }
         }
-        let mut missing = Vec::new();
-        for dir in empty {
-            // The volume is not missing if it has moved to another directory.
-            let Some(storage) = known
-                .0
-                .get(dir)
-                .filter(|storage| !present.contains(*storage))
-            else {
-                continue;
-            };
-            if disk.exists(&dir.join(ACCEPTED)).await.unwrap_or(false) {
-                tracing::info!("{} is a new volume that replaces {storage}", dir.display());
-                continue;
-            }
-            missing.push(MissingVolume {
-                reason: format!(
-                    "it is empty, but used to hold volume {storage}: is its disk mounted? If the disk was replaced, accept the new one with `hadal datanode --id {} -acceptVolume {}` and restart this DataNode",
-                    config.name,
-                    dir.display()
-                ),
-                dir: dir.clone(),
-            });
-        }
-        (known, missing)
+        known.extend(
+            dirs.iter()
+                .filter_map(|dir| Some((dir.path.clone(), dir.storage.get()?))),
+        );
     }
 
-    async fn add_from<D: Disk>(&mut self, disk: &D, path: &Path) {
-        match Self::read(disk, path).await {
-            Ok(other) => self.0.extend(other.0),
-            Err(error) => tracing::warn!("cannot read the list of known volumes: {error}"),
+    pub(crate) async fn write_to<D: Disk>(&self, dir: &DataDir<D>) {
+        let _writing = dir.writing_list.lock().await;
+        let (known, accepted) = (self.known.borrow().clone(), dir.path.join(ACCEPTED));
+        let written = known.write(&dir.disk, &dir.path.join(NAME)).await;
+        let written = match dir.disk.exists(&accepted).await {
+            Ok(true) => written.and(dir.disk.remove_file(&accepted).await),
+            _ => written,
+        };
+        if let Err(error) = written
+            && dir.stage() < Stage::Closed
+        {
+            tracing::warn!("cannot write the list of known volumes: {error}");
         }
     }
 
-    /// Records which volume is currently in each directory, and writes the list. A directory whose
-    /// volume has failed keeps its entry, because the volume may come back.
-    pub(crate) async fn remember<D: Disk>(
-        mut self,
-        disk: &D,
-        config: &DatanodeConfig,
-        alive: &BTreeMap<PathBuf, StorageUuid>,
-    ) {
-        self.0.retain(|dir, _| config.dirs.contains(dir));
-        for dir in &config.dirs {
-            if let Some(storage) = alive.get(&volume_dir(dir)) {
-                self.0.insert(dir.clone(), *storage);
-            }
-        }
-        for dir in &config.dirs {
-            if !alive.contains_key(&volume_dir(dir)) {
-                continue;
-            }
-            let accepted = dir.join(ACCEPTED);
-            let written = self.write(disk, &dir.join(NAME)).await;
-            let written = match disk.exists(&accepted).await {
-                Ok(true) => written.and(disk.remove_file(&accepted).await),
-                _ => written,
-            };
-            if let Err(error) = written {
-                tracing::warn!("cannot write the list of known volumes: {error}");
-            }
-        }
+    pub(crate) async fn write_state_file<D: Disk>(&self, disk: &D, config: &DatanodeConfig) {
+        let _writing = self.writing_state_file.lock().await;
+        let known = self.known.borrow().clone();
         if let Some(path) = state_file(config)
-            && let Err(error) = self.write(disk, &path).await
+            && let Err(error) = known.write(disk, &path).await
         {
             tracing::warn!(
                 "{error}: this DataNode cannot detect that all of its disks are missing at startup; set datanode.state_dir to a directory on another disk"
             );
         }
     }
+}
+
+fn is_present<D: Disk>(storage: StorageUuid, dirs: &[Rc<DataDir<D>>]) -> bool {
+    dirs.iter().any(|dir| dir.found_storage() == Some(storage))
 }
 
 fn state_file(config: &DatanodeConfig) -> Option<PathBuf> {
@@ -199,7 +216,7 @@ fn state_file(config: &DatanodeConfig) -> Option<PathBuf> {
 
 /// Marks an empty data directory so that the DataNode accepts it as a new volume, even though the
 /// directory used to hold a different volume. The DataNode creates the new volume the next time it
-/// starts.
+/// starts or is reconfigured.
 ///
 /// # Errors
 /// Returns a message if the directory holds a volume or is not writable.

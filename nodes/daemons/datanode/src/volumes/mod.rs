@@ -1,288 +1,375 @@
-//! Inspects the data directories at startup, and records known volumes and restart metadata.
+//! The disks of a DataNode, and their data directories.
+//!
+//! Each disk has its own tasks, which take its directories through the [`Stage`]s. The steps are the
+//! same at startup and for a disk that is added later. They are never canceled: others merely stop
+//! waiting for a hung disk, and it joins once it responds.
 
+pub(crate) mod dir;
 pub(crate) mod known;
 pub(crate) mod restart_meta;
+pub(crate) mod startup;
 
-use crate::config::{DatanodeConfig, volume_dir};
+use crate::common::Common;
+use crate::config::{Admission, DatanodeConfig, DiskConfig, DiskHost};
 use crate::error::RunError;
-use hadal_env::Disk;
-use hadal_types::{DatanodeUuid, Epoch, NamespaceInfo};
-use known::{KnownVolumes, MissingVolume};
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use store_record::{Contents, Record};
-use store_replica::{DiskSpace, VolumeIdentity, read_identity};
+use dir::{DataDir, Device, Stage};
+use futures_util::future::{join, select};
+use hadal_env::{DiskHealth, Env, Notify};
+use hadal_types::DatanodeUuid;
+use known::VolumeList;
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::future::pending;
+use std::path::Path;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
 
 /// The advice for volumes that missed the rollback of an import, or were rolled back by mistake.
 pub(crate) const REJOIN_IMPORT: &str = "to join the cluster's current import from HDFS, stop this DataNode and run `hadal import datanode` while the cluster is up";
 
-/// The contents of the data directories, as determined before contacting any NameNode.
-pub(crate) struct DataDirs<D: Disk> {
-    pub(crate) locks: Vec<D::Lock>,
-    /// The usable directories.
-    pub(crate) dirs: Vec<PathBuf>,
-    /// Space accounting for each usable directory's disk.
-    pub(crate) spaces: Vec<DiskSpace>,
-    /// The unusable directories, each with the reason.
-    pub(crate) failed: Vec<(PathBuf, String)>,
-    pub(crate) datanode: Option<DatanodeUuid>,
-    pub(crate) namespace: Option<NamespaceInfo>,
-    pub(crate) epoch: Epoch,
-    /// Each usable directory, with its record of the acknowledged epoch.
-    pub(crate) records: Vec<(PathBuf, Record<D>)>,
-    /// The volumes that this DataNode should have.
-    pub(crate) known: KnownVolumes,
+/// The file on each disk that is written and read to test it.
+const PROBE_FILE: &str = "disk_probe";
+/// The pause between probes, in ticks of the disk's hang detector.
+const PROBE_TICKS: u64 = 2;
+/// How often to check whether a closed disk has become idle, or a lock has become free.
+const POLL_MS: u64 = 100;
+/// How often a disk that was hung at startup tries to take its lock.
+const LOCK_ATTEMPTS: u32 = 300;
+
+/// One entry of `datanode.dirs`.
+pub(crate) struct DataDisk<E: Env> {
+    pub(crate) device: Arc<Device>,
+    /// One per nameservice.
+    pub(crate) dirs: Vec<Rc<DataDir<E::Disk>>>,
 }
 
-struct Opened<D: Disk> {
-    lock: D::Lock,
-    identity: Option<VolumeIdentity>,
-    record: Record<D>,
-    contents: Contents,
-}
-
-async fn open<D: Disk>(disk: &D, dir: &Path) -> Result<Opened<D>, RunError> {
-    disk.create_dir_all(dir).await?;
-    let lock = match disk.lock(&dir.join("node.lock")).await {
-        Err(error) if error.is_locked() => {
-            return Err(RunError::Locked {
-                dir: dir.display().to_string(),
-            });
-        }
-        other => other?,
-    };
-    let identity = read_identity(disk, &volume_dir(dir)).await?;
-    let (record, contents) = Record::open(disk, &dir.join("acknowledged_epoch")).await?;
-    Ok(Opened {
-        lock,
-        identity,
-        record,
-        contents,
-    })
-}
-
-/// Returns whether the error is a disk failure. Other errors are operator mistakes, such as
-/// configuring a directory that belongs to another DataNode.
-fn is_disk_failure(error: &RunError) -> bool {
-    use store_record::RecordError;
-    use store_replica::StoreError;
-    matches!(
-        error,
-        RunError::Disk(_)
-            | RunError::Store(StoreError::Disk(_))
-            | RunError::Record(RecordError::Disk(_))
-    )
-}
-
-/// Opens the data directories of every nameservice. Both `configs` and the result have one entry
-/// per nameservice. An unusable directory counts as a failed volume.
-///
-/// # Errors
-/// Fails if too many volumes have failed, or if a directory is in use, is corrupt, or belongs to
-/// another DataNode.
-pub(crate) async fn find<D: Disk>(
-    disk: &D,
-    configs: &[&DatanodeConfig],
-) -> Result<Vec<DataDirs<D>>, RunError> {
-    let mut volume_lists = Vec::new();
-    for config in configs {
-        volume_lists.push(KnownVolumes::find(disk, config).await);
+impl<E: Env> DataDisk<E> {
+    pub(crate) fn path(&self) -> &Path {
+        &self.dirs[0].path
     }
-    propagate_missing_disks(disk, configs, &mut volume_lists).await;
-    let disks = configs.first().map_or(0, |config| config.dirs.len());
-    let spaces: Vec<DiskSpace> = (0..disks).map(|_| DiskSpace::default()).collect();
-    let mut all: Vec<DataDirs<D>> = Vec::new();
-    for (config, (known, missing)) in configs.iter().zip(volume_lists) {
-        let found = open_all(disk, config, known, &missing, &spaces).await?;
-        let other = all.iter().find_map(|other| other.datanode);
-        if let (Some(one), Some(other)) = (found.datanode, other)
-            && one != other
-        {
-            return Err(RunError::Config(format!(
-                "the data for {} belongs to DataNode {one}, but the data for other nameservices belongs to {other}: all directories in datanode.dirs must belong to the same DataNode",
-                config.nameservice
-            )));
-        }
-        all.push(found);
-    }
-    Ok(all)
 }
 
-/// If a disk is missing for one nameservice, marks it as missing for every nameservice that has no
-/// volume on that disk. Otherwise, a new nameservice would create its volume in the empty mount
-/// point.
-async fn propagate_missing_disks<D: Disk>(
-    disk: &D,
-    configs: &[&DatanodeConfig],
-    volume_lists: &mut [(KnownVolumes, Vec<MissingVolume>)],
-) {
-    let mut missing_disks: BTreeMap<usize, String> = BTreeMap::new();
-    for (config, (_, missing)) in configs.iter().zip(&*volume_lists) {
-        for missing in missing {
-            if let Some(disk_index) = config.dirs.iter().position(|dir| *dir == missing.dir) {
-                missing_disks
-                    .entry(disk_index)
-                    .or_insert_with(|| missing.reason.clone());
+/// What the disks need to know about a nameservice.
+pub(crate) struct Pool {
+    pub(crate) config: DatanodeConfig,
+    common: Arc<Common>,
+    pub(crate) known: VolumeList,
+}
+
+/// All disks. Lives on the first shard's thread.
+pub(crate) struct Disks<E: Env> {
+    env: E,
+    pub(crate) host: Option<Rc<dyn DiskHost>>,
+    pub(crate) pools: Vec<Pool>,
+    /// The configured disks, including failed ones.
+    listed: RefCell<Vec<Rc<DataDisk<E>>>>,
+    /// The disks that this process may still be accessing, including removed ones.
+    in_use: RefCell<Vec<Rc<DataDisk<E>>>>,
+    next_number: Cell<usize>,
+    /// Set once enough disks have been inspected to tell a new disk from an unmounted one.
+    may_write: Cell<bool>,
+    /// Set at the end of startup.
+    uuid: Cell<Option<DatanodeUuid>>,
+    /// Notified when anything changes that a disk's tasks, or those who wait for them, depend on.
+    pub(crate) changed: Notify,
+}
+
+impl<E: Env> Disks<E> {
+    pub(crate) fn new(
+        env: E,
+        host: Option<Rc<dyn DiskHost>>,
+        pools: impl Iterator<Item = (DatanodeConfig, Arc<Common>)>,
+    ) -> Rc<Self> {
+        let pool = |(config, common)| Pool {
+            config,
+            common,
+            known: VolumeList::default(),
+        };
+        Rc::new(Self {
+            env,
+            host,
+            pools: pools.map(pool).collect(),
+            listed: RefCell::default(),
+            in_use: RefCell::default(),
+            next_number: Cell::new(0),
+            may_write: Cell::new(false),
+            uuid: Cell::new(None),
+            changed: Notify::new(),
+        })
+    }
+
+    pub(crate) fn random_uuid(&self) -> u128 {
+        (u128::from(self.env.random_u64()) << 64) | u128::from(self.env.random_u64())
+    }
+
+    pub(crate) fn list(&self) -> Vec<Rc<DataDisk<E>>> {
+        self.listed.borrow().clone()
+    }
+
+    /// Returns a nameservice's directories, including failed ones.
+    pub(crate) fn dirs(&self, pool: usize) -> Vec<Rc<DataDir<E::Disk>>> {
+        let listed = self.listed.borrow();
+        listed.iter().map(|it| Rc::clone(&it.dirs[pool])).collect()
+    }
+
+    pub(crate) fn is_any_hung(&self) -> bool {
+        self.in_use.borrow().iter().any(|it| it.device.is_hung())
+    }
+
+    /// Waits until this process has let go of the closed disk at `path`, if there is one. Returns
+    /// false if that disk is hung.
+    pub(crate) async fn await_release(&self, path: &Path) -> bool {
+        let is_hung = || {
+            let in_use = self.in_use.borrow();
+            let disk = in_use.iter().find(|it| it.path() == path)?;
+            Some(disk.device.is_hung())
+        };
+        self.changed.until(|| is_hung() != Some(false)).await;
+        is_hung().is_none()
+    }
+
+    fn add_configured(self: &Rc<Self>) {
+        let first = &self.pools[0].config;
+        for index in 0..first.dirs.len() {
+            let dirs = self
+                .pools
+                .iter()
+                .map(|it| it.config.dirs[index].clone())
+                .collect();
+            let storage_type = first.storage_types.get(index).copied().unwrap_or_default();
+            self.add(&DiskConfig { dirs, storage_type });
+        }
+    }
+
+    /// Lists a disk, and starts taking its directories to [`Stage::Locked`].
+    pub(crate) fn add(self: &Rc<Self>, config: &DiskConfig) -> Rc<DataDisk<E>> {
+        assert_eq!(config.dirs.len(), self.pools.len());
+        let device = Arc::new(Device {
+            number: self.next_number.replace(self.next_number.get() + 1),
+            storage_type: config.storage_type.into(),
+            ..Device::default()
+        });
+        let dirs = config.dirs.iter().zip(&self.pools).map(|(path, pool)| {
+            let disk = device.access(self.env.disk(), &pool.config);
+            let dir = DataDir::new(
+                path.clone(),
+                Arc::clone(&device),
+                disk,
+                &pool.common,
+                self.changed.clone(),
+            );
+            dir.is_on_trial.set(self.uuid.get().is_some());
+            Rc::new(dir)
+        });
+        let disk = Rc::new(DataDisk {
+            dirs: dirs.collect(),
+            device,
+        });
+        self.listed.borrow_mut().push(Rc::clone(&disk));
+        self.in_use.borrow_mut().push(Rc::clone(&disk));
+        let (disks, owned) = (Rc::clone(self), Rc::clone(&disk));
+        self.env.spawn("datanode disk", async move {
+            select(pin!(disks.hold(&owned)), pin!(disks.detect_hangs(&owned))).await;
+            disks
+                .in_use
+                .borrow_mut()
+                .retain(|it| !Rc::ptr_eq(it, &owned));
+            disks.changed.notify();
+        });
+        disk
+    }
+
+    /// Stops listing a disk, which must be closed.
+    pub(crate) fn remove(&self, disk: &Rc<DataDisk<E>>) {
+        debug_assert!(disk.device.watch.is_closed());
+        self.listed.borrow_mut().retain(|it| !Rc::ptr_eq(it, disk));
+        for dir in &disk.dirs {
+            dir.unloaded.take();
+        }
+    }
+
+    /// Locks a disk's directories, and keeps them until the disk is closed and idle.
+    async fn hold(&self, disk: &DataDisk<E>) {
+        let (config, watch) = (&self.pools[0].config, &disk.device.watch);
+        let admission = self.prepare(disk).await.map_err(|error| {
+            for dir in &disk.dirs {
+                dir.fail(&error.to_string());
+            }
+            disk.dirs[0].reject(error);
+        });
+        let probes = async {
+            let locked = disk.dirs.iter().find(|dir| dir.stage() < Stage::Closed);
+            if let Some(dir) = locked.filter(|_| config.disk_timeout_ms > 0) {
+                let interval_ms = PROBE_TICKS * config.disk_tick_ms();
+                dir.disk
+                    .probe(&self.env, &dir.path.join(PROBE_FILE), interval_ms)
+                    .await;
+            }
+        };
+        join(probes, watch.closed()).await;
+        // An operation with several steps appears idle between them, so check twice.
+        let mut idle_checks = 0;
+        while idle_checks < 2 {
+            self.env.sleep_until(self.env.now().after_ms(POLL_MS)).await;
+            idle_checks = if watch.is_idle() { idle_checks + 1 } else { 0 };
+        }
+        watch.tick();
+        disk.dirs.iter().for_each(|dir| dir.unlock());
+        drop(admission);
+    }
+
+    /// Inspects and locks a disk's directories. An error applies to all of them.
+    async fn prepare(&self, disk: &DataDisk<E>) -> Result<Admission, RunError> {
+        let admission = match &self.host {
+            Some(host) => {
+                let admitted = host.admit(disk.path(), &disk.device.watch);
+                disk.dirs[0]
+                    .disk
+                    .track_read(admitted)
+                    .await
+                    .map_err(RunError::NotAdmitted)?
+            }
+            None => Admission::default(),
+        };
+        for (dir, pool) in disk.dirs.iter().zip(&self.pools) {
+            dir.left_imports.replace(admission.left_imports.clone());
+            match dir.read_identity().await {
+                Ok(identity) => drop(dir.identity.replace(identity)),
+                Err(error) => dir.reject(error.into()),
+            }
+            // The list on a disk that joins later may be long out of date.
+            if dir.found_storage().is_some() && !self.may_write.get() {
+                pool.known.read_from(dir).await;
+            }
+            dir.advance(Stage::Inspected);
+        }
+        self.changed.until(|| self.may_write.get()).await;
+        self.check_owner(disk)?;
+        let empty = || {
+            disk.dirs
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| it.found_storage().is_none())
+        };
+        for (index, dir) in empty() {
+            let Pool { known, config, .. } = &self.pools[index];
+            if let Err(reason) = known.check_new(config, dir, &self.dirs(index)).await {
+                // The disk is probably not mounted, so no nameservice may create a volume here. It
+                // would be hidden once the disk is mounted.
+                empty().for_each(|(_, dir)| dir.fail(&reason));
             }
         }
+        for dir in disk.dirs.iter().filter(|it| it.stage() < Stage::Closed) {
+            match self.lock(dir).await {
+                Ok(()) => dir.advance(Stage::Locked),
+                Err(error) => dir.reject(error),
+            }
+        }
+        Ok(admission)
     }
-    for (config, (_, missing)) in configs.iter().zip(volume_lists) {
-        for (disk_index, reason) in &missing_disks {
-            let Some(dir) = config.dirs.get(*disk_index) else {
+
+    async fn lock(&self, dir: &DataDir<E::Disk>) -> Result<(), RunError> {
+        for _ in 1..LOCK_ATTEMPTS {
+            match dir.lock().await {
+                // The hang that delayed this disk may have kept the previous process from exiting.
+                Err(RunError::Locked { .. })
+                    if self.uuid.get().is_some() && !dir.is_on_trial.get() => {}
+                outcome => return outcome,
+            }
+            self.env.sleep_until(self.env.now().after_ms(POLL_MS)).await;
+        }
+        dir.lock().await
+    }
+
+    /// Rejects another DataNode's disk, or a copy of one of this DataNode's, before writing to it.
+    fn check_owner(&self, disk: &DataDisk<E>) -> Result<(), RunError> {
+        for (pool, dir) in disk.dirs.iter().enumerate() {
+            let Some(found) = dir.identity.borrow().clone() else {
                 continue;
             };
-            let is_empty = matches!(read_identity(disk, &volume_dir(dir)).await, Ok(None));
-            if is_empty && !missing.iter().any(|missing| missing.dir == *dir) {
-                missing.push(MissingVolume {
-                    dir: dir.clone(),
-                    reason: reason.clone(),
-                });
+            if let Some(uuid) = self.uuid.get().filter(|it| *it != found.datanode) {
+                return Err(RunError::Config(format!(
+                    "{} holds data for {} in cluster {}, but this is {uuid}: return the disk to its DataNode, or erase it",
+                    dir.path.display(),
+                    found.datanode,
+                    found.namespace.cluster_id
+                )));
+            }
+            let mut others = self
+                .dirs(pool)
+                .into_iter()
+                .filter(|it| !Rc::ptr_eq(it, dir) && it.stage() < Stage::Closed);
+            if let Some(other) = others.find(|it| it.found_storage() == Some(found.storage)) {
+                return Err(RunError::Config(format!(
+                    "{} and {} hold the same volume {}: remove one of them from datanode.dirs",
+                    dir.path.display(),
+                    other.path.display(),
+                    found.storage
+                )));
             }
         }
+        Ok(())
     }
-}
 
-/// Opens the data directories of one nameservice.
-async fn open_all<D: Disk>(
-    disk: &D,
-    config: &DatanodeConfig,
-    known: KnownVolumes,
-    missing: &[MissingVolume],
-    spaces: &[DiskSpace],
-) -> Result<DataDirs<D>, RunError> {
-    let mut found = DataDirs {
-        known,
-        locks: Vec::new(),
-        dirs: Vec::new(),
-        spaces: Vec::new(),
-        failed: Vec::new(),
-        datanode: None,
-        namespace: None,
-        epoch: Epoch(0),
-        records: Vec::new(),
-    };
-    let mut corrupt_records = Vec::new();
-    let mut has_epoch = false;
-    let mut owner: Option<(PathBuf, VolumeIdentity)> = None;
-    for (dir, space) in config.dirs.iter().zip(spaces) {
-        // The disk is probably not mounted. Anything written to the mount point now would be hidden
-        // once the disk is mounted.
-        if let Some(missing) = missing.iter().find(|missing| missing.dir == *dir) {
-            found.failed.push((dir.clone(), missing.reason.clone()));
-            continue;
+    /// Runs a disk's hang detector, and logs when a hang begins and ends.
+    async fn detect_hangs(&self, disk: &DataDisk<E>) -> Infallible {
+        let (env, config, watch) = (&self.env, &self.pools[0].config, &disk.device.watch);
+        if config.disk_timeout_ms == 0 {
+            return pending().await;
         }
-        let opened = match open(disk, dir).await {
-            Ok(opened) => opened,
-            Err(error) if is_disk_failure(&error) => {
-                found.failed.push((dir.clone(), error.to_string()));
+        loop {
+            env.sleep_until(env.now().after_ms(config.disk_tick_ms()))
+                .await;
+            let (before, health) = (watch.health(), watch.tick());
+            if health == before {
                 continue;
             }
-            Err(error) => return Err(error),
-        };
-        let epoch = match &opened.contents {
-            Contents::Present { payload, .. } => <[u8; 8]>::try_from(payload.as_ref()).ok(),
-            Contents::Empty | Contents::Unreadable => None,
-        };
-        match epoch {
-            Some(epoch) => {
-                has_epoch = true;
-                found.epoch = found.epoch.max(Epoch(u64::from_le_bytes(epoch)));
-            }
-            // This DataNode has not acknowledged any NameNode yet.
-            None if opened.contents == Contents::Empty => {}
-            None => corrupt_records.push((dir.clone(), opened.record.path().to_owned())),
-        }
-        if let Some(identity) = opened.identity {
-            match &owner {
-                Some((first, known)) => {
-                    check_same_owner(first, known, dir, &identity)?;
-                    if known.namespace.can_bind_to(&identity.namespace) {
-                        owner = Some((dir.clone(), identity));
-                    }
-                }
-                None => owner = Some((dir.clone(), identity)),
+            self.changed.notify();
+            if health.is_hung() {
+                tracing::error!("{}", self.describe_hang(disk));
+            } else if before.is_hung() {
+                tracing::info!("volume {} is responding again", disk.path().display());
             }
         }
-        found.locks.push(opened.lock);
-        found.dirs.push(dir.clone());
-        found.spaces.push(space.clone());
-        found.records.push((dir.clone(), opened.record));
     }
-    if let Some((_, path)) = corrupt_records.first().filter(|_| !has_epoch) {
-        // The last acknowledged epoch is unknown, so it is not safe to start.
-        let path = path.display().to_string();
-        return Err(RunError::Damaged { path });
-    }
-    for (dir, path) in corrupt_records {
-        // A hung or failed directory misses epoch updates, so use the highest epoch among the
-        // intact copies. That value is out of date only if every copy of the latest epoch has been
-        // lost.
-        tracing::warn!("{} is corrupt and will be rewritten", path.display());
-        found.records.retain(|(other, _)| *other != dir);
-        let mut record = Record::recreate(disk, &path).await?;
-        record.store(&found.epoch.0.to_le_bytes()).await?;
-        found.records.push((dir, record));
-    }
-    check_tolerated(config, &found.failed)?;
-    if let Some((dir, identity)) = owner {
-        if config
-            .left_imports
-            .contains(&identity.namespace.namespace_id)
-        {
-            return Err(RunError::Config(format!(
-                "{} belongs to an import that was rolled back on other volumes: {REJOIN_IMPORT}",
-                dir.display()
-            )));
-        }
-        found.datanode = Some(identity.datanode);
-        found.namespace = Some(identity.namespace);
-    }
-    Ok(found)
-}
 
-fn check_same_owner(
-    first: &Path,
-    known: &VolumeIdentity,
-    dir: &Path,
-    other_identity: &VolumeIdentity,
-) -> Result<(), RunError> {
-    let (a, b) = (&known.namespace, &other_identity.namespace);
-    let is_same_pool = (&a.cluster_id, &a.block_pool_id) == (&b.cluster_id, &b.block_pool_id);
-    if known.datanode == other_identity.datanode && is_same_pool {
-        if a.namespace_id == b.namespace_id || a.can_bind_to(b) || b.can_bind_to(a) {
+    pub(crate) fn describe_hang(&self, disk: &DataDisk<E>) -> String {
+        let stuck = match disk.device.watch.health() {
+            DiskHealth::ReadsHang => "reads",
+            _ => "writes",
+        };
+        let effect = match disk.dirs[0].stage() {
+            Stage::Serving => "it gets no new replicas",
+            Stage::Closed => "its path cannot be used again",
+            _ => "its replicas are unavailable",
+        };
+        let (dir, timeout_ms) = (disk.path().display(), self.pools[0].config.disk_timeout_ms);
+        format!(
+            "volume {dir} is hung: {stuck} have been stuck for more than {timeout_ms} ms (datanode.disk_timeout); {effect} until the disk responds"
+        )
+    }
+
+    /// Fails if more of a nameservice's volumes have failed than are tolerated, or if all have.
+    pub(crate) fn check_tolerated(&self, pool: usize) -> Result<(), RunError> {
+        let tolerated = self.pools[pool].config.failed_volumes_tolerated as usize;
+        let dirs = self.dirs(pool);
+        let failed: Vec<_> = dirs
+            .iter()
+            .filter_map(|dir| Some((dir, dir.failure()?)))
+            .collect();
+        let counted = failed.iter().filter(|(dir, _)| !dir.is_on_trial.get());
+        if failed.is_empty() || (counted.count() <= tolerated && failed.len() < dirs.len()) {
             return Ok(());
         }
-        return Err(RunError::Config(format!(
-            "{} and {} belong to different imports: {REJOIN_IMPORT}",
-            first.display(),
-            dir.display()
-        )));
+        let details = failed
+            .iter()
+            .map(|(dir, reason)| format!("{}: {reason}", dir.path.display()));
+        Err(RunError::VolumesFailed {
+            failed: failed.len(),
+            volumes: dirs.len(),
+            tolerated,
+            details: details.collect::<Vec<_>>().join("; "),
+        })
     }
-    Err(RunError::Config(format!(
-        "{} holds data for {} in cluster {}, but {} holds data for {} in cluster {}: all directories in datanode.dirs must belong to the same DataNode",
-        first.display(),
-        known.datanode,
-        a.cluster_id,
-        dir.display(),
-        other_identity.datanode,
-        b.cluster_id
-    )))
-}
-
-/// Fails if more volumes have failed than are tolerated, or if all volumes have failed.
-pub(crate) fn check_tolerated(
-    config: &DatanodeConfig,
-    failed: &[(PathBuf, String)],
-) -> Result<(), RunError> {
-    let tolerated = config.failed_volumes_tolerated as usize;
-    if failed.is_empty() || (failed.len() <= tolerated && failed.len() < config.dirs.len()) {
-        return Ok(());
-    }
-    let describe = |(dir, error): &(PathBuf, String)| format!("{}: {error}", dir.display());
-    Err(RunError::VolumesFailed {
-        failed: failed.len(),
-        volumes: config.dirs.len(),
-        tolerated,
-        details: failed.iter().map(describe).collect::<Vec<_>>().join("; "),
-    })
 }

@@ -3,7 +3,7 @@
 
 use hadal_env::{Disk, Env};
 use hadal_types::{Block, BlockId, GenerationStamp};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use store_record::{Contents, Record, RecordError, peek};
 use store_replica::ReplicaStore;
 
@@ -81,29 +81,27 @@ pub(crate) async fn save<D: Disk>(
 /// After a restart for an upgrade, moves previously open replicas back to the RBW state so that
 /// their writers can resume. Does nothing if the restart took too long, because the writers will
 /// have given up.
-pub(crate) async fn resume<E: Env>(env: &E, dirs: &[PathBuf], store: &ReplicaStore<impl Disk>) {
-    for dir in dirs {
-        let (expires_ms, open) = match take_record(env.disk(), dir).await {
-            Ok(Some(found)) => found,
-            Ok(None) => continue,
-            Err(error) => {
-                tracing::warn!(
-                    "cannot read the list of open replicas in {}: {error}",
-                    dir.display()
-                );
-                continue;
-            }
-        };
-        if env.wall_ms() >= expires_ms {
-            tracing::info!(
-                "the restart took longer than datanode.restart_replica_expiration, so open replicas will wait for recovery"
+pub(crate) async fn resume<D: Disk>(env: &impl Env, disk: &D, dir: &Path, store: &ReplicaStore<D>) {
+    let (expires_ms, open) = match take_record(disk, dir).await {
+        Ok(Some(found)) => found,
+        Ok(None) => return,
+        Err(error) => {
+            tracing::warn!(
+                "cannot read the list of open replicas in {}: {error}",
+                dir.display()
             );
-            continue;
+            return;
         }
-        for block in open {
-            if !store.resume(block.id, block.generation_stamp, block.length) {
-                tracing::info!("the writer of {block} cannot resume: the replica has changed");
-            }
+    };
+    if env.wall_ms() >= expires_ms {
+        tracing::info!(
+            "the restart took longer than datanode.restart_replica_expiration, so open replicas will wait for recovery"
+        );
+        return;
+    }
+    for block in open {
+        if !store.resume(block.id, block.generation_stamp, block.length) {
+            tracing::info!("the writer of {block} cannot resume: the replica has changed");
         }
     }
 }

@@ -9,8 +9,7 @@ use crate::volume::trashed::Trashed;
 use crate::{CorruptReplica, CreateSpec, ReplicaWriter, StoreError};
 use bytes::Bytes;
 use hadal_env::Disk;
-use hadal_types::{Block, ReplicaState, TxId, mix};
-use std::rc::Rc;
+use hadal_types::{Block, ReplicaState, mix};
 
 impl<D: Disk> Loader<'_, D> {
     /// Loads the volume's lower layer, if any. The store's own replicas must be in the map.
@@ -56,29 +55,14 @@ impl<D: Disk> Loader<'_, D> {
         } else {
             ReplicaState::Finalized
         };
-        // Either HDFS had the block on two volumes, or a crash interrupted a copy.
+        // A crash interrupted a copy. Duplicates on other volumes are left to the merge.
         if let Ok(other) = self.store.find(block.id) {
             self.report.removed += 1;
             // A copy whose sync failed passes verification in the page cache, but may never reach
             // the device. It must not replace the original, unless a tombstone is damaged or the
             // original went missing and was replicated again.
-            let is_unconfirmed = Rc::ptr_eq(&other.volume, volume)
-                && self.report.damaged_tombstones == 0
-                && !is_suspect;
+            let is_unconfirmed = self.report.damaged_tombstones == 0 && !is_suspect;
             let order = rank(other.block(), other.state()).cmp(&rank(block, state));
-            // See `drop_duplicate`. A newer replica on the same volume is this one's copy.
-            let may_be_foreign = other.stamp() > block.generation_stamp
-                && other.adopted().is_none()
-                && !Rc::ptr_eq(&other.volume, volume);
-            if may_be_foreign && !entry.is_open {
-                volume
-                    .set_fate(block, Fate::Trashed(TxId::DUPLICATES))
-                    .await?;
-                volume
-                    .shared
-                    .add_trash(Trashed::adopted(TxId::DUPLICATES, block));
-                return Ok(());
-            }
             if order.is_gt() || (order.is_eq() && !is_unconfirmed && other.persist().await.is_ok())
             {
                 return volume.set_fate(block, Fate::Deleted).await;

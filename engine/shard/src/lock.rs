@@ -1,0 +1,102 @@
+//! Directory locks, and their release by a process that a hung disk keeps from exiting.
+
+use crate::panic::is_exiting;
+use crate::workers::DiskWorkers;
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::net::UnixDatagram;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+
+type HungDirs = Box<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
+
+static HELD: Mutex<Vec<(PathBuf, Weak<File>)>> = Mutex::new(Vec::new());
+static HUNG_DIRS: OnceLock<HungDirs> = OnceLock::new();
+
+/// An exclusive file lock (`flock`). It conflicts with locks taken through any other open
+/// descriptor, even in this process. Released on drop or when the process exits.
+#[derive(Debug)]
+pub struct DirLock {
+    /// `None` only while the lock is being dropped.
+    file: Option<Arc<File>>,
+    path: PathBuf,
+}
+
+impl DirLock {
+    pub(crate) fn acquire(path: &Path) -> io::Result<Self> {
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = Arc::new(options.open(path)?);
+        file.try_lock()?;
+        let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+        held.retain(|(_, file)| file.strong_count() > 0);
+        held.push((path.to_owned(), Arc::downgrade(&file)));
+        Ok(Self {
+            file: Some(file),
+            path: path.to_owned(),
+        })
+    }
+}
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        let (file, workers) = (self.file.take(), DiskWorkers::of(&self.path));
+        if is_exiting() && hung_dirs().iter().any(|dir| self.path.starts_with(dir)) {
+            return std::mem::forget(file);
+        }
+        // Closing is not enough, because a child process briefly shares the descriptor.
+        let release = move || drop(file.map(|it| it.unlock()));
+        if workers.is_remote() {
+            workers.writes.spawn(release);
+        } else {
+            release();
+        }
+    }
+}
+
+/// Lets a successor start even if this process cannot finish exiting. A thread that is stuck in the
+/// kernel keeps every descriptor open, and with them the ports and locks.
+///
+/// If `hung_dirs` returns any directories at exit, the process gives up its sockets and its locks
+/// on other directories. The hung ones stay locked, because their writes may still take effect.
+pub fn release_at_exit(hung_dirs: impl Fn() -> Vec<PathBuf> + Send + Sync + 'static) {
+    if HUNG_DIRS.set(Box::new(hung_dirs)).is_ok() {
+        // SAFETY: The handler uses only statics, which are never dropped.
+        unsafe { libc::atexit(release) };
+    }
+}
+
+fn hung_dirs() -> Vec<PathBuf> {
+    HUNG_DIRS.get().map_or(Vec::new(), |list| list())
+}
+
+extern "C" fn release() {
+    let hung = hung_dirs();
+    if hung.is_empty() {
+        return;
+    }
+    // If this fails, the successor reports that its port is in use.
+    drop(release_sockets());
+    for (path, file) in HELD.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        if !hung.iter().any(|dir| path.starts_with(dir)) {
+            drop(file.upgrade().map(|it| it.unlock()));
+        }
+    }
+}
+
+fn release_sockets() -> io::Result<()> {
+    let unbound = UnixDatagram::unbound()?;
+    unbound.set_nonblocking(true)?;
+    for entry in fs::read_dir("/proc/self/fd")?.flatten() {
+        let target = fs::read_link(entry.path()).unwrap_or_default();
+        if let Ok(fd @ 3..) = entry.file_name().to_string_lossy().parse::<RawFd>()
+            && target.to_string_lossy().starts_with("socket:")
+        {
+            // SAFETY: The descriptor stays open, so its number cannot be reused while its owner is
+            // still running. Any write to it fails.
+            unsafe { libc::dup2(unbound.as_raw_fd(), fd) };
+        }
+    }
+    Ok(())
+}

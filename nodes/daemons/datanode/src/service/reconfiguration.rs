@@ -1,0 +1,221 @@
+//! Adds, removes and replaces disks while the DataNode is running (`dfsadmin -reconfig`).
+
+use super::BlockPoolService;
+use super::failed_volumes::close_disk;
+use crate::config::DiskConfig;
+use crate::volumes::DataDisk;
+use crate::volumes::dir::{DataDir, Stage};
+use futures_util::future::join_all;
+use hadal_env::{DiskHealth, Env};
+use hadal_proto::admin::{DATA_DIRS_SETTING, Reconfiguration, SettingChange};
+use hadal_proto::storage::StorageType;
+use hadal_proto::{Fault, FaultClass};
+use std::path::Path;
+use std::rc::Rc;
+
+/// Reloads the configuration, and applies it in the background.
+pub(super) fn start<E: Env>(service: &Rc<BlockPoolService<E>>) -> Result<(), Fault> {
+    let invalid = |message: String| Fault::new(FaultClass::InvalidArgument, message);
+    let mut latest = service.reconfiguration.borrow_mut();
+    if latest.as_ref().is_some_and(|it| it.ended_ms.is_none()) {
+        return Err(invalid("Another reconfiguration task is running.".into()));
+    }
+    let host = service.disks.host.as_ref();
+    let host = host.ok_or_else(|| invalid("this DataNode has no configuration file".into()))?;
+    let (wanted, mut changes) = host.reload().map_err(invalid)?;
+    for (index, disk) in wanted.iter().enumerate() {
+        if wanted[..index].iter().any(|it| it.dirs == disk.dirs) {
+            return Err(invalid(format!(
+                "datanode.dirs lists {} twice",
+                disk.dirs[0].display()
+            )));
+        }
+    }
+    let started_ms = service.env.wall_ms();
+    *latest = Some(Reconfiguration {
+        started_ms,
+        ended_ms: None,
+        changes: Vec::new(),
+    });
+    let owner = Rc::clone(service);
+    service.env.spawn("datanode reconfiguration", async move {
+        changes.extend(apply(&owner, &wanted).await);
+        for SettingChange {
+            key,
+            from,
+            to,
+            error,
+        } in &changes
+        {
+            match error {
+                None => tracing::info!("changed {key} from {from} to {to}"),
+                Some(error) => tracing::warn!("cannot change {key} to {to}: {error}"),
+            }
+        }
+        let ended_ms = Some(owner.env.wall_ms());
+        owner.reconfiguration.replace(Some(Reconfiguration {
+            started_ms,
+            ended_ms,
+            changes,
+        }));
+    });
+    Ok(())
+}
+
+/// Makes the disks match `wanted`, and retries those that have failed. Returns `None` if there was
+/// nothing to do. A problem with one disk does not keep the others from changing.
+async fn apply<E: Env>(
+    service: &Rc<BlockPoolService<E>>,
+    wanted: &[DiskConfig],
+) -> Option<SettingChange> {
+    let mut unwanted = service.disks.list();
+    let from = describe(
+        unwanted
+            .iter()
+            .map(|it| (it.path(), *it.device.storage_type())),
+    );
+    let is_wanted = |disk: &DataDisk<E>| wanted.iter().any(|it| it.dirs[0] == disk.path());
+    unwanted.retain(|disk| !is_wanted(disk));
+    // Some disk must carry the DataNode's identity and epoch through the change.
+    let has_successor = || {
+        service
+            .disks
+            .list()
+            .iter()
+            .any(|it| is_wanted(it) && is_dependable(it))
+    };
+    let mut outcomes = Vec::new();
+    // Remove first if possible, because a disk may have moved to another path.
+    if has_successor() {
+        outcomes.extend(join_all(unwanted.drain(..).map(|it| remove(service, it))).await);
+    }
+    outcomes.extend(join_all(wanted.iter().map(|it| provide(service, it))).await);
+    for disk in unwanted {
+        outcomes.push(if has_successor() {
+            remove(service, disk).await
+        } else {
+            Err(format!(
+                "{} was not removed, because no other disk is in service",
+                disk.path().display()
+            ))
+        });
+    }
+    if outcomes.iter().all(|it| *it == Ok(false)) {
+        return None;
+    }
+    for service in service.all() {
+        service.remember_volumes().await;
+    }
+    let errors: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
+    Some(SettingChange {
+        key: DATA_DIRS_SETTING.into(),
+        from,
+        to: describe(
+            wanted
+                .iter()
+                .map(|it| (it.dirs[0].as_path(), it.storage_type)),
+        ),
+        error: (!errors.is_empty()).then(|| errors.join("; ")),
+    })
+}
+
+fn describe<'a>(disks: impl Iterator<Item = (&'a Path, StorageType)>) -> String {
+    let entries = disks.map(|(dir, kind)| format!("[{}]{}", kind.hdfs_name(), dir.display()));
+    entries.collect::<Vec<_>>().join(",")
+}
+
+fn is_dependable<E: Env>(disk: &DataDisk<E>) -> bool {
+    // A directory stays locked for as long as its nameservice is unreachable.
+    let is_usable = |dir: &Rc<DataDir<E::Disk>>| {
+        matches!(dir.stage(), Stage::Locked | Stage::Serving)
+            && dir.found_storage().is_some()
+            && !dir.is_on_trial.get()
+    };
+    !disk.device.is_hung() && disk.dirs.iter().all(is_usable)
+}
+
+/// Whether a disk was changed, or what went wrong with it.
+type Outcome = Result<bool, String>;
+
+async fn remove<E: Env>(service: &BlockPoolService<E>, disk: Rc<DataDisk<E>>) -> Outcome {
+    withdraw(service, &disk);
+    service.disks.remove(&disk);
+    if !service.disks.await_release(disk.path()).await {
+        tracing::warn!("{}", service.disks.describe_hang(&disk));
+    }
+    Ok(true)
+}
+
+fn withdraw<E: Env>(service: &BlockPoolService<E>, disk: &DataDisk<E>) {
+    close_disk(service, disk, true);
+    for (service, dir) in service.all().iter().zip(&disk.dirs) {
+        if dir.storage.get().is_some() {
+            service.announce_volumes();
+        }
+    }
+}
+
+/// Puts a configured disk into service, unless it already is.
+async fn provide<E: Env>(service: &BlockPoolService<E>, config: &DiskConfig) -> Outcome {
+    let (disks, path) = (&service.disks, &config.dirs[0]);
+    let old = disks.list().into_iter().find(|it| it.path() == path);
+    if let Some(old) = &old {
+        if !must_reopen(service, old).await {
+            // The NameNodes learn the type from the next heartbeat.
+            let before = std::mem::replace(&mut *old.device.storage_type(), config.storage_type);
+            return Ok(before != config.storage_type);
+        }
+        // The disk stays listed for now, so that its path is not forgotten and taken for a new one.
+        withdraw(service, old);
+    }
+    if !disks.await_release(path).await {
+        // A stuck rename or removal could hit the new disk.
+        return Err(format!(
+            "I/O is still stuck on the previous disk at {}: detach that device, or mount the new one at another path",
+            path.display()
+        ));
+    }
+    if let Some(old) = &old {
+        disks.remove(old);
+    }
+    let (disk, services) = (disks.add(config), service.all());
+    services
+        .iter()
+        .for_each(|service| service.serve_disk(&disk));
+    for (service, dir) in services.iter().zip(&disk.dirs) {
+        let goal = match service.namespace.get() {
+            Some(_) => Stage::Serving,
+            None => Stage::Locked,
+        };
+        disks.changed.until(|| !dir.is_approaching(goal)).await;
+        if let Some(reason) = dir.failure() {
+            return Err(format!("cannot add {}: {reason}", dir.path.display()));
+        }
+        if dir.stage() < goal {
+            return Err(disks.describe_hang(&disk));
+        }
+    }
+    Ok(true)
+}
+
+/// Returns whether a disk has failed, or another one has taken its place unnoticed.
+async fn must_reopen<E: Env>(service: &BlockPoolService<E>, disk: &DataDisk<E>) -> bool {
+    for (service, dir) in service.all().iter().zip(&disk.dirs) {
+        service.failed_volumes();
+        if dir.stage() == Stage::Closed {
+            return true;
+        }
+        if dir.stage() < Stage::Serving || disk.device.is_hung() {
+            continue;
+        }
+        let owned = Rc::clone(dir);
+        let read = async move { owned.read_identity().await };
+        let hang = disk.device.watch.reaches(DiskHealth::WritesHang);
+        if let Ok(Ok(found)) = service.first.detach_on(hang, read).await
+            && found.as_ref().map(|it| it.storage) != dir.storage.get()
+        {
+            return true;
+        }
+    }
+    false
+}

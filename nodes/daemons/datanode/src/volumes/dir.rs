@@ -1,0 +1,231 @@
+//! A disk, and a nameservice's data directory on it.
+
+use crate::common::{Common, CounterGuard};
+use crate::config::{DatanodeConfig, volume_dir};
+use crate::error::RunError;
+use futures_util::lock::Mutex;
+use hadal_env::{Disk, IoWatch, Notify, WatchedDisk};
+use hadal_proto::storage::StorageType;
+use hadal_types::{Epoch, StorageUuid};
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use store_record::{Contents, Record, RecordError};
+use store_replica::{DiskSpace, StoreError, VolumeIdentity, read_identity};
+
+/// The name of a data directory's copy of the acknowledged epoch.
+pub(super) const EPOCH_FILE: &str = "acknowledged_epoch";
+
+/// The state of a disk that all shards and nameservices share.
+#[derive(Default)]
+pub(crate) struct Device {
+    /// Never reused, even if another disk takes this one's path.
+    pub(crate) number: usize,
+    pub(crate) watch: IoWatch,
+    pub(crate) space: DiskSpace,
+    pub(super) storage_type: std::sync::Mutex<StorageType>,
+}
+
+impl Device {
+    pub(crate) fn storage_type(&self) -> MutexGuard<'_, StorageType> {
+        self.storage_type
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn is_hung(&self) -> bool {
+        self.watch.health().is_hung()
+    }
+
+    /// Creates the handle through which a shard accesses one volume on this disk.
+    pub(crate) fn access<D: Disk>(&self, disk: &D, config: &DatanodeConfig) -> WatchedDisk<D> {
+        WatchedDisk::new(
+            disk.with_reserve(config.volume_buffer_bytes),
+            self.watch.clone(),
+        )
+    }
+}
+
+/// How far a data directory has come. It never returns to an earlier stage.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Stage {
+    New,
+    /// Its identity has been read. Nothing has been written yet.
+    Inspected,
+    /// It is locked, and its epoch has been read. Loading it needs a NameNode's response.
+    Locked,
+    /// Its replicas have been recovered. From now on, it gets every new epoch.
+    Loaded,
+    /// All shards serve its replicas.
+    Serving,
+    /// It has failed or was removed.
+    Closed,
+}
+
+/// One nameservice's directory on one disk.
+pub(crate) struct DataDir<D: Disk> {
+    pub(crate) path: PathBuf,
+    pub(crate) device: Arc<Device>,
+    pub(crate) disk: WatchedDisk<D>,
+    stage: Cell<Stage>,
+    changed: Notify,
+    failure: RefCell<Option<String>>,
+    /// Set if the failure is an operator's mistake, which prevents startup.
+    pub(crate) mistake: Cell<Option<RunError>>,
+    /// Whether the NameNodes have been told of the failure.
+    pub(crate) is_failure_reported: Cell<bool>,
+    /// Whether the directory was added at runtime and has not served yet. Its failure must not stop
+    /// the DataNode.
+    pub(crate) is_on_trial: Cell<bool>,
+    /// The identity that the directory had when it was inspected, or `None` if it was empty.
+    pub(crate) identity: RefCell<Option<VolumeIdentity>>,
+    /// The namespace IDs of the imports that were rolled back on this disk.
+    pub(crate) left_imports: RefCell<Vec<u64>>,
+    /// Known from [`Stage::Loaded`] on.
+    pub(crate) storage: Cell<Option<StorageUuid>>,
+    /// This directory's copy of the acknowledged epoch, or `None` if the copy is corrupt.
+    pub(crate) epoch: Cell<Option<Epoch>>,
+    record: Cell<Option<Record<WatchedDisk<D>>>>,
+    lock: Cell<Option<D::Lock>>,
+    /// Held while the list of known volumes is being written here.
+    pub(super) writing_list: Mutex<()>,
+    loading: Cell<Option<CounterGuard>>,
+    pub(super) unloaded: Cell<Option<CounterGuard>>,
+}
+
+impl<D: Disk> DataDir<D> {
+    pub(super) fn new(
+        path: PathBuf,
+        device: Arc<Device>,
+        disk: WatchedDisk<D>,
+        common: &Common,
+        changed: Notify,
+    ) -> Self {
+        Self {
+            path,
+            device,
+            disk,
+            changed,
+            stage: Cell::new(Stage::New),
+            failure: RefCell::default(),
+            mistake: Cell::default(),
+            is_failure_reported: Cell::default(),
+            is_on_trial: Cell::default(),
+            identity: RefCell::default(),
+            left_imports: RefCell::default(),
+            storage: Cell::default(),
+            epoch: Cell::new(Some(Epoch(0))),
+            record: Cell::default(),
+            lock: Cell::default(),
+            writing_list: Mutex::default(),
+            loading: Cell::new(Some(common.loading_volumes.count())),
+            unloaded: Cell::new(Some(common.unloaded_volumes.count())),
+        }
+    }
+
+    pub(crate) fn stage(&self) -> Stage {
+        self.stage.get()
+    }
+
+    /// Returns whether startup or a reconfiguration should keep waiting for `stage`.
+    pub(crate) fn is_approaching(&self, stage: Stage) -> bool {
+        self.stage() < stage && !self.device.is_hung()
+    }
+
+    pub(crate) fn advance(&self, stage: Stage) {
+        self.stage.set(self.stage().max(stage));
+        if self.stage() >= Stage::Serving {
+            self.loading.take();
+        }
+        if self.stage() == Stage::Serving {
+            self.unloaded.take();
+            self.is_on_trial.set(false);
+        }
+        self.changed.notify();
+    }
+
+    /// Returns the storage that the directory holds, if that is known.
+    pub(crate) fn found_storage(&self) -> Option<StorageUuid> {
+        let inspected = self.identity.borrow().as_ref().map(|it| it.storage);
+        self.storage.get().or(inspected)
+    }
+
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.failure.borrow().clone()
+    }
+
+    /// Records a failure. Only the first reason is kept.
+    pub(crate) fn fail(&self, reason: &str) {
+        if self.stage() < Stage::Closed {
+            self.failure.replace(Some(reason.to_owned()));
+            self.advance(Stage::Closed);
+        }
+    }
+
+    /// Records why the directory could not be put into service.
+    pub(crate) fn reject(&self, error: RunError) {
+        self.fail(&error.to_string());
+        let is_disk_failure = match &error {
+            RunError::Store(StoreError::WrongIdentity { .. } | StoreError::BadIdentity { .. }) => {
+                false
+            }
+            RunError::Disk(_) | RunError::Store(_) | RunError::Record(RecordError::Disk(_)) => true,
+            _ => false,
+        };
+        if !is_disk_failure && !self.is_on_trial.get() {
+            self.mistake.set(Some(error));
+        }
+    }
+
+    pub(crate) async fn read_identity(&self) -> Result<Option<VolumeIdentity>, StoreError> {
+        read_identity(&self.disk, &volume_dir(&self.path)).await
+    }
+
+    /// Creates and locks the directory, and reads its epoch.
+    pub(super) async fn lock(&self) -> Result<(), RunError> {
+        self.disk.create_dir_all(&self.path).await?;
+        match self.disk.lock(&self.path.join("node.lock")).await {
+            Err(error) if error.is_locked() => {
+                let dir = self.path.display().to_string();
+                return Err(RunError::Locked { dir });
+            }
+            other => self.lock.set(Some(other?)),
+        }
+        let (record, contents) = Record::open(&self.disk, &self.path.join(EPOCH_FILE)).await?;
+        self.record.set(Some(record));
+        self.epoch.set(match contents {
+            Contents::Present { payload, .. } => {
+                let bytes = <[u8; 8]>::try_from(payload.as_ref()).ok();
+                bytes.map(|it| Epoch(u64::from_le_bytes(it)))
+            }
+            Contents::Empty => Some(Epoch(0)),
+            Contents::Unreadable => None,
+        });
+        Ok(())
+    }
+
+    /// Brings this copy of the epoch up to `wanted`, which may rise meanwhile. Returns false if
+    /// another task is already doing so.
+    pub(crate) async fn store_epoch(&self, wanted: &Cell<Epoch>) -> Result<bool, RecordError> {
+        let Some(mut record) = self.record.take() else {
+            return Ok(false);
+        };
+        if self.epoch.get().is_none() {
+            let path = self.path.join(EPOCH_FILE);
+            tracing::warn!("{} is corrupt and will be rewritten", path.display());
+            record = Record::recreate(&self.disk, &path).await?;
+        }
+        while self.epoch.get() < Some(wanted.get()) {
+            let epoch = wanted.get();
+            record.store(&epoch.0.to_le_bytes()).await?;
+            self.epoch.set(Some(epoch));
+        }
+        self.record.set(Some(record));
+        Ok(true)
+    }
+
+    pub(super) fn unlock(&self) {
+        self.record.take();
+        self.lock.take();
+    }
+}
