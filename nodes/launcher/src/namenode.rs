@@ -224,6 +224,7 @@ pub(crate) fn namenode_config(config: &Config, id: &str) -> Result<NamenodeConfi
         groups,
         group_threads: LookupPool::new("groups"),
         login_problem: Arc::new(|| None),
+        is_http_crowded: hadal_http::Server::is_crowded,
         refreshes: Refreshes {
             groups: Some(refresh_groups),
             hosts_changed,

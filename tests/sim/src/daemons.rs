@@ -133,6 +133,7 @@ pub fn namenode_config(index: usize, namenodes: usize, journalnodes: usize) -> N
         groups: Arc::new(|_| Ok(Vec::new())),
         group_threads: hadal_env::LookupPool::inline(),
         login_problem: Arc::new(|| None),
+        is_http_crowded: || false,
         hosts: Arc::new(|| Ok(Default::default())),
         refreshes: Default::default(),
         batches_in_flight: 4,

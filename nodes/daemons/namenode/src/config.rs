@@ -111,6 +111,8 @@ pub struct NamenodeConfig {
     pub group_threads: LookupPool,
     /// Returns why users cannot log in, if they cannot. Must not block.
     pub login_problem: Arc<dyn Fn() -> Option<String> + Send + Sync>,
+    /// Returns whether clients are crowding the HTTP port. Must not block.
+    pub is_http_crowded: fn() -> bool,
     /// Determines which DataNodes may register and which are decommissioned. Read at startup and on
     /// `-refreshNodes`.
     pub hosts: HostLookup,

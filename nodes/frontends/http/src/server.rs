@@ -28,6 +28,8 @@ const STALL_TIMEOUT_MS: u32 = 300_000;
 /// How long to back off after an error that is not specific to one client, such as too many open
 /// files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The name of the limit on the control thread's connections.
+const CONNECTIONS_LIMIT: &str = "http_connections";
 
 type Routes = Result<Router, ClientError>;
 type DataRoutes = dyn FnOnce(Option<Arc<Authenticator>>) -> Routes + Send;
@@ -81,6 +83,14 @@ impl Server {
             control: Box::new(|| Ok(Router::new())),
             data: None,
         })
+    }
+
+    /// Returns whether a server in this process has used more than half of its control connections.
+    /// A flood of logins stops short of the limit, but can keep new clients waiting too.
+    #[must_use]
+    pub fn is_crowded() -> bool {
+        let usage = Limit::all_published().remove(CONNECTIONS_LIMIT);
+        usage.is_some_and(|it| it.used > Some(it.max / 2))
     }
 
     /// Sets the routes that data must not delay: health checks, metrics and the web UI.
@@ -176,7 +186,7 @@ async fn accept_connections(
     max: usize,
 ) -> ! {
     let setting = "hadoop.http_connections_max and the open file limit";
-    let permits = Limit::new("http_connections", setting, max).published();
+    let permits = Limit::new(CONNECTIONS_LIMIT, setting, max).published();
     // Connections that have not had a request accepted yet must not be able to fill the server.
     let logins = Limit::uncounted("http_logins", setting, max - max / 3).published();
     let is_secure = site.https.is_some() || site.authenticator.is_some();

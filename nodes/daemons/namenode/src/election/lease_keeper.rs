@@ -12,7 +12,7 @@ use crate::connection::{self, Change};
 use hadal_env::{Conn, Env, next_turn, pause, until, within};
 use hadal_failover::controller::{CallTag, Jn};
 use hadal_failover::{Output, PROBE_TIMEOUT_MS};
-use hadal_proto::election::{Call, ElectionProtocol, LeaseRequest, Request, Response};
+use hadal_proto::election::{Call, ElectionProtocol, LeaseRequest, Port, Request, Response};
 use hadal_proto::{Fault, FaultClass};
 use hadal_quic::{CallClient, CallError};
 use hadal_types::{Epoch, FormatVersion, LogLimit, NamespaceInfo};
@@ -36,6 +36,7 @@ pub struct LeaseKeeper {
     journalnodes: Vec<JournalnodePeer>,
     peers: Vec<Peer>,
     info: NamespaceInfo,
+    is_http_crowded: fn() -> bool,
 }
 
 /// State shared by the tasks of a running lease keeper.
@@ -48,6 +49,7 @@ struct Keeper<E> {
     )>,
     peers: Vec<Peer>,
     info: NamespaceInfo,
+    is_http_crowded: fn() -> bool,
     call_timeout_ms: u64,
     log_limit: LogLimit,
 }
@@ -68,6 +70,7 @@ impl LeaseKeeper {
             },
             peers: config.peers.iter().cloned().map(Peer::new).collect(),
             info,
+            is_http_crowded: config.is_http_crowded,
         }
     }
 
@@ -81,6 +84,7 @@ impl LeaseKeeper {
             journalnodes: journalnodes.map(|it| (it, RefCell::default())).collect(),
             peers: self.peers,
             info: self.info,
+            is_http_crowded: self.is_http_crowded,
             call_timeout_ms,
             log_limit: LogLimit::default(),
         });
@@ -205,7 +209,13 @@ async fn request_probes<E: Env>(
         pause(env, PROBE_PAUSE_MS).await;
         // The JournalNode may wait for this NameNode, and then for the others.
         match within(env, 3 * PROBE_TIMEOUT_MS, client.call(&request)).await {
-            Some(Ok(Response::Probed { probes })) => report(&probes),
+            Some(Ok(Response::Probed { mut probes })) => {
+                // A full HTTP port is silent, and anyone can fill it. That must not move the role.
+                if (keeper.is_http_crowded)() {
+                    probes.retain(|it| it.port != Port::Http);
+                }
+                report(&probes);
+            }
             _ => report(&[]),
         }
     }

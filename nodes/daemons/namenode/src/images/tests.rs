@@ -73,6 +73,7 @@ fn config(number: u8, bytes_per_second: u64) -> NamenodeConfig {
         groups: Arc::new(|_| Ok(Vec::new())),
         group_threads: hadal_env::LookupPool::inline(),
         login_problem: Arc::new(|| None),
+        is_http_crowded: || false,
         batches_in_flight: 4,
         software: String::new(),
         memory: Arc::new(|| None),
