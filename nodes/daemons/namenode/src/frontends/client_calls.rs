@@ -2,7 +2,7 @@
 //! its user's groups, or for that user's fair share of time. A waiting call only blocks later calls
 //! on the same stream.
 
-use super::mailbox::{Batches, Posted, Poster, StreamNumber};
+use super::mailbox::{Batches, Mailbox, Posted, Poster, StreamNumber};
 use crate::calls::groups;
 use crate::calls::log::ClientPeer;
 use crate::calls::open_call::OpenCall;
@@ -126,6 +126,9 @@ struct Head {
 /// and then by stream. They have no tasks, so a round costs the same however many are waiting.
 pub(crate) struct ClientCalls<E: Env> {
     pub(crate) node: Rc<Node<E>>,
+    /// For the clients that this shard accepts itself. All front ends share it, because stream
+    /// numbers are unique only within a mailbox.
+    pub(crate) mailbox: Rc<Mailbox<Opened>>,
     /// For each stream that has a [`Head`], the calls behind it. The limit on a stream's
     /// outstanding calls also bounds its backlog.
     backlogs: RefCell<BTreeMap<StreamId, VecDeque<Posted<Opened>>>>,
@@ -138,8 +141,10 @@ pub(crate) struct ClientCalls<E: Env> {
 
 impl<E: Env> ClientCalls<E> {
     pub(crate) fn start(node: &Rc<Node<E>>) -> Rc<Self> {
+        let (mailbox, batches, forwarder) = Mailbox::new();
         let clients = Rc::new(Self {
             node: Rc::clone(node),
+            mailbox: Rc::new(mailbox),
             backlogs: RefCell::default(),
             heads: RefCell::default(),
             users: RefCell::default(),
@@ -147,6 +152,9 @@ impl<E: Env> ClientCalls<E> {
         });
         let serving = Rc::clone(&clients).serve_waiting();
         node.env.spawn("namenode waiting client calls", serving);
+        node.env.spawn("namenode mailbox", forwarder);
+        let calls = Rc::clone(&clients).serve_posted(0, batches);
+        node.env.spawn("namenode client calls", calls);
         clients
     }
 

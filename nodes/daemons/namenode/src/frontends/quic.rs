@@ -78,13 +78,9 @@ enum Stream<C: Conn> {
 
 /// Accepts connections and serves them on this shard.
 pub(crate) async fn accept_connections<E: Env>(clients: &Rc<ClientCalls<E>>) {
-    let (node, (mailbox, batches, forwarder)) = (&clients.node, Mailbox::new());
-    node.env.spawn("namenode mailbox", forwarder);
-    let calls = Rc::clone(clients).serve_posted(0, batches);
-    node.env.spawn("namenode client calls", calls);
-    let mailbox = Rc::new(mailbox);
+    let node = &clients.node;
     while let Some(conn) = node.env.net().accept().await {
-        let (node, mailbox) = (Rc::clone(node), Rc::clone(&mailbox));
+        let (node, mailbox) = (Rc::clone(node), Rc::clone(&clients.mailbox));
         node.env.clone().spawn("namenode connection", async move {
             while let Some(accepted) = next_stream(&node.env, &conn, ReadBy::Namespace).await {
                 match accepted {
@@ -122,24 +118,18 @@ fn post_datanode_calls<E: Env>(
 
 /// Starts a front end on the namespace shard.
 pub(crate) fn start_front_end<E: Env>(clients: &Rc<ClientCalls<E>>, start: StartFrontEnd) {
-    let node = &clients.node;
-    let (mailbox, batches, forwarder) = Mailbox::new();
-    node.env.spawn("namenode mailbox", forwarder);
+    let (node, mailbox) = (&clients.node, Rc::clone(&clients.mailbox));
     let (admin, admin_calls) = admin_queue();
-    serve_mailbox(clients, 0, batches, admin_calls);
+    serve_admin_calls(node, 0, admin_calls);
     let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
-    start(LocalCalls::new(Rc::new(mailbox), admin, tokens_cancelled));
+    start(LocalCalls::new(mailbox, admin, tokens_cancelled));
 }
 
-fn serve_mailbox<E: Env>(
-    clients: &Rc<ClientCalls<E>>,
+fn serve_admin_calls<E: Env>(
+    node: &Rc<Node<E>>,
     shard: u16,
-    batches: Batches<Opened>,
     admin_calls: async_channel::Receiver<AdminCall>,
 ) {
-    let node = &clients.node;
-    let calls = Rc::clone(clients).serve_posted(shard, batches);
-    node.env.spawn("namenode client calls", calls);
     let serving = Rc::clone(node);
     node.env.spawn("namenode admin calls", async move {
         while let Ok((request, responder)) = admin_calls.recv().await {
@@ -163,7 +153,9 @@ pub(crate) async fn take_arrivals<E: Env>(
             } => {
                 node.calls
                     .add_shard(&source, &node.edit_log.writer.outboxes);
-                serve_mailbox(clients, source.number, batches, admin_calls);
+                let calls = Rc::clone(clients).serve_posted(source.number, batches);
+                node.env.spawn("namenode client calls", calls);
+                serve_admin_calls(node, source.number, admin_calls);
                 let tokens_cancelled = Arc::clone(&node.calls.tokens_cancelled);
                 // This fails only if the shard has stopped.
                 let _ = ready_tx.try_send((tokens_cancelled, Arc::clone(&node.calls.queues)));
