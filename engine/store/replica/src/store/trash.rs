@@ -181,7 +181,8 @@ impl<D: Disk> ReplicaStore<D> {
     ///
     /// If a block has several versions, this keeps the newest one whose generation stamp is not
     /// `foreign`. Versions with a stamp above `last_issued` replace nothing.
-    /// If a crash interrupts this call, the next call finishes the work.
+    /// If a crash interrupts this call, or [`Self::merge`] has yet to remove a block's duplicate,
+    /// the next call finishes the work.
     pub async fn restore_from_trash(
         &self,
         upgrade: TxId,
@@ -260,6 +261,12 @@ impl<D: Disk> ReplicaStore<D> {
         // Oldest first, so that a version above `last_issued` does not get in ahead of the others.
         versions.sort_by_key(|(_, found)| found.as_ref().map(|it| it.block.generation_stamp));
         for (trashed, found) in versions {
+            let key = (trashed.id, volume.storage);
+            if self.inner.duplicates.borrow().contains(&key) {
+                // The duplicate owns the block's file names until it has been removed.
+                volume.shared.add_trash(trashed);
+                continue;
+            }
             if let TrashPlace::Adopted(block) = trashed.place {
                 if self.make_way(volume, trashed, block, foreign).await? {
                     volume.set_fate(block, Fate::Live).await?;

@@ -214,3 +214,25 @@ fn trash_survives_power_failures() {
         }
     }
 }
+
+#[test]
+fn restored_replica_is_not_removed_in_place_of_a_duplicate() {
+    block_on(async {
+        let (disk, data) = (MemDisk::reordering(), content(1, 9_000));
+        let (late, _) = open(&disk, files_only()).await;
+        put(&late, 1, 10, &data, chunk(512)).await;
+        truncate(&late, 9_000, 700).await.unwrap();
+        let disk = disk.after_crash(Keep::Mask(0));
+        let (late, _) = open(&disk, files_only()).await;
+        let opened = Store::open(disk.clone(), vec![volume(2)], identity(), files_only());
+        let (store, _) = opened.await.unwrap();
+        put(&store, 1, 20, &data[..700], chunk(512)).await;
+
+        let foreign = [gs(11)..=gs(90)];
+        let removal = store.merge(late);
+        store.restore_from_trash(UPGRADE, &foreign, gs(90)).await;
+        assert_eq!(removal.await, 1);
+        store.restore_from_trash(UPGRADE, &foreign, gs(90)).await;
+        assert_eq!(read_all(&store, 1).await, Ok(data));
+    });
+}
