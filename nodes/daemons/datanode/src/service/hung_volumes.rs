@@ -12,7 +12,13 @@ use std::rc::Rc;
 /// Returns an [`Impairment`] for each hung volume, including those that have not been loaded yet.
 pub(crate) fn impairments<E: Env>(service: &BlockPoolService<E>) -> Vec<Impairment> {
     let dirs = service.dirs().into_iter();
-    let hung = dirs.filter(|dir| dir.stage() < Stage::Closed && dir.device.is_hung());
+    let hung = dirs.filter(|dir| {
+        // A disk that missed startup hides its replicas until it is loaded, even if it responds
+        // again. Block recovery must keep waiting for them.
+        let is_late =
+            service.first.is_open() && dir.stage() < Stage::Serving && !dir.is_on_trial.get();
+        is_late || (dir.stage() < Stage::Closed && dir.device.is_hung())
+    });
     hung.map(|dir| Impairment::HungVolume {
         storage: dir.found_storage().unwrap_or_default(),
         dir: volume_dir(&dir.path).display().to_string(),
